@@ -56,7 +56,9 @@ pub(crate) use state::authorizer::is_reserved;
 pub(crate) use state::corruption::DIVERGENCE_NOTE;
 pub(crate) use state::operation::without_depth_limit;
 pub(crate) use state::restore::{ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, load_sql};
-pub(crate) use state::{Budgets, Contents, DiskSpace, Level, ModuleVersions, SnapshotError, check_space, level};
+pub(crate) use state::{
+    Budgets, Contents, DiskSpace, Level, ModuleVersions, Need, Shortage, SnapshotError, check_space, level,
+};
 pub(crate) use timeouts::Timings;
 pub use timeouts::WriteTimeouts;
 pub use write::{AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, Transaction};

@@ -120,7 +120,12 @@ impl State {
 /// The checks of the daemon itself, except whether it stops.
 async fn own(state: &State) -> Vec<Outcome> {
     let (member, has_quorum) = match state.lifecycle() {
-        Lifecycle::Member(node) => (node.upgrades.check_serving().map_err(Error::from), node.has_quorum().await),
+        Lifecycle::Member(node) => {
+            let applies = node.shortage().map_or(Ok(()), |shortage| {
+                Err(Error::unavailable(format!("this member cannot apply a committed write: {shortage}")))
+            });
+            (applies.and(node.upgrades.check_serving().map_err(Error::from)), node.has_quorum().await)
+        }
         other => (Err(other.not_now().into()), false),
     };
     let started = (!state.is_started()).then(|| LifecycleError::Starting.to_string());

@@ -22,6 +22,12 @@ pub struct MemberProbe {
     /// Why the member cannot switch to its next certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub renewal_error: Option<String>,
+    /// What the member needs, if it cannot apply a committed write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shortage: Option<String>,
+    /// The size of the member's write-ahead log and what holds it, if that needs attention.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub large_wal: Option<String>,
 }
 
 /// The result of a test write or a ping.

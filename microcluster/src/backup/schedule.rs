@@ -18,7 +18,7 @@ use super::file_retention::{BackupFiles, FolderError, Lineage};
 use super::schedule_lock::{Phase, ScheduleLock};
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
-use crate::db::{self, DiskSpace, SnapshotError, check_space};
+use crate::db::{self, DiskSpace, Need, Shortage, SnapshotError, check_space};
 use crate::error::Chain;
 use crate::metrics::{Metrics, number};
 use crate::state::State;
@@ -150,11 +150,14 @@ async fn make_all(state: &State, node: &Node) {
 
 /// Removes the tables that a restore has replaced as soon as writes need their disk space.
 async fn release_space(node: &Node) {
-    let mut space = node.system_db.space();
+    let (mut space, mut shortage) = (node.system_db.space(), node.system_db.shortage());
+    let needs_space = |shortage: &Option<Shortage>| shortage.as_ref().is_some_and(|it| it.need == Need::DiskSpace);
     loop {
-        // The sender lives as long as the database.
-        if space.wait_for(|space| *space < DiskSpace::Enough).await.is_err() {
-            return std::future::pending().await;
+        // The senders live as long as the database.
+        tokio::select! {
+            true = async { space.wait_for(|space| *space < DiskSpace::Enough).await.is_ok() } => {}
+            true = async { shortage.wait_for(needs_space).await.is_ok() } => {}
+            else => return std::future::pending().await,
         }
         forget_replaced(node);
         tokio::time::sleep(RETRY_PAUSE_MAX).await;

@@ -65,10 +65,16 @@ impl LocalMember {
     /// quorum.
     pub async fn has_quorum(&self) -> bool {
         let status = self.system_db.status();
-        if !status.has_quorum || status.is_leader() {
+        // A member that cannot apply an entry cannot complete the read that would prove its quorum.
+        if !status.has_quorum || status.is_leader() || self.shortage().is_some() {
             return status.has_quorum;
         }
         matches!(self.linearize_within(LINEARIZE_TIMEOUT).await, Ok(Ok(())))
+    }
+
+    /// What this member needs, if it cannot apply a committed write.
+    pub fn shortage(&self) -> Option<String> {
+        self.system_db.shortage().borrow().as_ref().map(ToString::to_string)
     }
 
     /// Catches up with the leader. `timeout` is for a LAN, and grows with the distance to the leader.

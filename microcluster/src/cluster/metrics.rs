@@ -52,6 +52,10 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     into.show_histogram("microcluster_log_sync_seconds", help, &stats.sync_times);
     gauge("microcluster_log_bytes", "Size of the Raft log", stats.log_bytes);
     gauge("microcluster_state_bytes", "Size of the database file and its write-ahead log", stats.disk.state_bytes);
+    gauge("microcluster_wal_bytes", "Size of the database's write-ahead log", stats.disk.wal_bytes);
+    let help =
+        "1 if this member cannot apply a committed write, for lack of disk space or memory or after an I/O error";
+    gauge("microcluster_apply_blocked", help, system_db.shortage().borrow().is_some().into());
     gauge("microcluster_disk_free_bytes", "Free disk space available to the daemon", stats.disk.free_bytes);
     let full = match *system_db.space().borrow() {
         DiskSpace::Enough => 0,

@@ -5,6 +5,7 @@ mod clock_offset;
 mod debug_state;
 mod declared_types;
 mod deserialize;
+mod dumps;
 mod log_chunk;
 mod membership;
 mod migrations;
@@ -18,6 +19,7 @@ mod restricted_handle;
 mod schema_check;
 mod scripts;
 mod session;
+mod slow_reads;
 mod stats;
 mod submit;
 mod temporary_copy;
@@ -39,7 +41,7 @@ use super::rpc_server::{self, Service};
 use super::sql::prepare_one;
 use super::state::activity::Kind;
 use super::state::operation::Operation;
-use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Shared, Watch, Writer, level};
+use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Shared, Shortage, Watch, Writer, level};
 use super::timeouts::{Timings, WriteTimeouts};
 use super::write::{Caller, Fence, Forwarder, Transactions, client};
 use crate::tasks;
@@ -180,6 +182,9 @@ impl Database {
         self.reach(consistency).await?;
         let (shared, limit) = (Arc::clone(&self.inner.shared), self.inner.timings.read);
         let read = move |reader: &Reader| reader.in_transaction(|connection| Ok(read(connection)?));
+        if self.caller.scope == Scope::User {
+            return self.read_sql_blocking("", move |readers, operation| readers.with_operation(operation, read)).await;
+        }
         self.inner.reads.blocking(limit, move || shared.readers.with(limit, read)).await
     }
 
@@ -307,6 +312,16 @@ impl Database {
         self.inner.shared.space.subscribe()
     }
 
+    /// Set while this member lacks the disk space or memory for a committed entry.
+    pub(crate) fn shortage(&self) -> watch::Receiver<Option<Shortage>> {
+        self.inner.shared.shortage.subscribe()
+    }
+
+    /// The size of the write-ahead log and what holds it, if that needs attention.
+    pub(crate) fn wal_report(&self) -> Option<String> {
+        self.inner.shared.wal.report(&self.inner.shared.activity)
+    }
+
     /// Set to the reason when this member's files are corrupt and the member must be rebuilt from its peers.
     pub(crate) fn corruption(&self) -> watch::Receiver<Option<String>> {
         self.inner.shared.corruption.subscribe()
@@ -356,7 +371,7 @@ impl Database {
             return result;
         }
         // Boxed, so that the future of a quick read stays small.
-        Box::pin(self.read_sql_blocking(sql, read)).await
+        Box::pin(self.read_sql_slow(sql, read)).await
     }
 
     /// Runs `read`, which executes `sql`, on a blocking thread.
@@ -365,14 +380,24 @@ impl Database {
         sql: &str,
         read: impl FnOnce(&Readers, &Operation) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
+        self.read_sql_within(sql, self.inner.timings.read, read).await
+    }
+
+    /// The same, with a time limit for `read`.
+    async fn read_sql_within<T: Send + 'static>(
+        &self,
+        sql: &str,
+        limit: Duration,
+        read: impl FnOnce(&Readers, &Operation) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
         let Inner { reads, shared, timings, .. } = &*self.inner;
-        let (shared, limit, client, sql) = (Arc::clone(shared), timings.read, client(), sql.to_owned());
+        let (shared, client, sql) = (Arc::clone(shared), client(), sql.to_owned());
         let read = move || {
             let listing = shared.activity.start(Kind::Read, client, Operation::new(limit));
             listing.operation.note_statement(&sql);
             read(&shared.readers, &listing.operation)
         };
-        reads.blocking(limit, read).await
+        reads.blocking(timings.read, read).await
     }
 }
 

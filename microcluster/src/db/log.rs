@@ -46,8 +46,10 @@
 //!
 //! openraft's task adds a change to the [`state`], where readers see it immediately, and queues it for the [`writer`]
 //! thread. That thread writes and syncs the group, adds it to the [`index`] and notifies the waiting callers. Recent
-//! entries are read from memory, older ones from their segment on a blocking thread. After a failed write or fsync, the
-//! contents of the disk are unknown, so the log rejects all changes until it is reopened.
+//! entries are read from memory, older ones from their segment on a blocking thread. A write that finds the disk full
+//! is repeated until it succeeds: the same bytes go to the same place, and no sync has reported on them yet. After any
+//! other failed write, and after every failed fsync, the contents of the disk are unknown, so the log rejects all
+//! changes until it is reopened.
 
 mod error;
 mod files;
@@ -64,6 +66,7 @@ mod writer;
 
 use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 #[cfg(test)]
 use std::time::Duration;
@@ -196,12 +199,18 @@ impl LogStore {
 
     /// Flushes all queued changes and stops the writer thread. The log then rejects changes, but remains readable.
     pub(crate) async fn close(&self) {
+        self.stop_waiting_for_space();
         // Fails only if the writer thread has ended already.
         let _ = self.owner.requests.send(Request::Close).await;
         let owner = Arc::clone(&self.owner);
         let join = spawn_blocking(move || owner.thread.lock().join());
         // Fails only if the runtime shuts down. Then dropping the owner joins the thread.
         let _ = join.await;
+    }
+
+    /// From now on, a write that finds the disk full fails, so that a shutdown does not wait for it.
+    pub(crate) fn stop_waiting_for_space(&self) {
+        self.shared().is_closing.store(true, Ordering::Relaxed);
     }
 
     /// Makes every later purge wait until `applied`, the state machine's last applied index, covers the purged entries.

@@ -229,7 +229,9 @@ async fn run(
         }
         Call::Ping => Reply::Pong(Pong { node_id: service.node_id, applied_index: *service.shared.applied.borrow() }),
         Call::Probe => Reply::Probe(service.consensus.link_report()),
-        Call::Space => Reply::HasRoom(*service.shared.space.borrow() == DiskSpace::Enough),
+        Call::Space => {
+            Reply::HasRoom(*service.shared.space.borrow() == DiskSpace::Enough && !service.shared.has_shortage())
+        }
         Call::Clock => Reply::Clock(now_ms()),
         Call::Digest(index) => Reply::Digest(service.shared.digest(index)),
         Call::Condemn(reason) => {

@@ -21,6 +21,7 @@ mod reader_pool;
 pub(crate) mod recovery_history;
 pub(crate) mod restore;
 mod schema_copy;
+mod shortage;
 pub(crate) mod state_file;
 mod state_machine;
 pub(crate) mod step_limits;
@@ -28,6 +29,7 @@ mod table_watch;
 pub(crate) mod vacuum;
 mod waiters;
 mod wal_checkpoint;
+mod wal_limit;
 mod writer;
 mod written_tables;
 
@@ -49,9 +51,11 @@ pub(crate) use module_versions::ModuleVersions;
 pub(crate) use read_scheduler::ReadScheduler;
 pub(crate) use reader_pool::{ReadTransaction, Reader, Readers, open_read_only};
 pub(crate) use schema_copy::SchemaCopy;
+pub(crate) use shortage::{Need, Shortage};
 pub(crate) use state_machine::{
     DiskSpace, OwnState, PinnedSnapshot, SnapshotError, StateMachine, check_space, free_bytes, watch_space,
 };
 pub use table_watch::Watch;
 pub(crate) use waiters::ResponseSender;
+pub(crate) use wal_limit::{BRIEF_READ, Holder};
 pub(crate) use writer::{Shared, Writer, WriterError};

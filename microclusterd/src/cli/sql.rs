@@ -17,7 +17,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 use clap::Args;
 use microcluster_client::text::Reader;
 use microcluster_client::{Client, SqlRequest, SqlResult, SqlResultType, SqlResults};
@@ -194,7 +194,10 @@ fn with_newline(mut text: String) -> String {
 async fn print_dump(client: &Client) -> anyhow::Result<()> {
     let (mut dump, mut pending) = (client.sql_dump_stream().await?, Vec::new());
     while let Some(chunk) = dump.next().await {
-        let chunk = chunk?;
+        let chunk = chunk.context(
+            "the dump is incomplete; the member's log says if it was cancelled, or held the write-ahead log past \
+             --wal-limit",
+        )?;
         let (lines, rest) = chunk.split_at(chunk.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1));
         if !lines.is_empty() {
             pending.extend_from_slice(lines);

@@ -108,7 +108,7 @@ pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<Dae
         name: node.name.clone(),
         address: node.address,
         version: state.version().into(),
-        ready: quorum && state.is_started(),
+        ready: quorum && state.is_started() && node.shortage().is_none(),
         role,
         leader,
         quorum,

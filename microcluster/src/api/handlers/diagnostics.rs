@@ -24,6 +24,7 @@ pub async fn probe_run(state: State) -> Result<ApiResponse<MemberProbe>> {
     let mut probe = MemberProbe::default();
     (probe.write, probe.links) = (write, links?);
     (probe.settings, probe.renewal_error) = (uniform_settings(&state), node.certificates.renewal_error());
+    (probe.shortage, probe.large_wal) = (node.shortage(), node.system_db.wal_report());
     Ok(ApiResponse(probe))
 }
 

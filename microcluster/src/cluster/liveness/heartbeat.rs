@@ -96,7 +96,7 @@ impl Liveness {
         self.store_unreachable(&rows, &alive).await?;
         self.store_stalled(&rows).await?;
         self.compare_clocks(&answering, ALIVE).await;
-        // Without disk space for the log, the write would stop the daemon.
+        // Without disk space for the log, the write would block Raft.
         let has_space = *self.system_db.space().borrow() > DiskSpace::None;
         if has_space && !alive.is_empty() {
             let ids: Vec<String> = alive.iter().map(ToString::to_string).collect();

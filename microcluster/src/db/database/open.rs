@@ -101,6 +101,8 @@ impl Database {
         let (state, state_dir) = (Arc::clone(&shared), folder.join("state"));
         let watch_space = async move { watch_space(&state_dir, &state.space, state.applied.subscribe()).await };
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_space));
+        let (state, trimming) = (Arc::clone(&shared), Arc::clone(&writer));
+        tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move { trimming.keep_wal_small(&state).await }));
 
         let service = Arc::new(Service {
             node_id,
@@ -151,6 +153,7 @@ impl Database {
     /// Stops Raft, ends all tasks and closes the files. Acknowledged writes are safe; open calls fail.
     pub(crate) async fn shutdown(&self) {
         self.inner.cancelled.cancel();
+        self.inner.log.stop_waiting_for_space();
         let mut closed = std::pin::pin!(async {
             self.inner.consensus.shutdown().await;
             self.inner.tasks.close();

@@ -48,6 +48,11 @@ impl Database {
     fn reach_index(&self, index: Option<u64>) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let deadline = Instant::now() + self.inner.timings.request;
+            if let Some(shortage) = &*self.inner.shared.shortage.borrow()
+                && index.is_none_or(|index| index > *self.inner.shared.applied.borrow())
+            {
+                return Err(shortage.rejection());
+            }
             let index = match index {
                 Some(index) => self.inner.forwarder.compared().await.map(|()| index)?,
                 None => self.inner.forwarder.read_index().await?,

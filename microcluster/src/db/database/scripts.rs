@@ -1,27 +1,12 @@
-//! Executes SQL scripts from the CLI and REST clients as one transaction, and produces SQL dumps.
+//! Executes SQL scripts from the CLI and REST clients as one transaction.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
 use microcluster_client::sql::statements;
-use tokio::runtime::Handle;
-use tokio::sync::mpsc;
 
 use super::submit::check_effect;
-use super::{Consistency, Database, WriteForm, blocking};
+use super::{Consistency, Database, WriteForm};
 use crate::db::entry::{Error, QueryResult, Statement, Value, places};
 use crate::db::sql::{Verb, contains, tokens};
-use crate::db::state::operation::Operation;
-use crate::db::state::{Contents, Read, dump, local_queries};
-use crate::error::chain;
-
-/// How many chunks of a dump may wait for its reader.
-const CHUNKS_MAX: usize = 4;
-/// How long a chunk may wait. During a dump, the write-ahead log cannot start again from its beginning.
-const CHUNK_LIMIT: Duration = Duration::from_secs(60);
-/// How long a whole dump may take.
-const DUMP_LIMIT: Duration = Duration::from_secs(24 * 3600);
+use crate::db::state::{Read, local_queries};
 
 impl Database {
     /// Executes an SQL script in one transaction, as the REST API does. `consistency` applies if the script is
@@ -63,63 +48,6 @@ impl Database {
         } else {
             Box::pin(self.batch(vec![Statement { sql: sql.to_owned(), parameters }])).await
         }
-    }
-
-    /// Dumps the whole database, or only its schema, as an SQL script that recreates it. The read is linearizable.
-    ///
-    /// # Errors
-    /// [`Error::TooLarge`] if the dump exceeds 256 MiB; otherwise the same as [`Database::read`].
-    pub async fn dump(&self, schema_only: bool) -> Result<String, Error> {
-        self.linearize().await?;
-        let (shared, limit) = (Arc::clone(&self.inner.shared), self.inner.timings.read);
-        let (contents, permissions) =
-            (Contents { schema_only, ..Contents::default() }, self.caller.permissions.clone());
-        blocking(move || {
-            shared.readers.with(limit, |reader| {
-                reader.in_transaction(|connection| {
-                    dump::dump(connection, contents.permitted(connection, permissions.as_deref())?)
-                })
-            })
-        })
-        .await
-    }
-
-    /// The same in chunks, for databases of any size. All chunks show the same state, and an error is the last item.
-    ///
-    /// # Errors
-    /// As [`Database::linearize`].
-    pub(crate) async fn dump_stream(&self, contents: Contents) -> Result<mpsc::Receiver<Result<Bytes, Error>>, Error> {
-        self.linearize().await?;
-        let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
-        let (shared, cancelled, runtime) =
-            (Arc::clone(&self.inner.shared), self.inner.cancelled.clone(), Handle::current());
-        let permissions = self.caller.permissions.clone();
-        self.inner.tasks.spawn_blocking(move || {
-            let send = |chunk| {
-                runtime.block_on(async {
-                    tokio::select! {
-                        biased;
-                        () = cancelled.cancelled() => Err(Error::ShuttingDown),
-                        sent = sender.send_timeout(chunk, CHUNK_LIMIT) => sent.map_err(|_| Error::TooLong {
-                            what: "the reader of a dump",
-                            limit: CHUNK_LIMIT,
-                        }),
-                    }
-                })
-            };
-            let dumped = shared.readers.with_new(&Operation::new(DUMP_LIMIT), |reader| {
-                reader.in_transaction(|connection| {
-                    let contents = contents.permitted(connection, permissions.as_deref())?;
-                    dump::write_dump(connection, contents, &mut |text| send(Ok(std::mem::take(text).into())))
-                })
-            });
-            if let Err(error) = dumped {
-                tracing::debug!(error = chain(&error), "a dump was aborted");
-                // The reader may have stopped.
-                let _ = send(Err(error));
-            }
-        });
-        Ok(receiver)
     }
 }
 

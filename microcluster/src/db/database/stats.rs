@@ -1,7 +1,6 @@
 //! Replication and storage statistics for the metrics endpoint.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -35,6 +34,7 @@ pub(crate) struct Stats {
 pub(crate) struct Disk {
     /// The state file and its write-ahead log.
     pub state_bytes: u64,
+    pub wal_bytes: u64,
     /// What the daemon may still write.
     pub free_bytes: u64,
     pub size_bytes: u64,
@@ -68,10 +68,15 @@ impl Database {
 
 impl Disk {
     fn of(dir: &Path) -> Disk {
-        let bytes = |path: &Path| fs::metadata(path).map_or(0, |file| file.len());
         let state = state_file::existing(dir).ok().flatten();
-        let state_bytes = state.map_or(0, |path| bytes(&path) + bytes(&path.with_extension("db-wal")));
-        let Ok(disk) = rustix::fs::statvfs(dir) else { return Disk { state_bytes, ..Disk::default() } };
-        Disk { state_bytes, free_bytes: free_bytes(dir).unwrap_or_default(), size_bytes: disk.f_blocks * disk.f_frsize }
+        let wal_bytes = state.as_deref().map_or(0, state_file::wal_bytes);
+        let state_bytes = state.as_deref().map_or(0, state_file::bytes) + wal_bytes;
+        let Ok(disk) = rustix::fs::statvfs(dir) else { return Disk { state_bytes, wal_bytes, ..Disk::default() } };
+        Disk {
+            state_bytes,
+            wal_bytes,
+            free_bytes: free_bytes(dir).unwrap_or_default(),
+            size_bytes: disk.f_blocks * disk.f_frsize,
+        }
     }
 }

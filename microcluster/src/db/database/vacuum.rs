@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 use super::{Consistency, Database};
 use crate::db::entry::{Error, IncomingSnapshot};
 use crate::db::state::vacuum::{CopyLost, ReadEntries, catch_up, copy_compactly};
-use crate::db::state::{Applier, SnapshotError, WriterError, check_space};
+use crate::db::state::{Applier, Holder, SnapshotError, WriterError, check_space};
 use crate::tasks::{TaskLost, blocking};
 
 /// The copy takes the place of the state once so few entries are missing: the writer thread applies them.
@@ -66,7 +66,9 @@ impl Database {
         let copy = move || -> Result<IncomingSnapshot, ShrinkError> {
             check_space(&dir, size.bytes.saturating_sub(size.unused))?;
             let file = IncomingSnapshot::create(&dir).map_err(SnapshotError::from)?;
+            let hold = shared.wal.hold(Holder::Vacuum);
             copy_compactly(&shared.readers.path(), &file)?;
+            drop(hold);
             let mut copy = Applier::open(file.path()).map_err(CopyLost::from)?;
             for _ in 0..ROUNDS_MAX {
                 let applied = *shared.applied.borrow();

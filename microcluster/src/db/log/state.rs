@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use openraft::EntryPayload;
 use parking_lot::{Mutex, MutexGuard};
@@ -25,6 +26,8 @@ pub(super) struct Shared {
     state: Mutex<State>,
     /// How long the syncs took.
     pub(super) sync_times: RawHistogram,
+    /// Set during a shutdown. A write that finds the disk full then fails instead of waiting.
+    pub(super) is_closing: AtomicBool,
     /// An additional delay of each sync.
     #[cfg(test)]
     pub(super) delay: Mutex<std::time::Duration>,
@@ -49,6 +52,7 @@ impl Shared {
             storage,
             state: Mutex::new(state),
             sync_times: metrics::times(),
+            is_closing: AtomicBool::new(false),
             #[cfg(test)]
             delay: Mutex::default(),
         }

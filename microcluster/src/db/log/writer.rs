@@ -1,12 +1,15 @@
 //! The log writer thread. It batches all pending changes into one write and one fsync (group commit).
 
+use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use microcluster_client::Backoff;
 use openraft::storage::LogFlushed;
 use tokio::sync::{mpsc, oneshot};
-use tracing::error;
+use tracing::{error, info, warn};
 
 use super::LogOptions;
 use super::error::LogError;
@@ -21,6 +24,9 @@ pub(super) const QUEUE_MAX: usize = 256;
 
 /// The writer thread writes a group once it has this many bytes. A large entry may exceed the limit.
 const GROUP_BYTES_MAX: usize = 4 << 20;
+
+/// Between the attempts of a write on a full disk.
+const FULL_DISK_BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(200));
 
 /// A request to the writer thread.
 pub(super) enum Request {
@@ -56,7 +62,7 @@ impl Done {
 }
 
 /// The handle of the writer thread. Dropping it joins the thread, so the sender of the queue must be dropped first.
-pub(super) struct WriterThread(Option<JoinHandle<()>>);
+pub(super) struct WriterThread(Option<JoinHandle<()>>, Arc<Shared>);
 
 impl WriterThread {
     /// Waits until the thread has ended.
@@ -71,6 +77,7 @@ impl WriterThread {
 
 impl Drop for WriterThread {
     fn drop(&mut self) {
+        self.1.is_closing.store(true, Ordering::Relaxed);
         self.join();
     }
 }
@@ -81,10 +88,10 @@ pub(super) fn spawn(
     options: LogOptions,
     tail: Option<Tail>,
     last_group: u64,
-) -> std::io::Result<(mpsc::Sender<Request>, WriterThread)> {
+) -> io::Result<(mpsc::Sender<Request>, WriterThread)> {
     let (sender, receiver) = mpsc::channel(QUEUE_MAX);
     let writer = Writer {
-        shared,
+        shared: Arc::clone(&shared),
         options,
         tail,
         last_group,
@@ -96,7 +103,7 @@ pub(super) fn spawn(
         stopped: None,
     };
     let handle = thread::Builder::new().name("raft-log".to_owned()).spawn(move || writer.run(receiver))?;
-    Ok((sender, WriterThread(Some(handle))))
+    Ok((sender, WriterThread(Some(handle), shared)))
 }
 
 struct Writer {
@@ -230,7 +237,8 @@ impl Writer {
             (_, tail) => {
                 let segment = tail.map_or(FIRST, |tail| tail.segment + 1);
                 let name = segment_name(segment);
-                let file = storage.create(&name).map_err(LogError::io("create", storage.path(&name)))?;
+                let file = with_space(&self.shared, || storage.create(&name));
+                let file = file.map_err(LogError::io("create", storage.path(&name)))?;
                 Tail { segment, file, last_write: 0, position: 0, allocated: 0 }
             }
         };
@@ -243,7 +251,7 @@ impl Writer {
             tail.allocated = end.next_multiple_of(self.options.allocate_bytes.max(1));
             bytes.resize((tail.allocated - tail.position) as usize, 0);
         }
-        tail.file.write_at(bytes, tail.position).map_err(io("write"))?;
+        with_space(&self.shared, || tail.file.write_at(bytes, tail.position)).map_err(io("write"))?;
         #[cfg(test)]
         thread::sleep(*self.shared.delay.lock());
         let begun = Instant::now();
@@ -291,5 +299,29 @@ impl Writer {
         self.shared.lock().stop(Arc::clone(&reason));
         self.stopped = Some(Arc::clone(&reason));
         reason
+    }
+}
+
+/// Repeats `write` while the disk is full. A transaction of the state machine may have filled it for a moment.
+fn with_space<T>(shared: &Shared, write: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let (mut backoff, mut has_waited) = (FULL_DISK_BACKOFF, false);
+    loop {
+        match write() {
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+                    && !shared.is_closing.load(Ordering::Relaxed) =>
+            {
+                if !std::mem::replace(&mut has_waited, true) {
+                    warn!(%error, "the Raft log is waiting for disk space");
+                }
+                thread::sleep(backoff.next_delay());
+            }
+            written => {
+                if has_waited && written.is_ok() {
+                    info!("the Raft log has disk space again");
+                }
+                return written;
+            }
+        }
     }
 }

@@ -14,7 +14,8 @@
 //! - **Failed elections.** If openraft still gets no majority, this member reverts to follower once a majority would
 //!   vote for it, and starts over.
 //! - **Poor candidates** delay their elections by [`POOR_CANDIDATE_DELAY`]. A member that is waiting for an upgrade
-//!   would run none of the application's actions, and one that most voters cannot connect to would get no requests.
+//!   would run none of the application's actions, one that cannot apply an entry would serve no writes, and one that
+//!   most voters cannot connect to would get no requests.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -96,7 +97,7 @@ impl Elections {
     }
 
     pub fn stands_back(&self) -> bool {
-        self.stands_back.load(Ordering::Relaxed)
+        self.stands_back.load(Ordering::Relaxed) || self.shared.has_shortage()
     }
 
     /// Starts an election whenever there is no leader, until Raft shuts down.

@@ -2,6 +2,7 @@
 //!
 //! - **Most voters cannot connect to the leader**, for example because of a firewall. It still commits, so no election
 //!   starts, but the others cannot forward requests to it.
+//! - **The leader cannot apply a committed entry**, for lack of disk space or memory, and another voter is fit to lead.
 //! - **The leader is not a preferred voter**, and one of those has been fit to lead for some time.
 
 use std::collections::BTreeSet;
@@ -21,6 +22,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL_SHORT: Duration = Duration::from_millis(250);
 /// How long most voters must have been unable to connect to the leader. They repeat a failed probe within this time.
 const UNREACHABLE_FOR: Duration = Duration::from_millis(500);
+/// How long another voter must have been fit while the leader cannot apply an entry, which may fail there too.
+const SHORT_FOR: Duration = Duration::from_millis(250);
 /// How long a preferred voter must have been fit to lead, so that one that is stopping or flapping is not chosen.
 const FIT_FOR: Duration = Duration::from_secs(5);
 /// Each attempt pauses writes, so it doubles the wait before the next, at most this often.
@@ -56,6 +59,7 @@ impl Consensus {
     /// Probes the peers and places the leader, until the future is dropped.
     pub(super) async fn probe_and_place(&self) {
         let (mut unreachable, mut misplaced) = (Hysteresis::default(), Hysteresis::default());
+        let mut short = Hysteresis::default();
         let (mut changes, mut term) = (self.status_watch.clone(), 0);
         loop {
             let (before, voters) = (self.connectivity.unreachable(), changes.borrow_and_update().voters.clone());
@@ -65,8 +69,9 @@ impl Consensus {
                 unreachable = Hysteresis::default();
             }
             self.leave_if_unreachable(&status, &mut unreachable).await;
+            self.leave_if_short(&status, &mut short).await;
             self.leave_if_misplaced(&status, &mut misplaced).await;
-            if unreachable.since.is_some() || self.connectivity.unreachable() != before {
+            if unreachable.since.or(short.since).is_some() || self.connectivity.unreachable() != before {
                 tokio::time::sleep(PROBE_INTERVAL_SHORT).await;
                 continue;
             }
@@ -88,6 +93,15 @@ impl Consensus {
                  its cluster address"
             );
             self.transfer(Successor::Preferably(&successors)).await;
+        }
+    }
+
+    async fn leave_if_short(&self, status: &Status, hysteresis: &mut Hysteresis) {
+        let is_short = status.is_leader() && self.shared.has_shortage();
+        let fit = self.voters_where(status, |report| is_short && report.is_fit && report.quorum_round_trip.is_some());
+        if hysteresis.is_due(!fit.is_empty(), SHORT_FOR, Instant::now()) {
+            tracing::warn!(to = ?fit, "transferring leadership, because this member cannot apply a committed write");
+            self.transfer(Successor::OneOf(&fit)).await;
         }
     }
 

@@ -35,7 +35,7 @@ pub(crate) enum Unfit {
     Unreachable,
     #[error("it is not connected to a majority of the voters in both directions")]
     NoMajority,
-    #[error("it is waiting for an upgrade, its disk is full, or its database is being rebuilt")]
+    #[error("it is waiting for an upgrade, it lacks disk space or memory, or its database is being rebuilt")]
     Impaired,
     #[error("it is still catching up with the log")]
     Behind,

@@ -26,7 +26,7 @@ use super::network::{
 use super::read_index::{Quorum, ReadIndex, is_majority};
 use super::status::{self, Status};
 use super::{AppendRequest, Raft, log_compaction};
-use crate::db::entry::{Command, Error, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, Vote};
+use crate::db::entry::{Command, Error, LogId, NodeId, Peer, Snapshot, Vote};
 use crate::db::log::LogStore;
 use crate::db::state::{Shared, StateMachine};
 use crate::db::timeouts::Timings;
@@ -100,8 +100,10 @@ impl Consensus {
         };
         let sender = Arc::clone(&replication);
         let leading_log = LeaderLog::new(log.clone(), node_id, move |queued| sender.send(queued));
-        let raft = Raft::new(node_id, Arc::new(raft_config(&timings)?), network, leading_log, state_machine).await;
-        let raft = raft.map_err(|error| error.to_string())?;
+        let raft = Raft::new(node_id, Arc::new(raft_config(&timings)?), network, leading_log, state_machine.clone());
+        let raft = raft.await.map_err(|error| error.to_string())?;
+        // Only now, because the daemon serves nothing until Raft has started. No entry is applied before an election.
+        state_machine.retry_until(cancelled.clone());
 
         let leadership = Arc::new(Leadership::default());
         let (timeouts, stop) = (Arc::new(Timeouts::new(timings.clone())), || cancelled.clone());
@@ -296,14 +298,6 @@ impl Consensus {
             self.leadership.contact.note(vote);
         }
         reply
-    }
-
-    /// Creates the file that receives a snapshot from the leader.
-    pub async fn begin_snapshot(&self) -> std::io::Result<Arc<IncomingSnapshot>> {
-        match *self.raft.begin_receiving_snapshot().await.map_err(std::io::Error::other)? {
-            SnapshotData::Incoming(file) => Ok(file),
-            SnapshotData::Own(_) => Err(std::io::Error::other("cannot create a file to receive the snapshot")),
-        }
     }
 
     /// Installs a fully received snapshot from the leader with `vote`.

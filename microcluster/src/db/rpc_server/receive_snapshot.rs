@@ -1,9 +1,10 @@
 //! Receives a snapshot from the leader, verifies it and passes it to Raft for installation.
 
 use std::io;
+use std::sync::Arc;
 
 use super::Service;
-use crate::db::entry::{Snapshot, SnapshotData};
+use crate::db::entry::{IncomingSnapshot, Snapshot, SnapshotData};
 use crate::db::raft::network::connection::Frames;
 use crate::db::raft::network::message::{Frame, Reply, SnapshotStart};
 use crate::db::raft::network::receive_file::receive_file;
@@ -13,13 +14,17 @@ use crate::db::state::check_space;
 pub(crate) async fn receive(service: &Service, start: Frame, frames: &mut Frames) -> io::Result<Reply> {
     let start: SnapshotStart = start.decode().map_err(io::Error::other)?;
     tracing::info!(size = start.size, snapshot = %start.meta.snapshot_id, "receiving a snapshot");
+    // The installation would wait behind the entry that cannot be applied.
+    if let Some(shortage) = &*service.shared.shortage.borrow() {
+        return Ok(Reply::Failed(shortage.rejection().to_string()));
+    }
     if let Err(error) = check_space(&service.dir, start.size) {
         return Ok(Reply::Failed(error.to_string()));
     }
     if let Err(differs) = service.agree_on_snapshot(start.vote, start.meta.last_log_id).await {
         return Ok(Reply::Failed(differs.to_string()));
     }
-    let incoming = service.consensus.begin_snapshot().await?;
+    let incoming = Arc::new(IncomingSnapshot::create(&service.dir.join("state"))?);
     let mut checksum = 0;
     let received = receive_file(frames, incoming.path(), start.size, |chunk| {
         service.consensus.note_leader(start.vote);

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::operation::{Operation, Stopped};
 use crate::aligned_timers;
+use crate::db::entry::Error;
 use crate::db::sql::tokens;
 
 /// The log, `status` and a metric report a write that takes longer than this.
@@ -85,6 +86,26 @@ impl Activity {
     /// Whether this member is applying committed entries.
     pub fn is_applying(&self) -> bool {
         self.running.lock().values().any(|listed| listed.kind == Kind::Apply)
+    }
+
+    /// The id and the duration of the oldest read, if it has run for longer than `least`.
+    pub fn oldest_read(&self, least: Duration) -> Option<(u32, Duration)> {
+        let running = self.running.lock();
+        let reads = running.iter().filter(|(_, listed)| listed.kind == Kind::Read);
+        let oldest = reads.map(|(id, listed)| (*id, listed.operation.elapsed())).max_by_key(|(_, elapsed)| *elapsed);
+        oldest.filter(|(_, elapsed)| *elapsed > least)
+    }
+
+    /// Stops the reads that have run for longer than `least`.
+    pub fn stop_reads(&self, least: Duration, reason: Stopped) {
+        for (id, listed) in self.running.lock().iter().filter(|(_, listed)| listed.kind == Kind::Read) {
+            let elapsed = listed.operation.elapsed();
+            if elapsed > least && listed.operation.stopped().is_none() {
+                listed.operation.stop(reason);
+                let (id, failure) = (format!("{id:08x}"), Error::from(listed.operation.failure(reason)));
+                tracing::warn!(id, client = listed.client, ?elapsed, %failure, "stopped a read");
+            }
+        }
     }
 
     /// Cancels the operation with this id, or those with this [tag](tagged). Returns whether any of them runs on this

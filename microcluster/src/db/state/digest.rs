@@ -17,6 +17,7 @@ use super::executor::is_of_machine;
 use super::operation::without_depth_limit;
 use super::reader_pool::Readers;
 use super::state_machine::PinnedSnapshot;
+use super::wal_limit::Hold;
 use crate::db::sql::identifier;
 use crate::error::chain;
 
@@ -53,7 +54,7 @@ impl Default for Digests {
 
 impl Digests {
     /// Pins the present state, which is that of `index`, and computes its digest on a separate thread.
-    pub fn start(&self, index: u64, readers: &Readers) {
+    pub fn start(&self, index: u64, readers: &Readers, hold: Hold) {
         // A member that catches up passes many old marks, whose digests are not needed.
         let Ok(running) = Arc::clone(&self.running).try_acquire_owned() else { return };
         self.set(index, Digest::Pending);
@@ -63,7 +64,7 @@ impl Digests {
         };
         let digests = self.clone();
         let work = move || {
-            let _running = running;
+            let _running = (running, hold);
             let digest = match pinned.read(|connection| without_depth_limit(|| digest(connection))) {
                 Ok(digest) => Digest::Done(digest),
                 Err(error) => unreadable(&error),

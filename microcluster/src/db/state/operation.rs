@@ -54,6 +54,8 @@ pub(crate) enum Stopped {
     LockLost,
     /// A closure that started without the write lock has tried to write.
     NeedsLock,
+    /// A read has held the write-ahead log, which has passed this limit in bytes.
+    WalLimit(u64),
 }
 
 impl Operation {
@@ -109,6 +111,11 @@ impl Operation {
             },
             Stopped::Cancelled => cancelled("an operator cancelled it"),
             Stopped::Shutdown => cancelled("the member that ran it is shutting down"),
+            Stopped::WalLimit(limit) => cancelled(&format!(
+                "it held the write-ahead log while writes grew that past its limit of {} MiB; repeat or shorten the \
+                 read, or raise --wal-limit (the limit is lower while disk space is short)",
+                limit >> 20
+            )),
             Stopped::Idle(_) | Stopped::LockLost | Stopped::NeedsLock => Failure::Conflict,
         }
     }

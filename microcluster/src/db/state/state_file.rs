@@ -42,18 +42,52 @@ pub(crate) fn snapshot_index(dir: &Path) -> io::Result<u64> {
     Ok(read_pointer(dir)?.map_or(0, |(_, snapshot)| snapshot))
 }
 
+/// A file under the name of the next state file.
+pub(crate) struct Staged {
+    dir: PathBuf,
+    generation: u64,
+    snapshot: u64,
+}
+
 /// Replaces the present state file with `file`, and returns its new path. `file` must be a complete SQLite file in
 /// `dir`, with the snapshot of the log index `snapshot`. The caller removes the old file with [`remove`], because
 /// connections may still use it.
 pub(crate) fn install(dir: &Path, file: &Path, snapshot: u64) -> io::Result<PathBuf> {
+    stage(dir, file, snapshot)?.activate()
+}
+
+/// The first half of [`install`]. After an error, `file` still has its name.
+pub(crate) fn stage(dir: &Path, file: &Path, snapshot: u64) -> io::Result<Staged> {
     let generation = read_pointer(dir)?.map_or(0, |(generation, _)| generation) + 1;
     let path = dir.join(generation_name(generation));
     remove(&path)?;
-    disk::sync(file)?;
+    disk::sync(file).map_err(permanent)?;
     disk::rename(file, &path)?;
-    sync_dir(dir)?;
-    point_to(dir, generation, snapshot)?;
-    Ok(path)
+    Ok(Staged { dir: dir.to_owned(), generation, snapshot })
+}
+
+impl Staged {
+    /// The second half of [`install`]. It can be repeated.
+    pub fn activate(&self) -> io::Result<PathBuf> {
+        sync_dir(&self.dir).map_err(permanent)?;
+        point_to(&self.dir, self.generation, self.snapshot)?;
+        Ok(self.dir.join(generation_name(self.generation)))
+    }
+}
+
+/// Hides the kind of a failed sync, so that no caller takes it for a shortage and repeats it.
+fn permanent(error: io::Error) -> io::Error {
+    io::Error::other(format!("a sync has failed: {error}"))
+}
+
+/// The size of a file; 0 if it is missing or cannot be measured.
+pub(crate) fn bytes(path: &Path) -> u64 {
+    fs::metadata(path).map_or(0, |file| file.len())
+}
+
+/// The size of a state file's write-ahead log.
+pub(crate) fn wal_bytes(path: &Path) -> u64 {
+    bytes(&with_suffix(path, "-wal"))
 }
 
 /// Removes all other state files, and what interrupted snapshots left.
@@ -73,9 +107,9 @@ pub(crate) fn remove_others(dir: &Path) -> io::Result<()> {
 /// so this function syncs the write-ahead log. It must not open the state file itself, because closing it would drop
 /// SQLite's locks on the file.
 pub(crate) fn sync(path: &Path) -> io::Result<()> {
-    ignore_missing(disk::sync(&with_suffix(path, "-wal")))?;
+    ignore_missing(disk::sync(&with_suffix(path, "-wal"))).map_err(permanent)?;
     // SQLite does not sync the name of a write-ahead log that an earlier process has created.
-    path.parent().map_or(Ok(()), sync_dir)
+    path.parent().map_or(Ok(()), sync_dir).map_err(permanent)
 }
 
 /// Syncs the folder, so that names created or renamed in it survive a power loss.

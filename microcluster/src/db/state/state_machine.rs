@@ -11,8 +11,10 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::BoxFuture;
 use openraft::storage::RaftStateMachine;
 use openraft::{AnyError, ErrorSubject, ErrorVerb, OptionalSend, RaftSnapshotBuilder};
+use tokio_util::sync::CancellationToken;
 
 use super::budgets::Budgets;
+use super::shortage::Retry;
 use super::writer::{Shared, Writer, WriterError};
 use crate::db::entry::{
     Applied, Entry, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, SnapshotMeta, StorageError,
@@ -20,7 +22,7 @@ use crate::db::entry::{
 };
 
 pub(crate) use consistent_snapshot::{OwnState, PinnedSnapshot, SnapshotError};
-pub(crate) use disk_space::{DiskSpace, check_space, free_bytes, watch_space};
+pub(crate) use disk_space::{DiskSpace, ENOUGH_BYTES, check_space, free_bytes, watch_space};
 
 /// Gets the state of another member that has applied the log up to an index at least, as a file in a folder with its
 /// index. `None` when the database is closed.
@@ -35,6 +37,7 @@ pub(crate) struct StateMachine {
     dir: PathBuf,
     applied_at_start: Option<LogId>,
     fetch: Arc<OnceLock<Box<FetchState>>>,
+    retry_until: Arc<OnceLock<CancellationToken>>,
 }
 
 impl StateMachine {
@@ -48,6 +51,7 @@ impl StateMachine {
             dir: dir.to_owned(),
             applied_at_start,
             fetch: Arc::default(),
+            retry_until: Arc::default(),
         })
     }
 
@@ -67,6 +71,23 @@ impl StateMachine {
         drop(self.fetch.set(fetch));
     }
 
+    /// From now on, and until `cancelled` fires, waits out a shortage of disk space or memory instead of failing.
+    pub fn retry_until(&self, cancelled: CancellationToken) {
+        // Set once, when Raft has started.
+        drop(self.retry_until.set(cancelled));
+    }
+
+    async fn retry<T, E, F>(&self, mut step: impl FnMut() -> F) -> Result<T, E>
+    where
+        E: std::error::Error + 'static,
+        F: Future<Output = Result<T, E>>,
+    {
+        match self.retry_until.get() {
+            Some(cancelled) => Retry { dir: &self.dir, shortage: &self.shared.shortage, cancelled }.run(step).await,
+            None => step().await,
+        }
+    }
+
     /// Replaces the state with that of another member, which is at one of these entries or later. Returns the entries
     /// after it.
     async fn replace_state(&self, mut entries: Vec<Entry>) -> Result<Vec<Entry>, WriterError> {
@@ -76,7 +97,7 @@ impl StateMachine {
         let nodes = position.membership.nodes().map(|(id, peer)| (*id, peer.clone())).collect();
         let fetch = self.fetch.get().ok_or(WriterError::Ended)?;
         let (index, file) = fetch(nodes, least, self.dir.clone()).await.ok_or(WriterError::Ended)?;
-        let position = self.writer.install(file.path().to_owned(), index).await?;
+        let position = self.retry(|| self.writer.install(file.path().to_owned(), index)).await?;
         let applied = position.last_applied.map_or(0, |log_id| log_id.index);
         entries.retain(|entry| entry.log_id.index > applied);
         Ok(entries)
@@ -94,12 +115,12 @@ impl StateMachine {
 
     async fn own(&self) -> Result<Snapshot, StorageError> {
         let source = OwnState::new(Arc::clone(&self.shared));
-        let state = source.clone();
-        let meta = tokio::task::spawn_blocking(move || state.meta())
-            .await
-            .map_err(io::Error::other)
-            .map_err(|error| StorageIOError::read_snapshot(None, AnyError::new(&error)))?
-            .map_err(|error| StorageIOError::read_snapshot(None, AnyError::new(&error)))?;
+        let meta = || {
+            let state = source.clone();
+            async { tokio::task::spawn_blocking(move || state.meta()).await.map_err(io::Error::other)? }
+        };
+        let meta =
+            self.retry(meta).await.map_err(|error| StorageIOError::read_snapshot(None, AnyError::new(&error)))?;
         Ok(Snapshot { meta, snapshot: Box::new(SnapshotData::Own(Arc::new(source))) })
     }
 }
@@ -118,12 +139,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut entries: Vec<Entry> = entries.into_iter().collect();
+        let mut entries: Arc<[Entry]> = entries.into_iter().collect();
         let count = entries.len();
         let failed = |error| StorageIOError::write_state_machine(AnyError::new(&error));
         loop {
-            match self.writer.apply(entries).await {
-                Err(WriterError::LacksFile { rest }) => entries = self.replace_state(rest).await.map_err(failed)?,
+            match self.retry(|| self.writer.apply(Arc::clone(&entries))).await {
+                Err(WriterError::LacksFile { rest }) => {
+                    entries = self.replace_state(rest).await.map_err(failed)?.into()
+                }
                 applied => return applied.map(|()| vec![Applied; count]).map_err(|error| failed(error).into()),
             }
         }
@@ -153,8 +176,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         };
         let index = meta.last_log_id.map_or(0, |log_id| log_id.index);
         let position = self
-            .writer
-            .install(incoming.path().to_owned(), index)
+            .retry(|| self.writer.install(incoming.path().to_owned(), index))
             .await
             .map_err(|error| failed(AnyError::new(&error)))?;
         if position.last_applied != meta.last_log_id {

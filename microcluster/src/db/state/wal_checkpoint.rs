@@ -6,17 +6,20 @@
 //! resets the WAL.
 
 use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::{Connection, OpenFlags, ffi};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::corruption::means_corruption;
 use super::state_file;
+use super::state_machine::free_bytes;
 use super::writer::WriterError;
 use crate::error::chain;
 
@@ -24,8 +27,8 @@ use crate::error::chain;
 const PAGES_PER_CHECKPOINT: i32 = 4_000;
 /// The writer thread copies up to this many pages itself.
 const PAGES_LEFT_MAX: i32 = 500;
-/// With this many pages in the WAL, read transactions that span calls have to release it.
-const PAGES_PINNED_MAX: i32 = 16_000;
+/// The writer thread's connection waits this long for a lock.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const JOBS_MAX: usize = 4;
 
 enum Job {
@@ -54,10 +57,10 @@ struct Progress {
 
 impl Checkpointer {
     /// Starts the thread, which reports a corrupt file through `corruption`.
-    pub fn start(corruption: watch::Sender<Option<String>>) -> std::io::Result<Checkpointer> {
+    pub fn start(corruption: watch::Sender<Option<String>>) -> io::Result<Checkpointer> {
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
         let progress = Arc::new(Progress::default());
-        let thread = Thread { open: None, progress: Arc::clone(&progress), corruption };
+        let thread = Thread { open: None, progress: Arc::clone(&progress), corruption, is_failing: false };
         let thread =
             std::thread::Builder::new().name("sqlite-checkpoint".to_owned()).spawn(move || thread.run(receiver))?;
         Ok(Checkpointer { running: Mutex::new(Some((jobs, thread))), progress })
@@ -74,32 +77,49 @@ impl Checkpointer {
         }))
     }
 
-    /// Called by the writer thread after each transaction, with its connection.
-    pub fn after_commit(&self, connection: &Connection, path: &Path) -> rusqlite::Result<()> {
+    /// Called by the writer thread after each transaction, with its connection. Fails only if the file is corrupt.
+    pub fn after_commit(&self, connection: &Connection, path: &Path) -> Result<(), WriterError> {
         let progress = &*self.progress;
         if progress.is_nearly_done.swap(false, Ordering::AcqRel) {
-            checkpoint(connection)?;
+            match checkpoint(connection, path) {
+                Err(error) if means_corruption(&error) => return Err(error),
+                Err(error) => tracing::debug!(error = %chain(&error), "the next checkpoint copies the rest"),
+                Ok(_) => {}
+            }
             return Ok(());
         }
-        let (pages, begun_at) = (progress.pages.load(Ordering::Relaxed), progress.begun_at.load(Ordering::Relaxed));
+        let (pages, begun_at) = (self.pages(), progress.begun_at.load(Ordering::Relaxed));
         if pages < begun_at {
             // The WAL has begun again from its start.
             progress.begun_at.store(0, Ordering::Relaxed);
-        } else if pages >= begun_at.saturating_add(PAGES_PER_CHECKPOINT)
-            && !progress.is_running.swap(true, Ordering::AcqRel)
-        {
-            progress.begun_at.store(pages, Ordering::Relaxed);
-            // If the queue is full, the next attempt comes after the same number of pages.
-            if !self.try_send(Job::Checkpoint { path: path.to_owned() }) {
-                progress.is_running.store(false, Ordering::Release);
-            }
+        } else if pages >= begun_at.saturating_add(PAGES_PER_CHECKPOINT) {
+            self.begin(path);
         }
         Ok(())
     }
 
-    /// Whether the WAL has grown far beyond the size at which a checkpoint begins.
-    pub fn is_overdue(&self) -> bool {
-        self.progress.pages.load(Ordering::Relaxed) >= PAGES_PINNED_MAX
+    /// Starts a checkpoint. Returns `false` if one is running, or the thread is busy.
+    pub fn begin(&self, path: &Path) -> bool {
+        if self.progress.is_running.swap(true, Ordering::AcqRel) {
+            return false;
+        }
+        self.progress.begun_at.store(self.pages(), Ordering::Relaxed);
+        // If the queue is full, the next attempt comes after the same number of pages.
+        let is_sent = self.try_send(Job::Checkpoint { path: path.to_owned() });
+        if !is_sent {
+            self.progress.is_running.store(false, Ordering::Release);
+        }
+        is_sent
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.progress.is_running.load(Ordering::Acquire)
+            && self.running.lock().as_ref().is_some_and(|(_, thread)| !thread.is_finished())
+    }
+
+    /// The number of pages in the WAL after the last commit; 0 until the first commit of a new connection.
+    pub fn pages(&self) -> i32 {
+        self.progress.pages.load(Ordering::Relaxed)
     }
 
     /// Brings all committed transactions of the file at `path` onto stable storage.
@@ -142,6 +162,8 @@ struct Thread {
     open: Option<Open>,
     progress: Arc<Progress>,
     corruption: watch::Sender<Option<String>>,
+    /// Whether the last checkpoint has failed, which was logged.
+    is_failing: bool,
 }
 
 /// The open state file.
@@ -157,16 +179,12 @@ impl Thread {
         while let Some(job) = jobs.blocking_recv() {
             match job {
                 Job::Checkpoint { path } => {
-                    if let Err(error) = self.copy_most(&path).inspect_err(|e| self.note_corruption(e)) {
-                        tracing::warn!(error = %chain(&error), "cannot copy the write-ahead log into the state file");
-                    }
+                    let copied = self.copy_most(&path);
+                    self.note(&copied);
                     self.progress.is_running.store(false, Ordering::Release);
                 }
-                Job::Sync { path, done } => {
-                    let synced = self.sync(&path).inspect_err(|e| self.note_corruption(e));
-                    // The receiver is gone if the caller was cancelled.
-                    drop(done.send(synced));
-                }
+                // The receiver is gone if the caller was cancelled.
+                Job::Sync { path, done } => drop(done.send(self.sync(&path))),
                 Job::Close => self.open = None,
             }
         }
@@ -176,7 +194,7 @@ impl Thread {
         let open = self.open(path)?;
         let mut rest = i32::MAX;
         loop {
-            let left = checkpoint(&open.connection)?;
+            let left = checkpoint(&open.connection, path)?;
             if left >= rest {
                 // A read or a snapshot pins the WAL. A later checkpoint continues.
                 return Ok(());
@@ -197,8 +215,13 @@ impl Thread {
     }
 
     fn sync(&mut self, path: &Path) -> Result<(), WriterError> {
-        checkpoint(&self.open(path)?.connection)?;
-        Ok(state_file::sync(path)?)
+        let copied = self.open(path).and_then(|open| checkpoint(&open.connection, path)).map(drop);
+        self.note(&copied);
+        match copied {
+            Err(error) if means_corruption(&error) || is_failed_sync(&error) => Err(error),
+            // What was not copied is in the WAL, and syncing that needs no space.
+            _ => Ok(state_file::sync(path)?),
+        }
     }
 
     fn open(&mut self, path: &Path) -> Result<&Open, WriterError> {
@@ -214,19 +237,54 @@ impl Thread {
         self.open.as_ref().ok_or(WriterError::Ended)
     }
 
-    fn note_corruption(&self, error: &WriterError) {
+    fn note(&mut self, copied: &Result<(), WriterError>) {
+        let was_failing = std::mem::replace(&mut self.is_failing, copied.is_err());
+        let Err(error) = copied else { return };
         if means_corruption(error) {
             self.corruption.send_replace(Some(chain(error)));
+        }
+        if !was_failing {
+            tracing::warn!(error = %chain(error), "cannot copy the write-ahead log into the state file");
         }
     }
 }
 
 /// Copies the pages that no read needs in the WAL, and returns how many are left.
-fn checkpoint(connection: &Connection) -> rusqlite::Result<i32> {
-    connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |row| {
+fn checkpoint(connection: &Connection, path: &Path) -> Result<i32, WriterError> {
+    check_growth(connection, path)?;
+    let left = connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |row| {
         let (in_log, moved): (i32, i32) = (row.get(1)?, row.get(2)?);
         Ok(in_log.saturating_sub(moved))
-    })
+    });
+    Ok(left?)
+}
+
+/// Copies all pages and empties the WAL's file. Returns `false`, without waiting, if another connection prevents that.
+pub(super) fn truncate(connection: &Connection, path: &Path) -> Result<bool, WriterError> {
+    check_growth(connection, path)?;
+    connection.busy_timeout(Duration::ZERO)?;
+    let is_busy = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get::<_, bool>(0));
+    connection.busy_timeout(BUSY_TIMEOUT)?;
+    Ok(!is_busy?)
+}
+
+/// Fails if the disk has no space for the pages that a checkpoint would add to the state file. Such a checkpoint would
+/// free nothing, and would take the space that the Raft log needs.
+pub(super) fn check_growth(connection: &Connection, path: &Path) -> Result<(), WriterError> {
+    let number = |pragma| connection.query_row(pragma, [], |row| row.get(0)).map(i64::cast_unsigned);
+    let growth = (number("PRAGMA page_count")? * number("PRAGMA page_size")?).saturating_sub(state_file::bytes(path));
+    // If the free space is unknown, the checkpoint finds out.
+    match path.parent().and_then(|dir| free_bytes(dir).ok()) {
+        Some(free) if growth > free => {
+            let message = format!("it needs {} MiB more disk space", (growth - free).div_ceil(1 << 20));
+            Err(WriterError::Checkpoint(io::Error::new(io::ErrorKind::StorageFull, message)))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn is_failed_sync(error: &WriterError) -> bool {
+    matches!(error, WriterError::Sqlite(error) if error.sqlite_extended_error_code() == Some(ffi::SQLITE_IOERR_FSYNC))
 }
 
 #[cfg(test)]

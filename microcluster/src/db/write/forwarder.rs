@@ -151,6 +151,10 @@ impl Forwarder {
         if size > REQUEST_BYTES_MAX {
             return Err(Error::TooLarge { what: "the request", size, limit: REQUEST_BYTES_MAX });
         }
+        // The cluster's own writes pass, so that an operator can remove this member.
+        if let Some(shortage) = self.shared.shortage.borrow().as_ref().filter(|_| scope == Scope::User) {
+            return Err(shortage.rejection());
+        }
         // Whether the log has room is for the leader to say.
         if *self.shared.space.borrow() < DiskSpace::Enough && !may_use_reserve(scope, body, DiskSpace::Reserve) {
             return Err(Error::NoRoom { message: NO_SPACE.to_owned() });

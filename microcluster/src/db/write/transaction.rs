@@ -30,8 +30,10 @@ use tokio_util::sync::CancellationToken;
 use super::caller::Caller;
 use super::forwarder::Forwarder;
 use crate::db::entry::{Error, Scope};
+use crate::db::state::activity::Kind;
 use crate::db::state::operation::{Operation, Stopped};
 use crate::db::state::{Level, Shared};
+use crate::db::write::client;
 use connection::{Connections, Session};
 use queue::Queue;
 use run::{Access, Run};
@@ -176,11 +178,12 @@ impl Transactions {
             Ok(Err(_)) => return Err(Error::ShuttingDown),
             Err(_) => return Err(Error::Busy { detail: "too many transactions are running on this member" }),
         };
-        let operation = Arc::new(Operation::new(caller.timeouts.execution));
+        let listing = self.shared.activity.start(Kind::Read, client(), Operation::new(caller.timeouts.execution));
+        let operation = Arc::clone(&listing.operation);
         let (this, body, running) = (Arc::clone(self), Arc::clone(body), Arc::clone(&operation));
         let (scope, permissions) = (caller.scope, caller.permissions.clone());
         let running = self.attempts.run(move || {
-            let (_permit, session) = (permit, Session::default());
+            let (_permit, _listing, session) = (permit, listing, Session::default());
             let ran = session.open(&this.connections, &this.shared, "BEGIN").and_then(|index| {
                 let run = Run::start(&session, &this.shared, &running, scope, permissions, Access::ReadOnly)?;
                 Ok((body(&Transaction::new(&run)), index))

@@ -16,6 +16,7 @@ pub(in crate::cli) fn headline(problems: &[Problem]) -> &'static str {
         Some(Problem::NoQuorum { .. }) => "The cluster has no quorum and cannot accept writes:",
         Some(Problem::NotReached { .. } | Problem::CutOff) => "This member has no quorum and cannot accept writes:",
         Some(Problem::TooManyFullDisks { .. }) => "The cluster is out of disk space and cannot accept writes:",
+        Some(Problem::NoneApplies) => "The cluster cannot apply a committed write, and accepts no others:",
         Some(Problem::NoWrites { .. }) => "The cluster is not accepting writes:",
         Some(Problem::NoneServes) => "No member can serve requests until the upgrade completes:",
         Some(Problem::SlowWrite { .. } | Problem::SlowApply { .. }) => "A slow write is delaying other writes:",

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use microcluster_client::{Client, DaemonReport, MemberProbe, MemberReport, Name, ProbeResult, Timestamp, UserRecord};
+use microcluster_client::{
+    Client, DaemonReport, MemberProbe, MemberReport, Name, ProbeResult, RunningStatement, StatementKind, Timestamp,
+    UserRecord,
+};
 use tokio::task::JoinSet;
 
 use crate::cli::exit_code::one_line;
@@ -43,7 +46,9 @@ impl Survey {
     /// Asks each of these members. Does not look up the names of users.
     pub async fn among(client: &Client, mut report: DaemonReport, members: Vec<MemberReport>) -> Survey {
         // Test writes would only queue behind a slow write, which is reported anyway and may have to be cancelled soon.
-        let probed = if report.slow_writes.is_empty() { &members[..] } else { &[] };
+        // A slow apply may be an attempt of a member with a shortage, which only its probe reports.
+        let is_apply = |write: &RunningStatement| write.kind == StatementKind::Apply;
+        let probed = if report.slow_writes.iter().all(is_apply) { &members[..] } else { &[] };
         let (samples, probes, none_serves) =
             tokio::join!(samples(client, &members), probes(client, probed), none_serves(client, &report));
         // The cause may be a write that was not slow yet when the report was made.

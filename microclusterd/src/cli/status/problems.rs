@@ -6,6 +6,7 @@ mod diagnosis;
 mod disks;
 mod expiry;
 mod probes;
+mod shortages;
 
 pub(in crate::cli) use self::diagnosis::of;
 
@@ -40,6 +41,16 @@ pub(in crate::cli) enum Problem {
     Renewal { member: String, reason: String },
     #[error("Too many disks are full. Free disk space on: {full}")]
     TooManyFullDisks { full: String },
+    #[error(
+        "No voter that can apply the next write has taken over. Give the members below what they need, or move their \
+         state directories to larger machines. To abandon the write instead, run: microctl backup --local FILE, and \
+         bootstrap a new cluster from that file."
+    )]
+    NoneApplies,
+    #[error("{member} cannot apply a committed write: {reason}. It keeps trying.")]
+    Shortage { member: String, reason: String },
+    #[error("The write-ahead log of {member} has grown to {what}")]
+    LargeWal { member: String, what: String },
     #[error("All reachable members are waiting for the upgrade.")]
     NoneServes,
     #[error("A write is holding the write lock: {what}. To cancel it, run: microctl sql --cancel {id}")]
@@ -143,6 +154,7 @@ impl Problem {
                 | Problem::NoWrites { .. }
                 | Problem::NotReached { .. }
                 | Problem::TooManyFullDisks { .. }
+                | Problem::NoneApplies
                 | Problem::NoneServes
         )
     }
@@ -179,6 +191,9 @@ mod tests {
             Problem::Diverged { member: text() },
             Problem::Renewal { member: text(), reason: text() },
             Problem::TooManyFullDisks { full: text() },
+            Problem::NoneApplies,
+            Problem::Shortage { member: text(), reason: text() },
+            Problem::LargeWal { member: text(), what: text() },
             Problem::NoneServes,
             Problem::SlowWrite { what: text(), id: text() },
             Problem::SlowApply { what: text() },

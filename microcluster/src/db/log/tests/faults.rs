@@ -97,8 +97,34 @@ async fn stops_after(operation: Operation, kind: ErrorKind, name: &str) {
 }
 
 #[tokio::test]
-async fn a_full_disk_stops_the_log() {
-    stops_after(Operation::Write, ErrorKind::StorageFull, "cannot write 0000000000000000000").await;
+async fn a_full_disk_only_delays_the_log() {
+    let disk = Disk::default();
+    let log = open(&disk, tiny()).unwrap();
+    for index in 0..60 {
+        for operation in [Operation::Create, Operation::Write] {
+            disk.fail(operation, ErrorKind::StorageFull);
+        }
+        append(&log, 1, index..index + 1).await;
+    }
+    assert!(log.stats().segments > 1);
+    let acknowledged = content(&log).await;
+    disk.fail(Operation::Write, ErrorKind::StorageFull);
+    log.stop_waiting_for_space();
+    assert!(log.clone().save_vote(&Vote::new(2, 1)).await.is_err(), "a shutdown does not wait");
+    log.close().await;
+    drop(log);
+    disk.lose_power(&mut StdRng::seed_from_u64(1));
+    assert_eq!(content(&open(&disk, tiny()).unwrap()).await, acknowledged);
+}
+
+#[tokio::test]
+async fn a_failed_write_stops_the_log() {
+    stops_after(Operation::Write, ErrorKind::Other, "cannot write 0000000000000000000").await;
+}
+
+#[tokio::test]
+async fn a_sync_that_finds_the_disk_full_stops_the_log() {
+    stops_after(Operation::Sync, ErrorKind::StorageFull, "cannot sync 0000000000000000000").await;
 }
 
 #[tokio::test]
@@ -108,7 +134,7 @@ async fn a_failed_sync_stops_the_log() {
 
 #[tokio::test]
 async fn a_segment_that_cannot_be_created_stops_the_log() {
-    stops_after(Operation::Create, ErrorKind::StorageFull, "cannot create 0000000000000000000").await;
+    stops_after(Operation::Create, ErrorKind::Other, "cannot create 0000000000000000000").await;
 }
 
 #[tokio::test]

@@ -12,6 +12,7 @@ use super::disk_space::check_space;
 use crate::db::entry::{IncomingSnapshot, LogId, SnapshotMeta, SnapshotSource};
 use crate::db::state::apply::{ApplyError, Position, read_position};
 use crate::db::state::reader_pool::{Readers, open_read_only};
+use crate::db::state::wal_limit::Holder;
 use crate::db::state::writer::Shared;
 
 /// The number of pages in one step of the copy: 1 MiB.
@@ -56,6 +57,7 @@ impl OwnState {
         dir: &Path,
         read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
     ) -> Result<(SnapshotMeta, IncomingSnapshot, T), SnapshotError> {
+        let _hold = self.0.wal.hold(Holder::Copy);
         let pinned = PinnedSnapshot::take(&self.0.readers)?;
         let size = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size";
         let size: i64 = pinned.read(|connection| connection.query_row(size, [], |row| row.get(0)))?;

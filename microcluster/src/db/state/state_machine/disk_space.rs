@@ -13,8 +13,8 @@ use crate::aligned_timers::due;
 /// takes no writes of clients.
 const RESERVE_BYTES: u64 = 64 << 20;
 /// The member takes writes again from this many free bytes on.
-const ENOUGH_BYTES: u64 = 80 << 20;
-/// With less, the member takes no log entries at all: it would stop at the first one without room.
+pub(crate) const ENOUGH_BYTES: u64 = 80 << 20;
+/// With less, the member takes no log entries at all: Raft would hang at the first one without space.
 const LAST_BYTES: u64 = 16 << 20;
 /// How often the disk is looked at while entries are applied.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -43,7 +43,7 @@ impl DiskSpace {
 }
 
 /// Fails if the disk of `dir` has no room for `needed` bytes and the logs beside them. A member that cannot write its
-/// log would stop.
+/// log would hang.
 pub(crate) fn check_space(dir: &Path, needed: u64) -> Result<(), SnapshotError> {
     let free = free_bytes(dir)?;
     if free < needed.saturating_add(RESERVE_BYTES) {

@@ -226,7 +226,7 @@ impl SequencerTask {
                     "the member that holds the write lock has not renewed it; its transactions are rolled back"
                 );
             }
-            if awaiting == Awaiting::Sql || shared.activity.is_applying() {
+            if awaiting == Awaiting::Sql || shared.activity.is_applying() && !shared.has_shortage() {
                 progress_at = Instant::now();
             }
             let (stalled, limit) = (progress_at.elapsed(), consensus.timings.request);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use microcluster_client::{Member, MemberReport, MemberStatus, Role, RunningStatement, StatementKind, Timestamp};
 
 use super::disks::{disk, has_space};
-use super::{Problem, backups, connectivity, expiry, probes};
+use super::{Problem, backups, connectivity, expiry, probes, shortages};
 use crate::cli::status::details::upgrade;
 use crate::cli::status::evidence::Survey;
 
@@ -19,8 +19,11 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let Survey { report, members, samples, .. } = survey;
     let (status, has_quorum) = (&report.status, connectivity::has_quorum(survey));
     let mut problems = connectivity::of_quorum(survey);
-    problems.extend(report.slow_writes.iter().map(slow_write));
-    if has_quorum && !has_space(members, samples) {
+    problems.extend(shortages::of(survey));
+    // A shortage causes the other symptoms of its member.
+    let is_short = |name: &str| shortages::is_short(survey, name);
+    problems.extend(report.slow_writes.iter().filter(|write| !is_short(&write.member)).map(slow_write));
+    if has_quorum && !problems.contains(&Problem::NoneApplies) && !has_space(members, samples) {
         let full = samples.iter().filter(|(_, sample)| sample.disk_full > 0.0).map(|(name, _)| name.as_str());
         problems.push(Problem::TooManyFullDisks { full: full.collect::<Vec<_>>().join(", ") });
     }
@@ -39,16 +42,18 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let diverged = report.divergences.iter().filter_map(|event| event.member.clone());
     problems.extend(diverged.map(|member| Problem::Diverged { member }));
     for member in members {
-        if member.disk_hangs {
+        if member.disk_hangs && !is_short(member.member.name.as_str()) {
             problems.push(Problem::DiskHangs { member: member.member.name.to_string() });
         }
         problems.extend(connectivity::of_member(survey, member, waits.is_some()));
     }
     let is_told = problems.iter().any(|problem| matches!(problem, Problem::TooManyFullDisks { .. }));
-    let disks = samples.iter().filter(|(_, sample)| !is_told || sample.disk_full == 0.0);
+    let disks =
+        samples.iter().filter(|(name, sample)| !is_short(name.as_str()) && (!is_told || sample.disk_full == 0.0));
     problems.extend(disks.filter_map(|(name, sample)| disk(name, sample)));
+    problems.extend(shortages::large_wals(survey));
     problems.extend(waits.map(|waits| Problem::Upgrade { waits }));
-    if has_quorum && !status.ready && report.upgrade.is_none() {
+    if has_quorum && !status.ready && report.upgrade.is_none() && !is_short(status.name.as_str()) {
         problems.push(Problem::NotStarted);
     }
     let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();

@@ -8,7 +8,7 @@ use super::Problem;
 use super::connectivity::list;
 use crate::cli::status::evidence::Survey;
 
-/// The failed test writes, by reason. Leaves out members whose disk or upgrade is reported as the cause.
+/// The failed test writes, by reason. Leaves out members whose disk, shortage or upgrade is reported as the cause.
 pub(super) fn of_writes(survey: &Survey, is_upgrading: bool) -> Vec<Problem> {
     if survey.members.is_empty() {
         let (members, reason) = (survey.report.status.name.to_string(), "it cannot list the members".to_owned());
@@ -16,7 +16,8 @@ pub(super) fn of_writes(survey: &Survey, is_upgrading: bool) -> Vec<Problem> {
     }
     let is_explained = |MemberReport { member, disk_hangs, .. }: &MemberReport| {
         let is_disk_full = survey.samples.get(&member.name).is_some_and(|sample| sample.disk_full > 0.0);
-        *disk_hangs || is_disk_full || is_upgrading && member.status == MemberStatus::Upgrading
+        let is_short = super::shortages::is_short(survey, member.name.as_str());
+        *disk_hangs || is_disk_full || is_short || is_upgrading && member.status == MemberStatus::Upgrading
     };
     let mut failed: BTreeMap<&String, Vec<&Name>> = BTreeMap::new();
     for MemberReport { member, .. } in survey.members.iter().filter(|report| !is_explained(report)) {
