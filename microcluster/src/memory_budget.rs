@@ -52,8 +52,8 @@ pub(crate) struct Charge {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OverBudget {
     /// The most that the client may hold while the member is otherwise idle.
-    share: usize,
-    limit: usize,
+    pub share: usize,
+    pub limit: usize,
     /// Whether the charge would fit once other requests have finished.
     pub is_temporary: bool,
 }

@@ -1,6 +1,7 @@
 //! Stops a request, its stream and its transactions when the access that admitted it is revoked.
 
 mod abort;
+mod disconnect;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -25,6 +26,7 @@ use crate::state::State;
 use crate::tasks::Tasks;
 
 pub(super) use abort::{cut_off_request, while_valid};
+pub(super) use disconnect::CancelOnDisconnect;
 
 /// Names the credential behind a forwarded request: its fingerprint, and its expiry in Unix seconds.
 const FORWARDED_CREDENTIAL: HeaderName = HeaderName::from_static("microcluster-credential");

@@ -21,7 +21,7 @@ use super::schema_inference::SchemaError;
 use crate::cluster::{Node, schema};
 use crate::db::{
     self, ApplicationFileError, Consistency, Counter, Level, PreparedFile, RestoreParameters, SnapshotError,
-    SqlFileError, Statement, Value, keep_application_tables, level, without_depth_limit,
+    SqlFileError, Statement, Value, keep_application_tables, level,
 };
 use crate::error::{Chain, Error};
 use crate::state::State;
@@ -209,8 +209,9 @@ pub(super) async fn restore_file(
     let fill_and_prepare =
         move || -> Result<_, RestoreError> { Ok((fill(&path)?, prepare(&path, takeover == Takeover::Users)?)) };
     // The task owns the file, so that it is removed only after the work if the caller is cancelled.
-    let (file, prepared) = blocking("restore file", move || (file, without_depth_limit(fill_and_prepare))).await?;
-    let (backup, (prepared, mut access)) = prepared?;
+    let db = node.system_db.clone();
+    let (file, prepared) = blocking("restore file", move || (file, db.prepare_file(fill_and_prepare))).await?;
+    let (backup, (prepared, mut access)) = prepared??;
     let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
     // A dump has no credentials to take over.
     let takes_credentials = if file_level.is_some() { takeover } else { Takeover::Nothing };

@@ -43,6 +43,7 @@ use crate::trust_store::Trust;
 /// Starts a daemon, and returns when it is up.
 pub(super) async fn start(application: Application) -> Result<Handle, StartError> {
     raise_files_max();
+    db::check_hooks().map_err(StartError::invalid)?;
     application.check_lists()?;
     application.settings.budgets.check().map_err(StartError::invalid)?;
     auto_init::cluster_address(&application.settings.unattended)?;

@@ -39,9 +39,9 @@ use super::log::LogStore;
 use super::raft::{Consensus, PeerStream, RecoveryGeneration, Status};
 use super::rpc_server::{self, Service};
 use super::sql::prepare_one;
-use super::state::activity::Kind;
+use super::state::activity::{Kind, Listing};
 use super::state::operation::Operation;
-use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Shared, Shortage, Watch, Writer, level};
+use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Shared, Shortage, Watch, Writer, level, reserve_row};
 use super::timeouts::{Timings, WriteTimeouts};
 use super::write::{Caller, Fence, Forwarder, Transactions, client};
 use crate::tasks;
@@ -180,12 +180,8 @@ impl Database {
             return Err(Error::Forbidden { message: message.to_owned() });
         }
         self.reach(consistency).await?;
-        let (shared, limit) = (Arc::clone(&self.inner.shared), self.inner.timings.read);
         let read = move |reader: &Reader| reader.in_transaction(|connection| Ok(read(connection)?));
-        if self.caller.scope == Scope::User {
-            return self.read_sql_blocking("", move |readers, operation| readers.with_operation(operation, read)).await;
-        }
-        self.inner.reads.blocking(limit, move || shared.readers.with(limit, read)).await
+        self.read_sql_blocking("", move |readers, operation| readers.with_operation(operation, read)).await
     }
 
     /// Runs a query and returns all rows, each converted by `map`. Fast queries run on the calling thread.
@@ -210,7 +206,9 @@ impl Database {
             readers.with_operation(operation, |reader| {
                 reader.restricted(permissions.as_ref(), &text, |text| {
                     let mut statement = prepare_one(reader.connection(), text)?;
-                    let rows = statement.query_map(rusqlite::params_from_iter(&parameters), &map)?;
+                    let rows = statement.query_map(rusqlite::params_from_iter(&parameters), |row| {
+                        reserve_row(row).and_then(|()| map(row))
+                    })?;
                     Ok(rows.collect::<rusqlite::Result<_>>()?)
                 })
             })
@@ -241,7 +239,8 @@ impl Database {
             readers.with_operation(operation, |reader| {
                 reader.restricted(permissions.as_ref(), &text, |text| {
                     let mut statement = prepare_one(reader.connection(), text)?;
-                    Ok(statement.query_row(rusqlite::params_from_iter(&parameters), &map).optional()?)
+                    let map = |row: &rusqlite::Row<'_>| reserve_row(row).and_then(|()| map(row));
+                    Ok(statement.query_row(rusqlite::params_from_iter(&parameters), map).optional()?)
                 })
             })
         })
@@ -367,7 +366,7 @@ impl Database {
         read: impl Fn(&Readers, &Operation) -> Result<T, Error> + Send + Sync + 'static,
     ) -> Result<T, Error> {
         let Inner { reads, shared, .. } = &*self.inner;
-        if let Some(result) = reads.inline(|operation| read(&shared.readers, operation)) {
+        if let Some(result) = reads.inline(&shared.quotas, |operation| read(&shared.readers, operation)) {
             return result;
         }
         // Boxed, so that the future of a quick read stays small.
@@ -391,13 +390,20 @@ impl Database {
         read: impl FnOnce(&Readers, &Operation) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let Inner { reads, shared, timings, .. } = &*self.inner;
-        let (shared, client, sql) = (Arc::clone(shared), client(), sql.to_owned());
-        let read = move || {
-            let listing = shared.activity.start(Kind::Read, client, Operation::new(limit));
-            listing.operation.note_statement(&sql);
-            read(&shared.readers, &listing.operation)
+        // A client's own SQL gets the tag by which a revocation cancels it.
+        let client =
+            if self.is_restricted() { self.caller.check_access().map(|()| self.caller.client())? } else { client() };
+        let start = || {
+            let operation = Operation::new(limit).charged_to(&shared.quotas, self.caller.account());
+            operation.note_statement(sql);
+            match self.caller.scope {
+                // Neither an operator nor the limit of the write-ahead log stops the cluster's own closures.
+                Scope::Core if sql.is_empty() => Listing::hidden(operation),
+                _ => shared.activity.start(Kind::Read, client, operation),
+            }
         };
-        reads.blocking(timings.read, read).await
+        let shared = Arc::clone(shared);
+        reads.blocking(timings.read, start, move |operation| read(&shared.readers, operation)).await
     }
 }
 

@@ -16,6 +16,7 @@ mod recovery_id;
 mod request;
 mod restore_parameters;
 mod script_parameters;
+mod shortage;
 mod size_limits;
 mod snapshot;
 mod statement_result;
@@ -46,6 +47,7 @@ pub(crate) use request::{
 pub use request::{QueryResult, Statement};
 pub use restore_parameters::Counter;
 pub(crate) use restore_parameters::RestoreParameters;
+pub(crate) use shortage::Shortage;
 pub(crate) use size_limits::{PATTERN_BYTES_MAX, REQUEST_BYTES_MAX, RESULT_BYTES_MAX, VALUE_BYTES_MAX};
 pub(crate) use snapshot::{IncomingSnapshot, SnapshotSource};
 pub use statement_result::{Column, Description, StatementResult};

@@ -1,11 +1,13 @@
 //! The database as an application uses it: SQL and closures. Tests of several members are in `members`.
 
+mod budgets;
 mod closures;
 mod crash_safety;
 mod deadlines;
 mod deep_sql;
 mod determinism;
 mod distance;
+mod fault_injection;
 mod frameworks;
 pub(crate) mod harness;
 mod limits;

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use microcluster::axum::http::{HeaderName, HeaderValue};
 use microcluster_client::text::Reader;
 use microcluster_client::{Client, SqlRequest, SqlResult, SqlResultType, SqlResults};
 use serde_json::Value;
@@ -39,6 +40,7 @@ End a statement with a semicolon. All statements in one input run as one transac
 ";
 /// Longer than a read or the wait for the write lock may take, so that the daemon reports the reason for a timeout.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+const CANCEL_ON_DISCONNECT: &str = "microcluster-cancel-on-disconnect";
 /// How long each transaction of a script or an import may run.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -103,6 +105,8 @@ impl Arguments {
         let write_timeout = self.timeout.or(is_load.then_some(LOAD_TIMEOUT));
         // The leader may run a write twice: before it is logged, and when it is applied.
         let client = client.timeout(RESPONSE_TIMEOUT + write_timeout.unwrap_or_default() * 2);
+        // Ctrl-C closes the connection.
+        let client = client.header(HeaderName::from_static(CANCEL_ON_DISCONNECT), HeaderValue::from_static("1"));
         // CSV distinguishes a blob from a string that looks like one.
         let client = if form.format == Format::Csv { client.tagged_text() } else { client };
         let client = &write_timeout.map_or_else(|| client.clone(), |timeout| client.write_timeout(timeout));
@@ -155,7 +159,7 @@ async fn unless_interrupted(running: impl Future<Output = anyhow::Result<()>>) -
     tokio::select! {
         biased;
         Ok(()) = tokio::signal::ctrl_c() => {
-            note("\nInterrupted. The cluster keeps running the statements, so a write may still be committed.");
+            note("\nInterrupted. The statements are cancelled, but a write that had just finished may be committed.");
             None
         }
         outcome = running => Some(outcome),

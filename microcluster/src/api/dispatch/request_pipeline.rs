@@ -16,7 +16,7 @@ use crate::api::context::RequestContext;
 use crate::api::custom_authenticator::Authenticator;
 use crate::api::leader_forwarding;
 use crate::api::member_authentication::find_caller;
-use crate::api::revocation::{Revocation, cut_off_request, while_valid};
+use crate::api::revocation::{CancelOnDisconnect, Revocation, cut_off_request, while_valid};
 use crate::api::route::{Access, AccessCheck, Head, Route, WhileStopping};
 use crate::api::stream_shutdown::{end_when, is_endless};
 use crate::api::user_authentication::{self, Authentication};
@@ -138,13 +138,15 @@ impl PathRoutes {
             }
             _ => Ok(Admitted::Unlimited),
         };
+        let on_disconnect = if route.detached { None } else { CancelOnDisconnect::of(request.headers(), &revocation) };
         let response = match admitted {
-            Ok(slot) if is_revocable => {
+            Ok(slot) if is_revocable || on_disconnect.is_some() => {
                 while_valid(&revocation, route.detached, Box::pin(run(route, context, request, slot))).await
             }
             Ok(slot) => run(route, context, request, slot).await,
             Err(e) => e.into_response(),
         };
+        on_disconnect.into_iter().for_each(CancelOnDisconnect::disarm);
         if !revocation.is_revoked() {
             unread.drain(response.status(), route.body_max).await;
         }

@@ -163,7 +163,9 @@ pub(super) fn routes() -> Vec<Route> {
             .details(
                 "All statements of a request run in one atomic transaction. Integers keep their full 64-bit \
                  precision, and a blob is encoded as the string `x'…'`. With the header `Idempotency-Key`, \
-                 a UUID or `CLIENT:NUMBER`, a retried request returns its first response and does not run again.",
+                 a UUID or `CLIENT:NUMBER`, a retried request returns its first response and does not run again. \
+                 A write continues if its client disconnects, unless the request has the header \
+                 `Microcluster-Cancel-On-Disconnect`.",
             )
             .answers(Success::of::<SqlResults>())
             .fails(403, "The user's SQL permissions do not allow a statement. Nothing was changed.")

@@ -8,16 +8,18 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::{Database, blocking};
+use super::Database;
 use crate::db::entry::Error;
 use crate::db::state::activity::Kind;
 use crate::db::state::operation::Operation;
-use crate::db::state::{Contents, Holder, Shared, dump};
+use crate::db::state::{Contents, Holder, dump};
 use crate::db::write::client;
 use crate::error::chain;
 
 /// How many chunks of a dump may wait for its reader.
-const CHUNKS_MAX: usize = 4;
+const CHUNKS_MAX: usize = 1;
+/// What the list of running statements shows.
+const STATEMENT: &str = ".dump";
 /// How long a chunk may wait.
 const CHUNK_LIMIT: Duration = Duration::from_secs(60);
 /// How often a dump that waits for its reader checks whether it was stopped.
@@ -36,15 +38,13 @@ impl Database {
     /// [`Error::TooLarge`] if the dump exceeds 256 MiB; otherwise the same as [`Database::read`].
     pub async fn dump(&self, schema_only: bool) -> Result<String, Error> {
         self.linearize().await?;
-        let (shared, limit, client) = (Arc::clone(&self.inner.shared), self.inner.timings.read, client());
         let (contents, permissions) =
             (Contents { schema_only, ..Contents::default() }, self.caller.permissions.clone());
-        blocking(move || {
-            listed(&shared, client, limit, |operation| {
-                shared.readers.with_operation(operation, |reader| {
-                    reader.in_transaction(|connection| {
-                        dump::dump(connection, contents.permitted(connection, permissions.as_deref())?)
-                    })
+        let _hold = self.inner.shared.wal.hold(Holder::Dump);
+        self.read_sql_blocking(STATEMENT, move |readers, operation| {
+            readers.with_operation(operation, |reader| {
+                reader.in_transaction(|connection| {
+                    dump::dump(connection, contents.permitted(connection, permissions.as_deref())?)
                 })
             })
         })
@@ -63,34 +63,24 @@ impl Database {
         let last = sender.clone().reserve_owned().await.map_err(|_| Error::ShuttingDown)?;
         let (shared, permissions, client) = (Arc::clone(&self.inner.shared), self.caller.permissions.clone(), client());
         let sink = Sink { sender, last, cancelled: self.inner.cancelled.clone(), runtime: Handle::current() };
+        let operation = Operation::new(DUMP_LIMIT).charged_to(&shared.quotas, self.caller.account());
+        operation.note_statement(STATEMENT);
+        let (hold, listing) = (shared.wal.hold(Holder::Dump), shared.activity.start(Kind::Read, client, operation));
         self.inner.tasks.spawn_blocking(move || {
-            let dumped = listed(&shared, client, DUMP_LIMIT, |operation| {
-                shared.readers.with_new(operation, |reader| {
-                    reader.in_transaction(|connection| {
-                        let contents = contents.permitted(connection, permissions.as_deref())?;
-                        let mut send = |text: &mut String| sink.send(std::mem::take(text), operation);
-                        dump::write_dump(connection, contents, &mut send)
-                    })
+            let dumped = shared.readers.with_new(&listing.operation, |reader| {
+                reader.in_transaction(|connection| {
+                    let contents = contents.permitted(connection, permissions.as_deref())?;
+                    let mut send = |text: &mut String| sink.send(std::mem::take(text), &listing.operation);
+                    dump::write_dump(connection, contents, &mut send)
                 })
             });
+            drop((hold, listing));
             if let Err(error) = dumped {
                 sink.fail(error);
             }
         });
         Ok(receiver)
     }
-}
-
-fn listed<T>(
-    shared: &Shared,
-    client: String,
-    limit: Duration,
-    dump: impl FnOnce(&Operation) -> Result<T, Error>,
-) -> Result<T, Error> {
-    let _hold = shared.wal.hold(Holder::Dump);
-    let listing = shared.activity.start(Kind::Read, client, Operation::new(limit));
-    listing.operation.note_statement(".dump");
-    dump(&listing.operation)
 }
 
 /// Passes chunks to the reader of a dump.

@@ -15,6 +15,7 @@ use crate::db::entry::{Body, Error, RestoreParameters};
 use crate::db::raft::is_majority;
 use crate::db::raft::network::message::RestoreFileStart;
 use crate::db::raft::network::restore_transfer::send_file;
+use crate::db::state::operation::{Operation, TIMEOUT_MAX, without_depth_limit};
 use crate::db::state::{Level, can_read_schema, restore, state_file};
 use crate::tasks::{TaskLost, blocking};
 
@@ -75,6 +76,13 @@ impl Database {
     /// A place for the file of a restore.
     pub(crate) fn restore_file(&self) -> RestoreFile {
         RestoreFile { dir: self.state_dir(), id: random(), is_named: false }
+    }
+
+    /// Runs `work` on a file that is to replace the state, with the budgets and the fault detection of a first run. It
+    /// has no deadline and no depth limit.
+    pub(crate) fn prepare_file<T>(&self, work: impl FnOnce() -> T) -> Result<T, Error> {
+        let operation = Operation::new(TIMEOUT_MAX).charged_to(&self.inner.shared.quotas, None);
+        operation.run(|| without_depth_limit(work)).map_err(|reason| operation.error("the restore", reason))
     }
 
     /// Replaces the application's tables on all members by those of the file. First each member gets the file, then one

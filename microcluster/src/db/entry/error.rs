@@ -121,7 +121,8 @@ pub enum Error {
         /// SQLite's message.
         message: String,
     },
-    /// A member's disk is full except for its reserved space. Nothing was changed. `DELETE` and `DROP` still work.
+    /// The request needs more memory or disk space than a member has for it. Nothing was changed. On a disk that is
+    /// full except for its reserved space, `DELETE` and `DROP` still work.
     #[error("{message}")]
     NoRoom {
         /// The cause and how to resolve it.

@@ -276,9 +276,7 @@ impl From<Failure> for Error {
         match failure {
             Failure::Constraint { unique, message } => Error::Constraint { unique, message },
             Failure::Sql { message } => Error::Sql { message },
-            // From a leader of version 8040838.
-            Failure::Refused { message } if message == NO_SPACE => Error::NoRoom { message },
-            Failure::Refused { message } => Error::Refused { message },
+            Failure::Refused { message } => super::shortage::refusal(message),
             Failure::ResultTooLarge { size, limit } => {
                 Error::TooLarge { what: "the result", size: size as usize, limit: limit as usize }
             }

@@ -103,10 +103,13 @@ impl Value {
     }
 
     pub(crate) fn size(&self) -> usize {
-        match self {
-            Value::Null | Value::Integer(_) | Value::Real(_) => VALUE_BYTES,
-            Value::Text(text) => VALUE_BYTES + text.len(),
-            Value::Blob(bytes) => VALUE_BYTES + bytes.len(),
+        Value::size_of(self.borrowed())
+    }
+
+    pub(crate) fn size_of(value: ValueRef<'_>) -> usize {
+        match value {
+            ValueRef::Null | ValueRef::Integer(_) | ValueRef::Real(_) => VALUE_BYTES,
+            ValueRef::Text(bytes) | ValueRef::Blob(bytes) => VALUE_BYTES + bytes.len(),
         }
     }
 }

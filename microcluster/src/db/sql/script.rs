@@ -3,7 +3,7 @@
 //! All members must split a script identically, so SQLite's own parser determines the statement boundaries.
 
 use rusqlite::fallible_iterator::FallibleIterator;
-use rusqlite::{CachedStatement, Connection, Error, Statement};
+use rusqlite::{CachedStatement, Connection, Error, Statement, ffi};
 
 use super::tokens;
 
@@ -43,7 +43,10 @@ impl Script {
         let length = match &statement {
             None => None,
             // Without parameters, the expanded text is the compiled text.
-            Some(statement) if statement.parameter_count() == 0 => statement.expanded_sql().map(|sql| sql.len()),
+            Some(statement) if statement.parameter_count() == 0 => {
+                let no_memory = || Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_NOMEM), None);
+                Some(statement.expanded_sql().ok_or_else(no_memory)?.len())
+            }
             // Triggers have no parameters, so the first semicolon ends this statement.
             Some(_) => Some(self.length_ahead()),
         };

@@ -60,7 +60,7 @@ struct Listed {
 
 /// Keeps an operation in the list until it is dropped.
 pub(crate) struct Listing {
-    activity: Arc<Activity>,
+    activity: Option<Arc<Activity>>,
     id: u32,
     pub operation: Arc<Operation>,
 }
@@ -76,7 +76,7 @@ impl Activity {
         // Random, so that an id names one operation in the whole cluster.
         let id = std::iter::repeat_with(rand::random).find(|id| !running.contains_key(id)).unwrap_or_default();
         running.insert(id, Listed { kind, client, operation: Arc::clone(&operation), is_reported: false });
-        Listing { activity: Arc::clone(self), id, operation }
+        Listing { activity: Some(Arc::clone(self)), id, operation }
     }
 
     pub fn list(&self) -> Vec<Running> {
@@ -174,14 +174,22 @@ impl Listed {
 }
 
 impl Listing {
+    /// For an operation that is in no list.
+    pub fn hidden(operation: Operation) -> Listing {
+        Listing { activity: None, id: 0, operation: Arc::new(operation) }
+    }
+
     pub fn client(&self) -> String {
-        self.activity.running.lock().get(&self.id).map(|listed| listed.client.clone()).unwrap_or_default()
+        let client = |activity: &Arc<Activity>| Some(activity.running.lock().get(&self.id)?.client.clone());
+        self.activity.as_ref().and_then(client).unwrap_or_default()
     }
 }
 
 impl Drop for Listing {
     fn drop(&mut self) {
-        self.activity.running.lock().remove(&self.id);
+        if let Some(activity) = &self.activity {
+            activity.running.lock().remove(&self.id);
+        }
     }
 }
 

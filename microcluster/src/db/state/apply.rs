@@ -95,6 +95,10 @@ pub(crate) struct Applier {
 impl Applier {
     /// Opens the state file, creating it if it is absent.
     pub fn open(path: &Path) -> Result<Applier, ApplyError> {
+        operation::attempt(|| Applier::try_open(path))
+    }
+
+    fn try_open(path: &Path) -> Result<Applier, ApplyError> {
         let executor = Executor::open(path)?;
         let connection = executor.engine();
         connection.execute_batch(&format!(
@@ -163,8 +167,13 @@ impl Applier {
         request.body.key().map_or(Ok(()), |key| idempotency::remember(&self.executor, key, request.time_ms, outcome))
     }
 
-    /// Applies the entries in order, and returns the outcome of each request.
+    /// Applies the entries in order, and returns the outcome of each request. After an error, call
+    /// [`Applier::reset_connection`].
     pub fn apply(&mut self, entries: &[Entry]) -> Result<Vec<CompletedWrite>, ApplyError> {
+        operation::attempt(|| self.try_apply(entries))
+    }
+
+    fn try_apply(&mut self, entries: &[Entry]) -> Result<Vec<CompletedWrite>, ApplyError> {
         let mut answers = Vec::new();
         let mut rest = entries;
         if let Some(committed) = self.commit_pending(entries.first())? {
@@ -229,7 +238,7 @@ impl Applier {
         self.sessions.save(&self.executor)?;
         let position = self.position_after(decoded.iter().map(|decoded| decoded.entry));
         write_position(&self.executor, &self.position, &position)?;
-        self.executor.engine_execute("COMMIT", [])?;
+        self.executor.commit()?;
         self.position = position;
         Ok(Some(answers))
     }
@@ -297,7 +306,7 @@ impl Applier {
         let position = self.position_after(std::iter::once(entry));
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
         write_position(&self.executor, &self.position, &position)?;
-        self.executor.engine_execute("COMMIT", [])?;
+        self.executor.commit()?;
         self.position = position;
         Ok(())
     }

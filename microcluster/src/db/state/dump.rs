@@ -10,13 +10,16 @@ use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
 use super::authorizer::{BOOKKEEPING_PREFIX, feed_of, is_cluster_table, readable_tables};
-use crate::db::entry::{Error, Permissions};
+use super::operation;
+use crate::db::entry::{Error, Permissions, Value};
 use crate::db::sql::{identifier, tokens};
 
 /// The size limit of a dump in one string. [`write_dump`] has no limit.
 pub(crate) const DUMP_BYTES_MAX: usize = 256 << 20;
 /// The approximate size of the chunks of a dump.
 const CHUNK_BYTES: usize = 64 << 10;
+/// How many chunks are in memory at once: one is written, one waits, and one is sent.
+const CHUNKS_MAX: usize = 3;
 
 /// What a dump contains.
 #[derive(Debug, Clone, Default)]
@@ -73,6 +76,7 @@ pub(super) struct Column {
 pub(crate) fn dump(connection: &Connection, contents: Contents) -> Result<String, Error> {
     let mut whole = String::new();
     write_dump(connection, contents, &mut |text| {
+        operation::reserve(text.len())?;
         whole.push_str(text);
         text.clear();
         if whole.len() > DUMP_BYTES_MAX {
@@ -225,7 +229,12 @@ fn write_rows(connection: &Connection, table: &str, text: &mut String, sink: Sin
     let mut statement = connection.prepare(&sql)?;
     let mut next = 1_i64;
     let mut rows = statement.query([])?;
+    let mut reserved = 0;
     while let Some(row) = rows.next()? {
+        // A blob has two digits for each byte, and several chunks may wait for a slow reader.
+        let bytes = (0..names.len()).map(|index| row.get_ref(index).map(Value::size_of)).sum::<Result<usize, _>>()?;
+        operation::reserve((bytes * 2 * CHUNKS_MAX).saturating_sub(reserved))?;
+        reserved = reserved.max(bytes * 2 * CHUNKS_MAX);
         let number = if rowid.is_some() { row.get::<_, i64>(names.len())? } else { next };
         // The rowid is written only if SQLite itself would choose another one.
         let _ = match rowid.filter(|_| number != next) {

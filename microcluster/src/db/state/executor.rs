@@ -10,7 +10,6 @@ mod permissions;
 mod progress_handler;
 mod request_state;
 mod reserved_names;
-mod resource_errors;
 mod rows;
 mod savepoints;
 mod statements;
@@ -30,21 +29,18 @@ use super::apply::rules;
 use super::authorizer::{Guard, Mode, Rules};
 use super::determinism::{self, Environment, Hazard, clock, with_clock_in_checks};
 use super::operation;
+use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
 use super::step_limits::Work;
 use super::written_tables::{WriteNotes, Written};
 use crate::db::entry::{AccessedTables, Failure, Permissions, QueryResult, Request, Scope};
-use error_classification::{Stop, interrupted};
+use error_classification::Stop;
 use hazards::Rowids;
 use request_state::RequestState;
 
 pub(crate) use closure::{Analysis, ConnectionState};
 pub(crate) use error_classification::{cut, is_of_machine};
 pub(crate) use reserved_names::rejected_key;
-pub(crate) use resource_errors::lacks_memory_or_disk;
-pub(crate) use rows::{Queried, fetch, query};
-
-/// The size of each connection's statement cache.
-pub(crate) const STATEMENTS_CACHED: usize = 128;
+pub(crate) use rows::{Queried, fetch, query, reserve_row};
 
 /// A failure of this machine, which leaves a request without an outcome.
 pub(crate) type MachineError = rusqlite::Error;
@@ -67,8 +63,7 @@ pub(crate) struct Executor {
     rules: Cell<Rules>,
     /// The effects of earlier statements of the running request.
     request_state: RefCell<RequestState>,
-    /// See [`Executor::hold_back`].
-    holds_back: Cell<bool>,
+    cache_size: CacheSize,
     /// The random start of privileged statements, so that the text of a user never matches them in the statement cache.
     nonce: String,
     /// A statement has changed the schema since [`Executor::take_schema_changed`].
@@ -82,7 +77,7 @@ impl Executor {
     /// Opens the file, creating it if it is absent.
     pub fn open(path: &Path) -> rusqlite::Result<Executor> {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        let mut connection = Connection::open_with_flags_and_vfs(path, flags, &*clock::vfs()?)?;
+        let mut connection = clock::open(path, flags)?;
         connection.set_prepared_statement_cache_capacity(STATEMENTS_CACHED);
         // With WAL and synchronous=NORMAL, a power loss may undo the newest transactions, but only as a whole. The log
         // replays them.
@@ -118,7 +113,7 @@ impl Executor {
             reserved: RefCell::default(),
             rules: Cell::new(Rules::Bounded),
             request_state: RefCell::default(),
-            holds_back: Cell::new(false),
+            cache_size: CacheSize::default(),
             nonce,
             schema_changed: Cell::new(false),
             notes: WriteNotes::default(),
@@ -218,6 +213,7 @@ impl Executor {
         request: &Request,
         in_any_order: bool,
     ) -> Result<Result<Vec<QueryResult>, Failure>, MachineError> {
+        let allocated = operation::allocated_bytes();
         self.environment.begin_request(request.time_ms, request.seed);
         self.begin_work(request.scope);
         if self.reserved.borrow().is_none() {
@@ -235,15 +231,40 @@ impl Executor {
                 // A denial comes first, because a violated foreign key reveals what its parent table contains.
                 finished => self.check_schema_changes().and(finished),
             })
-            .and_then(|()| if self.schema_changed.get() { self.check_schema(request.scope) } else { Ok(()) });
+            .and_then(|()| if self.schema_changed.get() { self.check_schema(request.scope) } else { Ok(()) })
+            .and_then(|()| Ok(self.check_growth()?));
         let ran = match ran {
             Ok(()) => Ok(Ok(collected.results)),
             Err(Stop::Failure(failure)) => Ok(Err(failure)),
             Err(Stop::Sqlite(error)) => self.sort(error).map(Err),
         };
         self.end_request()?;
+        self.limit_cache(allocated);
         // SQLite may have turned the interruption into another error, or ignored it.
-        if operation::is_stopped() { Err(interrupted()) } else { ran }
+        operation::check_running().and(ran)
+    }
+
+    /// Commits the open transaction, unless a failure that SQLite has ignored may have changed what it does.
+    pub fn commit(&self) -> rusqlite::Result<()> {
+        operation::check_running()?;
+        self.engine_execute("COMMIT", []).map(drop)
+    }
+
+    /// Stops a first run whose new pages fit into the write-ahead log, but not into the state file as well.
+    fn check_growth(&self) -> rusqlite::Result<()> {
+        if operation::has_spilled() && operation::is_first_run() {
+            let pragma = |name| self.as_engine(|db| db.pragma_query_value(None, name, |row| row.get::<_, u32>(0)));
+            let bytes = u64::from(pragma("page_count")?) * u64::from(pragma("page_size")?);
+            // If the size is unknown, all pages count as new.
+            let present = self.connection.path().and_then(|path| std::fs::metadata(path).ok());
+            operation::require_disk_space(bytes.saturating_sub(present.map_or(0, |file| file.len())));
+        }
+        Ok(())
+    }
+
+    /// See [`CacheSize::limit`].
+    pub fn limit_cache(&self, allocated_before: i64) {
+        self.cache_size.limit(&self.connection, allocated_before);
     }
 
     /// Sets whether the [step limits](super::step_limits) apply to the following requests. Initially they do.

@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::operation::Operation;
+use super::activity::Listing;
+use super::operation::{CancelOnDrop, Operation, Quotas, Stopped};
 use crate::db::entry::Error;
 use crate::fair_share::ClientKey;
 use crate::tasks;
@@ -57,34 +58,43 @@ impl ReadScheduler {
     }
 
     /// Runs `read` on this thread. Returns `None` if it takes too long for that.
-    pub fn inline<T>(&self, read: impl FnOnce(&Operation) -> Result<T, Error>) -> Option<Result<T, Error>> {
+    pub fn inline<T>(
+        &self,
+        quotas: &Arc<Quotas>,
+        read: impl FnOnce(&Operation) -> Result<T, Error>,
+    ) -> Option<Result<T, Error>> {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let now = self.started.elapsed();
         let may_be_long = micros(now) >= self.long_inline_from.load(Ordering::Relaxed);
         let operation = Operation::new(if may_be_long { INLINE_MAX } else { INLINE_ALWAYS });
+        let operation = operation.charged_to(quotas, ClientKey::current());
         let result = read(&operation);
         let took = operation.elapsed();
         if may_be_long && took > INLINE_ALWAYS {
             self.long_inline_from.store(micros(now + took.min(INLINE_MAX) * (1 + INLINE_PAUSE)), Ordering::Relaxed);
         }
-        Some(result).filter(|result| !matches!(result, Err(Error::TooLong { .. })))
+        Some(result).filter(|_| operation.stopped() != Some(Stopped::Deadline))
     }
 
-    /// Runs `read` on a blocking thread. The read of a client waits for its turn, for at most `timeout`. Reads outside
-    /// of requests, such as the cluster's own, do not wait.
+    /// Runs `read` on a blocking thread, as the operation that `start` lists. The read of a client first waits for its
+    /// turn, for at most `timeout`. Reads outside of requests, such as the cluster's own, do not wait. Dropping the
+    /// future cancels the read.
     pub async fn blocking<T: Send + 'static>(
         &self,
         timeout: Duration,
-        read: impl FnOnce() -> Result<T, Error> + Send + 'static,
+        start: impl FnOnce() -> Listing,
+        read: impl FnOnce(&Operation) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let busy = |_| Error::Busy { detail: "too many slow reads are waiting on this member" };
         let turn = match ClientKey::current() {
             Some(client) => tokio::time::timeout(timeout, self.turn(client)).await.map_err(busy)?,
             None => None,
         };
+        let listing = start();
+        let _cancel = CancelOnDrop::new(&listing.operation);
         let read = move || {
-            let _turn = turn;
-            read()
+            let (_turn, listing) = (turn, listing);
+            read(&listing.operation)
         };
         tasks::caught(read).await.unwrap_or_else(|panic| resume_unwind(panic))
     }
@@ -120,7 +130,8 @@ mod tests {
     async fn a_busy_client_waits_and_a_quiet_one_does_not() {
         let (scheduler, busy) = (ReadScheduler::new(2), ClientKey::of("busy"));
         let running = [scheduler.turn(busy).await, scheduler.turn(busy).await];
-        let read = |client, timeout| ClientKey::scope(client, scheduler.blocking(timeout, || Ok(7)));
+        let start = || Listing::hidden(Operation::unlimited());
+        let read = |client, timeout| ClientKey::scope(client, scheduler.blocking(timeout, start, |_| Ok(7)));
         assert!(matches!(read(Some(busy), Duration::from_millis(1)).await, Err(Error::Busy { .. })));
         let mut waiting = Box::pin(read(Some(busy), Duration::from_secs(60)));
         assert!(waiting.as_mut().now_or_never().is_none());
@@ -143,13 +154,14 @@ mod tests {
     #[test]
     fn a_long_inline_read_shortens_the_next_ones() {
         let scheduler = ReadScheduler::new(2);
-        let slow = scheduler.inline(|operation| {
-            while operation.elapsed() < operation.timeout() {}
-            Err::<(), _>(Error::TooLong { what: "the read", limit: operation.timeout() })
+        let quotas = Arc::new(Quotas::new(&Default::default(), "".as_ref()));
+        let slow = scheduler.inline(&quotas, |operation| {
+            while operation.check().is_none() {}
+            Ok(())
         });
         assert!(slow.is_none());
         assert!(scheduler.long_inline_from.load(Ordering::Relaxed) >= 8_000);
         scheduler.long_inline_from.store(u64::MAX, Ordering::Relaxed);
-        assert_eq!(scheduler.inline(|operation| Ok(operation.timeout())).unwrap().unwrap(), INLINE_ALWAYS);
+        assert_eq!(scheduler.inline(&quotas, |operation| Ok(operation.timeout())).unwrap().unwrap(), INLINE_ALWAYS);
     }
 }

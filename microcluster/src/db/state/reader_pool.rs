@@ -4,6 +4,7 @@ mod cached_view;
 mod permissions;
 mod read_transaction;
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -17,8 +18,8 @@ use tokio::sync::{Semaphore, watch};
 use super::apply::read_applied_index;
 use super::authorizer::{Guard, Mode};
 use super::determinism::{self, Deadline, math};
-use super::executor::STATEMENTS_CACHED;
-use super::operation::{self, Operation, Stopped, without_depth_limit};
+use super::operation::{self, Operation, vfs, without_depth_limit};
+use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
 use crate::db::entry::{AccessedTables, Error, Scope, is_corruption};
 use crate::db::sql::Directive;
 use cached_view::CachedView;
@@ -40,6 +41,8 @@ const PAGES_KIB: u32 = 2_000;
 const PAGES_FOR_SORTING_KIB: u32 = 16_000;
 /// How many reads have that memory at once. Hundreds of reads may run.
 const SORTING_MAX: usize = 2;
+/// A read gets that memory only if its client can spare this much: pages, the rows to sort, and as much again.
+const SORTING_BYTES: usize = (PAGES_FOR_SORTING_KIB as usize * 4) << 10;
 
 /// Provides read-only connections to the present state file.
 pub(crate) struct Readers {
@@ -65,6 +68,11 @@ pub(crate) struct Reader {
     connection: Connection,
     guard: Guard,
     generation: u64,
+    cache_size: CacheSize,
+    /// A read has run to its end, so the schema and its statistics are loaded completely.
+    is_initialised: Cell<bool>,
+    /// A stopped read may have left the connection half-initialised. It must be closed.
+    is_spent: Cell<bool>,
 }
 
 impl Readers {
@@ -142,7 +150,7 @@ impl Readers {
         operation: &Operation,
         read: impl FnOnce(&Reader) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        self.run(self.take()?, operation, read)
+        self.run(self.take_for(operation)?, operation, read)
     }
 
     /// As [`Readers::with`], on a new connection.
@@ -151,7 +159,7 @@ impl Readers {
         operation: &Operation,
         read: impl FnOnce(&Reader) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        self.run(self.open()?, operation, read)
+        self.run(self.open_for(operation)?, operation, read)
     }
 
     fn run<T>(
@@ -191,28 +199,28 @@ impl Readers {
         read: impl FnOnce(&Reader) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let limit = operation.timeout();
-        let sorting = self.sorting.try_acquire().ok().filter(|_| limit > QUICK);
+        let sorting =
+            self.sorting.try_acquire().ok().filter(|_| limit > QUICK && operation.has_memory_for(SORTING_BYTES));
         if sorting.is_some() {
             reader.set_page_memory(PAGES_FOR_SORTING_KIB)?;
         }
         reader.guard.set_mode(Mode::Read);
+        let allocated = operation::allocated_bytes();
         let result = operation.run(|| read(reader));
-        if sorting.is_some() {
-            // After an error the connection only keeps more memory.
-            reader.set_page_memory(PAGES_KIB).ok();
-        }
-        if let Err(Error::Damaged { .. }) = &result {
-            self.suspect();
-        }
-        match (result, operation.stopped()) {
-            (Err(Error::Sql { .. } | Error::Refused { .. }), Some(Stopped::Deadline)) => {
-                Err(Error::TooLong { what: "the read", limit })
+        let is_intact = result.is_ok() || reader.is_initialised.get() && operation.is_only_late();
+        reader.is_initialised.set(is_intact);
+        let has_usual_memory = sorting.is_none() || is_intact && reader.set_page_memory(PAGES_KIB).is_ok();
+        reader.is_spent.set(!is_intact || !has_usual_memory);
+        reader.cache_size.limit(&reader.connection, allocated);
+        match result.map_err(|reason| operation.error("the read", reason))? {
+            Err(error @ Error::Damaged { .. }) => {
+                self.suspect();
+                Err(error)
             }
-            (Err(Error::Sql { .. } | Error::Refused { .. }), Some(reason)) => Err(operation.failure(reason).into()),
-            (Err(Error::Sql { .. } | Error::Refused { .. }), None) if reader.guard.was_rejected() => {
+            Err(Error::Sql { .. } | Error::Refused { .. }) if reader.guard.was_rejected() => {
                 Err(Error::Refused { message: reader.guard.take_rejection().unwrap_or_default() })
             }
-            (result, _) => result,
+            result => result,
         }
     }
 
@@ -248,17 +256,26 @@ impl Readers {
         idle.map_or_else(|| self.open(), Ok)
     }
 
+    fn take_for(&self, operation: &Operation) -> Result<Reader, Error> {
+        let idle = self.pool.lock().idle.pop();
+        idle.map_or_else(|| self.open_for(operation), Ok)
+    }
+
+    fn open_for(&self, operation: &Operation) -> Result<Reader, Error> {
+        operation.run(|| self.open()).map_err(|reason| operation.error("the read", reason))?
+    }
+
     fn open(&self) -> Result<Reader, Error> {
         let opened = self.connect(|path| {
             let generation = self.pool.lock().generation;
-            Reader::open(path, generation)
+            operation::attempt(|| Reader::open(path, generation))
         });
-        opened.map_err(Error::from)
+        opened.map_err(operation::explain)
     }
 
     fn put_back(&self, reader: Reader) {
         let mut pool = self.pool.lock();
-        if reader.generation == pool.generation && pool.idle.len() < IDLE_MAX {
+        if reader.generation == pool.generation && !reader.is_spent.get() && pool.idle.len() < IDLE_MAX {
             pool.idle.push(reader);
         }
     }
@@ -276,7 +293,8 @@ impl Reader {
         determinism::bound_values(&connection)?;
         determinism::install_texts(&connection, &Arc::new(Deadline))?;
         let guard = Guard::install(&mut connection)?;
-        Ok(Reader { connection, guard, generation })
+        let (cache_size, is_initialised, is_spent) = Default::default();
+        Ok(Reader { connection, guard, generation, cache_size, is_initialised, is_spent })
     }
 
     /// The connection, for SQL that only reads.
@@ -380,7 +398,7 @@ pub(crate) fn open_read_only(path: &Path) -> rusqlite::Result<Connection> {
 
 /// A connection whose statements cannot write, with any `access` to the file.
 fn open_query_only(path: &Path, access: OpenFlags) -> rusqlite::Result<Connection> {
-    let connection = Connection::open_with_flags(path, access | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
+    let connection = vfs::open(path, access | OpenFlags::SQLITE_OPEN_NO_MUTEX, None)?;
     connection.execute_batch(
         // Reading connections also find the tables that a statement would write, including those of triggers on
         // replaced rows. With a trusted schema, views can use full-text search.

@@ -27,6 +27,7 @@ use rusqlite::{Connection, OptionalExtension};
 use super::apply::{Applier, ApplyError, is_sound, read_position};
 use super::deduplication::Sessions;
 use super::executor::{cut, is_of_machine};
+use super::operation::attempt;
 use super::reader_pool::open_read_only;
 use super::state_file;
 use crate::db::entry::{
@@ -95,7 +96,7 @@ pub(crate) fn apply(
     if !file.exists() {
         return Err(ApplyError::LacksFile { index: entry.log_id.index });
     }
-    match make_state(applier, present, file, entry, &request, restore_parameters) {
+    match attempt(|| make_state(applier, present, file, entry, &request, restore_parameters)) {
         // All members have the same file, so this is the same on each.
         Err(ApplyError::Sqlite(error)) if !is_of_machine(&error) => {
             if is_corruption(&error) && !is_sound(&Connection::open(file)?)? {

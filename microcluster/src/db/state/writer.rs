@@ -17,6 +17,7 @@ use super::apply::{Applier, ApplyError, Candidate, Position};
 use super::budgets::Budgets;
 use super::digest::{Digest, Digests};
 use super::file_lock::FileLock;
+use super::operation::Quotas;
 use super::reader_pool::Readers;
 use super::recovery_history::recoveries;
 use super::shortage::{Panicked, Shortage};
@@ -40,6 +41,7 @@ const VERSION_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// What the writer thread shares with the rest of the database.
 pub(crate) struct Shared {
     pub budgets: Budgets,
+    pub quotas: Arc<Quotas>,
     pub waiters: Waiters,
     pub readers: Readers,
     pub gate: FileLock,
@@ -175,6 +177,7 @@ impl Writer {
         let applied = position.last_applied.map_or(0, |log_id| log_id.index);
         let corruption = watch::Sender::new(None);
         let shared = Arc::new(Shared {
+            quotas: Arc::new(Quotas::new(&budgets, dir)),
             budgets,
             waiters: Waiters::default(),
             readers: Readers::new(path.clone(), corruption.clone()),

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
+use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use crate::db::entry::AccessedTables;
@@ -23,7 +24,8 @@ pub(crate) struct Written {
 /// remembered for the statements in its cache.
 #[derive(Debug, Default)]
 pub(crate) struct WriteNotes {
-    statements: RefCell<HashMap<String, Arc<[Arc<str>]>>>,
+    /// By a hash of the text, which may have megabytes.
+    statements: RefCell<HashMap<u64, Arc<[Arc<str>]>>>,
     written: RefCell<Written>,
 }
 
@@ -32,6 +34,7 @@ impl WriteNotes {
     pub fn note(&self, sql: &str, touched: AccessedTables) {
         let mut written = self.written.borrow_mut();
         let mut statements = self.statements.borrow_mut();
+        let hash = statements.hasher().hash_one(sql);
         if touched.schema {
             // Statements may have other triggers and foreign keys from now on.
             statements.clear();
@@ -44,12 +47,12 @@ impl WriteNotes {
             }
             // Adds to the known tables, because a full-text table compiles each of its own statements when it first
             // needs it.
-            let known = statements.get(sql).into_iter().flat_map(|tables| tables.iter().cloned());
+            let known = statements.get(&hash).into_iter().flat_map(|tables| tables.iter().cloned());
             let tables: BTreeSet<Arc<str>> =
                 known.chain(touched.writes.iter().map(|table| table.to_lowercase().into())).collect();
-            statements.insert(sql.to_owned(), tables.into_iter().collect());
+            statements.insert(hash, tables.into_iter().collect());
         }
-        match statements.get(sql) {
+        match statements.get(&hash) {
             Some(tables) => written.tables.extend(tables.iter().cloned()),
             None => written.everything = true,
         }

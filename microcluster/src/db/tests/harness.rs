@@ -14,8 +14,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 
 use super::simulated_network::Links;
 use crate::db::{
-    Consistency, Database, Level, NodeId, OpenError, Options, Peer, PeerConnector, PeerStream, Timings, Verdict,
-    WriteTimeouts,
+    Budgets, Consistency, Database, Level, NodeId, OpenError, Options, Peer, PeerConnector, PeerStream, Timings,
+    Verdict, WriteTimeouts,
 };
 
 pub const DEADLINE: Duration = Duration::from_secs(60);
@@ -115,6 +115,7 @@ pub struct Cluster {
     net: Arc<Net>,
     dirs: BTreeMap<NodeId, TempDir>,
     level: u64,
+    budgets: fn() -> Budgets,
 }
 
 pub fn address(id: NodeId) -> String {
@@ -162,16 +163,27 @@ impl Cluster {
 
     /// A cluster whose own tables have this version.
     pub async fn at_level(size: u64, level: u64) -> Cluster {
-        Cluster::form(size, level, Net::default()).await
+        Cluster::form(size, level, Net::default(), Budgets::default).await
+    }
+
+    /// A cluster whose members each have these budgets.
+    pub async fn with_budgets(size: u64, budgets: fn() -> Budgets) -> Cluster {
+        Cluster::form(size, Level::FRAMEWORKS, Net::default(), budgets).await
     }
 
     /// A cluster on a simulated network.
     pub(super) async fn on(size: u64, links: &Arc<Links>) -> Cluster {
-        Cluster::form(size, Level::FRAMEWORKS, Net { links: Some(Arc::clone(links)), ..Net::default() }).await
+        Cluster::form(
+            size,
+            Level::FRAMEWORKS,
+            Net { links: Some(Arc::clone(links)), ..Net::default() },
+            Budgets::default,
+        )
+        .await
     }
 
-    async fn form(size: u64, level: u64, net: Net) -> Cluster {
-        let mut cluster = Cluster { net: Arc::new(net), dirs: BTreeMap::new(), level };
+    async fn form(size: u64, level: u64, net: Net, budgets: fn() -> Budgets) -> Cluster {
+        let mut cluster = Cluster { net: Arc::new(net), dirs: BTreeMap::new(), level, budgets };
         for id in 1..=size {
             cluster.dirs.insert(id, tempfile::tempdir().unwrap());
             cluster.start(id).await;
@@ -203,7 +215,7 @@ impl Cluster {
             node_id: id,
             connector: Arc::new(Connector { from: address(id), net: Arc::clone(&self.net) }),
             internal_schema,
-            budgets: Default::default(),
+            budgets: (self.budgets)(),
             timings: Timings {
                 request: Duration::from_secs(6),
                 // On a busy machine, a test may pause for longer than the default.

@@ -7,6 +7,7 @@ use super::fencing::Fence;
 use crate::db::entry::{Body, Error, Permissions, Scope, Terms};
 use crate::db::state::activity::tagged;
 use crate::db::timeouts::WriteTimeouts;
+use crate::fair_share::ClientKey;
 
 tokio::task_local! {
     static CLIENT: Arc<dyn Display + Send + Sync>;
@@ -46,6 +47,11 @@ impl Caller {
             (client, None) if client.is_empty() && self.scope == Scope::Core => "the cluster".to_owned(),
             (client, None) => client,
         }
+    }
+
+    /// The client whose share of the budgets the current task uses. The cluster's own writes may use all of them.
+    pub fn account(&self) -> Option<ClientKey> {
+        ClientKey::current().filter(|_| self.scope == Scope::User)
     }
 
     pub fn terms(&self) -> Terms {

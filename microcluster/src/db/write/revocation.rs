@@ -34,7 +34,7 @@ impl RevocableWrites {
 
 impl Caller {
     /// Admits a new write of the current task, unless its client's access was revoked.
-    pub(super) fn check_access(&self) -> Result<(), Error> {
+    pub(in crate::db) fn check_access(&self) -> Result<(), Error> {
         let is_revoked = |writes: &Arc<RevocableWrites>| {
             // In this order, so that a concurrent revocation either is seen here or finds the tag.
             writes.tag.get_or_init(rand::random);

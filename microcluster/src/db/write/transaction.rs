@@ -31,7 +31,7 @@ use super::caller::Caller;
 use super::forwarder::Forwarder;
 use crate::db::entry::{Error, Scope};
 use crate::db::state::activity::Kind;
-use crate::db::state::operation::{Operation, Stopped};
+use crate::db::state::operation::{CancelOnDrop, Operation, Stopped};
 use crate::db::state::{Level, Shared};
 use crate::db::write::client;
 use connection::{Connections, Session};
@@ -178,8 +178,10 @@ impl Transactions {
             Ok(Err(_)) => return Err(Error::ShuttingDown),
             Err(_) => return Err(Error::Busy { detail: "too many transactions are running on this member" }),
         };
-        let listing = self.shared.activity.start(Kind::Read, client(), Operation::new(caller.timeouts.execution));
+        let operation = Operation::new(caller.timeouts.execution).charged_to(&self.shared.quotas, caller.account());
+        let listing = self.shared.activity.start(Kind::Read, client(), operation);
         let operation = Arc::clone(&listing.operation);
+        let _cancel = CancelOnDrop::new(&operation);
         let (this, body, running) = (Arc::clone(self), Arc::clone(body), Arc::clone(&operation));
         let (scope, permissions) = (caller.scope, caller.permissions.clone());
         let running = self.attempts.run(move || {

@@ -1,7 +1,7 @@
 //! Executes plain writes on the leader's latest state, under their deadlines, before they are proposed to Raft.
 //!
-//! A request that is stopped, panics or would differ between members is replaced by its rejection, so its SQL never
-//! reaches the log. An SQL error is an outcome like any other, and is logged.
+//! Only a complete run is logged: one that succeeds, or fails with an SQL error that every member would report. Any
+//! other request is replaced by its rejection, so its SQL never reaches the log.
 //!
 //! Only this run enforces a restricted client's permissions. Its SQL is therefore logged only if all of it has run
 //! without an error, and any failure is logged as a rejection.
@@ -20,13 +20,14 @@ use super::isolated::catch_panic;
 use super::position::write_position;
 use super::{Applier, ApplyError, Place, Position, RESET};
 use crate::db::entry::{
-    Batch, Body, Command, CompletedWrite, Entry, Execution, Failure, LogId, NodeId, Outcome, Request,
+    Batch, Body, Command, CompletedWrite, Entry, Execution, Failure, LogId, NodeId, Outcome, Request, Scope,
 };
-use crate::db::state::activity::{Activity, Kind};
+use crate::db::state::activity::{Activity, Kind, Listing};
+use crate::db::state::corruption::means_corruption;
 use crate::db::state::determinism::Hazard;
 use crate::db::state::executor::cut;
-use crate::db::state::operation::Operation;
-use crate::error::chain;
+use crate::db::state::operation::{self, Operation, Quotas, Stopped};
+use crate::fair_share::ClientKey;
 
 /// No further request joins a batch that has run for this long, so that waiting transactions get their turn.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(50);
@@ -63,9 +64,26 @@ impl Applier {
     /// candidates to `propose`.
     pub fn execute_first(
         &mut self,
+        candidates: VecDeque<Candidate>,
+        leader: (u64, NodeId),
+        (activity, quotas): (&Arc<Activity>, &Arc<Quotas>),
+        propose: impl FnOnce(Command, VecDeque<Candidate>),
+    ) -> Result<(), ApplyError> {
+        let start = |candidate: &mut Candidate| {
+            // One write runs at a time, so all clients can share one account.
+            let account = (candidate.request.scope == Scope::User).then(|| ClientKey::of("plain writes"));
+            let operation = Operation::new(candidate.timeout).charged_to(quotas, account);
+            activity.start(Kind::Write, std::mem::take(&mut candidate.client), operation)
+        };
+        let batch = Operation::unlimited().charged_to(quotas, None);
+        batch.enter(|| operation::attempt(|| self.execute_batch(candidates, leader, start, propose)))
+    }
+
+    fn execute_batch(
+        &mut self,
         mut candidates: VecDeque<Candidate>,
         (term, node_id): (u64, NodeId),
-        activity: &Arc<Activity>,
+        start: impl Fn(&mut Candidate) -> Listing,
         propose: impl FnOnce(Command, VecDeque<Candidate>),
     ) -> Result<(), ApplyError> {
         self.discard_pending()?;
@@ -76,8 +94,10 @@ impl Applier {
         let (mut requests, mut answers, started) = (Vec::new(), Vec::new(), Instant::now());
         let mut is_kept = true;
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
-        while let Some(Candidate { mut request, client, timeout }) = candidates.pop_front() {
-            let listing = activity.start(Kind::Write, client, Operation::new(timeout));
+        operation::check_running()?;
+        while let Some(mut candidate) = candidates.pop_front() {
+            let listing = start(&mut candidate);
+            let Candidate { mut request, timeout, .. } = candidate;
             let (ran, is_isolated) = self.try_request(&request, place, requests.is_empty(), &listing.operation)?;
             execution.is_isolated = is_isolated;
             match ran {
@@ -89,6 +109,9 @@ impl Applier {
                     break;
                 }
                 Ran::Rejected(failure) => (is_kept, *request.body.sql_mut()) = (false, Body::Rejected(failure)),
+            }
+            if listing.operation.stopped().is_some_and(Stopped::is_shortage) {
+                self.free_key(&mut request, &requests)?;
             }
             if request.body.permissions().is_some() {
                 if let Some(failure) = self.restricted_failure.take() {
@@ -103,6 +126,7 @@ impl Applier {
                 break;
             }
         }
+        operation::check_running()?;
         let command = Batch { requests }.encode_executed(execution)?;
         propose(command.clone(), candidates);
 
@@ -131,9 +155,10 @@ impl Applier {
         let Some(Pending { position, answers, .. }) = self.pending.take_if(is_proposed) else {
             return self.discard_pending().map(|()| None);
         };
-        if let Err(error) = self.executor.engine_execute("COMMIT", []) {
+        if let Err(error) = self.executor.commit() {
             // Applying the entry again finds out whether a request or this machine is at fault.
             tracing::debug!(%error, "cannot commit the executed entry");
+            operation::check_running()?;
             return self.reopen().map(|()| None);
         }
         self.position = position;
@@ -145,7 +170,7 @@ impl Applier {
         if self.pending.take().is_some() { self.roll_back() } else { Ok(()) }
     }
 
-    /// Restores a usable connection after an error of [`Applier::execute_first`].
+    /// Restores a usable connection after an error.
     pub fn reset_connection(&mut self) -> Result<(), ApplyError> {
         self.group_ended_by = None;
         self.reopen()
@@ -161,31 +186,58 @@ impl Applier {
     ) -> Result<(Ran, bool), ApplyError> {
         self.executor.clear_hazard();
         self.restricted_failure = None;
-        let ran = operation.run(|| catch_panic(|| self.run_request(request, place, is_first)));
-        let ran = match (ran, operation.stopped()) {
-            (_, Some(reason)) => Ran::Rejected(operation.failure(reason)),
-            (Err(error @ ApplyError::Panicked { .. }), None) => {
-                Ran::Rejected(Failure::Sql { message: cut(error.to_string()) })
+        let mut ran = self.run_under(operation, |applier| applier.run_request(request, place, is_first));
+        if let Ok(Err(error)) = &ran
+            && error.is_index_corrupt()
+        {
+            // Each member repairs its indexes when it applies the request, and then runs it again.
+            self.reopen()?;
+            if !is_first {
+                return Ok((Ran::NotFirst, false));
             }
-            (Err(error), None) if request.body.permissions().is_some() => {
-                Ran::Rejected(Failure::Sql { message: cut(chain(&error)) })
+            ran = self.run_under(operation, |applier| {
+                applier.executor.engine_execute("BEGIN IMMEDIATE", [])?;
+                applier.repair_indexes(error)?;
+                applier.run_request(request, place, true).map(|_| Ran::Last)
+            });
+        }
+        let failure = match ran {
+            Ok(Ok((ran, None))) => return Ok((ran, false)),
+            Ok(Ok((_, Some(Hazard::Random(message))))) => {
+                return Ok((Ran::Rejected(Failure::Refused { message: cut(message) }), false));
             }
-            // When the entry is applied, each member finds out whether the request or its own machine is at fault.
-            (Err(error), None) => {
-                tracing::debug!(error = %chain(&error), "a request failed before it was logged");
-                Ran::Last
+            Ok(Ok((_, Some(Hazard::ConnectionState)))) => {
+                return Ok(if is_first { (Ran::Last, true) } else { (Ran::NotFirst, false) });
             }
-            (Ok(ran), None) => {
-                return Ok(match self.executor.take_hazard() {
-                    None => (ran, false),
-                    Some(Hazard::Random(message)) => (Ran::Rejected(Failure::Refused { message: cut(message) }), false),
-                    Some(Hazard::ConnectionState) if is_first => (Ran::Last, true),
-                    Some(Hazard::ConnectionState) => (Ran::NotFirst, false),
-                });
+            Err(reason) => operation.failure(reason),
+            // Fails if this member's file is corrupt. The check reads the whole file, so a restricted client skips it.
+            Ok(Err(error)) if means_corruption(&error) && request.body.permissions().is_none() => {
+                self.failure_for(request, error)?
             }
+            Ok(Err(error)) => Failure::Sql { message: cut(error.into_cause()) },
         };
         self.reopen()?;
-        Ok((ran, false))
+        Ok((Ran::Rejected(failure), false))
+    }
+
+    /// Also returns the worst hazard of the statements.
+    fn run_under(
+        &mut self,
+        operation: &Operation,
+        run: impl FnOnce(&mut Applier) -> Result<Ran, ApplyError>,
+    ) -> Result<Result<(Ran, Option<Hazard>), ApplyError>, Stopped> {
+        operation.run(|| catch_panic(|| Ok((run(self)?, self.executor.take_hazard()))))
+    }
+
+    /// Removes the idempotency key from a request that was rejected for a shortage, so that a retry runs again. A key
+    /// that was used before stays, because the caller must get that outcome.
+    fn free_key(&self, request: &mut Request, earlier: &[Request]) -> Result<(), ApplyError> {
+        let Some(key) = request.body.key() else { return Ok(()) };
+        let is_in_batch = earlier.iter().filter_map(|other| other.body.key()).any(|other| other.name == key.name);
+        if !is_in_batch && self.outcome_of_retry(request)?.is_none() {
+            request.body = request.body.sql().clone();
+        }
+        Ok(())
     }
 
     /// Runs every attempt that applying the request would make.

@@ -2,7 +2,7 @@
 //!
 //! If a request fails on every member, its changes are rolled back and the caller gets the error. A member that stopped
 //! on such an error would crash-loop on the same log entry. An error therefore becomes the request's outcome once it
-//! recurs on a new connection, and only machine-specific errors stop this member.
+//! recurs on a new connection, and only machine-specific errors are returned.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,7 +11,7 @@ use rusqlite::Connection;
 
 use super::{Applier, ApplyError, Place, RESET, rolled_back};
 use crate::db::entry::{CompletedWrite, Entry, Failure, Outcome, Request, is_corruption};
-use crate::db::state::executor::{cut, is_of_machine, lacks_memory_or_disk};
+use crate::db::state::executor::{cut, is_of_machine};
 use crate::db::state::operation;
 use crate::db::state::schema_copy::SchemaCopy;
 use crate::error::chain;
@@ -33,12 +33,10 @@ impl Applier {
             Err(error) if operation::is_stopped() => return Err(error),
             Err(error) => error,
         };
-        self.prepare_retry(&error)?;
+        self.reopen()?;
+        self.repair_indexes(&error)?;
         match catch_panic(|| self.run_alone(request, place)) {
-            Ok(outcome) => {
-                self.executor.hold_back(false)?;
-                Ok(outcome)
-            }
+            Ok(outcome) => Ok(outcome),
             Err(error) if operation::is_stopped() => Err(error),
             Err(error) => {
                 let failure = self.failure_for(request, error)?;
@@ -90,8 +88,8 @@ impl Applier {
         let outcome = Outcome::Done(results);
         self.remember(request, place.log_id.index, &outcome)?;
         self.sessions.save(&self.executor)?;
-        match self.executor.engine_execute("COMMIT", []) {
-            Ok(_) => Ok(Ok(outcome)),
+        match self.executor.commit() {
+            Ok(()) => Ok(Ok(outcome)),
             // A deferred foreign key.
             Err(error) if is_constraint(&error) => {
                 Ok(Err(Failure::Constraint { unique: false, message: error.to_string() }))
@@ -106,21 +104,15 @@ impl Applier {
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
         self.remember(request, index, &outcome)?;
         self.sessions.save(&self.executor)?;
-        self.executor.engine_execute("COMMIT", [])?;
+        self.executor.commit()?;
         Ok(outcome)
     }
 
-    /// Opens the file anew after an error, and removes what else can have caused it.
-    fn prepare_retry(&mut self, error: &ApplyError) -> Result<(), ApplyError> {
-        self.reopen()?;
-        let ApplyError::Sqlite(error) = error else { return Ok(()) };
-        if lacks_memory_or_disk(error) {
-            self.executor.hold_back(true)?;
-        }
-        // SQLite accepts an index whose condition changes its value later, for example with a new column. Such an index
-        // is wrong on every member. REINDEX also repairs an index that a disk has corrupted.
-        if is_index_corrupt(error) {
-            tracing::warn!(%error, "an index does not match its table; rebuilding all indexes");
+    /// SQLite accepts an index whose condition changes its value later, for example with a new column. Such an index is
+    /// wrong on every member. `REINDEX` also repairs an index that a disk has corrupted.
+    pub(super) fn repair_indexes(&mut self, error: &ApplyError) -> Result<(), ApplyError> {
+        if error.is_index_corrupt() {
+            tracing::warn!(error = %chain(error), "an index does not match its table; rebuilding all indexes");
             match self.executor.engine_execute("REINDEX", []) {
                 Err(error) if !is_constraint(&error) => return Err(error.into()),
                 _ => {}
@@ -131,10 +123,10 @@ impl Applier {
 
     /// The failure of a request that ended with an error on a newly opened connection; the error itself if this machine
     /// may have caused it.
-    fn failure_for(&mut self, request: &Request, error: ApplyError) -> Result<Failure, ApplyError> {
+    pub(super) fn failure_for(&mut self, request: &Request, error: ApplyError) -> Result<Failure, ApplyError> {
         let message = match &error {
             ApplyError::Panicked { .. } => error.to_string(),
-            ApplyError::Sqlite(error) if is_index_corrupt(error) => {
+            error if error.is_index_corrupt() => {
                 "an index does not fit its table: its condition has another value by now".to_owned()
             }
             ApplyError::Sqlite(source) if is_corruption(source) => {
@@ -146,7 +138,7 @@ impl Applier {
             ApplyError::Sqlite(error) if !is_of_machine(error) => error.to_string(),
             _ => return Err(error),
         };
-        tracing::warn!(error = %chain(&error), "a request also failed on a new connection; it has no effect");
+        tracing::warn!(error = %chain(&error), "a request failed with an unexpected error; it has no effect");
         Ok(Failure::Sql { message: cut(message) })
     }
 
@@ -193,9 +185,17 @@ fn message_of(panic: &(dyn Any + Send)) -> &str {
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("without a message")
 }
 
-/// Whether an index lacks a row of its table.
-fn is_index_corrupt(error: &rusqlite::Error) -> bool {
-    error.sqlite_extended_error_code() == Some(rusqlite::ffi::SQLITE_CORRUPT_INDEX)
+impl ApplyError {
+    /// The message for the client whose request has caused the error.
+    pub(super) fn into_cause(self) -> String {
+        if let ApplyError::Sqlite(error) = self { error.to_string() } else { chain(&self) }
+    }
+
+    /// Whether an index lacks a row of its table.
+    pub(super) fn is_index_corrupt(&self) -> bool {
+        let code = Some(rusqlite::ffi::SQLITE_CORRUPT_INDEX);
+        matches!(self, ApplyError::Sqlite(error) if error.sqlite_extended_error_code() == code)
+    }
 }
 
 fn is_constraint(error: &rusqlite::Error) -> bool {

@@ -1,19 +1,20 @@
 //! Controls the time and time zone that SQLite's built-in date functions see during writes.
 //!
-//! SQLite gets the time from the connection's VFS. Write connections use a copy of the default VFS whose clock returns
-//! the request's timestamp. The time zone is machine-specific, so this module detects statements that use it, and they
+//! SQLite gets the time from the connection's VFS. Write connections use a VFS whose clock returns the request's
+//! timestamp. The time zone is machine-specific, so this module detects statements that use it, and they
 //! are rejected.
 
-// SQLite's interface for file systems and its test control use raw pointers. By SQLite's documentation, a registered
-// VFS must live until the process ends, and the pointers that a callback gets are valid during the call.
+// SQLite's callbacks use raw pointers. By its documentation, they are valid during the call.
 #![allow(unsafe_code)]
 
 use std::cell::Cell;
-use std::ffi::{CStr, CString, c_int, c_void};
+use std::ffi::{c_int, c_void};
+use std::path::Path;
 use std::sync::Once;
 
-use parking_lot::Mutex;
-use rusqlite::{Error, Result, ffi};
+use rusqlite::{Connection, OpenFlags, Result, ffi};
+
+use crate::db::state::operation::vfs;
 
 /// The beginning of 1970 in SQLite's calendar.
 const YEAR_1970_MS: i64 = 210_866_760_000_000;
@@ -26,7 +27,7 @@ thread_local! {
 }
 
 /// Called before SQLite compiles or runs a statement on this thread.
-pub(super) fn begin_statement(time_ms: i64) {
+pub(in crate::db::state) fn begin_statement(time_ms: i64) {
     TIME_MS.set(time_ms);
     IS_TIME_READ.set(false);
     IS_ZONE_READ.set(false);
@@ -38,7 +39,7 @@ pub(super) fn is_time_read() -> bool {
 }
 
 /// Whether SQLite has converted a time zone since the statement began.
-pub(super) fn is_zone_read() -> bool {
+pub(in crate::db::state) fn is_zone_read() -> bool {
     IS_ZONE_READ.get()
 }
 
@@ -48,33 +49,15 @@ pub(super) fn julian_day() -> f64 {
     TIME_MS.get().saturating_add(YEAR_1970_MS) as f64 / 86_400_000.0
 }
 
-/// The name of a VFS that is the present default one, with the clock of the request.
-pub(in crate::db::state) fn vfs() -> Result<CString> {
-    static REGISTRATION: Mutex<()> = Mutex::new(());
+/// Opens a connection with the clock of the request.
+pub(in crate::db::state) fn open(path: &Path, flags: OpenFlags) -> Result<Connection> {
     static LOCAL_TIME: Once = Once::new();
-    let failed = || Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_ERROR), Some("SQLite has no VFS".to_owned()));
-    let _registration = REGISTRATION.lock();
-    let default = unsafe { ffi::sqlite3_vfs_find(std::ptr::null()) };
-    if default.is_null() {
-        return Err(failed());
-    }
+    let connection = vfs::open(path, flags, Some(time))?;
     LOCAL_TIME.call_once(|| {
         // The value 2 stands for a function of the program in place of that of the C library.
         unsafe { ffi::sqlite3_test_control(ffi::SQLITE_TESTCTRL_LOCALTIME_FAULT, 2 as c_int, local_time as LocalTime) };
     });
-    let mut name = unsafe { CStr::from_ptr((*default).zName) }.to_bytes().to_vec();
-    name.extend_from_slice(b"-with-request-time");
-    let name = CString::new(name)?;
-    if unsafe { ffi::sqlite3_vfs_find(name.as_ptr()) }.is_null() {
-        let mut vfs = unsafe { *default };
-        vfs.pNext = std::ptr::null_mut();
-        vfs.zName = name.clone().into_raw();
-        vfs.xCurrentTimeInt64 = Some(time);
-        if unsafe { ffi::sqlite3_vfs_register(Box::leak(Box::new(vfs)), 0) } != ffi::SQLITE_OK {
-            return Err(failed());
-        }
-    }
-    Ok(name)
+    Ok(connection)
 }
 
 unsafe extern "C" fn time(_: *mut ffi::sqlite3_vfs, out: *mut i64) -> c_int {

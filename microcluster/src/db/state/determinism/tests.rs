@@ -10,8 +10,7 @@ use crate::db::state::executor::time_zones::names_time_zone;
 const RULES: [Rules; 2] = [Rules::Sqlite, Rules::Bounded];
 
 fn connection(rules: Rules, time_ms: i64, seed: u64) -> (Connection, Arc<Environment>) {
-    let connection =
-        Connection::open_with_flags_and_vfs(":memory:", OpenFlags::default(), &*clock::vfs().unwrap()).unwrap();
+    let connection = clock::open(":memory:".as_ref(), OpenFlags::default()).unwrap();
     let environment = Arc::new(Environment::default());
     install(&connection, &environment, &Arc::default()).unwrap();
     set_rules(&connection, &environment, rules).unwrap();

@@ -16,6 +16,7 @@ use crate::db::sql::{Directive, Script, expect_one, prepare_one};
 use crate::db::state::apply::RESET;
 use crate::db::state::authorizer::{Mode, Rules};
 use crate::db::state::determinism::Hazard;
+use crate::db::state::operation::{self, Stopped};
 
 /// Sets the result of `last_insert_rowid()` to its parameter.
 const PUT_ROWID: &str = "REPLACE INTO microcluster_reset(id) VALUES (?1)";
@@ -85,6 +86,23 @@ impl Executor {
         analysis: &Analysis,
         accept: impl FnOnce(Hazard) -> Result<(), Error>,
     ) -> Result<QueryResult, Error> {
+        self.try_in_closure(index, statement, analysis, accept).unwrap_or_else(|error| {
+            // A part of the statement may have stayed in the transaction.
+            if self.is_in_transaction() && self.engine_execute("ROLLBACK", ()).is_err() {
+                operation::note_fault(Stopped::Io(rusqlite::ffi::SQLITE_IOERR));
+            }
+            Err(error)
+        })
+    }
+
+    /// After the outer error, the state of the transaction is unknown.
+    fn try_in_closure(
+        &self,
+        index: u64,
+        statement: &Statement,
+        analysis: &Analysis,
+        accept: impl FnOnce(Hazard) -> Result<(), Error>,
+    ) -> Result<Result<QueryResult, Error>, Error> {
         self.clear_hazard();
         if index == 0 {
             self.reset_connection_state()?;
@@ -121,11 +139,8 @@ impl Executor {
             }
         }
         self.engine_execute("RELEASE statement", ())?;
-        match (failure, collected.results.pop()) {
-            (Some(failure), _) => Err(failure),
-            (None, Some(result)) => Ok(result),
-            (None, None) => Ok(QueryResult::Changed { rows_affected: 0 }),
-        }
+        Ok(failure
+            .map_or_else(|| Ok(collected.results.pop().unwrap_or(QueryResult::Changed { rows_affected: 0 })), Err))
     }
 
     /// What the next statement of a closure gets from `last_insert_rowid()` and `changes()`.

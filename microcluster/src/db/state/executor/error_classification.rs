@@ -1,9 +1,11 @@
 //! Classifies SQLite errors as deterministic outcomes, which are the same on every member, or local failures.
 
+use rusqlite::ErrorCode;
+
 use super::{Executor, MachineError};
 use crate::db::entry::{Error, Failure, is_corruption};
 use crate::db::state::authorizer::Rules;
-use crate::db::state::operation::{self, is_overcommitted};
+use crate::db::state::operation;
 
 /// The longest message of a failure.
 const MESSAGE_BYTES_MAX: usize = 2_048;
@@ -35,10 +37,7 @@ impl From<rusqlite::Error> for Stop {
 impl Executor {
     /// An error of the SQL is an outcome; an error of this machine is not, and stops the state machine.
     pub(super) fn sort(&self, error: rusqlite::Error) -> Result<Failure, MachineError> {
-        use rusqlite::ffi::ErrorCode;
-        if operation::is_stopped() {
-            return Err(interrupted());
-        }
+        operation::check_running()?;
         if let Some(failure) = self.take_denial() {
             return Ok(failure);
         }
@@ -58,15 +57,16 @@ impl Executor {
             return Ok(Failure::Sql { message });
         }
         match error.sqlite_error_code() {
-            Some(ErrorCode::DiskFull) if self.holds_back.get() => {
+            // A real shortage has stopped the operation. These two are SQLite's own limits, the same on every member.
+            Some(ErrorCode::DiskFull) if operation::is_watched() => {
                 Ok(Failure::Sql { message: "AUTOINCREMENT has given its largest number in a table".to_owned() })
             }
-            // No value may be as large as all memory, so members with more memory fail too. This is their message.
-            Some(ErrorCode::OutOfMemory) if self.holds_back.get() && is_overcommitted() => {
+            Some(ErrorCode::OutOfMemory) if operation::is_watched() && !has_heap_limit() => {
                 Ok(Failure::Sql { message: "string or blob too big".to_owned() })
             }
             Some(ErrorCode::OperationInterrupted) => Ok(Failure::TooManySteps { limit: self.work.limit() }),
             _ if is_of_machine(&error) || is_corruption(&error) => Err(error),
+            Some(code) if operation::is_first_run() && !is_of_sql(code) => Err(error),
             _ => Ok(match bounded(error.into()) {
                 Error::Constraint { unique, message } => Failure::Constraint { unique, message },
                 // SQLite checks for an open transaction before it asks the authorizer.
@@ -79,15 +79,34 @@ impl Executor {
     }
 }
 
-/// The error of a statement whose operation was stopped.
-pub(crate) fn interrupted() -> MachineError {
-    rusqlite::Error::SqliteFailure(rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_INTERRUPT), None)
+/// Whether SQLite is known to report this code for the same SQL on every member.
+fn is_of_sql(code: ErrorCode) -> bool {
+    use ErrorCode::{
+        AuthorizationForStatementDenied, ConstraintViolation, DatabaseLocked, ParameterOutOfRange, TooBig, TypeMismatch,
+    };
+    // `Unknown` is rusqlite's name for `SQLITE_ERROR`.
+    matches!(
+        code,
+        ErrorCode::Unknown
+            | ConstraintViolation
+            | TooBig
+            | TypeMismatch
+            | ParameterOutOfRange
+            | AuthorizationForStatementDenied
+            | DatabaseLocked
+    )
+}
+
+/// Whether the application has set a limit at which SQLite refuses allocations without calling its allocator.
+#[allow(unsafe_code)]
+fn has_heap_limit() -> bool {
+    // SAFETY: a negative value only reads the limit.
+    unsafe { rusqlite::ffi::sqlite3_hard_heap_limit64(-1) > 0 }
 }
 
 /// Whether an error can come from this machine alone: its disk, its memory, its shutdown, or another process that uses
 /// the file.
 pub(crate) fn is_of_machine(error: &rusqlite::Error) -> bool {
-    use rusqlite::ffi::ErrorCode;
     matches!(
         error.sqlite_error_code(),
         Some(

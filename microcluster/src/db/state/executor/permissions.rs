@@ -49,8 +49,9 @@ impl Executor {
         Ok(self.guard.check_schema_changes(&self.connection)?)
     }
 
-    /// Checks the writes of a restricted closure as a whole, before they are committed.
+    /// Checks the writes of a closure as a whole, before they are committed.
     pub fn finish_closure(&self) -> Result<(), Error> {
+        self.check_growth()?;
         if !self.is_restricted() {
             return Ok(());
         }

@@ -13,6 +13,7 @@ use super::{Executor, Stop};
 use crate::db::entry::{AccessedTables, Body, Failure, Scope};
 use crate::db::sql::Directive;
 use crate::db::state::authorizer::Rules;
+use crate::db::state::statement_cache::status;
 
 #[derive(Debug, Default)]
 pub(super) struct RequestState {
@@ -65,13 +66,8 @@ impl Executor {
     }
 
     /// Whether a deferred foreign key is violated, so that a commit would fail.
-    #[allow(unsafe_code)]
     pub fn violates_deferred_keys(&self) -> bool {
-        let (mut violations, mut unused) = (0, 0);
-        let status = rusqlite::ffi::SQLITE_DBSTATUS_DEFERRED_FKS;
-        // SAFETY: the connection is open, and SQLite writes one integer through each pointer.
-        unsafe { rusqlite::ffi::sqlite3_db_status(self.connection.handle(), status, &mut violations, &mut unused, 0) };
-        violations != 0
+        status(&self.connection, rusqlite::ffi::SQLITE_DBSTATUS_DEFERRED_FKS) != 0
     }
 
     /// Whether the last request has deferred the check of foreign keys to the end of its transaction, and so must not

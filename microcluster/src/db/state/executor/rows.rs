@@ -1,6 +1,10 @@
 //! Collects the rows of a prepared statement, up to a limit.
 
 use crate::db::entry::Value;
+use crate::db::state::operation;
+
+/// The memory of a row without its values, with the spare capacity of the list of rows.
+const ROW_BYTES: usize = 2 * size_of::<Vec<Value>>();
 
 /// The result of [`query`]; `None` for a statement that returns no rows.
 pub(crate) enum Queried {
@@ -41,10 +45,21 @@ pub(crate) fn fetch(
     let mut cursor = prepared.query(rusqlite::params_from_iter(parameters))?;
     while let Some(row) = cursor.next()? {
         let count = row.as_ref().column_count();
+        // Before any copy, because one row can repeat a large value in thousands of columns.
+        size += reserve_values(row, count, bytes_max.saturating_sub(size))?;
+        if size > bytes_max {
+            return Ok(Err(size));
+        }
         let mut values = Vec::with_capacity(count);
         for index in 0..count {
-            let value = Value::from(row.get_ref(index)?);
-            size += value.size();
+            let stored = row.get_ref(index)?;
+            let value = Value::from(stored);
+            // Text grows if it is not UTF-8.
+            let added = value.size() - Value::size_of(stored);
+            if added > 0 {
+                operation::reserve(added)?;
+                size += added;
+            }
             values.push(value);
         }
         if size > bytes_max {
@@ -56,6 +71,23 @@ pub(crate) fn fetch(
         }
     }
     Ok(Ok(rows))
+}
+
+/// Counts a row that the caller is about to copy against the memory budget.
+pub(crate) fn reserve_row(row: &rusqlite::Row<'_>) -> rusqlite::Result<()> {
+    reserve_values(row, row.as_ref().column_count(), usize::MAX).map(drop)
+}
+
+/// Returns the size of a row's values, and reserves it unless it exceeds `bytes_max`.
+fn reserve_values(row: &rusqlite::Row<'_>, count: usize, bytes_max: usize) -> rusqlite::Result<usize> {
+    let mut size = 0;
+    for index in 0..count {
+        size += Value::size_of(row.get_ref(index)?);
+        if size > bytes_max {
+            return Ok(size);
+        }
+    }
+    operation::reserve(size + ROW_BYTES).map(|()| size)
 }
 
 fn names(statement: &rusqlite::Statement<'_>) -> Vec<String> {

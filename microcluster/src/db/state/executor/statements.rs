@@ -4,14 +4,14 @@ use std::sync::atomic::Ordering;
 
 use rusqlite::{CachedStatement, StatementStatus};
 
-use super::error_classification::{interrupted, last_rowid};
+use super::error_classification::last_rowid;
 use super::rows::{Queried, query};
 use super::virtual_tables::schema_row;
 use super::{Collected, Executor, Stop, time_zones};
 use crate::db::entry::{Body, Failure, QueryResult, RESULT_BYTES_MAX, Request, Scope, Statement, Value};
 use crate::db::sql::{Script, begins_with, lacks_statement, names_last_write, prepare_one, tokens};
 use crate::db::state::authorizer::{NO_LAST_WRITE, Rules};
-use crate::db::state::operation;
+use crate::db::state::operation::{self, interrupted};
 
 /// The result of a statement that does nothing.
 const NOTHING: QueryResult = QueryResult::Changed { rows_affected: 0 };

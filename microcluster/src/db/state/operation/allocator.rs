@@ -1,9 +1,10 @@
-//! Stops SQLite's compiler by failing its allocations, the only hook that it calls at every level of a statement.
+//! A wrapper around SQLite's allocator. It counts memory against the budget, reports failed allocations, and stops
+//! the compiler, which calls no other hook at every level of a statement.
 //!
 //! SQLite limits the depth of one expression. But views, subqueries and generated columns are substituted into each
 //! other, so their depths add up and their sizes multiply. The substitution allocates at the depth that it has reached,
-//! and SQLite recovers from a failed allocation everywhere. So this wrapper around SQLite's allocator sees a stack
-//! overflow, an exponential expansion or a missed deadline in time, whatever the statement looks like.
+//! and SQLite recovers from a failed allocation everywhere. So this wrapper sees a stack overflow, an exponential
+//! expansion or a missed deadline in time, whatever the statement looks like.
 
 // SQLite's allocator interface uses raw pointers. The wrappers pass them on unchanged.
 #![allow(unsafe_code)]
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use rusqlite::ffi;
 
-use super::{Stopped, with_current};
+use super::{Restore, Stopped, account, note_fault, with_current};
 
 /// Allocations up to this size count as nodes of a syntax tree. Database pages and large values do not.
 const NODE_BYTES_MAX: c_int = 512;
@@ -24,9 +25,9 @@ const NODE_BYTES_MAX: c_int = 512;
 const TREE_BYTES_MAX: isize = 512 << 20;
 /// The clock is read after this many bytes of allocations.
 const BYTES_PER_CHECK: usize = 256 << 10;
-/// How long a stopped operation may still allocate. A running statement is interrupted sooner, and more gently, by the
-/// progress handler.
-const GRACE: Duration = Duration::from_millis(50);
+/// How long a stopped operation may still allocate nodes. A running statement is interrupted sooner, and more gently,
+/// by the progress handler.
+pub(super) const GRACE: Duration = Duration::from_millis(50);
 
 /// The limits of the current thread.
 #[derive(Clone, Copy)]
@@ -40,6 +41,7 @@ pub(super) struct Limits {
 /// SQLite's own allocator.
 struct Inner {
     malloc: unsafe extern "C" fn(c_int) -> *mut c_void,
+    realloc: unsafe extern "C" fn(*mut c_void, c_int) -> *mut c_void,
     free: unsafe extern "C" fn(*mut c_void),
     size: unsafe extern "C" fn(*mut c_void) -> c_int,
 }
@@ -48,6 +50,7 @@ static INNER: OnceLock<Inner> = OnceLock::new();
 
 thread_local! {
     static LIMITS: Cell<Limits> = const { Cell::new(Limits::NONE) };
+    static ALLOCATED: Cell<i64> = const { Cell::new(0) };
 }
 
 /// SQLite accepts an allocator only before its first use, and an application may use SQLite before it starts the
@@ -67,14 +70,26 @@ impl Limits {
 
 /// Runs `work` with these limits on this thread.
 pub(super) fn with_limits<T>(limits: Limits, work: impl FnOnce() -> T) -> T {
-    struct ResetOnDrop(Limits);
-    impl Drop for ResetOnDrop {
-        fn drop(&mut self) {
-            LIMITS.set(self.0);
-        }
-    }
-    let _restore = ResetOnDrop(LIMITS.replace(limits));
+    let _restore = Restore::set(&LIMITS, limits);
     work()
+}
+
+/// The bytes that SQLite has allocated on this thread, less those that it has freed on it.
+#[inline]
+pub(crate) fn allocated_bytes() -> i64 {
+    ALLOCATED.get()
+}
+
+/// Whether SQLite uses this allocator.
+pub(super) fn is_installed() -> bool {
+    let before = allocated_bytes();
+    // SAFETY: the memory is not used, and SQLite may free a null pointer.
+    unsafe {
+        let memory = ffi::sqlite3_malloc(8);
+        let is_counted = allocated_bytes() > before;
+        ffi::sqlite3_free(memory);
+        is_counted
+    }
 }
 
 extern "C" fn install() {
@@ -84,9 +99,11 @@ extern "C" fn install() {
     unsafe {
         ffi::sqlite3_config(ffi::SQLITE_CONFIG_GETMALLOC, methods.as_mut_ptr());
         let mut methods = methods.assume_init();
-        let (Some(malloc), Some(free), Some(size)) = (methods.xMalloc, methods.xFree, methods.xSize) else { return };
-        INNER.get_or_init(|| Inner { malloc, free, size });
+        let (Some(malloc), Some(realloc)) = (methods.xMalloc, methods.xRealloc) else { return };
+        let (Some(free), Some(size)) = (methods.xFree, methods.xSize) else { return };
+        INNER.get_or_init(|| Inner { malloc, realloc, free, size });
         methods.xMalloc = Some(limited_malloc);
+        methods.xRealloc = Some(limited_realloc);
         methods.xFree = Some(counted_free);
         ffi::sqlite3_config(ffi::SQLITE_CONFIG_MALLOC, &raw const methods);
     }
@@ -95,40 +112,73 @@ extern "C" fn install() {
 unsafe extern "C" fn limited_malloc(bytes: c_int) -> *mut c_void {
     match INNER.get() {
         // SAFETY: SQLite's own call, unchanged.
-        Some(inner) if may_allocate(bytes) => unsafe { (inner.malloc)(bytes) },
+        Some(inner) if may_compile(bytes) => allocate(inner, 0, bytes, || unsafe { (inner.malloc)(bytes) }),
         _ => std::ptr::null_mut(),
     }
 }
 
+unsafe extern "C" fn limited_realloc(memory: *mut c_void, bytes: c_int) -> *mut c_void {
+    let Some(inner) = INNER.get() else { return std::ptr::null_mut() };
+    // SAFETY: SQLite resizes only what its allocator has returned, and never null.
+    unsafe { allocate(inner, (inner.size)(memory), bytes, || (inner.realloc)(memory, bytes)) }
+}
+
 unsafe extern "C" fn counted_free(memory: *mut c_void) {
     let Some(inner) = INNER.get() else { return };
+    // SAFETY: SQLite frees only what its allocator has returned, and never null.
+    let bytes = unsafe { (inner.size)(memory) };
+    ALLOCATED.set(ALLOCATED.get() - i64::from(bytes));
     let mut limits = LIMITS.get();
     if limits.stack_floor != 0 {
-        // SAFETY: SQLite frees only what its allocator has returned, and never null.
-        limits.tree_bytes -= node_bytes(unsafe { (inner.size)(memory) });
+        limits.tree_bytes -= node_bytes(bytes);
         LIMITS.set(limits);
     }
     // SAFETY: SQLite's own call, unchanged.
     unsafe { (inner.free)(memory) }
 }
 
-fn may_allocate(bytes: c_int) -> bool {
+/// Makes the `call` that replaces `old_bytes` by `new_bytes`, if the budget allows it.
+#[inline]
+fn allocate(inner: &Inner, old_bytes: c_int, new_bytes: c_int, call: impl FnOnce() -> *mut c_void) -> *mut c_void {
+    if new_bytes > old_bytes && !account::may_allocate(i64::from(new_bytes - old_bytes)) {
+        return std::ptr::null_mut();
+    }
+    #[cfg(test)]
+    let call = || if super::faults::fails_allocation() { std::ptr::null_mut() } else { call() };
+    let memory = call();
+    if memory.is_null() {
+        note_fault(Stopped::NoMemory);
+    } else {
+        // SAFETY: the allocator has just returned this memory.
+        ALLOCATED.set(ALLOCATED.get() + i64::from(unsafe { (inner.size)(memory) } - old_bytes));
+    }
+    memory
+}
+
+fn may_compile(bytes: c_int) -> bool {
     let mut limits = LIMITS.get();
     if limits.stack_floor == 0 {
         return true;
     }
     limits.tree_bytes += node_bytes(bytes);
     if stack_pointer() < limits.stack_floor || limits.tree_bytes > TREE_BYTES_MAX {
-        with_current(|operation| operation.stop(Stopped::TooComplex));
+        note_fault(Stopped::TooComplex);
         return false;
     }
     limits.unchecked_bytes += bytes.unsigned_abs() as usize;
-    if limits.unchecked_bytes >= BYTES_PER_CHECK {
-        let is_overdue = with_current(|operation| {
+    #[cfg(test)]
+    if with_current(super::faults::stop_now) == Some(true) {
+        limits.unchecked_bytes = BYTES_PER_CHECK;
+    }
+    // Only nodes are refused. rusqlite panics if it cannot get the text of a column.
+    if limits.unchecked_bytes >= BYTES_PER_CHECK && bytes <= NODE_BYTES_MAX {
+        let overdue = with_current(|operation| {
             operation.check();
-            operation.stopped.get().is_some_and(|(_, since)| since.elapsed() > GRACE)
+            operation.stopped.get().filter(|(_, since)| since.elapsed() > GRACE).map(|(reason, _)| *reason)
         });
-        if is_overdue == Some(true) {
+        if let Some(reason) = overdue.flatten() {
+            LIMITS.set(Limits { unchecked_bytes: BYTES_PER_CHECK, ..LIMITS.get() });
+            note_fault(reason);
             return false;
         }
         limits.unchecked_bytes = 0;

@@ -8,8 +8,9 @@ use std::thread::LocalKey;
 
 use corosensei::stack::{DefaultStack, Stack};
 
+use super::Restore;
 use super::allocator::{self, Limits};
-use super::is_overcommitted;
+use super::overcommit::is_overcommitted;
 
 /// The share of a stack in which SQLite may allocate. The rest is for passes that walk a finished tree without
 /// allocating, and have larger frames than the pass that built it.
@@ -46,12 +47,6 @@ pub(crate) fn without_depth_limit<T>(work: impl FnOnce() -> T) -> T {
 }
 
 fn on_stack<T>(slot: &'static LocalKey<Slot>, bytes: usize, work: impl FnOnce() -> T) -> T {
-    struct ResetOnDrop(usize);
-    impl Drop for ResetOnDrop {
-        fn drop(&mut self) {
-            ON_STACK.set(self.0);
-        }
-    }
     slot.with(|slot| {
         // The slot is borrowed if this thread is on that stack already.
         let mut slot = slot.try_borrow_mut().ok();
@@ -62,7 +57,7 @@ fn on_stack<T>(slot: &'static LocalKey<Slot>, bytes: usize, work: impl FnOnce() 
             stack.as_mut()
         });
         let Some(stack) = stack else { return work() };
-        let _restore = ResetOnDrop(ON_STACK.replace(stack.base().get() - stack.limit().get()));
+        let _restore = Restore::set(&ON_STACK, stack.base().get() - stack.limit().get());
         corosensei::on_stack(stack, work)
     })
 }

@@ -15,11 +15,15 @@ use crate::db::entry::{Error, Permissions, Statement, StatementResult, Value};
 use crate::db::sql::tokens;
 use crate::db::state::local_queries::{Limits, select};
 use crate::db::state::operation::Operation;
+use crate::memory_budget::Charge;
 
 /// How many transactions have a connection at once. Each connection has two file descriptors and a page cache.
 const PINNED_MAX: usize = 128;
-/// The size of the statements that a transaction remembers. Beyond it, the transaction cannot move to another state.
+/// The size of the statements that a transaction remembers. Beyond it, or beyond the memory budget, the transaction
+/// cannot move to another state.
 const READS_BYTES_MAX: usize = 1 << 20;
+/// The memory of a connection without pages and statements.
+const CONNECTION_BYTES: usize = 128 << 10;
 
 /// The transactions that may have a connection, oldest first.
 #[derive(Default)]
@@ -31,10 +35,11 @@ pub(crate) struct ReadTransaction(Mutex<Inner>);
 #[derive(Default)]
 struct Inner {
     reader: Option<Reader>,
+    reader_charge: Option<Charge>,
     /// The log index of the state that the transaction sees.
     index: u64,
     /// Each read, with its limits and the hash of its result.
-    reads: Vec<(Statement, Limits, u64)>,
+    reads: Vec<(Statement, Limits, u64, Charge)>,
     reads_bytes: usize,
     hasher: RandomState,
 }
@@ -52,6 +57,7 @@ impl Readers {
         read: impl FnOnce(&Reader) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let mut inner = transaction.lock(operation)?;
+        inner.reader_charge = None;
         let reader = match inner.reader.take() {
             Some(reader) => reader,
             None => {
@@ -62,7 +68,12 @@ impl Readers {
         };
         let result = self.run_on(&reader, operation, read);
         // Some errors roll the transaction back.
-        inner.reader = Some(reader).filter(|reader| !reader.connection.is_autocommit());
+        if !reader.is_spent.get() && !reader.connection.is_autocommit() {
+            let bytes = CONNECTION_BYTES + reader.cache_size.with_pages(&reader.connection);
+            inner.reader_charge = operation.charge(bytes);
+            // Without the memory for it, the transaction loses its connection.
+            if inner.reader_charge.is_some() { inner.reader = Some(reader) } else { self.end_view(reader) }
+        }
         result
     }
 
@@ -78,7 +89,7 @@ impl Readers {
         let read = |reader: &Reader| select(reader, permissions, statement, limits);
         let result = self.within(transaction, permissions, operation, read)?;
         if let Some(result) = result.as_ref().filter(|_| may_read_tables(&statement.sql)) {
-            transaction.lock(operation)?.remember(statement, limits, result);
+            transaction.lock(operation)?.remember(statement, limits, result, operation);
         }
         Ok(result)
     }
@@ -104,6 +115,7 @@ impl Readers {
     /// Takes the connection from a transaction. Returns `false` if a read is using it.
     pub fn unpin(&self, transaction: &ReadTransaction) -> bool {
         let Some(mut inner) = transaction.0.try_lock() else { return false };
+        inner.reader_charge = None;
         if let Some(reader) = inner.reader.take() {
             self.end_view(reader);
         }
@@ -131,11 +143,11 @@ impl Readers {
         permissions: Option<&Arc<Permissions>>,
         operation: &Operation,
     ) -> Result<Reader, Error> {
-        let reader = self.take()?;
+        let reader = self.take_for(operation)?;
         let index = reader.begin_view()?;
         if index != inner.index {
             let mut is_same = inner.reads_bytes <= READS_BYTES_MAX;
-            for (statement, limits, hash) in &inner.reads {
+            for (statement, limits, hash, _) in &inner.reads {
                 let read = |reader: &Reader| select(reader, permissions, statement, *limits);
                 is_same = is_same
                     && match self.run_on(&reader, operation, read) {
@@ -170,10 +182,14 @@ impl ReadTransaction {
 }
 
 impl Inner {
-    fn remember(&mut self, statement: &Statement, limits: Limits, result: &StatementResult) {
+    fn remember(&mut self, statement: &Statement, limits: Limits, result: &StatementResult, operation: &Operation) {
         self.reads_bytes = self.reads_bytes.saturating_add(statement.size());
-        if self.reads_bytes <= READS_BYTES_MAX {
-            self.reads.push((statement.clone(), Limits { bytes: result.size(), ..limits }, self.hash(result)));
+        match (self.reads_bytes <= READS_BYTES_MAX).then(|| operation.charge(statement.size())).flatten() {
+            Some(charge) => {
+                let limits = Limits { bytes: result.size(), ..limits };
+                self.reads.push((statement.clone(), limits, self.hash(result), charge));
+            }
+            None => (self.reads, self.reads_bytes) = (Vec::new(), usize::MAX),
         }
     }
 

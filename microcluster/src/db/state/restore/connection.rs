@@ -3,13 +3,15 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use rusqlite::Connection;
 use rusqlite::functions::FunctionFlags;
+use rusqlite::{Connection, OpenFlags};
 
 use crate::db::entry::is_corruption;
 use crate::db::state::determinism::math;
 use crate::db::state::executor::is_of_machine;
+use crate::db::state::operation::{self, vfs};
 
+const STEPS_PER_CHECK: i32 = 10_000;
 /// The Julian day number of the Unix epoch.
 const UNIX_EPOCH_JULIAN_DAY: f64 = 2_440_587.5;
 
@@ -38,7 +40,8 @@ impl Table {
 /// Opens or creates the file, with the functions that a schema in the cluster may use. Foreign keys are off, as in
 /// `sqlite3`. Nothing is synced, because a crash abandons the file.
 pub(super) fn open(path: &Path) -> rusqlite::Result<Connection> {
-    let connection = Connection::open(path)?;
+    let mut connection = vfs::open(path, OpenFlags::default(), None)?;
+    connection.progress_handler(STEPS_PER_CHECK, Some(operation::should_stop))?;
     math::install(&connection)?;
     // CHECK constraints read the time through this function. SQLite's own version is rejected there.
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;

@@ -32,7 +32,7 @@ pub(crate) enum DiskSpace {
 }
 
 impl DiskSpace {
-    fn of(free: u64, before: DiskSpace) -> DiskSpace {
+    pub fn of(free: u64, before: DiskSpace) -> DiskSpace {
         match free {
             ..LAST_BYTES => DiskSpace::None,
             LAST_BYTES..RESERVE_BYTES => DiskSpace::Reserve,

@@ -167,7 +167,12 @@ impl State {
             // The open transaction may start the write-ahead log again, which a kept view would prevent.
             state.shared.readers.pause_view();
             let propose = |command, rest| drop(done.take().map(|done| done.send(Ok((command, rest)))));
-            Ok(state.applier.execute_first(candidates, leader, &state.shared.activity, propose)?)
+            Ok(state.applier.execute_first(
+                candidates,
+                leader,
+                (&state.shared.activity, &state.shared.quotas),
+                propose,
+            )?)
         });
         match (executed, done) {
             (Err(error), Some(done)) => drop(done.send(Err(error))),
@@ -179,7 +184,8 @@ impl State {
     }
 
     fn apply(&mut self, entries: &[Entry]) -> Result<(), WriterError> {
-        let listing = self.shared.activity.start(Kind::Apply, String::new(), Operation::unlimited());
+        let operation = Operation::unlimited().charged_to(&self.shared.quotas, None);
+        let listing = self.shared.activity.start(Kind::Apply, String::new(), operation);
         // An earlier attempt may have applied some of the entries.
         let mut done = entries.partition_point(|entry| Some(entry.log_id.index) <= self.applied_index());
         if let Some(last) = entries[..done].last()
@@ -191,7 +197,7 @@ impl State {
             let Some(last) = group.last() else { continue };
             self.shared.visible.fetch_max(last.log_id.index, Ordering::AcqRel);
             if is_restore(last) {
-                match without_depth_limit(|| self.restore(last)) {
+                match listing.operation.enter(|| without_depth_limit(|| self.restore(last))) {
                     Err(WriterError::Apply(ApplyError::LacksFile { .. })) => {
                         return Err(WriterError::LacksFile { rest: entries[done..].to_vec() });
                     }
@@ -204,7 +210,7 @@ impl State {
             let answered = {
                 let _entered = self.shared.gate.enter_as_writer();
                 self.shared.readers.pause_view();
-                listing.operation.run(|| self.applier.apply(group))?
+                listing.operation.enter(|| self.applier.apply(group))?
             };
             self.start_digest(last);
             self.publish(last.log_id.index, self.applier.take_written());

@@ -7,12 +7,15 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::db::entry::{Error, Permissions, Scope};
+use crate::db::state::operation::{Operation, attempt, explain};
 use crate::db::state::{Analysis, Executor, Level, Shared, read_applied_index, rules};
 
 /// How many idle connections are kept.
 const IDLE_MAX: usize = 8;
 /// For how many statements a connection keeps the analysis.
 const ANALYSES_MAX: usize = 512;
+/// The analysis of a longer statement is not kept.
+const ANALYSED_BYTES_MAX: usize = 8 << 10;
 
 /// The idle connections.
 #[derive(Default)]
@@ -42,12 +45,16 @@ impl Session {
     /// Takes a connection and runs `begin` on it. Returns the log index of the state that it sees.
     pub fn open(&self, connections: &Connections, shared: &Shared, begin: &str) -> Result<u64, Error> {
         let mut slot = self.0.lock();
-        let opened = shared.readers.connect(|path| connections.take(path)).and_then(|connection| {
+        let operation = Operation::unlimited().charged_to(&shared.quotas, None);
+        let opened = operation.enter(|| {
+            let mut connection: Connection = shared.readers.connect(|path| attempt(|| connections.take(path)))?;
             // Members that do not know the write lock apply the writes with step limits.
             connection.executor.limit_steps(!shared.has_version(Level::WRITE_LOCK));
-            slot.insert(connection).begin(begin)
+            let index = attempt(|| connection.begin(begin))?;
+            *slot = Some(connection);
+            rusqlite::Result::Ok(index)
         });
-        opened.map_err(|error| note_corruption(shared, error.into()))
+        opened.map_err(|error| note_corruption(shared, explain(error)))
     }
 
     /// Rolls the transaction back, and keeps the connection if it can be used again.
@@ -74,8 +81,6 @@ impl Connections {
         }
         drop(idle);
         let executor = Executor::open(path)?;
-        // The writes are rolled back, so they need no disk.
-        executor.hold_back(true)?;
         let path = path.to_owned();
         Ok(Connection { executor, path, scope: Scope::User, analyses: HashMap::new(), schema: None, is_spent: false })
     }
@@ -120,7 +125,7 @@ impl Connection {
         if analysis.touched.schema || self.analyses.len() >= ANALYSES_MAX {
             self.analyses.clear();
         }
-        if !analysis.touched.schema {
+        if !analysis.touched.schema && sql.len() <= ANALYSED_BYTES_MAX {
             self.analyses.insert(sql.to_owned(), Arc::clone(&analysis));
         }
         Ok(analysis)

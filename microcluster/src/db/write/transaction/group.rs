@@ -95,7 +95,11 @@ impl Group {
         let mut thread = std::pin::pin!(tasks::caught(move || group.run_jobs(eligible)));
         while tokio::time::timeout(CHECK_INTERVAL, &mut thread).await.is_err() {
             let state = self.state.lock();
-            if state.current.as_ref().is_some_and(|(_, listing)| listing.operation.check().is_some()) {
+            let Some((job, listing)) = &state.current else { continue };
+            if job.is_abandoned() {
+                listing.operation.stop(Stopped::Abandoned);
+            }
+            if listing.operation.check().is_some() {
                 break;
             }
         }
@@ -137,8 +141,8 @@ impl Group {
             let Some(job) = queue.pop(|job| eligible(job) && (is_first || !job.is_interactive)) else { return };
             let (body, caller) = (Arc::clone(&job.body), job.caller.clone());
             let is_alone = job.is_interactive || self.access == Access::Unlocked;
-            let listing =
-                shared.activity.start(Kind::Transaction, job.client.clone(), Operation::new(caller.timeouts.execution));
+            let operation = Operation::new(caller.timeouts.execution).charged_to(&shared.quotas, job.account);
+            let listing = shared.activity.start(Kind::Transaction, job.client.clone(), operation);
             let operation = Arc::clone(&listing.operation);
             state.current = Some((job, listing));
             drop(state);

@@ -7,6 +7,7 @@ use super::rows::required;
 use super::run::{Access, Run, affected};
 use super::savepoint::Savepoint;
 use crate::db::entry::{Error, Parameters};
+use crate::db::state::reserve_row;
 
 /// A closure's handle on its transaction: see [`Database::try_transaction`](crate::db::Database::try_transaction).
 ///
@@ -84,6 +85,7 @@ impl Transaction<'_> {
         if self.run.access != Access::ReadOnly {
             return self.run.copy_rows(sql, values, 1)?.map_first(map);
         }
+        let map = |row: &Row<'_>| reserve_row(row).and_then(|()| map(row));
         self.read_in_place(sql, |statement| statement.query_row(params_from_iter(values), map).optional())
     }
 
@@ -96,12 +98,13 @@ impl Transaction<'_> {
         &self,
         sql: &str,
         parameters: impl Parameters,
-        map: impl FnMut(&Row<'_>) -> rusqlite::Result<T>,
+        mut map: impl FnMut(&Row<'_>) -> rusqlite::Result<T>,
     ) -> Result<Vec<T>, Error> {
         let values = parameters.into_values(sql)?;
         if self.run.access != Access::ReadOnly {
             return self.run.copy_rows(sql, values, usize::MAX)?.map(map);
         }
+        let map = |row: &Row<'_>| reserve_row(row).and_then(|()| map(row));
         self.read_in_place(sql, |statement| statement.query_map(params_from_iter(values), map)?.collect())
     }
 

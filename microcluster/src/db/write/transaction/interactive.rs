@@ -19,11 +19,11 @@ use super::rows::{Rows, required};
 use super::run::{self, Run, affected, lock_lost};
 use super::{Body, Returned, Transactions};
 use crate::db::entry::{Error, Parameters};
-use crate::db::state::operation::{Operation, Stopped};
+use crate::db::state::operation::{CancelOnDrop, Operation, Stopped};
 use crate::db::write::Caller;
 
 /// An open transaction that holds the cluster's write lock, from [`Database::begin`](crate::db::Database::begin).
-/// Dropping it rolls it back.
+/// Dropping it stops its running statement and rolls it back.
 ///
 /// ```
 /// use microcluster::db::{Database, Error, params};
@@ -44,14 +44,17 @@ use crate::db::write::Caller;
 ///
 /// # Errors
 /// After [`Error::Sql`], [`Error::Constraint`] or [`Error::Refused`], the statement has changed nothing and the
-/// transaction may continue. After [`Error::RolledBack`], [`Error::TooLong`] or [`Error::Cancelled`], the transaction
-/// is over, and all further calls fail the same way.
+/// transaction may continue. After [`Error::RolledBack`], [`Error::TooLong`], [`Error::Cancelled`], [`Error::NoRoom`]
+/// or [`Error::Busy`], and once its writes exceed 16 MiB, the transaction is over, and all further calls fail the same
+/// way.
 #[must_use = "a transaction is rolled back when it is dropped"]
 pub struct AsyncTransaction {
     commands: mpsc::Sender<Command>,
     operation: Arc<Operation>,
     queued: Queued,
     last_insert_rowid: AtomicI64,
+    /// Set once a call was dropped before its result, so that its statement may still be running.
+    unfinished: Mutex<Option<CancelOnDrop>>,
 }
 
 /// A nested transaction, from [`AsyncTransaction::savepoint`]. Dropping it rolls back the statements since it started.
@@ -87,7 +90,8 @@ impl AsyncTransaction {
         tokio::select! {
             biased;
             Ok(operation) = has_started => {
-                Ok(AsyncTransaction { commands, operation, queued, last_insert_rowid: AtomicI64::new(0) })
+                let (last_insert_rowid, unfinished) = Default::default();
+                Ok(AsyncTransaction { commands, operation, queued, last_insert_rowid, unfinished })
             }
             outcome = queued.outcome() => Err(outcome.err().unwrap_or_else(lock_lost)),
         }
@@ -99,6 +103,7 @@ impl AsyncTransaction {
     /// See [`AsyncTransaction`]; [`Error::Constraint`] for a deferred foreign key. Only [`Error::OutcomeUnknown`]
     /// leaves it open whether the transaction was committed.
     pub async fn commit(mut self) -> Result<(), Error> {
+        self.unfinished.get_mut().iter_mut().for_each(CancelOnDrop::disarm);
         // If the transaction is already over, the outcome says why.
         drop(self.commands.send(Command::Commit));
         if self.queued.outcome().await?.is_ok { Ok(()) } else { Err(lock_lost()) }
@@ -109,8 +114,8 @@ impl AsyncTransaction {
     /// # Errors
     /// None at present: a transaction that is already over has been rolled back too.
     pub async fn rollback(self) -> Result<(), Error> {
-        let AsyncTransaction { commands, mut queued, .. } = self;
-        drop(commands);
+        let AsyncTransaction { commands, mut queued, unfinished, .. } = self;
+        drop((unfinished, commands));
         drop(queued.outcome().await);
         Ok(())
     }
@@ -190,11 +195,23 @@ impl AsyncTransaction {
             self.commands
                 .send(Command::Run(Box::new(|run| drop(sender.send((work(run), run.last_insert_rowid.get())))))),
         );
-        let Ok((result, rowid)) = result.await else {
+        let waiting = Waiting(self);
+        let result = result.await;
+        std::mem::forget(waiting);
+        let Ok((result, rowid)) = result else {
             return Err(run::error(&self.operation, self.operation.stopped().unwrap_or(Stopped::LockLost)));
         };
         self.last_insert_rowid.store(rowid, Ordering::Relaxed);
         result
+    }
+}
+
+/// Marks the transaction as unfinished if a call is dropped.
+struct Waiting<'a>(&'a AsyncTransaction);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.unfinished.lock().get_or_insert_with(|| CancelOnDrop::new(&self.0.operation));
     }
 }
 

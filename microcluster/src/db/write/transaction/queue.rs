@@ -14,6 +14,7 @@ use crate::db::entry::{Error, Scope};
 use crate::db::state::activity::has_tag;
 use crate::db::write::Caller;
 use crate::db::write::forwarder::BUSY;
+use crate::fair_share::ClientKey;
 
 /// How many transactions may wait.
 const WAITING_MAX: usize = 4_096;
@@ -37,6 +38,7 @@ pub(super) struct Job {
     pub body: Body,
     pub caller: Caller,
     pub client: String,
+    pub account: Option<ClientKey>,
     /// It is from `begin()`. It runs alone in its group, and only once.
     pub is_interactive: bool,
     pub queued_at: Instant,
@@ -67,7 +69,7 @@ impl Transactions {
         }
         let (id, (sender, done)) = (self.queue.next_id.fetch_add(1, Ordering::Relaxed), oneshot::channel());
         let (client, caller, queued_at) = (caller.client(), caller.clone(), Instant::now());
-        let job = Job { id, body, caller, client, is_interactive, queued_at, done: sender };
+        let job = Job { id, body, account: caller.account(), caller, client, is_interactive, queued_at, done: sender };
         let queued = Queued { transactions: Arc::clone(self), id, deadline: job.deadline(), done };
         let mut jobs = self.queue.jobs.lock();
         if jobs.is_closed {
@@ -106,6 +108,11 @@ impl Job {
     pub fn finish(self, outcome: Result<Returned, Error>) {
         // The caller may have given up.
         drop(self.done.send(outcome));
+    }
+
+    /// Whether the caller of a closure no longer waits for it. An interactive transaction stops its own statement.
+    pub fn is_abandoned(&self) -> bool {
+        !self.is_interactive && self.done.is_closed()
     }
 
     fn deadline(&self) -> Instant {

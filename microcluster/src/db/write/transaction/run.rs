@@ -6,10 +6,12 @@ use std::sync::Arc;
 use super::connection::{Connection, Session, note_corruption};
 use super::rows::Rows;
 use super::savepoint::Mark;
-use crate::db::entry::{AccessedTables, Body, Error, Permissions, QueryResult, Scope, Statement, Value};
+use crate::db::entry::{
+    AccessedTables, Body, Error, Permissions, QueryResult, REQUEST_BYTES_MAX, Scope, Statement, Value,
+};
 use crate::db::sql::{Script, TransactionControl, Verb, tokens};
 use crate::db::state::determinism::Hazard;
-use crate::db::state::operation::{Operation, Stopped};
+use crate::db::state::operation::{Operation, Stopped, allocated_bytes};
 use crate::db::state::{Analysis, Queried, Shared, run_query};
 use crate::db::write::forwarder::Recorded;
 
@@ -38,6 +40,7 @@ pub(super) struct Run<'a> {
     seed: u64,
     /// The successful writing statements, each with whether it is a directive.
     pub writes: RefCell<Vec<(Statement, bool)>>,
+    pub writes_bytes: Cell<usize>,
     pub savepoints: RefCell<Vec<Mark>>,
     /// Counts the savepoints, so that each has its own id.
     pub savepoints_made: Cell<u64>,
@@ -66,6 +69,7 @@ impl<'a> Run<'a> {
             time_ms: shared.clock.now_ms(),
             seed: rand::random(),
             writes: RefCell::default(),
+            writes_bytes: Cell::default(),
             savepoints: RefCell::default(),
             savepoints_made: Cell::default(),
             touched: RefCell::default(),
@@ -159,6 +163,10 @@ impl<'a> Run<'a> {
     pub fn write(&self, sql: &str, parameters: Vec<Value>, analysis: &Analysis) -> Result<QueryResult, Error> {
         self.require_lock()?;
         let (statement, index) = (Statement { sql: sql.to_owned(), parameters }, self.writes.borrow().len() as u64);
+        let bytes = self.writes_bytes.get() + statement.size();
+        if bytes > REQUEST_BYTES_MAX {
+            self.operation.stop(Stopped::TooLarge(bytes));
+        }
         let result = self.with(|connection| {
             let result = connection.executor.run_in_closure(index, &statement, analysis, |hazard| match hazard {
                 Hazard::ConnectionState => {
@@ -171,6 +179,8 @@ impl<'a> Run<'a> {
             Ok(result)
         })?;
         self.asks_for_connection_state.set(self.asks_for_connection_state.get() | analysis.asks_for_connection_state);
+        self.writes_bytes.set(bytes);
+        self.operation.keep(statement.size());
         self.writes.borrow_mut().push((statement, analysis.is_directive));
         Ok(result)
     }
@@ -201,10 +211,11 @@ impl<'a> Run<'a> {
         if !connection.executor.is_in_transaction() {
             return Err(Error::Sql { message: "the transaction was rolled back by a statement in it".to_owned() });
         }
+        let allocated = allocated_bytes();
         let result = self.operation.run(|| work(connection));
-        connection.is_spent |= self.operation.stopped().is_some();
-        self.check()?;
-        result.map_err(|error| note_corruption(self.shared, error))
+        connection.is_spent |= result.is_err();
+        connection.executor.limit_cache(allocated);
+        result.map_err(|reason| error(self.operation, reason))?.map_err(|error| note_corruption(self.shared, error))
     }
 
     fn check(&self) -> Result<(), Error> {
@@ -229,7 +240,6 @@ pub(super) fn affected(result: &QueryResult) -> u64 {
 /// The error of a transaction that was stopped for `reason`.
 pub(super) fn error(operation: &Operation, reason: Stopped) -> Error {
     match reason {
-        Stopped::Deadline => Error::TooLong { what: "the transaction", limit: operation.timeout() },
         Stopped::LockLost => lock_lost(),
         Stopped::Idle(timeout) => Error::RolledBack {
             reason: format!(
@@ -237,7 +247,7 @@ pub(super) fn error(operation: &Operation, reason: Stopped) -> Error {
                  handles, before or after the transaction"
             ),
         },
-        reason => operation.failure(reason).into(),
+        reason => operation.error("the transaction", reason),
     }
 }
 

@@ -137,7 +137,12 @@ impl Run<'_> {
         })?;
         let mut writes = self.writes.borrow_mut();
         let undone = writes.split_off(mark.writes);
-        writes.extend(undone.into_iter().filter(|(_, is_directive)| *is_directive));
+        for (statement, is_directive) in undone {
+            match is_directive {
+                true => writes.push((statement, true)),
+                false => self.writes_bytes.set(self.writes_bytes.get() - statement.size()),
+            }
+        }
         self.last_insert_rowid.set(mark.last_insert_rowid);
         savepoints.truncate(depth + 1);
         Ok(())

@@ -1,0 +1,209 @@
+//! A SQLite VFS over the default one. It reports each failed file access to the operation of its thread, and lets
+//! `growth` limit the size of files.
+
+// SQLite's interface for file systems uses raw pointers. By its documentation, a registered VFS must live until the
+// process exits, each pointer that a method gets is valid during the call, and a file's is valid until its `xClose`.
+#![allow(unsafe_code)]
+
+mod growth;
+
+use std::ffi::{CStr, CString, c_int, c_void};
+use std::path::Path;
+
+use parking_lot::Mutex;
+use rusqlite::{Connection, OpenFlags, ffi};
+
+use super::{Stopped, note_fault};
+use growth::Growth;
+
+/// Replaces the clock of a VFS.
+pub(crate) type Clock = unsafe extern "C" fn(*mut ffi::sqlite3_vfs, *mut i64) -> c_int;
+
+/// The lock that a connection holds while it writes to the write-ahead log.
+const WAL_WRITE_LOCK: c_int = 0;
+
+#[repr(C)]
+struct Vfs {
+    base: ffi::sqlite3_vfs,
+    inner: *mut ffi::sqlite3_vfs,
+}
+
+/// A file as SQLite sees it. The file of the inner VFS follows it, in memory that SQLite owns.
+#[repr(C, align(8))]
+struct File {
+    base: ffi::sqlite3_file,
+    growth: Growth,
+    /// For a database, its open write-ahead log; for that log, the database. Otherwise null.
+    partner: *mut File,
+}
+
+/// A file of the inner VFS.
+#[derive(Clone, Copy)]
+struct Inner(*mut ffi::sqlite3_file);
+
+/// Calls a method of an [`Inner`] file.
+macro_rules! call {
+    ($inner:expr, $method:ident ( $($argument:expr),* )) => {
+        unsafe { (*(*$inner.0).pMethods).$method.map_or(ffi::SQLITE_IOERR, |method| method($inner.0 $(, $argument)*)) }
+    };
+}
+use call;
+
+/// Opens a connection through this VFS. With a `clock`, SQLite takes the time from there.
+pub(crate) fn open(path: &Path, flags: OpenFlags, clock: Option<Clock>) -> rusqlite::Result<Connection> {
+    Connection::open_with_flags_and_vfs(path, flags, &*register(clock)?)
+}
+
+/// Registers a wrapper of the present default VFS, unless there is one, and returns its name.
+fn register(clock: Option<Clock>) -> rusqlite::Result<CString> {
+    static REGISTRATION: Mutex<()> = Mutex::new(());
+    let failed = |code| rusqlite::Error::SqliteFailure(ffi::Error::new(code), Some("SQLite has no VFS".to_owned()));
+    let _registration = REGISTRATION.lock();
+    let inner = unsafe { ffi::sqlite3_vfs_find(std::ptr::null()) };
+    let mut base = *unsafe { inner.as_ref() }.ok_or_else(|| failed(ffi::SQLITE_ERROR))?;
+    let suffix = if clock.is_some() { "-with-request-time" } else { "-with-limits" };
+    let name = CString::new([unsafe { CStr::from_ptr(base.zName) }.to_bytes(), suffix.as_bytes()].concat())?;
+    if unsafe { ffi::sqlite3_vfs_find(name.as_ptr()) }.is_null() {
+        base.pNext = std::ptr::null_mut();
+        base.zName = name.clone().into_raw();
+        base.szOsFile += size_of::<File>() as c_int;
+        base.xOpen = Some(open_file);
+        base.xCurrentTimeInt64 = clock.or(base.xCurrentTimeInt64);
+        match unsafe { ffi::sqlite3_vfs_register(Box::into_raw(Box::new(Vfs { base, inner })).cast(), 0) } {
+            ffi::SQLITE_OK => {}
+            code => return Err(failed(code)),
+        }
+    }
+    Ok(name)
+}
+
+fn inner(file: *mut ffi::sqlite3_file) -> Inner {
+    Inner(file.cast::<u8>().wrapping_add(size_of::<File>()).cast())
+}
+
+/// Stops the work on this thread if `code` is a failure of this machine.
+fn noted(code: c_int) -> c_int {
+    match code & 0xff {
+        // SQLite expects the first, and turns the second into its error for a corrupt file.
+        _ if code == ffi::SQLITE_IOERR_SHORT_READ || code == ffi::SQLITE_IOERR_CORRUPTFS => {}
+        ffi::SQLITE_FULL => note_fault(Stopped::NoSpace),
+        ffi::SQLITE_NOMEM => note_fault(Stopped::NoMemory),
+        ffi::SQLITE_IOERR | ffi::SQLITE_CANTOPEN => note_fault(Stopped::Io(code)),
+        _ => {}
+    }
+    code
+}
+
+/// Makes a file access, and notes its failure. In tests, it may fail with `error` instead.
+#[cfg_attr(not(test), allow(unused_variables))]
+fn access(error: c_int, call: impl FnOnce() -> c_int) -> c_int {
+    #[cfg(test)]
+    if let Some(code) = super::faults::fails_file_access(error) {
+        return noted(code);
+    }
+    noted(call())
+}
+
+unsafe extern "C" fn open_file(
+    vfs: *mut ffi::sqlite3_vfs,
+    name: ffi::sqlite3_filename,
+    file: *mut ffi::sqlite3_file,
+    flags: c_int,
+    out: *mut c_int,
+) -> c_int {
+    let (vfs, inner) = (unsafe { (*vfs.cast::<Vfs>()).inner }, inner(file));
+    unsafe { ((*file).pMethods, (*inner.0).pMethods) = (std::ptr::null(), std::ptr::null()) };
+    let open = || unsafe { (*vfs).xOpen.map_or(ffi::SQLITE_CANTOPEN, |open| open(vfs, name, inner.0, flags, out)) };
+    let code = access(ffi::SQLITE_CANTOPEN, open);
+    // SQLite closes a file with methods also if it failed to open.
+    if unsafe { (*inner.0).pMethods }.is_null() {
+        return code;
+    }
+    let (file, base) = (file.cast::<File>(), ffi::sqlite3_file { pMethods: &raw const METHODS });
+    unsafe { file.write(File { base, growth: Growth::new(flags), partner: std::ptr::null_mut() }) };
+    if flags & ffi::SQLITE_OPEN_WAL != 0 {
+        let database = unsafe { ffi::sqlite3_database_file_object(name) }.cast::<File>();
+        unsafe { ((*file).partner, (*database).partner) = (database, file) };
+    }
+    code
+}
+
+unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
+    let own = unsafe { file.cast::<File>().read() };
+    if !own.partner.is_null() {
+        unsafe { (*own.partner).partner = std::ptr::null_mut() };
+    }
+    let code = call!(inner(file), xClose());
+    unsafe { (*file).pMethods = std::ptr::null() };
+    code
+}
+
+unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, bytes: *const c_void, count: c_int, offset: i64) -> c_int {
+    let written = unsafe { std::slice::from_raw_parts(bytes.cast::<u8>(), count.unsigned_abs() as usize) };
+    match noted(unsafe { &mut (*file.cast::<File>()).growth }.before_write(inner(file), written, offset)) {
+        ffi::SQLITE_OK => access(ffi::SQLITE_IOERR_WRITE, || call!(inner(file), xWrite(bytes, count, offset))),
+        code => code,
+    }
+}
+
+unsafe extern "C" fn shm_lock(file: *mut ffi::sqlite3_file, offset: c_int, count: c_int, flags: c_int) -> c_int {
+    let wal = unsafe { (*file.cast::<File>()).partner };
+    if offset == WAL_WRITE_LOCK && flags == ffi::SQLITE_SHM_UNLOCK | ffi::SQLITE_SHM_EXCLUSIVE && !wal.is_null() {
+        unsafe { &mut (*wal).growth }.end_transaction(inner(wal.cast()));
+    }
+    call!(inner(file), xShmLock(offset, count, flags))
+}
+
+unsafe extern "C" fn shm_barrier(file: *mut ffi::sqlite3_file) {
+    let inner = inner(file).0;
+    if let Some(barrier) = unsafe { (*(*inner).pMethods).xShmBarrier } {
+        unsafe { barrier(inner) };
+    }
+}
+
+/// A method that calls the inner file. With an error code, its failure is noted.
+macro_rules! forward {
+    ($name:ident, $method:ident ( $($argument:ident: $kind:ty),* ) $(, $error:ident)?) => {
+        unsafe extern "C" fn $name(file: *mut ffi::sqlite3_file $(, $argument: $kind)*) -> c_int {
+            let call = || call!(inner(file), $method($($argument),*));
+            $(let call = || access(ffi::$error, call);)?
+            call()
+        }
+    };
+}
+
+forward!(read, xRead(bytes: *mut c_void, count: c_int, offset: i64), SQLITE_IOERR_READ);
+forward!(truncate, xTruncate(size: i64), SQLITE_IOERR_TRUNCATE);
+forward!(sync, xSync(flags: c_int), SQLITE_IOERR_FSYNC);
+forward!(file_size, xFileSize(size: *mut i64), SQLITE_IOERR_FSTAT);
+forward!(shm_map, xShmMap(page: c_int, bytes: c_int, extend: c_int, out: *mut *mut c_void), SQLITE_IOERR_SHMMAP);
+forward!(lock, xLock(level: c_int));
+forward!(unlock, xUnlock(level: c_int));
+forward!(check_reserved_lock, xCheckReservedLock(out: *mut c_int));
+forward!(file_control, xFileControl(operation: c_int, argument: *mut c_void));
+forward!(sector_size, xSectorSize());
+forward!(device_characteristics, xDeviceCharacteristics());
+forward!(shm_unmap, xShmUnmap(delete: c_int));
+
+/// Version 2 has no memory-mapped files, which would bypass the limits.
+static METHODS: ffi::sqlite3_io_methods = ffi::sqlite3_io_methods {
+    iVersion: 2,
+    xClose: Some(close),
+    xRead: Some(read),
+    xWrite: Some(write),
+    xTruncate: Some(truncate),
+    xSync: Some(sync),
+    xFileSize: Some(file_size),
+    xLock: Some(lock),
+    xUnlock: Some(unlock),
+    xCheckReservedLock: Some(check_reserved_lock),
+    xFileControl: Some(file_control),
+    xSectorSize: Some(sector_size),
+    xDeviceCharacteristics: Some(device_characteristics),
+    xShmMap: Some(shm_map),
+    xShmLock: Some(shm_lock),
+    xShmBarrier: Some(shm_barrier),
+    xShmUnmap: Some(shm_unmap),
+    xFetch: None,
+    xUnfetch: None,
+};
