@@ -66,7 +66,6 @@ mod writer;
 
 use std::ops::Range;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 #[cfg(test)]
 use std::time::Duration;
@@ -199,7 +198,7 @@ impl LogStore {
 
     /// Flushes all queued changes and stops the writer thread. The log then rejects changes, but remains readable.
     pub(crate) async fn close(&self) {
-        self.stop_waiting_for_space();
+        self.stop_waiting();
         // Fails only if the writer thread has ended already.
         let _ = self.owner.requests.send(Request::Close).await;
         let owner = Arc::clone(&self.owner);
@@ -208,9 +207,15 @@ impl LogStore {
         let _ = join.await;
     }
 
-    /// From now on, a write that finds the disk full fails, so that a shutdown does not wait for it.
-    pub(crate) fn stop_waiting_for_space(&self) {
-        self.shared().is_closing.store(true, Ordering::Relaxed);
+    /// From now on, a change fails instead of waiting for disk space or for the state machine. Either wait may have
+    /// no end, and would block a shutdown.
+    pub(crate) fn stop_waiting(&self) {
+        self.shared().closing.cancel();
+    }
+
+    /// Returns when a write has found the disk full, and waits for space.
+    pub(crate) async fn needs_space(&self) {
+        self.shared().needs_space.notified().await;
     }
 
     /// Makes every later purge wait until `applied`, the state machine's last applied index, covers the purged entries.
@@ -224,7 +229,11 @@ impl LogStore {
     async fn wait_applied(&self, index: u64) -> Result<(), LogError> {
         let Some(applied) = self.applied.get() else { return Ok(()) };
         let mut applied = applied.clone();
-        applied.wait_for(|applied| *applied >= index).await.map(drop).map_err(|_| LogError::Closed)
+        tokio::select! {
+            biased;
+            reached = applied.wait_for(|applied| *applied >= index) => reached.map(drop).map_err(|_| LogError::Closed),
+            () = self.shared().closing.cancelled() => Err(LogError::Closed),
+        }
     }
 
     /// The last durable vote.

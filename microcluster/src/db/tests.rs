@@ -24,11 +24,13 @@ mod restore;
 mod schemas;
 mod seeds;
 mod session;
+mod shortage;
 mod simulated_network;
 mod sqlite_compatibility;
 mod statistics;
 mod transaction_api;
 mod vacuum;
+mod wal_limit;
 mod write_lock;
 
 use std::time::Duration;

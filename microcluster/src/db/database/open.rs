@@ -103,6 +103,13 @@ impl Database {
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_space));
         let (state, trimming) = (Arc::clone(&shared), Arc::clone(&writer));
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move { trimming.keep_wal_small(&state).await }));
+        let (waiting, freeing) = (log.clone(), Arc::clone(&writer));
+        tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move {
+            loop {
+                waiting.needs_space().await;
+                freeing.free_space().await;
+            }
+        }));
 
         let service = Arc::new(Service {
             node_id,
@@ -153,7 +160,7 @@ impl Database {
     /// Stops Raft, ends all tasks and closes the files. Acknowledged writes are safe; open calls fail.
     pub(crate) async fn shutdown(&self) {
         self.inner.cancelled.cancel();
-        self.inner.log.stop_waiting_for_space();
+        self.inner.log.stop_waiting();
         let mut closed = std::pin::pin!(async {
             self.inner.consensus.shutdown().await;
             self.inner.tasks.close();

@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use openraft::EntryPayload;
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 use super::LogStats;
 use super::error::LogError;
@@ -26,8 +27,10 @@ pub(super) struct Shared {
     state: Mutex<State>,
     /// How long the syncs took.
     pub(super) sync_times: RawHistogram,
-    /// Set during a shutdown. A write that finds the disk full then fails instead of waiting.
-    pub(super) is_closing: AtomicBool,
+    /// See [`LogStore::stop_waiting`](super::LogStore::stop_waiting).
+    pub(super) closing: CancellationToken,
+    /// Notified whenever a write finds the disk full.
+    pub(super) needs_space: Notify,
     /// An additional delay of each sync.
     #[cfg(test)]
     pub(super) delay: Mutex<std::time::Duration>,
@@ -52,7 +55,8 @@ impl Shared {
             storage,
             state: Mutex::new(state),
             sync_times: metrics::times(),
-            is_closing: AtomicBool::new(false),
+            needs_space: Notify::new(),
+            closing: CancellationToken::new(),
             #[cfg(test)]
             delay: Mutex::default(),
         }

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -77,7 +76,7 @@ impl WriterThread {
 
 impl Drop for WriterThread {
     fn drop(&mut self) {
-        self.1.is_closing.store(true, Ordering::Relaxed);
+        self.1.closing.cancel();
         self.join();
     }
 }
@@ -309,11 +308,12 @@ fn with_space<T>(shared: &Shared, write: impl Fn() -> io::Result<T>) -> io::Resu
         match write() {
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-                    && !shared.is_closing.load(Ordering::Relaxed) =>
+                    && !shared.closing.is_cancelled() =>
             {
                 if !std::mem::replace(&mut has_waited, true) {
                     warn!(%error, "the Raft log is waiting for disk space");
                 }
+                shared.needs_space.notify_one();
                 thread::sleep(backoff.next_delay());
             }
             written => {

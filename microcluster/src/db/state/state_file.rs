@@ -90,6 +90,11 @@ pub(crate) fn wal_bytes(path: &Path) -> u64 {
     bytes(&with_suffix(path, "-wal"))
 }
 
+/// Shortens a state file's write-ahead log. SQLite has no locks on that file, so it may be opened and closed.
+pub(crate) fn cut_wal(path: &Path, bytes: u64) -> io::Result<()> {
+    fs::OpenOptions::new().write(true).open(with_suffix(path, "-wal"))?.set_len(bytes)
+}
+
 /// Removes all other state files, and what interrupted snapshots left.
 pub(crate) fn remove_others(dir: &Path) -> io::Result<()> {
     let current = current(dir)?;

@@ -14,7 +14,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rusqlite::{Connection, OpenFlags, ffi};
+use rusqlite::{Connection, OpenFlags, Transaction, TransactionBehavior, ffi};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::corruption::means_corruption;
@@ -29,6 +29,9 @@ const PAGES_PER_CHECKPOINT: i32 = 4_000;
 const PAGES_LEFT_MAX: i32 = 500;
 /// The writer thread's connection waits this long for a lock.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
+/// From SQLite's file format: the WAL has a header, and then a frame with a header for each page.
+const WAL_HEADER_BYTES: i64 = 32;
+const FRAME_HEADER_BYTES: i64 = 24;
 const JOBS_MAX: usize = 4;
 
 enum Job {
@@ -118,7 +121,7 @@ impl Checkpointer {
     }
 
     /// The number of pages in the WAL after the last commit; 0 until the first commit of a new connection.
-    pub fn pages(&self) -> i32 {
+    fn pages(&self) -> i32 {
         self.progress.pages.load(Ordering::Relaxed)
     }
 
@@ -262,10 +265,34 @@ fn checkpoint(connection: &Connection, path: &Path) -> Result<i32, WriterError> 
 /// Copies all pages and empties the WAL's file. Returns `false`, without waiting, if another connection prevents that.
 pub(super) fn truncate(connection: &Connection, path: &Path) -> Result<bool, WriterError> {
     check_growth(connection, path)?;
-    connection.busy_timeout(Duration::ZERO)?;
-    let is_busy = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get::<_, bool>(0));
-    connection.busy_timeout(BUSY_TIMEOUT)?;
+    let is_busy = without_waiting(connection, || {
+        connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get::<_, bool>(0))
+    });
     Ok(!is_busy?)
+}
+
+/// Frees the end of the WAL's file, behind its last commit. No read needs that, but SQLite keeps it until the WAL is
+/// reset. If a transaction has filled the disk and rolled back, the checkpoint for that reset needs the space first.
+///
+/// Only the writer thread commits, so only it may call this.
+pub(super) fn cut_unused(connection: &Connection, path: &Path) -> Result<(), WriterError> {
+    let counts = |row: &rusqlite::Row<'_>| Ok((row.get::<_, bool>(0)?, row.get::<_, i64>(1)?));
+    let (false, frames @ 0..) = connection.query_row("PRAGMA wal_checkpoint(NOOP)", [], counts)? else { return Ok(()) };
+    let page_bytes: i64 = connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
+    let used = (WAL_HEADER_BYTES + frames * (FRAME_HEADER_BYTES + page_bytes)).cast_unsigned();
+    if state_file::wal_bytes(path) <= used {
+        return Ok(());
+    }
+    // With the write lock, no other connection has uncommitted pages there.
+    let lock = without_waiting(connection, || Transaction::new_unchecked(connection, TransactionBehavior::Immediate))?;
+    state_file::cut_wal(path, used)?;
+    Ok(lock.rollback()?)
+}
+
+fn without_waiting<T>(connection: &Connection, work: impl FnOnce() -> rusqlite::Result<T>) -> rusqlite::Result<T> {
+    connection.busy_timeout(Duration::ZERO)?;
+    let result = work();
+    connection.busy_timeout(BUSY_TIMEOUT).and(result)
 }
 
 /// Fails if the disk has no space for the pages that a checkpoint would add to the state file. Such a checkpoint would

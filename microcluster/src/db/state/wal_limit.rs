@@ -23,7 +23,7 @@ use super::corruption::means_corruption;
 use super::operation::Stopped;
 use super::state_file;
 use super::state_machine::{ENOUGH_BYTES, free_bytes};
-use super::wal_checkpoint::{Checkpointer, truncate};
+use super::wal_checkpoint::{Checkpointer, cut_unused, truncate};
 use super::writer::{Shared, WriterError};
 use crate::error::chain;
 
@@ -40,8 +40,8 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A WAL that is reset within this time is not reported.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
-/// The file is measured whenever the WAL has changed by this many pages.
-const PAGES_PER_CHECK: u32 = 256;
+/// The file is measured after a commit, but at most this often. Little can be written in that time.
+const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// A full disk does not lower the limit below this.
 const LIMIT_BYTES_MIN: u64 = 8 << 20;
 
@@ -146,8 +146,7 @@ impl Drop for Hold {
 pub(super) struct WalLimit {
     shared: Arc<Shared>,
     checkpointer: Arc<Checkpointer>,
-    /// The pages in the WAL at the last check; `None` if the next commit has to check.
-    checked_at: Option<i32>,
+    checked_at: Instant,
     /// The size of the file at the last check.
     bytes: u64,
     /// The part of it that does not count against the limit.
@@ -164,7 +163,7 @@ impl WalLimit {
         WalLimit {
             shared,
             checkpointer,
-            checked_at: None,
+            checked_at: Instant::now(),
             bytes: 0,
             excused: 0,
             reads_held_at: 0,
@@ -175,11 +174,7 @@ impl WalLimit {
 
     /// Whether the last commit calls for a [`WalLimit::check`].
     pub fn is_due(&self) -> bool {
-        self.checked_at.is_none_or(|pages| pages.abs_diff(self.checkpointer.pages()) >= PAGES_PER_CHECK)
-    }
-
-    pub fn make_due(&mut self) {
-        self.checked_at = None;
+        self.checked_at.elapsed() >= CHECK_INTERVAL
     }
 
     /// Takes the next step towards a reset, if the WAL needs one. With `needs_space`, it does at any size. The caller
@@ -188,14 +183,20 @@ impl WalLimit {
     /// # Errors
     /// Only if the file is corrupt. Other failures are reported, and the next check tries again.
     pub fn check(&mut self, connection: &Connection, path: &Path, needs_space: bool) -> Result<(), WriterError> {
-        self.checked_at = Some(self.checkpointer.pages());
-        let bytes = state_file::wal_bytes(path);
-        let grown = bytes.checked_sub(std::mem::replace(&mut self.bytes, bytes));
-        self.excused = grown.map_or(0, |grown| self.excused.max(grown));
+        self.checked_at = Instant::now();
+        let mut bytes = state_file::wal_bytes(path);
         // `watch_space` logs if the free space is unknown.
         let free = path.parent().and_then(|dir| free_bytes(dir).ok()).unwrap_or(u64::MAX);
         let space = free.saturating_add(bytes).saturating_sub(ENOUGH_BYTES);
         let limit = self.shared.budgets.wal_bytes.min((space / 2).max(LIMIT_BYTES_MIN));
+        if bytes >= limit / 2 || needs_space {
+            match cut_unused(connection, path) {
+                Ok(()) => bytes = state_file::wal_bytes(path),
+                Err(error) => tracing::debug!(error = %chain(&error), "cannot shorten the write-ahead log yet"),
+            }
+        }
+        let grown = bytes.checked_sub(std::mem::replace(&mut self.bytes, bytes));
+        self.excused = grown.map_or(0, |grown| self.excused.max(grown));
         if bytes == 0 || bytes < limit / 2 && !needs_space {
             self.relax();
             return Ok(());

@@ -148,6 +148,9 @@ enum Job {
     CheckWal {
         done: oneshot::Sender<Result<(), WriterError>>,
     },
+    FreeSpace {
+        done: oneshot::Sender<Result<(), WriterError>>,
+    },
     Position {
         done: oneshot::Sender<Result<(Position, PathBuf), WriterError>>,
     },
@@ -250,6 +253,13 @@ impl Writer {
             if self.ask(|done| Job::CheckWal { done }).await.is_err() {
                 return;
             }
+        }
+    }
+
+    /// Gives up the disk space of an executed entry and of the write-ahead log.
+    pub async fn free_space(&self) {
+        if let Err(error) = self.ask(|done| Job::FreeSpace { done }).await {
+            tracing::debug!(%error, "cannot free disk space");
         }
     }
 

@@ -9,7 +9,7 @@ use crate::db::{
 };
 
 /// The file for a restore of the present tables.
-async fn taken(db: &Database) -> RestoreFile {
+pub(super) async fn taken(db: &Database) -> RestoreFile {
     db.linearize().await.unwrap();
     let (copy, ()) = db.copy(|_| Ok(())).await.unwrap();
     let file = db.restore_file();
@@ -18,7 +18,7 @@ async fn taken(db: &Database) -> RestoreFile {
     file
 }
 
-fn restore_parameters(counters: Vec<Counter>) -> RestoreParameters {
+pub(super) fn restore_parameters(counters: Vec<Counter>) -> RestoreParameters {
     RestoreParameters { file: 0, schema: Vec::new(), counters, then: Vec::new() }
 }
 

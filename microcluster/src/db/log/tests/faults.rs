@@ -107,9 +107,10 @@ async fn a_full_disk_only_delays_the_log() {
         append(&log, 1, index..index + 1).await;
     }
     assert!(log.stats().segments > 1);
+    log.needs_space().await;
     let acknowledged = content(&log).await;
     disk.fail(Operation::Write, ErrorKind::StorageFull);
-    log.stop_waiting_for_space();
+    log.stop_waiting();
     assert!(log.clone().save_vote(&Vote::new(2, 1)).await.is_err(), "a shutdown does not wait");
     log.close().await;
     drop(log);

@@ -81,6 +81,7 @@ impl State {
                     self.check_wal();
                     drop(done.send(Ok(())));
                 }
+                Job::FreeSpace { done } => drop(done.send(self.attempt(State::free_space))),
                 Job::Position { done } => drop(done.send(Ok((self.applier.position().clone(), self.path.clone())))),
                 Job::Close { done } => {
                     self.close();
@@ -244,10 +245,15 @@ impl State {
 
     fn follow_new_connection(&mut self) -> rusqlite::Result<()> {
         if self.applier.take_reopened() {
-            self.wal_limit.make_due();
             self.checkpointer.follow(self.applier.connection_mut())?;
         }
         Ok(())
+    }
+
+    /// An executed entry holds its space until it is committed, which the Raft log may need that space for.
+    fn free_space(&mut self) -> Result<(), WriterError> {
+        self.applier.discard_pending()?;
+        self.limit_wal(true)
     }
 
     fn check_wal(&mut self) {
@@ -258,7 +264,6 @@ impl State {
 
     fn limit_wal(&mut self, needs_space: bool) -> Result<(), WriterError> {
         if !self.applier.connection().is_autocommit() {
-            self.wal_limit.make_due();
             return Ok(());
         }
         self.shared.readers.pause_view();
@@ -326,7 +331,6 @@ impl State {
         self.checkpointer.follow(applier.connection_mut())?;
         (self.applier, self.staged) = (applier, None);
         self.checkpointer.close();
-        self.wal_limit.make_due();
         let old = std::mem::replace(&mut self.path, path.clone());
         self.shared.readers.switch(path);
         if let Err(error) = state_file::remove(&old) {
