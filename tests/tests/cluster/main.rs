@@ -36,6 +36,7 @@ mod removal_crash;
 mod remove;
 mod repairs;
 mod roles;
+mod shortage;
 mod shutdown;
 mod slow_writes;
 mod sqlite_versions;
