@@ -22,7 +22,18 @@ tests:
         values: 8640000x40
       - series: microcluster_members_hanging{job="db", instance="a"}
         values: 0x20 1x20
+      - series: microcluster_apply_blocked{job="db", instance="a"}
+        values: 0x20 1x20
     alert_rule_test:
+      - eval_time: 10m
+        alertname: MicroclusterApplyBlocked
+      - eval_time: 15m
+        alertname: MicroclusterApplyBlocked
+        exp_alerts:
+          - exp_labels: { severity: critical, job: db, instance: a }
+            exp_annotations:
+              summary: a cannot apply a committed write
+              description: It lacks disk space or memory, or meets I/O errors. `microctl status` says what it needs.
       - eval_time: 10m
         alertname: MicroclusterDown
       - eval_time: 10m

@@ -79,6 +79,14 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is almost full
           description: Free disk space. Below 64 MiB, the member rejects writes.
+      - alert: MicroclusterApplyBlocked
+        expr: microcluster_apply_blocked > 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot apply a committed write"
+          description: It lacks disk space or memory, or meets I/O errors. `microctl status` says what it needs.
       - alert: MicroclusterCertificateEnds
         # A short-lived certificate is due in the last quarter of its lifetime.
         expr: >-
