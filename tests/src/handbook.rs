@@ -13,6 +13,8 @@ struct Database;
 struct Transactions;
 #[doc = include_str!("../../doc/sessions.md")]
 struct Sessions;
+#[doc = include_str!("../../doc/sql.md")]
+struct Sql;
 #[doc = include_str!("../../doc/migrations.md")]
 struct Migrations;
 #[doc = include_str!("../../doc/endpoints.md")]

@@ -39,6 +39,9 @@ pub struct BackupDescription {
     /// backups of versions before 0.1.3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+    /// The version of microcluster in the application. Absent in the backups of 0.1.6 and earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sdk_version: Option<String>,
 }
 
 impl BackupDescription {
@@ -57,6 +60,7 @@ impl BackupDescription {
             schema: BTreeMap::new(),
             database_bytes: 0,
             owner: None,
+            sdk_version: None,
         }
     }
 }

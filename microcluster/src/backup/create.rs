@@ -54,6 +54,7 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
     let cluster = node.cluster_certificate.current().fingerprint();
     let mut description = BackupDescription::new(FORMAT, node.now(), node.name.clone(), cluster);
     description.version = state.version().to_owned();
+    description.sdk_version = Some(env!("CARGO_PKG_VERSION").to_owned());
     description.owner = identity.map(|identity| identity.to_string());
     (description.log_term, description.log_index) = copy.log;
     describe_state(&mut description, rows, &level, copy.path())?;

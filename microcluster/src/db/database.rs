@@ -165,7 +165,8 @@ impl Database {
         self.write(vec![Statement::new(script)], WriteOptions { is_checked: true, ..WriteForm::Script.into() }).await
     }
 
-    /// Runs `read` in a read-only transaction, on a thread where it may block.
+    /// Runs `read` in a read-only transaction, on a thread where it may block. Functions and collations that it defines
+    /// last only for this call; [`register_functions`](crate::db::register_functions) defines them for all reads.
     ///
     /// # Errors
     /// [`Error::Sql`] or [`Error::TooLong`]. A linearizable read can also fail with [`Error::NoQuorum`]. A
@@ -180,7 +181,11 @@ impl Database {
             return Err(Error::Forbidden { message: message.to_owned() });
         }
         self.reach(consistency).await?;
-        let read = move |reader: &Reader| reader.in_transaction(|connection| Ok(read(connection)?));
+        let scope = self.caller.scope;
+        let read = move |reader: &Reader| match scope {
+            Scope::Core => reader.in_transaction(|connection| Ok(read(connection)?)),
+            Scope::User => reader.lend(|connection| Ok(read(connection)?)),
+        };
         self.read_sql_blocking("", move |readers, operation| readers.with_operation(operation, read)).await
     }
 

@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use openraft::EntryPayload;
 use rusqlite::Connection;
 
-use super::entry::{CodecError, chunk, is_restore};
+use super::entry::{Batch, Body, CodecError, CompletedWrite, Entry, Execution, Failure, Outcome, chunk, is_restore};
+use super::state::determinism::unknown_name;
 use super::state::{Applier, ApplyError, Level, level};
 
 /// The write-ahead log is checkpointed after this many bytes of entries.
@@ -18,6 +20,8 @@ pub(crate) struct Replay {
     /// The highest version of the cluster's own tables that this binary knows.
     internal_max: u64,
     bytes_since_checkpoint: usize,
+    /// Fail at SQL with an unknown name. Only a log of 0.1.6 or earlier has SQL that failed so in the cluster too.
+    pub requires_all_names: bool,
 }
 
 /// Why a segment was not applied.
@@ -32,6 +36,11 @@ pub(crate) enum ReplayError {
          later one"
     )]
     Level { level: Level },
+    #[error(
+        "the log entry {index} needs a definition that this binary lacks ({message}); use the application's own \
+         command line, with its SQL functions registered and declared"
+    )]
+    Undefined { index: u64, message: String },
     #[error(transparent)]
     Apply(#[from] ApplyError),
     #[error(transparent)]
@@ -40,7 +49,14 @@ pub(crate) enum ReplayError {
 
 impl Replay {
     pub fn open(path: &Path, internal_max: u64) -> Result<Replay, ReplayError> {
-        Ok(Replay { path: path.to_owned(), applier: Applier::open(path)?, internal_max, bytes_since_checkpoint: 0 })
+        let applier = Applier::open(path)?;
+        Ok(Replay {
+            path: path.to_owned(),
+            applier,
+            internal_max,
+            bytes_since_checkpoint: 0,
+            requires_all_names: false,
+        })
     }
 
     /// Applies the entries of a segment that the database lacks, up to the first one that is later than `until_ms`.
@@ -58,7 +74,10 @@ impl Replay {
         entries.truncate(later.unwrap_or(entries.len()));
         if !entries.is_empty() {
             self.check_level()?;
-            self.applier.apply(&entries)?;
+            let answers = self.applier.apply(&entries)?;
+            if self.requires_all_names {
+                answers.into_iter().try_for_each(|answer| check_names(&entries, answer))?;
+            }
             // An entry of this segment may have changed the level.
             self.check_level()?;
         }
@@ -90,13 +109,23 @@ impl Replay {
     }
 }
 
+/// Fails if a write has failed only here, because the application defines a function that this binary lacks.
+fn check_names(entries: &[Entry], (id, index, outcome): CompletedWrite) -> Result<(), ReplayError> {
+    let Outcome::Failed(Failure::Sql { message }) = outcome else { return Ok(()) };
+    let entry = entries.iter().find(|entry| entry.log_id.index == index && unknown_name(&message).is_some());
+    let Some(EntryPayload::Normal(command)) = entry.map(|entry| &entry.payload) else { return Ok(()) };
+    let requests = Batch::decode(command).map_err(|source| ApplyError::Entry { index, source })?.requests;
+    let has_sql = requests.iter().any(|request| request.id == id && !matches!(request.body.sql(), Body::Rejected(_)));
+    if has_sql && Execution::of(command).is_some() { Err(ReplayError::Undefined { index, message }) } else { Ok(()) }
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use openraft::{CommittedLeaderId, EntryPayload, LogId};
+    use openraft::{CommittedLeaderId, LogId};
 
     use super::*;
-    use crate::db::entry::Entry;
+    use crate::db::entry::{Request, RequestId, Scope};
 
     /// Replays one entry on a database whose cluster had an SQLite that is this much newer than the linked one.
     fn replay_with_sqlite(newer_by: i32) -> Result<bool, ReplayError> {
@@ -117,5 +146,23 @@ mod tests {
         replay_with_sqlite(-1000).unwrap();
         replay_with_sqlite(0).unwrap();
         assert!(matches!(replay_with_sqlite(1000), Err(ReplayError::Level { .. })));
+    }
+
+    #[test]
+    fn a_write_that_needs_a_function_of_the_application_is_not_skipped() {
+        let replay = |requires_all_names, body| {
+            let directory = tempfile::tempdir().unwrap();
+            let mut replay = Replay::open(&directory.path().join("state.db"), u64::MAX).unwrap();
+            replay.requires_all_names = requires_all_names;
+            let (id, scope) = (RequestId { origin: 1, sequence: 1 }, Scope::User);
+            let request = Request { id, answered_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope, body };
+            let command = Batch { requests: vec![request] }.encode_executed(Execution::default()).unwrap();
+            let log_id = LogId::new(CommittedLeaderId::new(1, 1), 1);
+            replay.apply(chunk::encode(&[Entry { log_id, payload: EntryPayload::Normal(command) }]).into(), None)
+        };
+        let write = Body::Script("CREATE TABLE t AS SELECT slug('a')".to_owned());
+        assert!(matches!(replay(true, write.clone()), Err(ReplayError::Undefined { index: 1, .. })));
+        replay(false, write).unwrap();
+        replay(true, Body::Rejected(Failure::Sql { message: "no such function: slug".to_owned() })).unwrap();
     }
 }

@@ -11,7 +11,9 @@ pub use control::TransactionControl;
 pub use directives::Pragma;
 pub(crate) use directives::{Directive, UNCHECKED};
 pub(crate) use microcluster_client::sql::tokens::{Tokens, begins_with, identifier, tokens};
-pub(crate) use names::{contains, created_tables, implicitly_joined, names_last_write, virtual_table_sources, words};
+pub(crate) use names::{
+    Word, contains, created_tables, implicitly_joined, names_last_write, virtual_table_sources, words,
+};
 pub(crate) use no_effect::{unused_setting, unused_temporary};
 pub(crate) use script::{Script, expect_one, lacks_statement, prepare_one};
 pub use verb::Verb;

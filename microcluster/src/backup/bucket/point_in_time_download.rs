@@ -172,6 +172,7 @@ impl RestorePoint {
         }
         fs::remove_file(full).map_err(failed)?;
         let mut replay = Replay::open(&state, schema::INTERNAL.len() as u64).map_err(not_applied)?;
+        replay.requires_all_names = description.sdk_version.is_some();
         while let Some(downloaded) = downloads.blocking_recv() {
             if self.apply(&mut replay, downloaded)? {
                 break;

@@ -21,7 +21,6 @@ use permissions::Restriction;
 use pragmas::WRITTEN_PRAGMAS;
 
 pub(crate) use catalog::{feed_of, is_reserved, readable_tables};
-pub(super) use rejected_statements::SAME_MODULES;
 
 /// The names of the replication's own tables begin with this. SQL of requests cannot write to them.
 pub(crate) const BOOKKEEPING_PREFIX: &str = "microcluster_";
@@ -191,7 +190,12 @@ impl Guard {
         self.0.lock().is_recursive
     }
 
-    /// What may differ between members in the statements compiled since the last call.
+    /// The tables that [`Guard::take_touched`] would return.
+    pub fn touched(&self) -> AccessedTables {
+        self.0.lock().touched.clone()
+    }
+
+    /// What may differ between members in the statements compiled since the last call. `None` if there were none.
     pub fn take_suspects(&self) -> Option<Box<Suspects>> {
         self.0.lock().suspects.take()
     }

@@ -1,14 +1,20 @@
 //! Makes SQL deterministic, so that every member stores the same bytes: `random()` and the date and time functions use
-//! the seed and the time of the request.
+//! the seed and the time of the request, and a write may use only what is on the allow-list or declared.
 
+pub(super) mod allow_list;
 mod check_constraints;
 pub(super) mod clock;
 mod hazard_detection;
+mod inventory;
+mod known_answers;
 mod legacy_dates;
 pub(crate) mod math;
+mod mentions;
+mod registrations;
 mod string_functions;
 #[cfg(test)]
 mod tests;
+mod unlisted_use;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +32,11 @@ pub(crate) use check_constraints::{mend_checks, with_clock_in_checks};
 pub(crate) use hazard_detection::Hazard;
 pub(super) use hazard_detection::{LARGE_ROWID, Suspects, check_rowids};
 pub(crate) use legacy_dates::can_read_schema;
+pub use registrations::{declare_deterministic, register_functions};
+pub(super) use registrations::{install_declared, install_for_reads};
 pub(super) use string_functions::{Bound, Deadline, install as install_texts};
+pub(super) use unlisted_use::UnlistedUse;
+pub(crate) use unlisted_use::unknown_name;
 
 /// SQLite's date functions, which take modifiers.
 pub(super) const DATE_FUNCTIONS: &[&str] = &["date", "time", "datetime", "julianday", "unixepoch", "strftime"];
@@ -125,6 +135,23 @@ pub(crate) fn install(connection: &Connection, environment: &Arc<Environment>, w
     connection.create_scalar_function(c"random", 0, changing, move |_| Ok(shared.next_random().cast_signed()))?;
     let shared = Arc::clone(environment);
     connection.create_scalar_function(c"randomblob", 1, changing, move |context| random_blob(&shared, context))
+}
+
+/// Warns if this build of SQLite can store other values than the released binaries.
+pub(crate) fn check_build() -> Result<()> {
+    if !known_answers::rounds_as_released(&Connection::open_in_memory()?)? {
+        tracing::warn!(
+            "this build of SQLite rounds some times differently than builds for x86-64, so replicas on both can \
+             diverge; build the application with CFLAGS=-ffp-contract=off"
+        );
+    }
+    Ok(())
+}
+
+/// Gives a connection that executes no requests the functions that indexes and generated columns may use.
+pub(super) fn install_for_schema(connection: &Connection) -> Result<()> {
+    install_declared(connection)?;
+    math::install(connection)
 }
 
 /// Gives `connection` the functions of `rules`. After the functions of earlier rules, it cannot have those of

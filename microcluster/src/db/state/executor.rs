@@ -27,7 +27,7 @@ use rusqlite::{Connection, OpenFlags};
 
 use super::apply::rules;
 use super::authorizer::{Guard, Mode, Rules};
-use super::determinism::{self, Environment, Hazard, clock, with_clock_in_checks};
+use super::determinism::{self, Environment, Hazard, UnlistedUse, clock, with_clock_in_checks};
 use super::operation;
 use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
 use super::step_limits::Work;
@@ -58,6 +58,9 @@ pub(crate) struct Executor {
     rowids: Arc<Rowids>,
     /// The worst hazard since [`Executor::take_hazard`].
     hazard: RefCell<Option<Hazard>>,
+    unlisted: UnlistedUse,
+    /// A compiled statement, perhaps one that a full-text table has cached, uses something that writes may not.
+    has_unsafe_statements: Cell<bool>,
     /// The part of the schema with reserved names; `None` if it must be read again.
     reserved: RefCell<Option<String>>,
     rules: Cell<Rules>,
@@ -76,8 +79,20 @@ pub(crate) struct Executor {
 impl Executor {
     /// Opens the file, creating it if it is absent.
     pub fn open(path: &Path) -> rusqlite::Result<Executor> {
+        Executor::open_with(path, |_| Ok(()))
+    }
+
+    /// As [`Executor::open`], for transactions. Their queries may use the application's functions for reads.
+    pub fn open_for_transactions(path: &Path) -> rusqlite::Result<Executor> {
+        Executor::open_with(path, determinism::install_for_reads)
+    }
+
+    fn open_with(path: &Path, define: fn(&Connection) -> rusqlite::Result<()>) -> rusqlite::Result<Executor> {
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let mut connection = clock::open(path, flags)?;
+        determinism::install_declared(&connection)?;
+        define(&connection)?;
+        let unlisted = UnlistedUse::new(&connection)?;
         connection.set_prepared_statement_cache_capacity(STATEMENTS_CACHED);
         // With WAL and synchronous=NORMAL, a power loss may undo the newest transactions, but only as a whole. The log
         // replays them.
@@ -110,6 +125,8 @@ impl Executor {
             permissions: RefCell::default(),
             rowids,
             hazard: RefCell::default(),
+            unlisted,
+            has_unsafe_statements: Cell::new(false),
             reserved: RefCell::default(),
             rules: Cell::new(Rules::Bounded),
             request_state: RefCell::default(),
@@ -181,6 +198,8 @@ impl Executor {
     /// Switches to the present rules of the cluster. Must not be called while a statement runs. Returns `false` if only
     /// a newly opened connection can have these rules.
     pub fn set_rules(&self, rules: Rules) -> rusqlite::Result<bool> {
+        // Callers set the rules after each change of the schema.
+        self.unlisted.forget_schema();
         if self.rules.get() < Rules::Bounded && rules >= Rules::Bounded {
             return Ok(false);
         }
@@ -238,6 +257,9 @@ impl Executor {
             Err(Stop::Failure(failure)) => Ok(Err(failure)),
             Err(Stop::Sqlite(error)) => self.sort(error).map(Err),
         };
+        if let Ok(Err(failure)) = &ran {
+            self.note_failure(failure);
+        }
         self.end_request()?;
         self.limit_cache(allocated);
         // SQLite may have turned the interruption into another error, or ignored it.

@@ -2,6 +2,7 @@
 
 mod cached_view;
 mod permissions;
+mod raw_connection;
 mod read_transaction;
 
 use std::cell::Cell;
@@ -17,7 +18,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::apply::read_applied_index;
 use super::authorizer::{Guard, Mode};
-use super::determinism::{self, Deadline, math};
+use super::determinism::{self, Deadline};
 use super::operation::{self, Operation, vfs, without_depth_limit};
 use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
 use crate::db::entry::{AccessedTables, Error, Scope, is_corruption};
@@ -73,6 +74,10 @@ pub(crate) struct Reader {
     is_initialised: Cell<bool>,
     /// A stopped read may have left the connection half-initialised. It must be closed.
     is_spent: Cell<bool>,
+    /// How many functions, collations and modules it has, once [`Reader::lend`] has counted them.
+    definitions: Cell<Option<usize>>,
+    /// The application may have defined something on it, so no other read may use it.
+    is_customised: Cell<bool>,
 }
 
 impl Readers {
@@ -275,7 +280,8 @@ impl Readers {
 
     fn put_back(&self, reader: Reader) {
         let mut pool = self.pool.lock();
-        if reader.generation == pool.generation && !reader.is_spent.get() && pool.idle.len() < IDLE_MAX {
+        let is_reusable = !reader.is_spent.get() && !reader.is_customised.get();
+        if reader.generation == pool.generation && is_reusable && pool.idle.len() < IDLE_MAX {
             pool.idle.push(reader);
         }
     }
@@ -292,9 +298,10 @@ impl Reader {
         connection.progress_handler(STEPS_PER_CHECK, Some(operation::should_stop))?;
         determinism::bound_values(&connection)?;
         determinism::install_texts(&connection, &Arc::new(Deadline))?;
+        determinism::install_for_reads(&connection)?;
         let guard = Guard::install(&mut connection)?;
-        let (cache_size, is_initialised, is_spent) = Default::default();
-        Ok(Reader { connection, guard, generation, cache_size, is_initialised, is_spent })
+        let (cache_size, is_initialised, is_spent, definitions, is_customised) = Default::default();
+        Ok(Reader { connection, guard, generation, cache_size, is_initialised, is_spent, definitions, is_customised })
     }
 
     /// The connection, for SQL that only reads.
@@ -405,8 +412,7 @@ fn open_query_only(path: &Path, access: OpenFlags) -> rusqlite::Result<Connectio
         "PRAGMA query_only = ON; PRAGMA trusted_schema = ON; PRAGMA busy_timeout = 5000; PRAGMA foreign_keys = ON;
          PRAGMA recursive_triggers = ON",
     )?;
-    // Indexes and generated columns may use these functions.
-    math::install(&connection)?;
+    determinism::install_for_schema(&connection)?;
     Ok(connection)
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use rusqlite::{Connection, OpenFlags};
 
 use super::apply::{Applier, ApplyError};
-use super::determinism::math;
+use super::determinism::install_for_schema;
 use super::operation::without_depth_limit;
 use crate::db::entry::{Entry, IncomingSnapshot, is_restore};
 
@@ -34,7 +34,7 @@ pub(crate) enum CopyLost {
 pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot) -> rusqlite::Result<()> {
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(state, flags)?;
-    math::install(&connection)?;
+    install_for_schema(&connection)?;
     without_depth_limit(|| connection.execute("VACUUM INTO ?1", [to.path().to_string_lossy()])).map(drop)
 }
 

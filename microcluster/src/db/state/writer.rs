@@ -172,6 +172,7 @@ impl Writer {
     pub fn start(dir: &Path, budgets: Budgets) -> Result<(Writer, Arc<Shared>, Position), WriterError> {
         let path = state_file::current(dir)?;
         state_file::remove_others(dir)?;
+        super::determinism::check_build().map_err(ApplyError::from)?;
         let mut applier = Applier::open(&path)?;
         // A killed process may have left its last transactions only in the page cache. openraft counts the present
         // state as a snapshot, and could purge the log up to it.

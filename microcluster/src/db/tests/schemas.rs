@@ -61,14 +61,15 @@ async fn views_can_use_full_text_search_and_table_valued_pragmas() {
     let cluster = Cluster::new(2).await;
     let db = cluster.db(1);
     let schema = "CREATE VIRTUAL TABLE note USING fts5(body); INSERT INTO note VALUES ('hello world');
-        CREATE VIEW hit AS SELECT rowid, highlight(note, 0, '[', ']') AS body FROM note WHERE note MATCH 'hello'
-            ORDER BY bm25(note);
+        CREATE VIEW hit AS SELECT rowid, highlight(note, 0, '[', ']') AS body FROM note WHERE note MATCH 'hello';
+        CREATE VIEW best AS SELECT body FROM note WHERE note MATCH 'hello' ORDER BY bm25(note);
         CREATE VIRTUAL TABLE word USING fts5vocab('note', 'row'); CREATE VIEW count AS SELECT term, cnt FROM word;
         CREATE VIEW columns AS SELECT m.name, c.name AS col FROM sqlite_schema m, pragma_table_info(m.name) c;
         CREATE TABLE found (body)";
     rows(&db, schema).await;
     for _ in 0..2 {
         assert_eq!(rows(&db, "SELECT * FROM hit").await, ["1,[hello] world"]);
+        assert_eq!(rows(&db, "SELECT * FROM best").await, ["hello world"]);
         assert_eq!(rows(&db, "SELECT * FROM count").await, ["hello,1", "world,1"]);
         assert_eq!(rows(&db, "SELECT col FROM columns WHERE name = 'found'").await, ["body"]);
     }
@@ -78,8 +79,8 @@ async fn views_can_use_full_text_search_and_table_valued_pragmas() {
     // A view does not get around the authorizer.
     rows(&db, "CREATE VIEW local AS SELECT * FROM pragma_data_version; CREATE VIEW version AS SELECT sqlite_version()")
         .await;
-    for sql in ["INSERT INTO found SELECT * FROM local", "INSERT INTO found SELECT * FROM version"] {
-        assert!(matches!(run(&db, sql).await, Err(Error::Refused { .. })), "{sql}");
+    for sql in ["local", "version", "best"].map(|view| format!("INSERT INTO found SELECT * FROM {view}")) {
+        assert!(matches!(run(&db, &sql).await, Err(Error::Refused { .. })), "{sql}");
     }
     members_agree(&cluster).await;
 }

@@ -206,6 +206,9 @@ impl Applier {
             Ok(Ok((_, Some(Hazard::Random(message))))) => {
                 return Ok((Ran::Rejected(Failure::Refused { message: cut(message) }), false));
             }
+            Ok(Ok((_, Some(Hazard::Unknown(message))))) => {
+                return Ok((Ran::Rejected(Failure::Sql { message: cut(message) }), false));
+            }
             Ok(Ok((_, Some(Hazard::ConnectionState)))) => {
                 return Ok(if is_first { (Ran::Last, true) } else { (Ran::NotFirst, false) });
             }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod bounded;
+mod extensions;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -8,11 +8,10 @@ use super::{
     BOOKKEEPING_PREFIX, CORE_PREFIX, Inner, Mode, Rules, SEQUENCES, is_cluster_table, is_in, starts_with_ignoring_case,
 };
 use crate::db::entry::Scope;
+use crate::db::state::determinism::allow_list::TABLE_MODULES;
 
-/// The supported modules of virtual tables. They keep their content in tables, and reading them needs no right to
-/// write. Of the others, some read this member's file or process; R*Tree compiles its writes at its first read; FTS3
-/// and FTS4 lose the index of a word if it exceeds the size limit of a value.
-pub(crate) const SAME_MODULES: &[&str] = &["fts5", "fts5vocab"];
+// The authorizer also runs when an entry is applied, and the log has entries that failed by these two lists. So they
+// must not change. The allow-list in `determinism` decides about all other functions, before a write is logged.
 /// Functions that no statement may use.
 const FORBIDDEN_FUNCTIONS: &[&str] = &["load_extension", "fts3_tokenizer"];
 /// Functions whose result depends on the connection, the machine or the version. Only reads may use them.
@@ -91,9 +90,9 @@ impl Inner {
             AuthAction::Insert { table_name }
             | AuthAction::Delete { table_name }
             | AuthAction::Update { table_name, .. } => self.rejected_write(table_name),
-            AuthAction::CreateVtable { module_name, .. } if !is_in(SAME_MODULES, module_name) => Some(format!(
+            AuthAction::CreateVtable { module_name, .. } if !is_in(TABLE_MODULES, module_name) => Some(format!(
                 "virtual tables of {module_name} are not supported: those of {} are",
-                SAME_MODULES.join(", ")
+                TABLE_MODULES.join(", ")
             )),
             AuthAction::CreateTable { table_name }
             | AuthAction::CreateVtable { table_name, .. }

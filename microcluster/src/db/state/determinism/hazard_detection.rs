@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | `sqlite3ColumnsFromExprList` | the name of the sixth column with the same name | rejected |
 //! | `OP_NewRowid` | a rowid after the largest one | rejected |
-//! | FTS5's `aLocaleHdr` | the result of `fts5_locale()` | rejected |
+//! | FTS5's `aLocaleHdr` | the result of `fts5_locale()` | not on the allow-list |
 //! | FTS5's cursor ids and read counter | the hidden column, and functions that take it | new connection |
 //!
 //! `random()` and `randomblob()` are replaced. The generator's other uses, such as WAL salts and names of temporary
@@ -25,11 +25,13 @@ const LAST_FIXED_SUFFIX: u32 = 4;
 /// FTS5's functions whose first argument is a cursor id.
 const CURSOR_FUNCTIONS: &[&str] = &["bm25", "highlight", "snippet", "fts5_get_locale"];
 
-/// What the authorizer saw in a statement that needs a closer look.
+/// What the authorizer saw while SQLite compiled a statement.
 #[derive(Debug, Default)]
 pub(crate) struct Suspects {
-    calls_locale: bool,
-    calls_cursor_function: bool,
+    /// In lower case.
+    pub(super) functions: Vec<String>,
+    /// Tables whose column `rank` is read. In a full-text table, that is the score.
+    pub(super) ranked: Vec<String>,
     /// Tables whose column with the table's own name is read. In a full-text table, that is the hidden column.
     self_named: Vec<String>,
     /// Tables that are created, and tables or views whose column names are read.
@@ -43,28 +45,29 @@ pub(crate) enum Hazard {
     ConnectionState,
     /// Members would get different results. The message is for the client.
     Random(String),
+    /// The request failed with this message, for lack of a name that another member may have.
+    Unknown(String),
 }
 
 impl Suspects {
     pub fn note(suspects: &mut Option<Box<Suspects>>, action: &AuthAction<'_>) {
         let is = |name: &str, known: &[&str]| known.iter().any(|known| known.eq_ignore_ascii_case(name));
+        let suspects = suspects.get_or_insert_default();
         match *action {
-            AuthAction::Function { function_name } if is(function_name, &["fts5_locale"]) => {
-                suspects.get_or_insert_default().calls_locale = true;
-            }
-            AuthAction::Function { function_name } if is(function_name, CURSOR_FUNCTIONS) => {
-                suspects.get_or_insert_default().calls_cursor_function = true;
+            AuthAction::Function { function_name } => add(&mut suspects.functions, &function_name.to_ascii_lowercase()),
+            AuthAction::Read { table_name, column_name } if column_name.eq_ignore_ascii_case("rank") => {
+                add(&mut suspects.ranked, table_name);
             }
             AuthAction::Read { table_name, column_name } if table_name.eq_ignore_ascii_case(column_name) => {
-                add(&mut suspects.get_or_insert_default().self_named, table_name);
+                add(&mut suspects.self_named, table_name);
             }
             AuthAction::CreateTable { table_name } | AuthAction::CreateTempTable { table_name } => {
-                add(&mut suspects.get_or_insert_default().described, table_name);
+                add(&mut suspects.described, table_name);
             }
             AuthAction::Pragma { pragma_name, pragma_value: Some(table) }
                 if is(pragma_name, &["table_info", "table_xinfo"]) =>
             {
-                add(&mut suspects.get_or_insert_default().described, table);
+                add(&mut suspects.described, table);
             }
             _ => {}
         }
@@ -72,10 +75,6 @@ impl Suspects {
 
     /// The hazard in `sql`, which has just run on `connection`.
     pub fn hazard(&self, connection: &Connection, sql: &str) -> Option<Hazard> {
-        if self.calls_locale {
-            let message = "fts5_locale() is not allowed in a write: its result differs between members";
-            return Some(Hazard::Random(message.to_owned()));
-        }
         // A failed query means a view that does not compile, so the statement has not seen its columns either.
         if let Some(column) = self.described.iter().find_map(|table| random_column(connection, table, sql).ok()?) {
             return Some(Hazard::Random(format!(
@@ -87,7 +86,8 @@ impl Suspects {
             let sql = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?1 AND type = 'table' AND rootpage = 0)";
             connection.query_row(sql, [table], |row| row.get(0)).unwrap_or(true)
         };
-        (self.calls_cursor_function || self.self_named.iter().any(is_virtual)).then_some(Hazard::ConnectionState)
+        let calls_cursor_function = self.functions.iter().any(|name| CURSOR_FUNCTIONS.contains(&&**name));
+        (calls_cursor_function || self.self_named.iter().any(is_virtual)).then_some(Hazard::ConnectionState)
     }
 }
 

@@ -80,11 +80,13 @@ pub(crate) fn install(connection: &Connection) -> Result<()> {
 
 /// Removes the functions from `connection`.
 pub(crate) fn remove(connection: &Connection) -> Result<()> {
-    connection.remove_function("pi", 0)?;
-    for (name, _) in OF_ONE.iter().chain(ROUNDING).chain(LOGARITHMS) {
-        connection.remove_function(*name, 1)?;
-    }
-    OF_TWO.iter().try_for_each(|(name, _)| connection.remove_function(*name, 2))
+    signatures().try_for_each(|(name, arguments)| connection.remove_function(name, arguments))
+}
+
+/// The name and the number of arguments of each function.
+pub(super) fn signatures() -> impl Iterator<Item = (&'static str, i32)> {
+    let of_one = OF_ONE.iter().chain(ROUNDING).chain(LOGARITHMS).map(|(name, _)| (*name, 1));
+    of_one.chain(OF_TWO.iter().map(|(name, _)| (*name, 2))).chain([("pi", 0)])
 }
 
 /// The argument, if it is a number or a text with a number.

@@ -240,8 +240,11 @@ impl Executor {
             self.check_text(sql)?;
             query(&mut self.connection.prepare(sql)?)
         });
+        // A query may use anything, but a later write must not find it compiled.
+        if analysis.is_local || matches!(self.find_hazard(sql), Some(Hazard::Random(_))) {
+            self.has_unsafe_statements.set(true);
+        }
         self.guard.take_touched();
-        self.guard.take_suspects();
         result.map_err(|error| match self.sort(error) {
             Ok(failure) => failure.into(),
             Err(error) => error.into(),

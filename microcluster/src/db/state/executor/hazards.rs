@@ -3,11 +3,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use rusqlite::config::DbConfig;
 use rusqlite::hooks::Action;
 
 use super::Executor;
+use crate::db::entry::Failure;
 use crate::db::state::authorizer::BOOKKEEPING_PREFIX;
-use crate::db::state::determinism::{Hazard, LARGE_ROWID, check_rowids};
+use crate::db::state::determinism::{Hazard, LARGE_ROWID, check_rowids, unknown_name};
 
 /// What SQLite's update hook has reported about rowids.
 #[derive(Default)]
@@ -32,9 +34,17 @@ impl Rowids {
 }
 
 impl Executor {
-    /// Forgets the hazards of earlier statements.
+    /// Begins the first run of a write: forgets the hazards of earlier statements.
     pub fn clear_hazard(&self) {
         self.hazard.take();
+        if self.has_unsafe_statements.get() {
+            // A changed setting makes SQLite compile each statement again, so that the authorizer sees it.
+            let set = |is_on| self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_TRIGGER_EQP, is_on);
+            match set(true).and_then(|_| set(false)) {
+                Ok(_) => self.has_unsafe_statements.set(false),
+                Err(error) => self.keep_hazard(unchecked(&error)),
+            }
+        }
         self.rowids.tables_with_large.lock().clear();
     }
 
@@ -48,12 +58,43 @@ impl Executor {
     /// Looks for a hazard in the statement that has just run. Returns whether there is one: the statement must then not
     /// be cached, because SQLite calls the authorizer only when it compiles.
     pub(super) fn note_hazard(&self, sql: &str) -> bool {
-        let Some(suspects) = self.guard.take_suspects() else { return false };
-        let Ok(Some(hazard)) = self.as_engine(|connection| Ok(suspects.hazard(connection, sql))) else { return false };
-        let mut worst = self.hazard.borrow_mut();
-        if !matches!(*worst, Some(Hazard::Random(_))) {
-            *worst = Some(hazard);
+        let Some(hazard) = self.find_hazard(sql) else { return false };
+        if matches!(hazard, Hazard::Random(_)) {
+            self.has_unsafe_statements.set(true);
         }
+        self.keep_hazard(hazard);
         true
     }
+
+    /// Keeps a failed request out of the log if it could succeed on a member with other functions.
+    pub(super) fn note_failure(&self, failure: &Failure) {
+        if let Failure::Sql { message } = failure
+            && let Some(message) = unknown_name(message)
+        {
+            self.keep_hazard(Hazard::Unknown(message));
+        }
+    }
+
+    /// The hazard in `sql`, if SQLite has just compiled it. A cached statement has none.
+    pub(super) fn find_hazard(&self, sql: &str) -> Option<Hazard> {
+        let suspects = self.guard.take_suspects()?;
+        let tables = self.guard.touched();
+        let found = self.as_engine(|connection| {
+            let rejection = self.unlisted.rejection(connection, sql, &suspects, &tables)?;
+            Ok(rejection.map(Hazard::Random).or_else(|| suspects.hazard(connection, sql)))
+        });
+        found.unwrap_or_else(|error| Some(unchecked(&error)))
+    }
+
+    /// The first rejection is the worst hazard.
+    fn keep_hazard(&self, hazard: Hazard) {
+        let mut worst = self.hazard.borrow_mut();
+        if matches!(*worst, None | Some(Hazard::ConnectionState)) {
+            *worst = Some(hazard);
+        }
+    }
+}
+
+fn unchecked(error: &rusqlite::Error) -> Hazard {
+    Hazard::Random(format!("cannot check that the statement is deterministic: {error}"))
 }

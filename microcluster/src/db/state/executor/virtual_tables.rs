@@ -42,6 +42,7 @@ impl Executor {
                 Some(mut row_of_values) => row_of_values.query_row([], row)?,
                 None => return Err(Stop::sql("a row of the schema has no values")),
             };
+        self.note_hazard(values);
         let words: Vec<&str> = tokens(&definition).map(|(_, token)| token).take(5).collect();
         let is_definition = matches!(words[..], [create, is_virtual, table, _, using]
             if [(create, "CREATE"), (is_virtual, "VIRTUAL"), (table, "TABLE"), (using, "USING")]
@@ -55,6 +56,7 @@ impl Executor {
         }
         self.guard.take_virtual_table();
         Script::new(&definition).next(&self.connection)?;
+        self.note_hazard(&definition);
         let is_named = self.guard.take_virtual_table().is_some_and(|made| made == name);
         let mut request_state = self.request_state.borrow_mut();
         if !is_named || request_state.virtual_tables.iter().any(|other| other.name.eq_ignore_ascii_case(&name)) {

@@ -7,7 +7,7 @@ use rusqlite::functions::FunctionFlags;
 use rusqlite::{Connection, OpenFlags};
 
 use crate::db::entry::is_corruption;
-use crate::db::state::determinism::math;
+use crate::db::state::determinism::install_for_schema;
 use crate::db::state::executor::is_of_machine;
 use crate::db::state::operation::{self, vfs};
 
@@ -42,7 +42,7 @@ impl Table {
 pub(super) fn open(path: &Path) -> rusqlite::Result<Connection> {
     let mut connection = vfs::open(path, OpenFlags::default(), None)?;
     connection.progress_handler(STEPS_PER_CHECK, Some(operation::should_stop))?;
-    math::install(&connection)?;
+    install_for_schema(&connection)?;
     // CHECK constraints read the time through this function. SQLite's own version is rejected there.
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
     connection.create_scalar_function(c"julianday", 0, flags, |_| {

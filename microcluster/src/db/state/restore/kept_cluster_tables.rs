@@ -7,14 +7,14 @@ use rusqlite::{Connection, Row};
 use crate::db::sql::identifier;
 use crate::db::state::apply::ApplyError;
 use crate::db::state::authorizer::{BOOKKEEPING_PREFIX, SEQUENCES, is_cluster_table};
-use crate::db::state::determinism::math;
+use crate::db::state::determinism::install_for_schema;
 use crate::db::state::dump::{columns, rowid_name};
 
 /// Copies the tables of the cluster and of the replication from `present` into `file`, in one transaction.
 pub(super) fn take_over(file: &Path, present: &Path) -> Result<(), ApplyError> {
     let new = Connection::open(file)?;
     // Indexes of the application may use these functions.
-    math::install(&new)?;
+    install_for_schema(&new)?;
     new.execute_batch("PRAGMA journal_mode = DELETE; PRAGMA synchronous = FULL; PRAGMA foreign_keys = OFF")?;
     new.execute("ATTACH ?1 AS present", [present.to_string_lossy()])?;
     // Deferred, because it must not lock the present state for a write.

@@ -12,7 +12,8 @@ use super::kept_cluster_tables::{drop_reserved, is_reserved};
 use super::{go_daemon, integrity, warnings};
 use crate::db::entry::{Statement, Value, is_corruption};
 use crate::db::sql::identifier;
-use crate::db::state::authorizer::{Rules, SAME_MODULES};
+use crate::db::state::authorizer::Rules;
+use crate::db::state::determinism::allow_list::TABLE_MODULES;
 use crate::db::state::determinism::mend_checks;
 use crate::db::state::dump::{columns, rowid_name};
 use crate::db::state::executor::rejected_key;
@@ -30,7 +31,7 @@ pub(crate) enum ApplicationFileError {
     Encoding { encoding: String },
     #[error(
         "the virtual table {table} uses the module {module}, and members can replicate only {}: drop it from the file",
-        SAME_MODULES.join(" and ")
+        TABLE_MODULES.join(" and ")
     )]
     Virtual { table: String, module: String },
     #[error("{}", largest_rowid(table))]
@@ -140,7 +141,7 @@ fn check_module(table: &Table) -> Result<(), ApplicationFileError> {
     }))?;
     scratch.prepare(&table.sql)?;
     let module = module.lock().clone();
-    if SAME_MODULES.contains(&module.as_str()) {
+    if TABLE_MODULES.contains(&module.as_str()) {
         return Ok(());
     }
     Err(ApplicationFileError::Virtual { table: table.name.clone(), module })

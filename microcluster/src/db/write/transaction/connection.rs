@@ -80,7 +80,7 @@ impl Connections {
             return Ok(connection);
         }
         drop(idle);
-        let executor = Executor::open(path)?;
+        let executor = Executor::open_for_transactions(path)?;
         let path = path.to_owned();
         Ok(Connection { executor, path, scope: Scope::User, analyses: HashMap::new(), schema: None, is_spent: false })
     }

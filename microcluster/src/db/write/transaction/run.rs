@@ -174,6 +174,7 @@ impl<'a> Run<'a> {
                     Ok(())
                 }
                 Hazard::Random(message) => Err(Error::Refused { message }),
+                Hazard::Unknown(message) => Err(Error::Sql { message }),
             })?;
             self.last_insert_rowid.set(connection.executor.last_insert_rowid());
             Ok(result)
