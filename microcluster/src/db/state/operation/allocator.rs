@@ -82,9 +82,11 @@ pub(crate) fn allocated_bytes() -> i64 {
 
 /// Whether SQLite uses this allocator.
 pub(super) fn is_installed() -> bool {
-    let before = allocated_bytes();
     // SAFETY: the memory is not used, and SQLite may free a null pointer.
     unsafe {
+        // Not as a part of the allocation below: initialising may free a mutex that another thread has allocated.
+        ffi::sqlite3_initialize();
+        let before = allocated_bytes();
         let memory = ffi::sqlite3_malloc(8);
         let is_counted = allocated_bytes() > before;
         ffi::sqlite3_free(memory);
