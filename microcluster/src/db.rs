@@ -55,6 +55,7 @@ pub(crate) use state::activity;
 pub(crate) use state::authorizer::is_reserved;
 pub(crate) use state::corruption::DIVERGENCE_NOTE;
 pub use state::determinism::{declare_deterministic, register_functions};
+pub(crate) use state::dump::DUMP_BYTES_MAX;
 pub(crate) use state::operation::{check_hooks, without_depth_limit};
 pub(crate) use state::restore::{ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, load_sql};
 pub(crate) use state::{

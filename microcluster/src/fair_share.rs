@@ -39,6 +39,10 @@ impl ClientKey {
         CLIENT.scope(client, work)
     }
 
+    pub fn sync_scope<T>(client: Option<ClientKey>, work: impl FnOnce() -> T) -> T {
+        CLIENT.sync_scope(client, work)
+    }
+
     /// The client from [`ClientKey::scope`].
     pub fn current() -> Option<ClientKey> {
         CLIENT.try_with(|client| *client).ok().flatten()

@@ -244,7 +244,7 @@ pub mod monitoring {
     pub use crate::metrics::{Counter, Gauge, Histogram, Metrics};
 }
 
-/// More for HTTP routes: additional servers, OpenAPI descriptions, pagination, websockets and concurrency limits.
+/// More for HTTP routes: additional servers, OpenAPI descriptions, pagination, websockets and resource limits.
 ///
 /// Pass a handler directly to its [`Endpoint`], and wrap it in [`action`] to set options. Use [`operation`] instead
 /// only if the route should be in the OpenAPI description, and [`service`] only to mount an existing router.
@@ -254,6 +254,7 @@ pub mod routing {
         WebSocket, WebSocketUpgrade, feed, operation, service,
     };
     pub use crate::fair_share::{FairShare, Share};
+    pub use crate::memory_budget::MemoryReservation;
 }
 
 // Runs the example in the README as a doctest. The crate `cluster-tests` runs those of the handbook, because the

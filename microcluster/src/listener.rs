@@ -107,6 +107,7 @@ impl Listener {
         F: Future<Output = io::Result<()>> + Send + 'static,
     {
         let (tasks, control) = (Tasks::new(purpose), api.runtimes().control);
+        let limits = limits.for_memory(api.memory_budget());
         let accepting = accept(Server { api, limits, tasks: tasks.clone() });
         tasks.spawn_on(&control, "listener", async move {
             if let Err(e) = accepting.await {

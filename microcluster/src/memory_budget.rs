@@ -4,15 +4,23 @@
 //! nothing, so a charge has to grow before its memory does.
 
 mod available;
+mod json_scan;
+mod request;
 
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
+use http::StatusCode;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
+use crate::error::Error;
 use crate::fair_share::ClientKey;
 use crate::metrics::{Metrics, number};
+pub(crate) use json_scan::JsonScan;
+pub use request::MemoryReservation;
+pub(crate) use request::{Bound, Peak, RequestMemory};
 
 /// The default budget is half of the available memory, and at most this.
 const DEFAULT_BYTES_MAX: usize = 1 << 30;
@@ -20,6 +28,10 @@ const DEFAULT_BYTES_MAX: usize = 1 << 30;
 const RESERVED_PART: usize = 8;
 /// A client is modest while it holds at most this part of the budget.
 const MODEST_PART: usize = 128;
+/// Charges that shrink by at least this much count towards [`MemoryBudget::much_released`].
+const LARGE_BYTES: usize = 256 << 10;
+/// This part of the budget is much.
+const MUCH_PART: usize = 8;
 
 /// The memory budget of a member. Clones share it.
 #[derive(Clone, Debug)]
@@ -29,6 +41,7 @@ pub(crate) struct MemoryBudget(Arc<Pool>);
 struct Pool {
     limit: usize,
     usage: Mutex<Usage>,
+    much_released: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -36,7 +49,16 @@ struct Usage {
     total: usize,
     /// How many charges did not fit.
     rejections: u64,
-    by_client: HashMap<Option<ClientKey>, usize>,
+    /// What large charges have released since the last notification.
+    released: usize,
+    by_client: HashMap<Option<ClientKey>, Holding>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Holding {
+    bytes: usize,
+    /// How many of the charges are those of a [`RequestMemory`].
+    requests: usize,
 }
 
 /// Memory that counts against a budget until this value is dropped.
@@ -46,6 +68,7 @@ pub(crate) struct Charge {
     /// `None` for work outside of requests, which has no share but may use all of the budget.
     client: Option<ClientKey>,
     bytes: usize,
+    is_request: bool,
 }
 
 /// A charge that did not fit.
@@ -66,7 +89,7 @@ impl Default for MemoryBudget {
 
 impl MemoryBudget {
     pub fn new(limit: usize) -> MemoryBudget {
-        MemoryBudget(Arc::new(Pool { limit, usage: Mutex::default() }))
+        MemoryBudget(Arc::new(Pool { limit, usage: Mutex::default(), much_released: Notify::new() }))
     }
 
     pub fn limit(&self) -> usize {
@@ -76,6 +99,11 @@ impl MemoryBudget {
     /// The sum of all charges.
     pub fn used(&self) -> usize {
         self.0.usage.lock().total
+    }
+
+    /// Completes when large charges have released a good part of the budget since the last call.
+    pub async fn much_released(&self) {
+        self.0.much_released.notified().await;
     }
 
     pub fn measure(&self, into: &Metrics) {
@@ -89,7 +117,7 @@ impl MemoryBudget {
 
     /// An empty charge for `client`.
     pub fn charge(&self, client: Option<ClientKey>) -> Charge {
-        Charge { budget: self.clone(), client, bytes: 0 }
+        Charge { budget: self.clone(), client, bytes: 0, is_request: false }
     }
 
     /// The most that `client` may hold while the other clients hold `others`: half of what they leave.
@@ -111,29 +139,55 @@ impl Charge {
     /// Adds `bytes`, unless the client would exceed its share.
     pub fn grow(&mut self, bytes: usize) -> Result<(), OverBudget> {
         let mut usage = self.budget.0.usage.lock();
-        let held = usage.by_client.get(&self.client).copied().unwrap_or(0);
+        let Holding { bytes: held, requests } = usage.by_client.get(&self.client).copied().unwrap_or_default();
         if bytes > 0 && held.saturating_add(bytes) > self.budget.share(self.client, usage.total - held) {
             usage.rejections += 1;
             let (share, limit) = (self.budget.share(self.client, 0), self.budget.limit());
-            return Err(OverBudget { share, limit, is_temporary: self.bytes.saturating_add(bytes) <= share });
+            // A request and its database calls have separate charges. All belong to it if the client has no other one.
+            let own = if requests + self.uncounted_requests() == 1 { held } else { self.bytes };
+            return Err(OverBudget { share, limit, is_temporary: own.saturating_add(bytes) <= share });
         }
-        usage.add(self.client, bytes);
+        usage.add(self.client, Holding { bytes, requests: self.uncounted_requests() });
         self.bytes += bytes;
+        Ok(())
+    }
+
+    /// Adds `bytes` even if the client exceeds its share, but leaves the part that is reserved for modest clients.
+    pub fn grow_beyond_share(&mut self, bytes: usize) -> Result<(), OverBudget> {
+        let limit = self.budget.limit();
+        if self.budget.used().saturating_add(bytes) > limit - limit / RESERVED_PART {
+            return self.grow(bytes);
+        }
+        self.force(bytes);
         Ok(())
     }
 
     /// Adds `bytes` beyond any limit, for work that must not fail. Other requests then get less.
     pub fn force(&mut self, bytes: usize) {
-        self.budget.0.usage.lock().add(self.client, bytes);
+        self.budget.0.usage.lock().add(self.client, Holding { bytes, requests: self.uncounted_requests() });
         self.bytes += bytes;
     }
 
     /// Returns all but `bytes` to the budget.
     pub fn shrink_to(&mut self, bytes: usize) {
         if bytes < self.bytes {
-            self.budget.0.usage.lock().remove(self.client, self.bytes - bytes);
+            let (pool, released) = (&self.budget.0, self.bytes - bytes);
             self.bytes = bytes;
+            let mut usage = pool.usage.lock();
+            usage.remove(self.client, Holding { bytes: released, requests: self.uncounted_requests() });
+            if released >= LARGE_BYTES {
+                usage.released += released;
+                if usage.released >= pool.limit / MUCH_PART {
+                    usage.released = 0;
+                    pool.much_released.notify_one();
+                }
+            }
         }
+    }
+
+    /// 1 for the empty charge of a request, which is not counted as one.
+    fn uncounted_requests(&self) -> usize {
+        usize::from(self.is_request && self.bytes == 0)
     }
 }
 
@@ -144,18 +198,41 @@ impl Drop for Charge {
 }
 
 impl Usage {
-    fn add(&mut self, client: Option<ClientKey>, bytes: usize) {
-        if bytes > 0 {
-            self.total += bytes;
-            *self.by_client.entry(client).or_default() += bytes;
+    fn add(&mut self, client: Option<ClientKey>, added: Holding) {
+        if added.bytes > 0 {
+            self.total += added.bytes;
+            let held = self.by_client.entry(client).or_default();
+            *held = Holding { bytes: held.bytes + added.bytes, requests: held.requests + added.requests };
         }
     }
 
-    fn remove(&mut self, client: Option<ClientKey>, bytes: usize) {
-        self.total -= bytes;
+    fn remove(&mut self, client: Option<ClientKey>, removed: Holding) {
+        self.total -= removed.bytes;
         match self.by_client.get_mut(&client) {
-            Some(held) if *held > bytes => *held -= bytes,
+            Some(held) if held.bytes > removed.bytes => {
+                *held = Holding { bytes: held.bytes - removed.bytes, requests: held.requests - removed.requests };
+            }
             _ => drop(self.by_client.remove(&client)),
+        }
+    }
+}
+
+impl OverBudget {
+    /// The error for a request that has had its `effect`, and so must not be repeated.
+    pub fn result_lost(self, effect: &str) -> Error {
+        Error::internal(format!(
+            "{effect}, but its result does not fit into the member's memory budget of {} MiB; return less data, or \
+             raise --memory-budget",
+            self.limit >> 20
+        ))
+    }
+}
+
+impl From<OverBudget> for Error {
+    fn from(over: OverBudget) -> Error {
+        match over.is_temporary {
+            true => Error::new(StatusCode::TOO_MANY_REQUESTS, over.to_string()).retry_after(1),
+            false => Error::new(StatusCode::INSUFFICIENT_STORAGE, over.to_string()),
         }
     }
 }

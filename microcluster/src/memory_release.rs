@@ -1,13 +1,16 @@
-//! Returns freed memory to the operating system once the daemon is idle.
+//! Returns freed memory to the operating system once the daemon is idle, and under load after large requests.
 //!
 //! The C allocator retains free memory below a block that is still in use. After serving 256 clients,
-//! that was a quarter of a daemon's memory.
+//! that was a quarter of a daemon's memory. It also keeps a heap for each thread, so without a release every thread
+//! could retain the size of the whole memory budget.
 
 use std::time::Duration;
 
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
 use crate::aligned_timers;
+use crate::memory_budget::MemoryBudget;
+use crate::metrics::process::resident_bytes;
 use crate::tasks::blocking;
 
 /// How often the processor time of the process is measured.
@@ -16,16 +19,35 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const IDLE_MAX: Duration = Duration::from_millis(60);
 /// The processor time since the last time after which giving memory back is worthwhile again.
 const WORK_MIN: Duration = Duration::from_millis(100);
+/// The shortest time between two releases under load.
+const PAUSE: Duration = Duration::from_millis(50);
 
-/// Gives free memory back whenever the process becomes idle after work, until it is dropped.
-pub(crate) async fn give_back_after_work() {
-    if !cfg!(all(target_os = "linux", target_env = "gnu")) {
-        return;
+/// Gives free memory back until it is dropped.
+pub(crate) async fn keep_releasing(budget: MemoryBudget) {
+    if cfg!(all(target_os = "linux", target_env = "gnu")) {
+        map_large_blocks();
+        tokio::join!(when_idle(), under_load(budget));
     }
+}
+
+/// Gives free memory back whenever the process becomes idle after work.
+async fn when_idle() {
     let pause = || aligned_timers::due(INTERVAL);
     // The first pause may be shorter than an interval, so it measures nothing.
     pause().await;
     after_work(pause, processor_time, || async { drop(blocking("giving memory back", give_back).await) }).await;
+}
+
+/// Gives free memory back after large requests, if the process has much more than its requests hold.
+async fn under_load(budget: MemoryBudget) {
+    loop {
+        budget.much_released().await;
+        let expected = budget.used().saturating_add(budget.limit() / 4) as u64;
+        if resident_bytes().is_none_or(|resident| resident > expected) {
+            drop(blocking("giving memory back", give_back).await);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 async fn after_work<P: Future, G: Future>(
@@ -49,6 +71,18 @@ async fn after_work<P: Future, G: Future>(
 fn processor_time() -> Duration {
     let Timespec { tv_sec, tv_nsec } = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(tv_sec.cast_unsigned(), u32::try_from(tv_nsec).unwrap_or(0))
+}
+
+/// Makes the allocator return large blocks to the system as soon as they are freed. By default, glibc raises its
+/// thresholds with the blocks that it sees, until each heap retains 64 MiB that `malloc_trim` does not release.
+fn map_large_blocks() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[allow(unsafe_code)]
+    // SAFETY: `mallopt` takes the allocator's lock, and these parameters affect only later calls.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 2 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 4 << 20);
+    }
 }
 
 /// Returns the allocator's empty pages to the system. Takes a few milliseconds.

@@ -52,9 +52,12 @@ const API_SERVER_MODULES: &[&[&str]] = &[&["wire"], &["kind"], &["auth"], &["sto
 /// Modules of one layer that use each other, as (user, used). The other direction would be a loop.
 const SIBLINGS: &[(&str, &str)] = &[
     ("config", "yaml"),
+    ("memory_budget", "error"),
     ("memory_budget", "fair_share"),
     ("memory_budget", "metrics"),
     ("memory_release", "aligned_timers"),
+    ("memory_release", "memory_budget"),
+    ("memory_release", "metrics"),
     ("memory_release", "tasks"),
     ("oidc", "state_dir"),
     ("oidc", "http_client"),

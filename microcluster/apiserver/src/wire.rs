@@ -8,6 +8,7 @@ pub(crate) mod field_path;
 pub(crate) mod json_diff;
 pub(crate) mod json_path;
 pub(crate) mod limits;
+pub(crate) mod memory;
 pub(crate) mod metrics;
 pub(crate) mod name_syntax;
 pub(crate) mod nesting_limit;

@@ -104,7 +104,7 @@ impl Error {
         let code = match error.status() {
             StatusCode::UNAUTHORIZED => Code::Unauthorized,
             StatusCode::FORBIDDEN => Code::Forbidden,
-            StatusCode::PAYLOAD_TOO_LARGE => Code::RequestTooLarge,
+            StatusCode::PAYLOAD_TOO_LARGE | StatusCode::INSUFFICIENT_STORAGE => Code::RequestTooLarge,
             StatusCode::TOO_MANY_REQUESTS => Code::TooManyRequests,
             StatusCode::SERVICE_UNAVAILABLE => Code::Unavailable,
             StatusCode::GATEWAY_TIMEOUT => Code::OutcomeUnknown,
@@ -112,6 +112,12 @@ impl Error {
             _ => Code::Internal,
         };
         Error::new(code, error.message())
+    }
+
+    /// Converts a rejection by the memory budget. `code` is for one that a retry would meet again.
+    pub fn over_budget(code: Code, error: &microcluster::Error) -> Error {
+        let is_temporary = error.status() == StatusCode::TOO_MANY_REQUESTS;
+        Error::new(if is_temporary { Code::TooManyRequests } else { code }, error.message())
     }
 
     pub fn too_large(limit: usize) -> Error {

@@ -57,7 +57,7 @@ fn stream_action(codec: Codec) -> Action {
     let handler = move |state: State, caller: Caller, revocation: Revocation, streams: Shared<Streams>, request| {
         serve(codec, state, caller, revocation, streams.0, request)
     };
-    action(handler).access(Access::User).body_limit(BODY_BYTES_MAX).errors(|_, error| error::render(error))
+    action(handler).access(Access::User).body_limit(BODY_BYTES_MAX).typed_body().errors(|_, error| error::render(error))
 }
 
 async fn serve(

@@ -4,6 +4,7 @@ mod arguments;
 mod batch;
 mod stored_sql;
 
+use microcluster::MemoryReservation;
 use microcluster::db::{Database, Session, SessionError, Statement};
 use tokio::task::coop::consume_budget;
 
@@ -13,6 +14,13 @@ use crate::request::{Request, Sql, Stmt};
 use crate::response::{DescribeResult, Reply, StmtResult};
 use stored_sql::StoredSql;
 
+/// An error message that does not fit into the memory budget is cut off after so many characters.
+const SHORT_MESSAGE_CHARS: usize = 200;
+/// A result and its JSON exist at the same time.
+const COPIES: usize = 2;
+const RESULT_DROPPED: &str = "the write is a part of the open transaction, but its result does not fit into the \
+                              member's memory budget; return less data, or raise --memory-budget";
+
 pub(crate) struct Stream {
     session: Session,
     stored: StoredSql,
@@ -20,6 +28,10 @@ pub(crate) struct Stream {
     result_limit: usize,
     /// How many more bytes of results the current response may have.
     result_bytes_left: usize,
+    /// For the results of the current response.
+    memory: Option<MemoryReservation>,
+    /// Keeps the request that has opened the stream counted.
+    _request: MemoryReservation,
     denied: Option<String>,
 }
 
@@ -28,6 +40,8 @@ pub(crate) struct Output {
     pub replies: Vec<Result<Reply, Error>>,
     /// The message of the first statement that exceeded the user's permissions.
     pub denied: Option<String>,
+    /// For the replies and their encoding.
+    pub _memory: Option<MemoryReservation>,
 }
 
 impl Stream {
@@ -36,7 +50,16 @@ impl Stream {
         session.set_result_limit(result_limit);
         session.resume(counters);
         let stored = StoredSql::default();
-        Stream { session, stored, is_closed: false, result_limit, result_bytes_left: 0, denied: None }
+        Stream {
+            session,
+            stored,
+            is_closed: false,
+            result_limit,
+            result_bytes_left: 0,
+            memory: None,
+            _request: MemoryReservation::new(),
+            denied: None,
+        }
     }
 
     /// Switches to the caller's current permissions, unless a transaction is open. Returns whether it did.
@@ -64,9 +87,10 @@ impl Stream {
         for request in requests {
             // A long pipeline of quick requests would otherwise never yield.
             consume_budget().await;
-            replies.push(self.reply(request).await);
+            let reply = self.reply(request).await;
+            replies.push(reply.map_err(|error| self.counted(error)));
         }
-        Output { replies, denied: self.denied.take() }
+        Output { replies, denied: self.denied.take(), _memory: self.memory.take() }
     }
 
     async fn reply(&mut self, request: Request) -> Result<Reply, Error> {
@@ -102,7 +126,7 @@ impl Stream {
         let sql = self.stored.text(&stmt.sql)?;
         let outcome = self.session.execute(sql, arguments::bind(sql, stmt)?).await;
         let result = StmtResult::new(outcome.map_err(|error| self.failed(error))?, stmt.want_rows);
-        self.spend(result.size(), result.has_changed_rows() && self.session.is_autocommit())?;
+        self.spend(result.size(), result.has_changed_rows())?;
         Ok(result)
     }
 
@@ -124,11 +148,32 @@ impl Stream {
         Ok(result)
     }
 
-    /// Counts a result against the limit of the response. A result without columns always fits.
-    fn spend(&mut self, bytes: usize, is_committed_write: bool) -> Result<(), Error> {
-        let error = if is_committed_write { Error::result_lost } else { Error::too_large };
-        self.result_bytes_left = self.result_bytes_left.checked_sub(bytes).ok_or_else(|| error(self.result_limit))?;
+    /// Counts a result against the limit of the response and the memory budget.
+    /// A result without columns always fits.
+    fn spend(&mut self, bytes: usize, has_written: bool) -> Result<(), Error> {
+        let is_committed = has_written && self.session.is_autocommit();
+        let error = if is_committed { Error::result_lost } else { Error::too_large };
+        let bytes_left = self.result_bytes_left.checked_sub(bytes).ok_or_else(|| error(self.result_limit))?;
+        let (memory, copies) = (self.memory.get_or_insert_default(), bytes.saturating_mul(COPIES));
+        if has_written {
+            memory.grow_after_commit(copies).map_err(|error| match is_committed {
+                true => Error::new(Code::ResultLost, error.message()),
+                false => Error::new(Code::ResponseTooLarge, RESULT_DROPPED),
+            })?;
+        } else {
+            memory.grow(copies).map_err(|error| Error::over_budget(Code::ResponseTooLarge, &error))?;
+        }
+        self.result_bytes_left = bytes_left;
         Ok(())
+    }
+
+    /// Counts an error against the memory budget. A short step can have a long error that quotes stored SQL.
+    fn counted(&mut self, mut error: Error) -> Error {
+        let fits = self.memory.get_or_insert_default().grow(COPIES * error.message.len()).is_ok();
+        if let Some((end, _)) = error.message.char_indices().nth(SHORT_MESSAGE_CHARS).filter(|_| !fits) {
+            error.message = format!("{}…", &error.message[..end]);
+        }
+        error
     }
 
     fn failed(&mut self, error: SessionError) -> Error {

@@ -131,6 +131,11 @@ impl Api {
         self.state.runtimes()
     }
 
+    /// The size of the memory budget in bytes.
+    pub fn memory_budget(&self) -> usize {
+        self.state.budgets().memory.limit()
+    }
+
     /// The daemon's shared value of this type.
     pub fn shared<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
         self.state.shared()

@@ -194,6 +194,8 @@ pub(crate) struct Route {
     pub reserved: bool,
     /// Most bytes of a body.
     pub body_max: usize,
+    /// The objects of a JSON body become structs, not maps, so the body needs less of the memory budget.
+    pub has_typed_body: bool,
     /// The handler continues when the client hangs up.
     pub detached: bool,
     /// How long the handler may take.

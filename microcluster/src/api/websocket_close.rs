@@ -1,12 +1,13 @@
 //! Sends a close frame on every WebSocket, even if its handler is cancelled. The handler owns the WebSocket; when it
-//! drops it, the underlying stream returns to the daemon, which sends the frame.
+//! drops it, the underlying stream returns to the daemon, which sends the frame. The stream also counts the
+//! WebSocket's buffers against the memory budget.
 
 use std::fmt;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,9 +15,12 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::oneshot;
 
 use super::websocket_frames::{Frames, close_frame, ends_with_close_frame};
+use crate::memory_budget::MemoryReservation;
 
 /// How long the stream may take to return, and then the client to answer the close frame.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
+/// How many bytes a WebSocket reads at a time.
+pub(crate) const READ_BUFFER_BYTES: usize = 16 << 10;
 
 /// The two directions of a connection.
 pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -40,6 +44,8 @@ pub(crate) enum End {
     Forbidden,
     /// The handler failed.
     Failed,
+    /// A message did not fit into the memory budget.
+    OverBudget,
 }
 
 /// Gets the stream of a connection back if the connection becomes a websocket. Clones share one state.
@@ -51,6 +57,7 @@ struct Ownership {
     /// Apart from `back`, so that a write takes no lock.
     is_websocket: AtomicBool,
     back: Mutex<Option<oneshot::Sender<Returned>>>,
+    memory: Mutex<Option<MemoryReservation>>,
 }
 
 /// A stream that returns to its owner when it is dropped.
@@ -59,12 +66,15 @@ pub(crate) struct OwnedStream {
     stream: Option<Box<dyn ByteStream>>,
     owner: StreamOwner,
     frames: Frames,
+    received: Frames,
+    is_over_budget: bool,
 }
 
 /// A stream that returned, and how far its last frame was written.
 struct Returned {
     stream: Box<dyn ByteStream>,
     frames: Frames,
+    is_over_budget: bool,
 }
 
 /// Closes a WebSocket that its handler has dropped.
@@ -80,6 +90,7 @@ impl End {
             End::Revoked => (1008, "the credential was revoked or has expired"),
             End::Forbidden => (1008, "the client's access was revoked"),
             End::Failed => (1011, "internal error; see the daemon's log for details"),
+            End::OverBudget => (1009, "a message exceeds this client's share of the memory budget (--memory-budget)"),
         }
     }
 }
@@ -91,6 +102,11 @@ impl StreamOwner {
         *self.0.back.lock() = Some(back);
         self.0.is_websocket.store(true, Ordering::Release);
         Closing(returned)
+    }
+
+    /// Counts the buffers of a WebSocket that holds whole messages.
+    pub fn count_in(&self, memory: MemoryReservation) {
+        *self.0.memory.lock() = Some(memory);
     }
 
     fn is_websocket(&self) -> bool {
@@ -108,9 +124,9 @@ impl Closing {
     /// Sends a close frame, unless the handler has sent one, and waits briefly for the answer of the client. Does
     /// nothing if a task of the handler still uses the websocket.
     pub async fn end(self, end: End) {
-        let Ok(Ok(Returned { mut stream, frames })) = tokio::time::timeout(RESPONSE_TIMEOUT, self.0).await else {
-            return;
-        };
+        let Ok(Ok(returned)) = tokio::time::timeout(RESPONSE_TIMEOUT, self.0).await else { return };
+        let Returned { mut stream, frames, is_over_budget } = returned;
+        let end = if is_over_budget { End::OverBudget } else { end };
         let close = async {
             if end == End::BrokenOff {
                 return stream.shutdown().await;
@@ -148,7 +164,22 @@ async fn read_to_close_frame(stream: &mut (impl AsyncRead + Unpin)) -> io::Resul
 
 impl OwnedStream {
     pub fn new(stream: Box<dyn ByteStream>, owner: StreamOwner) -> Self {
-        OwnedStream { stream: Some(stream), owner, frames: Frames::default() }
+        OwnedStream {
+            stream: Some(stream),
+            owner,
+            frames: Frames::default(),
+            received: Frames::default(),
+            is_over_budget: false,
+        }
+    }
+
+    /// Each direction's buffer keeps the size of its longest message, and the handler has a copy of the message.
+    fn count_buffers(&mut self) -> io::Result<()> {
+        let messages = self.received.longest_passed().saturating_add(self.frames.longest_announced());
+        let bytes = usize::try_from(messages).unwrap_or(usize::MAX).saturating_mul(2).saturating_add(READ_BUFFER_BYTES);
+        let counted = self.owner.0.memory.lock().as_mut().map_or(Ok(()), |memory| memory.raise_to(bytes));
+        self.is_over_budget |= counted.is_err();
+        counted.map_err(|over| io::Error::new(io::ErrorKind::OutOfMemory, over))
     }
 
     fn stream(&mut self) -> io::Result<Pin<&mut (dyn ByteStream + 'static)>> {
@@ -161,17 +192,25 @@ impl Drop for OwnedStream {
         if !self.owner.is_websocket() {
             return;
         }
+        self.owner.0.memory.lock().take();
         let back = self.owner.0.back.lock().take();
         if let (Some(back), Some(stream)) = (back, self.stream.take()) {
             // After the owner's timeout this closes the stream.
-            drop(back.send(Returned { stream, frames: std::mem::take(&mut self.frames) }));
+            let (frames, is_over_budget) = (std::mem::take(&mut self.frames), self.is_over_budget);
+            drop(back.send(Returned { stream, frames, is_over_budget }));
         }
     }
 }
 
 impl AsyncRead for OwnedStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.get_mut().stream()?.poll_read(cx, buffer)
+        let (this, filled) = (self.get_mut(), buffer.filled().len());
+        ready!(this.stream()?.poll_read(cx, buffer))?;
+        if this.owner.is_websocket() {
+            this.received.written(&buffer.filled()[filled..]);
+            this.count_buffers().inspect_err(|_| buffer.set_filled(filled))?;
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -183,6 +222,7 @@ impl AsyncWrite for OwnedStream {
             && this.owner.is_websocket()
         {
             this.frames.written(&bytes[..count]);
+            this.count_buffers()?;
         }
         written
     }

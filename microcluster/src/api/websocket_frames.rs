@@ -1,4 +1,4 @@
-//! The minimal WebSocket framing (RFC 6455) that the daemon needs to close a connection.
+//! The minimal WebSocket framing (RFC 6455) that the daemon needs to close a connection and to count its memory.
 
 /// The first byte of a close frame: the flag for the end of a message, and operation 8.
 const CLOSE: u8 = 0x88;
@@ -7,7 +7,8 @@ const MASKED: u8 = 0x80;
 /// Most bytes of a close frame's content.
 const CONTENT_MAX: usize = 125;
 
-/// Follows the bytes written so far: whether a frame has ended, and whether one was a close frame.
+/// Follows the bytes of one direction: whether a frame has ended, whether one was a close frame, and how long the
+/// messages are.
 #[derive(Debug, Default)]
 pub(super) struct Frames {
     /// The incomplete head of a frame.
@@ -15,6 +16,10 @@ pub(super) struct Frames {
     /// Bytes that are missing of the frame's content.
     left: u64,
     is_closed: bool,
+    /// The content of the current message's frames, including the missing bytes.
+    message: u64,
+    /// The most bytes of one message that have passed.
+    longest: u64,
 }
 
 impl Frames {
@@ -23,6 +28,7 @@ impl Frames {
             if self.left > 0 {
                 let skipped = usize::try_from(self.left).unwrap_or(usize::MAX).min(bytes.len());
                 self.left -= skipped as u64;
+                self.longest = self.longest.max(self.message.saturating_sub(self.left));
                 bytes = &bytes[skipped..];
                 continue;
             }
@@ -31,9 +37,25 @@ impl Frames {
             if let Some(length) = length(&self.head) {
                 self.is_closed |= self.head[0] & 0x0f == CLOSE & 0x0f;
                 self.left = length;
+                self.message = match self.head[0] & 0x0f {
+                    0 => self.message.saturating_add(length),
+                    1 | 2 => length,
+                    // Control frames may interrupt a message.
+                    _ => self.message,
+                };
                 self.head.clear();
             }
         }
+    }
+
+    /// The length of the longest message, as far as it has passed.
+    pub fn longest_passed(&self) -> u64 {
+        self.longest
+    }
+
+    /// The length of the longest message, including what its frames have announced.
+    pub fn longest_announced(&self) -> u64 {
+        self.longest.max(self.message)
     }
 
     /// Whether the daemon may write a close frame now: none was written, and no other frame is incomplete.

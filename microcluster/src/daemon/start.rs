@@ -31,7 +31,7 @@ use crate::extension::{self, Described};
 use crate::hooks::Runner;
 use crate::jobs::{self, Job, Progress};
 use crate::listener::{self, Listener, Proxies, group_id, raise_files_max};
-use crate::memory_release::give_back_after_work;
+use crate::memory_release::keep_releasing;
 use crate::presence::Memory;
 use crate::readiness::Health;
 use crate::runtimes::Runtimes;
@@ -260,6 +260,6 @@ impl CoreShared {
     fn begin_background_tasks(&self) {
         self.changes.spawn_until_stop("unattended join", registration::keep_member(self.state.clone()));
         self.changes.spawn("server certificates", keep_certificates(self.servers.clone()));
-        self.changes.spawn_until_stop("memory", give_back_after_work());
+        self.changes.spawn_until_stop("memory", keep_releasing(self.state.budgets().memory.clone()));
     }
 }

@@ -43,6 +43,7 @@ pub struct Action {
     before_init: bool,
     during_shutdown: bool,
     body_max: usize,
+    has_typed_body: bool,
     timeout: Option<Duration>,
     errors: Option<ErrorForm>,
     operation: Option<Arc<Operation>>,
@@ -147,6 +148,13 @@ impl Action {
         Action { body_max: bytes, ..self }
     }
 
+    /// Declares that the handler parses the objects of a JSON body into structs, never into maps or a
+    /// `serde_json::Value`. A body with many objects then needs about a fifth as much of the
+    /// [memory budget](crate::Builder::memory_budget), which otherwise counts the size of such a tree.
+    pub fn typed_body(self) -> Action {
+        Action { has_typed_body: true, ..self }
+    }
+
     /// Sets a timeout, after which the handler is cancelled and the client receives a 504. By default there is none,
     /// but a member that forwards the request waits at most ten minutes.
     pub fn timeout(self, timeout: Duration) -> Action {
@@ -185,6 +193,7 @@ impl Action {
             before_init: false,
             during_shutdown: false,
             body_max: BODY_MAX,
+            has_typed_body: false,
             timeout: None,
             errors: None,
             operation: None,
@@ -216,6 +225,7 @@ impl Action {
             leader: self.leader,
             target: self.target,
             body_max: self.body_max,
+            has_typed_body: self.has_typed_body,
             timeout: self.timeout,
             traced: true,
             has_secrets: false,

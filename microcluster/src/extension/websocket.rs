@@ -10,9 +10,14 @@ use http::request::Parts;
 use tokio::sync::oneshot;
 
 use super::response::Response;
-use crate::api::{End, RequestContext, Revocation, StreamOwner};
+use crate::api::{End, READ_BUFFER_BYTES, RequestContext, Revocation, StreamOwner};
 use crate::error::{Chain, Error, Result};
+use crate::fair_share::ClientKey;
+use crate::memory_budget::{MemoryReservation, RequestMemory};
 use crate::tasks::{Tasks, panic_message};
+
+/// The WebSocket library's limit on one frame.
+const FRAME_BYTES_MAX: usize = 16 << 20;
 
 /// An extractor that upgrades a GET request to a WebSocket.
 ///
@@ -41,7 +46,7 @@ impl WebSocketUpgrade {
     /// additional server closes or moves to another address, or when the caller's access is [revoked](Revocation).
     ///
     /// The client always receives a close frame: the one that `run` sends, or code 1000 when `run` returns, 1001 on
-    /// shutdown, 1008 after a revocation, and 1011 if `run` panics.
+    /// shutdown, 1008 after a revocation, 1009 if its message exceeds the memory budget, and 1011 if `run` panics.
     pub fn on_upgrade<F, R>(self, run: F) -> Response
     where
         F: FnOnce(WebSocket) -> R + Send + 'static,
@@ -76,9 +81,12 @@ impl WebSocketUpgrade {
         let (ended, wait) = oneshot::channel::<()>();
         // A shutdown waits for this task. It ends when `ended` is dropped: with the websocket, or if the upgrade fails.
         tasks.spawn("websocket", async move { drop(wait.await) });
-        Response::raw(upgrade.on_upgrade(move |socket| async move {
+        let (client, memory, buffers) = (ClientKey::current(), RequestMemory::current(), MemoryReservation::new());
+        Response::raw(upgrade.read_buffer_size(READ_BUFFER_BYTES).on_upgrade(move |socket| async move {
             let closing = stream_owner.begin_websocket();
-            let run = AssertUnwindSafe(async move { run(socket).await }).catch_unwind();
+            stream_owner.count_in(buffers);
+            let run = ClientKey::scope(client, RequestMemory::scope(memory, async move { run(socket).await }));
+            let run = AssertUnwindSafe(run).catch_unwind();
             let end = tokio::select! {
                 done = revocation.until_ended(run) => match done {
                     Ok(Ok(Ok(()))) if breaks_off => End::BrokenOff,
@@ -111,7 +119,10 @@ impl WebSocketUpgrade {
     /// Sets the maximum size in bytes of a message from the client. Default: 64 MiB.
     #[must_use]
     pub fn message_limit(self, bytes: usize) -> WebSocketUpgrade {
-        WebSocketUpgrade { upgrade: self.upgrade.max_message_size(bytes), ..self }
+        WebSocketUpgrade {
+            upgrade: self.upgrade.max_message_size(bytes).max_frame_size(bytes.min(FRAME_BYTES_MAX)),
+            ..self
+        }
     }
 }
 

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// The connections and the handshakes of one listener may each use one eighth of the files that the process may open.
 const SHARE: u64 = 8;
+/// A listener has one connection for so many bytes of the memory budget. The buffers of TLS and HTTP need about half.
+const CONNECTION_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
@@ -53,6 +55,11 @@ impl Limits {
         let Limits { connections, .. } = Limits::within(files.map(|files| files.saturating_mul(2)));
         Limits { connections, ..Limits::within(files) }
     }
+
+    /// With no more connections than suit a memory budget of this size.
+    pub fn for_memory(self, bytes: usize) -> Limits {
+        Limits { connections: self.connections.min(bytes / CONNECTION_BYTES), ..self }
+    }
 }
 
 impl Default for Limits {
@@ -89,5 +96,7 @@ mod tests {
         assert_eq!(within(None), (16_384, 256, 256), "there is no limit");
         assert_eq!(within(Some(0)), (1, 1, 1));
         assert_eq!(taken(Limits::of_members(Some(1024))), (256, 128, 128));
+        assert_eq!(taken(Limits::within(None).for_memory(1 << 30)), (16_384, 256, 256));
+        assert_eq!(taken(Limits::within(None).for_memory(256 << 20)), (4096, 256, 256));
     }
 }

@@ -35,6 +35,11 @@ pub(crate) fn measure(into: &Metrics) {
     }
 }
 
+/// The resident memory of this process, if the system tells it.
+pub(crate) fn resident_bytes() -> Option<u64> {
+    Some(Stat::parse(&fs::read_to_string("/proc/self/stat").ok()?)?.resident_pages * page_size() as u64)
+}
+
 /// When the machine was booted, in seconds since 1970.
 fn boot_time_seconds() -> Option<u64> {
     let up = u64::try_from(clock_gettime(ClockId::Boottime).tv_sec).ok()?;

@@ -12,6 +12,7 @@ mod hooks_killed;
 mod invalid_configuration;
 mod jobs;
 mod layers;
+mod memory_budget;
 mod modules;
 mod observability;
 mod overload;

@@ -13,6 +13,9 @@ use crate::auth::non_resource_action::NonResourceAction;
 use crate::auth::rbac::Action;
 use crate::wire::request::Path;
 
+/// The messages of a client are ignored.
+const CLIENT_MESSAGE_BYTES_MAX: usize = 64 << 10;
+
 /// A watch that is to become a websocket.
 pub(crate) struct Socket {
     upgrade: Upgrade,
@@ -77,7 +80,9 @@ impl Socket {
             }
         };
         let mut response = match self.upgrade {
-            Upgrade::OfDaemon(upgrade) => upgrade.on_upgrade(relay).into_response(),
+            Upgrade::OfDaemon(upgrade) => {
+                upgrade.message_limit(CLIENT_MESSAGE_BYTES_MAX).on_upgrade(relay).into_response()
+            }
             Upgrade::Plain(upgrade) => upgrade.on_upgrade(relay),
         };
         if let Some(protocol) = self.protocol {

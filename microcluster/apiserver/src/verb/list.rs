@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use microcluster::MemoryReservation;
 use microcluster::axum::body::{Body, Bytes};
 use microcluster::axum::http::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
@@ -13,9 +14,9 @@ use crate::kind::table_output;
 use crate::store::objects::{Freshness, Key, Page, Query, Store, Stored};
 use crate::verb::served_version::Served;
 use crate::wire::api_error::{ApiError, Result};
-use crate::wire::offload;
 use crate::wire::request::{Accept, Encoding, Form, IncludeObject, ListParameters, Match, Parameters};
 use crate::wire::response::{ApiResponse, ChunkEncoder, Content, takes_gzip};
+use crate::wire::{memory, offload};
 
 /// A token that continues a list. Clients do not look into it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -45,6 +46,8 @@ struct Listing {
     limit: Option<usize>,
     chunks: ChunkEncoder,
     is_first: bool,
+    /// For the page that waits until the client has read the previous one.
+    memory: MemoryReservation,
 }
 
 /// Answers a list.
@@ -69,6 +72,7 @@ pub(crate) async fn list(
         limit: options.limit,
         chunks: ChunkEncoder::new(false),
         is_first: true,
+        memory: MemoryReservation::new(),
     };
     let page = listing.page(freshness, version, after.clone()).await.map_err(|failure| match &after {
         // The client can continue with the newest objects.
@@ -82,7 +86,11 @@ pub(crate) async fn list(
         let mut page = Some(page);
         while let Some(current) = page {
             text.extend(listing.write(&current)?);
+            MemoryReservation::working_memory(text.len())?;
             page = listing.after(&current).await?;
+        }
+        if accept.encoding != Encoding::Json {
+            memory::reserve_for_json(&text)?;
         }
         return Ok(ApiResponse { status: StatusCode::OK, content: Content::Json(text), warnings });
     }
@@ -151,10 +159,12 @@ fn token(version: u64, after: &Key) -> String {
 }
 
 impl Listing {
-    async fn page(&self, freshness: Freshness, version: Option<u64>, after: Option<Key>) -> Result<Page> {
+    async fn page(&mut self, freshness: Freshness, version: Option<u64>, after: Option<Key>) -> Result<Page> {
         let query = Query::new(&self.served.kind.resource, self.namespace.clone(), &self.selector);
         let query = Query { after, version, limit: self.limit, ..query };
         let mut page = self.store.list(freshness, query).await?;
+        self.memory.shrink_to(0);
+        self.memory.grow(page.bytes() + self.chunks.size())?;
         self.served.convert_stored(&mut page.objects).await?;
         Ok(page)
     }

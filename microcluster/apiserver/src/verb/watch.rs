@@ -17,9 +17,9 @@ use crate::store::objects::{Changes, Freshness, Key, ObjectEvent, Query, Store, 
 use crate::verb::list::columns;
 use crate::verb::served_version::Served;
 use crate::wire::api_error::{ApiError, Result};
-use crate::wire::offload;
 use crate::wire::request::{Accept, Encoding, Form, IncludeObject, Parameters};
 use crate::wire::response::{ApiResponse, Content};
+use crate::wire::{memory, offload};
 
 /// The longest time that a client can ask for.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -245,6 +245,7 @@ impl Watching {
         if let Form::Object | Form::Groups(_) = self.form {
             return Ok(line(event, &self.served.text(stored)?));
         }
+        memory::reserve_for_json(stored.body.as_bytes())?;
         let object = self.served.show(stored)?;
         Ok(line(event, self.shown(object, self.include).to_string().as_bytes()))
     }

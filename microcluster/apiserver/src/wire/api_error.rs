@@ -313,6 +313,9 @@ impl From<microcluster::Error> for ApiError {
         match error.status() {
             StatusCode::SERVICE_UNAVAILABLE => ApiError::unavailable(message),
             StatusCode::PAYLOAD_TOO_LARGE => ApiError::too_large(message),
+            StatusCode::TOO_MANY_REQUESTS => ApiError::too_many(message),
+            // Expected when a budget or the disk is exhausted, so it is not logged.
+            code @ StatusCode::INSUFFICIENT_STORAGE => ApiError { code, ..ApiError::internal(message) },
             StatusCode::BAD_REQUEST => ApiError::bad_request(message),
             StatusCode::UNAUTHORIZED => ApiError::unauthorized(message),
             StatusCode::FORBIDDEN => ApiError::forbidden(message),

@@ -36,6 +36,8 @@ pub(crate) enum MessageError {
     Kind { api_version: String, kind: String },
     #[error("it has more than {0} fields; send JSON")]
     Fields(usize),
+    #[error("{1}")]
+    Memory(microcluster::axum::http::StatusCode, String),
     #[error("{TOO_DEEP}")]
     Depth,
     #[error("{0} is not valid UTF-8")]

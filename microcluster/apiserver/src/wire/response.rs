@@ -192,6 +192,11 @@ impl ChunkEncoder {
         ChunkEncoder(is_compressed.then(|| GzEncoder::new(Vec::new(), Compression::fast())))
     }
 
+    /// About how many bytes the compressor's tables have.
+    pub fn size(&self) -> usize {
+        if self.0.is_some() { 320 << 10 } else { 0 }
+    }
+
     /// What to send for the next chunk.
     pub fn next(&mut self, chunk: Vec<u8>, is_last: bool) -> io::Result<Bytes> {
         let Some(mut encoder) = self.0.take() else { return Ok(chunk.into()) };

@@ -4,10 +4,11 @@
 //! unless that succeeded. Such steps run as one ordinary write: it takes no lock, shares a log entry with other writes,
 //! and continues after a failover.
 
+use microcluster::MemoryReservation;
 use microcluster::db::{self, Statement, TransactionControl};
 use tokio::task::coop::consume_budget;
 
-use super::{Stream, arguments};
+use super::{COPIES, Stream, arguments};
 use crate::error::Error;
 use crate::request::{Condition, Step};
 use crate::response::{BatchResult, StmtResult};
@@ -28,7 +29,8 @@ impl Stream {
                 let control = || std::iter::once(StmtResult::default());
                 control().chain(results).chain(control()).for_each(|result| done.push(Some(Ok(result))));
             } else {
-                done.push(Some(self.execute(&step.stmt).await));
+                let result = self.execute(&step.stmt).await;
+                done.push(Some(result.map_err(|error| self.counted(error))));
             }
         }
         Ok(done)
@@ -85,7 +87,7 @@ impl Stream {
             }
             let sql = self.stored.text(&step.stmt.sql).ok()?;
             bytes += sql.len();
-            if bytes > ATOMIC_SQL_BYTES_MAX {
+            if bytes > ATOMIC_SQL_BYTES_MAX || MemoryReservation::working_memory(COPIES * bytes).is_err() {
                 return None;
             }
             statements.push(Statement { sql: sql.to_owned(), parameters: arguments::bind(sql, &step.stmt).ok()? });

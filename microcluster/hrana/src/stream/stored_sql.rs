@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use microcluster::MemoryReservation;
+
 use crate::error::{Code, Error};
 use crate::request::Sql;
 
@@ -11,7 +13,7 @@ const BYTES_MAX: usize = 512 << 10;
 
 #[derive(Default)]
 pub(super) struct StoredSql {
-    texts: HashMap<i32, String>,
+    texts: HashMap<i32, (String, MemoryReservation)>,
     bytes: usize,
 }
 
@@ -31,19 +33,21 @@ impl StoredSql {
             );
             return Err(Error::new(Code::SqlStoreFull, message));
         }
+        let mut memory = MemoryReservation::new();
+        memory.grow(text.len()).map_err(|error| Error::over_budget(Code::SqlStoreFull, &error))?;
         self.bytes += text.len();
-        self.texts.insert(id, text);
+        self.texts.insert(id, (text, memory));
         Ok(())
     }
 
     pub fn remove(&mut self, id: i32) {
-        self.bytes -= self.texts.remove(&id).map_or(0, |text| text.len());
+        self.bytes -= self.texts.remove(&id).map_or(0, |(text, _)| text.len());
     }
 
     pub fn text<'a>(&'a self, sql: &'a Sql) -> Result<&'a str, Error> {
         match sql {
             Sql::Text(text) => Ok(text),
-            Sql::Stored(id) => self.texts.get(id).map(String::as_str).ok_or_else(|| {
+            Sql::Stored(id) => self.texts.get(id).map(|(text, _)| text.as_str()).ok_or_else(|| {
                 Error::new(Code::SqlNotFound, format!("this stream has no sql_id {id}; send store_sql first"))
             }),
         }

@@ -12,17 +12,27 @@ use tracing::{Instrument, Span};
 use crate::api::admission_control::Admitted;
 use crate::api::context::{RequestContext, SqlClient};
 use crate::api::leader_forwarding::{self, Outcome};
+use crate::api::memory_metering::Metered;
 use crate::api::route::Route;
 use crate::api::target_proxy;
 use crate::db::with_client;
 use crate::error::Error;
 use crate::fair_share::ClientKey;
+use crate::memory_budget::RequestMemory;
 use crate::state::State;
 use crate::tasks::panic_message;
 
 /// Runs the handler of the route, or forwards the request to the leader or to its target.
 pub(super) async fn run(route: &Route, context: &RequestContext, request: &mut Request, slot: Admitted) -> Response {
     let client = slot.client();
+    let metered = match Metered::admit(route, context, client, request) {
+        Ok(metered) => metered,
+        Err(e) => {
+            // Returns the body to the pipeline, which drains it.
+            drop(std::mem::take(request.body_mut()));
+            return e.into_response();
+        }
+    };
     if route.detached {
         // The cluster's own operations run to completion, with their hooks, also if they revoke their caller.
         let revocation = context.revocation.clone().filter(|_| !route.is_core());
@@ -30,7 +40,7 @@ pub(super) async fn run(route: &Route, context: &RequestContext, request: &mut R
         let mut request = std::mem::take(request);
         let run = async move {
             let _slot = slot;
-            forward_or_handle(&route, state, client, &mut request).await
+            forward_or_handle(&route, state, client, metered, &mut request).await
         };
         let run = Box::pin(run);
         let run = async move {
@@ -44,7 +54,8 @@ pub(super) async fn run(route: &Route, context: &RequestContext, request: &mut R
     }
     let _slot = slot;
     // A panic drops all that the handler held, so no half-changed value remains.
-    let run = AssertUnwindSafe(forward_or_handle(route, context.state.clone(), client, request)).catch_unwind();
+    let run =
+        AssertUnwindSafe(forward_or_handle(route, context.state.clone(), client, metered, request)).catch_unwind();
     let done = if route.traced {
         match Box::pin(context.tasks.counted("request", run)).await {
             Ok(done) => done,
@@ -59,18 +70,31 @@ pub(super) async fn run(route: &Route, context: &RequestContext, request: &mut R
     })
 }
 
-async fn forward_or_handle(route: &Route, state: State, key: Option<ClientKey>, request: &mut Request) -> Response {
-    if route.leader || route.target {
-        match Box::pin(forward(route, &state, std::mem::take(request))).await {
-            Ok(Outcome::Here(own)) => *request = own,
-            Ok(Outcome::Answered(response)) => return response,
-            Err(e) => return e.into_response(),
+async fn forward_or_handle(
+    route: &Route,
+    state: State,
+    key: Option<ClientKey>,
+    metered: Option<Metered>,
+    request: &mut Request,
+) -> Response {
+    let response = 'response: {
+        if route.leader || route.target {
+            match Box::pin(forward(route, &state, std::mem::take(request))).await {
+                Ok(Outcome::Here(own)) => *request = own,
+                Ok(Outcome::Answered(response)) => break 'response response,
+                Err(e) => break 'response e.into_response(),
+            }
         }
+        let usual = state.settings().request_timeout.filter(|_| !route.is_core());
+        let (client, memory) =
+            (Arc::new(SqlClient::of(request)), metered.as_ref().map(|metered| metered.memory.clone()));
+        let handled = with_client(client, (route.handler)(std::mem::take(request), state));
+        within(route.timeout.or(usual), ClientKey::scope(key, RequestMemory::scope(memory, handled))).await
+    };
+    match metered {
+        Some(metered) => metered.respond(response),
+        None => response,
     }
-    let usual = state.settings().request_timeout.filter(|_| !route.is_core());
-    let client = Arc::new(SqlClient::of(request));
-    let handled = with_client(client, (route.handler)(std::mem::take(request), state));
-    within(route.timeout.or(usual), ClientKey::scope(key, handled)).await
 }
 
 async fn forward(route: &Route, state: &State, request: Request) -> Result<Outcome, Error> {

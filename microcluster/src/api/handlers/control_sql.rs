@@ -3,12 +3,13 @@
 
 mod declared_types;
 
-use microcluster_client::{SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults};
+use axum::response::Response;
+use microcluster_client::{SqlRequest, SqlResult, SqlResultType, SqlResults};
 
 use super::sql;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, Flags};
-use crate::db::{DeclaredTypes, QueryResult, Value};
+use crate::db::{DeclaredTypes, QueryResult, Value, written_rows};
 use crate::error::Result;
 use crate::state::State;
 use declared_types::Declared;
@@ -21,7 +22,12 @@ pub async fn control_sql_run(
     Body(request): Body<SqlRequest>,
 ) -> Result<ApiResponse<SqlResults>> {
     let text = request.query.clone();
-    let results = sql::run(&state, state.node()?.app_db.clone(), key, &flags, request).await?;
+    let parameters = request.parameters.into_iter().map(sql::Parameter::from).collect();
+    let script = sql::Script { query: request.query, parameters, consistency: request.consistency };
+    let results = sql::run(&state, state.node()?.app_db.clone(), key, &flags, script).await?;
+    // The rows become a tree of JSON values, and then a text.
+    let sizes = sql::sizes(&results);
+    let _memory = sql::reserve(&results, &written_rows([text.as_str()]), sizes.rows + 2 * sizes.json)?;
     let mut types = declared_types(&state, &text, &results).await.into_iter();
     let typed = |result| match result {
         QueryResult::Changed { rows_affected } => SqlResult::exec(rows_affected),
@@ -32,7 +38,7 @@ pub async fn control_sql_run(
 }
 
 /// GET `/core/control/sql`: the database as SQL, or with `schema=1` only its schema.
-pub async fn control_sql_dump(state: State, flags: Flags) -> Result<ApiResponse<SqlDump>> {
+pub async fn control_sql_dump(state: State, flags: Flags) -> Result<Response> {
     sql::dump(&state.node()?.app_db, flags.has("schema")).await
 }
 

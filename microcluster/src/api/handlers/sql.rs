@@ -2,6 +2,7 @@
 
 mod idempotency_key;
 mod json;
+mod parameter;
 
 use std::time::Duration;
 
@@ -9,33 +10,50 @@ use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
-use microcluster_client::{Consistency, SqlDump, SqlRequest, SqlStatement};
+use microcluster_client::{Consistency, Envelope, SqlDump};
 use serde::Deserialize;
-use serde_json::Value as Json;
 
-use crate::api::envelope::{ApiResponse, json_response};
+use crate::api::envelope::json_response;
 use crate::api::extract::{Body, Flags};
 use crate::api::internal_error_mapping::of_given_sql;
 use crate::api::sql_access::CallerDatabase;
 use crate::backup::Restores;
-use crate::db::{self, Contents, Database, Statement, Value, WriteForm, written_rows};
+use crate::db::{self, Contents, DUMP_BYTES_MAX, Database, QueryResult, Statement, WriteForm, written_rows};
 use crate::error::{Error, Result};
+use crate::memory_budget::MemoryReservation;
 use crate::state::State;
 pub(in crate::api) use idempotency_key::IdempotencyKey;
-use json::{results, value};
+pub(super) use json::sizes;
+use json::{results, text_size};
+pub(super) use parameter::Parameter;
+use parameter::values;
 
 /// The longest `timeout_ms` for a user who is not an admin, because all other writes wait meanwhile.
 const RESTRICTED_TIMEOUT_MS_MAX: u64 = 60_000;
 
-/// What POST `/core/internal/sql` takes: an [`SqlRequest`], or a [`SqlBatch`](microcluster_client::SqlBatch).
+/// What POST `/core/internal/sql` takes: an [`SqlRequest`](microcluster_client::SqlRequest), or a
+/// [`SqlBatch`](microcluster_client::SqlBatch).
 #[derive(Deserialize)]
 pub(in crate::api) struct SqlCall {
     query: Option<String>,
-    parameters: Option<Vec<Json>>,
+    parameters: Option<Vec<Parameter>>,
     consistency: Option<Consistency>,
     statements: Option<Vec<SqlStatement>>,
     #[serde(default)]
     piece: bool,
+}
+
+#[derive(Deserialize)]
+struct SqlStatement {
+    query: String,
+    parameters: Option<Vec<Parameter>>,
+}
+
+/// One or more statements with shared parameters.
+pub(super) struct Script {
+    pub query: String,
+    pub parameters: Vec<Parameter>,
+    pub consistency: Consistency,
 }
 
 /// POST `/core/internal/sql`: all statements of a request are one transaction.
@@ -49,9 +67,8 @@ pub async fn statements_run(
     let SqlCall { query, parameters, consistency, statements, piece } = asked;
     let (answered, written) = match (query, statements) {
         (Some(query), None) if !piece => {
-            let request = SqlRequest::new(query)
-                .with_parameters(parameters.unwrap_or_default())
-                .with_consistency(consistency.unwrap_or_default());
+            let (parameters, consistency) = (parameters.unwrap_or_default(), consistency.unwrap_or_default());
+            let request = Script { query, parameters, consistency };
             let written = written_rows([request.query.as_str()]);
             (run(&state, database, key, &flags, request).await?, written)
         }
@@ -65,7 +82,20 @@ pub async fn statements_run(
         }
     };
     let writes = |index: usize| written.get(index).is_some_and(|is| *is);
-    Ok(json_response(StatusCode::OK, results(&answered, flags.has("tagged"), writes)))
+    let sizes = sizes(&answered);
+    let _memory = reserve(&answered, &written, sizes.rows + sizes.json)?;
+    Ok(json_response(StatusCode::OK, results(&answered, sizes.json, flags.has("tagged"), writes)))
+}
+
+/// Reserves `bytes` for encoding the results. `written` tells which statements have changed the rows that they return.
+pub(super) fn reserve(results: &[QueryResult], written: &[bool], bytes: usize) -> Result<MemoryReservation> {
+    let mut memory = MemoryReservation::new();
+    if written.contains(&true) || results.iter().any(|result| matches!(result, QueryResult::Changed { .. })) {
+        memory.grow_after_commit(bytes)?;
+    } else {
+        memory.grow(bytes)?;
+    }
+    Ok(memory)
 }
 
 /// Runs a list of statements. With `is_chunk`, they are a part of a longer script.
@@ -76,7 +106,7 @@ async fn run_batch(
     flags: &Flags,
     statements: Vec<SqlStatement>,
     is_chunk: bool,
-) -> Result<Vec<db::QueryResult>> {
+) -> Result<Vec<QueryResult>> {
     let parts = statements.into_iter().map(part).collect::<Result<Vec<_>, _>>()?;
     if !is_chunk || database.is_restricted() {
         database.check_schema_change(&parts).await.map_err(of_given_sql)?;
@@ -90,13 +120,13 @@ async fn run_batch(
 }
 
 /// Runs the statements of a query.
-pub async fn run(
+pub(super) async fn run(
     state: &State,
     database: Database,
     key: Option<IdempotencyKey>,
     flags: &Flags,
-    request: SqlRequest,
-) -> Result<Vec<db::QueryResult>> {
+    request: Script,
+) -> Result<Vec<QueryResult>> {
     // As in the Go daemon. A script of only whitespace or comments succeeds.
     if request.query.is_empty() {
         return Err(Error::bad_request("the query is empty; give one or more SQL statements"));
@@ -127,11 +157,7 @@ fn with_timeout(database: Database, flags: &Flags) -> Result<Database> {
 }
 
 fn part(statement: SqlStatement) -> Result<Statement> {
-    Ok(Statement { sql: statement.query, parameters: values(statement.parameters)? })
-}
-
-fn values(parameters: Vec<Json>) -> Result<Vec<Value>> {
-    parameters.into_iter().enumerate().map(value).collect()
+    Ok(Statement { sql: statement.query, parameters: values(statement.parameters.unwrap_or_default())? })
 }
 
 /// GET `/core/internal/sql`: the database as SQL, or with `schema=1` only its schema. With `stream=1` the answer is the
@@ -142,7 +168,7 @@ pub async fn database_dump(state: State, CallerDatabase(database): CallerDatabas
     let without_rows = restores.map(|restores| restores.credential_tables()).unwrap_or_default();
     let contents = Contents { schema_only: flags.has("schema"), application_only, without_rows, only: None };
     if !flags.has("stream") {
-        return Ok(dump(&database, contents.schema_only).await?.into_response());
+        return dump(&database, contents.schema_only).await;
     }
     let chunks = database.dump_stream(contents).await?;
     // An error closes the connection before the end of the answer, so that the client sees that it is incomplete.
@@ -150,7 +176,27 @@ pub async fn database_dump(state: State, CallerDatabase(database): CallerDatabas
     Ok(([(CONTENT_TYPE, "application/sql")], axum::body::Body::from_stream(chunks)).into_response())
 }
 
-/// The dump in one answer.
-pub async fn dump(database: &Database, schema_only: bool) -> Result<ApiResponse<SqlDump>> {
-    Ok(ApiResponse(SqlDump { text: database.dump(schema_only).await? }))
+/// The dump in one response. Each chunk is encoded when it arrives, so that the dump is in memory only once.
+pub async fn dump(database: &Database, schema_only: bool) -> Result<Response> {
+    let unencodable = |error| Error::internal("cannot serialize the response").caused_by(error);
+    let mut json = serde_json::to_vec(&Envelope::success(SqlDump::default())).map_err(unencodable)?;
+    // The text is the last field.
+    let end = json.split_off(json.len() - r#""}}"#.len());
+    let mut chunks = database.dump_stream(Contents { schema_only, ..Contents::default() }).await?;
+    let (mut size, mut memory) = (0, MemoryReservation::new());
+    while let Some(chunk) = chunks.recv().await {
+        let chunk = chunk?;
+        size += chunk.len();
+        if size > DUMP_BYTES_MAX {
+            return Err(db::Error::TooLarge { what: "the dump", size, limit: DUMP_BYTES_MAX }.into());
+        }
+        let text = String::from_utf8_lossy(&chunk);
+        memory.grow(text_size(&text))?;
+        let quote = json.len();
+        serde_json::to_writer(&mut json, &text).map_err(unencodable)?;
+        json.remove(quote);
+        json.pop();
+    }
+    json.extend(end);
+    Ok(json_response(StatusCode::OK, json))
 }

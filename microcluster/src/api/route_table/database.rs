@@ -116,6 +116,7 @@ pub(super) fn routes() -> Vec<Route> {
             .phase(Phase::Repair)
             .details("Equivalent to `GET /core/internal/sql`, for clients of the Go daemon.")
             .flag("schema", "`1` or `true`: dump only the schema.")
+            .answers(Success::of::<SqlDump>())
             .fails(413, "The database is too large for one response."),
         post("/core/control/sql", "Run SQL over the control socket", control_sql::control_sql_run)
             .on_socket()
@@ -158,6 +159,7 @@ pub(super) fn routes() -> Vec<Route> {
             .sql_users()
             .phase(Phase::Repair)
             .body_max(SQL_BODY_MAX)
+            .typed_body()
             .attached()
             .untraced()
             .details(

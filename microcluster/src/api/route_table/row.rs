@@ -42,6 +42,7 @@ fn usual(method: Method, path: &'static str, handler: Handler) -> Route {
         bounded: false,
         reserved: false,
         body_max: BODY_MAX,
+        has_typed_body: false,
         timeout: None,
         traced: true,
         has_secrets: false,
@@ -124,6 +125,10 @@ impl Route {
 
     pub(in crate::api) fn body_max(self, bytes: usize) -> Route {
         Route { body_max: bytes, ..self }
+    }
+
+    pub(super) fn typed_body(self) -> Route {
+        Route { has_typed_body: true, ..self }
     }
 
     /// Cancels the handler when the client hangs up.

@@ -1,12 +1,13 @@
 //! Reads pages of objects at a single resource version.
 
+use microcluster::MemoryReservation;
 use microcluster::db::Consistency;
 use microcluster::db::rusqlite::{self, Connection, named_params};
 
 use super::{Freshness, LOST, Store, Stored, stored};
 use crate::kind::selector::Selector;
 use crate::wire::api_error::{ApiError, Result};
-use crate::wire::offload;
+use crate::wire::{memory, offload};
 
 /// The largest page: more objects, or more bytes, are read with further queries. Each list that is being sent keeps
 /// one.
@@ -87,6 +88,9 @@ impl Store {
             None => self.stored(freshness, query).await?,
         };
         offload::announce(page.bytes()).await;
+        // The objects are parsed one at a time.
+        MemoryReservation::working_memory(2 * page.bytes())?;
+        page.objects.iter().try_for_each(|object| memory::reserve_for_json(object.body.as_bytes()))?;
         Ok(page)
     }
 

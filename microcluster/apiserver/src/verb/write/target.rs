@@ -14,8 +14,8 @@ use crate::store::objects::{Charge, Freshness, Key, NAMESPACES, Page, Place, Que
 use crate::verb::served_version::Served;
 use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::wire::object::{name, text};
-use crate::wire::offload;
 use crate::wire::response::{ApiResponse, Content, Written};
+use crate::wire::{memory, offload};
 
 /// How often a change is tried again after the object has changed meanwhile.
 pub(super) const ATTEMPTS_MAX: usize = 10;
@@ -63,6 +63,7 @@ impl Target {
     /// Reads an object for a request in this version.
     pub async fn find(&self, freshness: Freshness, name: &str) -> Result<Option<Stored>> {
         let mut stored = self.store.read(freshness, self.place(name)).await?;
+        stored.iter().try_for_each(|stored| memory::reserve_for_json(stored.body.as_bytes()))?;
         self.convert_stored(stored.as_mut_slice()).await?;
         Ok(stored)
     }

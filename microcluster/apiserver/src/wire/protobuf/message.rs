@@ -2,20 +2,24 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use microcluster::MemoryReservation;
 use serde_json::{Map, Value, json};
 
 use super::wire::{Data, WireError, next, write_bytes, write_double, write_number};
 use super::{MessageError, time};
+use crate::wire::memory;
 use crate::wire::nesting_limit::DEPTH_MAX;
 use crate::wire::types::{Field, Shape, Type, ValueType};
 
 /// The most values in a body. Each takes more memory than its two bytes in the body.
 const FIELDS_MAX: usize = 300_000;
+/// Memory is reserved after every so many values.
+const FIELDS_RESERVED: usize = 100;
 
 /// Reads a message. Fields that its type does not have are left out.
 pub(super) fn read(message: &Type, bytes: &[u8]) -> Result<Value, MessageError> {
     let mut fields = Map::new();
-    Reader { fields_left: FIELDS_MAX, levels_left: DEPTH_MAX }.message(message, bytes, &mut fields)?;
+    Reader { fields_left: FIELDS_MAX, levels_left: DEPTH_MAX, json_bytes: 0 }.message(message, bytes, &mut fields)?;
     Ok(fields.into())
 }
 
@@ -28,6 +32,8 @@ struct Reader {
     fields_left: usize,
     /// How many messages can be within each other here.
     levels_left: usize,
+    /// The size of the trees of embedded JSON.
+    json_bytes: usize,
 }
 
 impl Reader {
@@ -41,7 +47,14 @@ impl Reader {
 
     fn count(&mut self) -> Result<(), MessageError> {
         self.fields_left = self.fields_left.checked_sub(1).ok_or(MessageError::Fields(FIELDS_MAX))?;
-        Ok(())
+        if self.fields_left.is_multiple_of(FIELDS_RESERVED) { self.reserve(0) } else { Ok(()) }
+    }
+
+    /// Reserves memory for the fields so far, and for the values of embedded JSON with so many bytes.
+    fn reserve(&mut self, json_bytes: usize) -> Result<(), MessageError> {
+        self.json_bytes += json_bytes;
+        let reserved = memory::reserve_for_fields(FIELDS_MAX - self.fields_left, self.json_bytes);
+        reserved.map_err(|error| MessageError::Memory(error.status(), error.message().to_owned()))
     }
 
     fn fields(&mut self, message: &Type, mut bytes: &[u8], into: &mut Map<String, Value>) -> Result<(), MessageError> {
@@ -108,7 +121,10 @@ impl Reader {
                 _ => integer(last(2, data)?.unwrap_or(Data::Number(0)))?,
             },
             ValueType::Json => match last(1, data)? {
-                Some(json) => serde_json::from_slice(json.bytes()?).map_err(|_| MessageError::Json(field.name))?,
+                Some(json) => {
+                    self.reserve(MemoryReservation::json_size(json.bytes()?))?;
+                    serde_json::from_slice(json.bytes()?).map_err(|_| MessageError::Json(field.name))?
+                }
                 None => Value::Null,
             },
             ValueType::Texts => self.all(1, data, |_, item| Ok(text(item, field)?.into()))?,

@@ -12,7 +12,8 @@ use tokio::time::timeout;
 use super::{Document, parse_json, parse_yaml};
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::limits::{Limits, without_place};
-use crate::wire::{nesting_limit, offload, protobuf};
+use crate::wire::protobuf::MessageError;
+use crate::wire::{memory, nesting_limit, offload, protobuf};
 
 /// How long a body may take, as on the Core API.
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -35,19 +36,22 @@ pub(crate) async fn read_body(headers: &HeaderMap, body: Body, limits: &Limits) 
     let late = |_| ApiError::request_timeout(format!("the request body did not arrive within {time:?}"));
     let body = body.map_err(late)??;
     offload::announce(body.len()).await;
+    memory::reserve_for_body(media_type(headers), &body)?;
     Ok(body)
 }
 
 async fn collect(body: Body, bytes_max: usize) -> Result<Bytes> {
-    let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
-    while let Some(chunk) = chunks.next().await {
+    // The chunks are kept until the end, because the daemon counts those that exist against the memory budget.
+    let (mut stream, mut chunks, mut bytes) = (body.into_data_stream(), Vec::new(), 0);
+    while let Some(chunk) = stream.next().await {
         let chunk = chunk.map_err(|_| ApiError::bad_request("the request body is truncated"))?;
-        if bytes.len() + chunk.len() > bytes_max {
+        bytes += chunk.len();
+        if bytes > bytes_max {
             return Err(too_large(bytes_max));
         }
-        bytes.extend_from_slice(&chunk);
+        chunks.push(chunk);
     }
-    Ok(bytes.into())
+    Ok(chunks.concat().into())
 }
 
 /// The type of the body without its parameters. JSON, if the client names none.
@@ -65,8 +69,10 @@ pub(crate) fn parse_object(media_type: &str, body: &[u8]) -> Result<Document> {
         "application/json" => parse_json(body),
         "application/yaml" => parse_yaml(body),
         protobuf::MEDIA_TYPE => {
-            let value = protobuf::decode(body);
-            let value = value.map_err(|e| ApiError::bad_request(format!("cannot parse the body as protobuf: {e}")))?;
+            let value = protobuf::decode(body).map_err(|error| match error {
+                MessageError::Memory(status, message) => microcluster::Error::new(status, message).into(),
+                error => ApiError::bad_request(format!("cannot parse the body as protobuf: {error}")),
+            })?;
             nesting_limit::check(&value)?;
             Ok(Document { value, repeated: Vec::new(), bytes: body.len() })
         }

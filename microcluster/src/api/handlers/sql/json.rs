@@ -3,64 +3,65 @@
 use std::cell::Cell;
 use std::io::Write;
 
-use serde_json::Value as Json;
-
 use crate::db::{QueryResult, Value};
-use crate::error::Error;
 
 const HEAD: &[u8] =
     br#"{"type":"sync","status":"Success","status_code":200,"operation":"","error_code":0,"error":"","metadata":{"Results":"#;
 const TAIL: &[u8] = b"}}";
-const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
+pub(super) const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
+/// The longest number with its comma.
+const SCALAR_BYTES: usize = 25;
+/// The fields of a result without its columns and rows.
+const RESULT_BYTES: usize = 96;
+/// A vector or a string without its content, and the allocator's overhead.
+const ALLOCATION_BYTES: usize = 40;
 
-/// Reads one parameter of a request. It accepts blobs as [`results`] writes them, so that clients can write back what
-/// they read.
-pub(super) fn value((index, json): (usize, Json)) -> Result<Value, Error> {
-    let reject = |what| {
-        let number = index + 1;
-        Error::bad_request(format!(
-            "parameter ?{number} is {what}; a parameter must be null, true, false, a number, a string, {{\"text\": \
-             …}} or {{\"blob\": …}} with hexadecimal digits"
-        ))
-    };
-    match json {
-        Json::Null => Ok(Value::Null),
-        Json::Bool(flag) => Ok(Value::Integer(flag.into())),
-        Json::String(text) => {
-            let digits = text.strip_prefix("x'").and_then(|rest| rest.strip_suffix('\''));
-            Ok(digits.and_then(bytes).map_or(Value::Text(text), Value::Blob))
-        }
-        Json::Number(number) => match (number.as_i64(), number.is_u64(), number.as_f64()) {
-            (Some(integer), _, _) => Ok(Value::Integer(integer)),
-            (None, true, _) => Err(reject("an integer outside the signed 64-bit range")),
-            (None, false, Some(real)) => Ok(Value::Real(real)),
-            (None, false, None) => Err(reject("a number that cannot be represented")),
-        },
-        Json::Array(_) => Err(reject("a list")),
-        Json::Object(fields) => {
-            let mut fields = fields.into_iter();
-            match (fields.next(), fields.next()) {
-                (Some((kind, Json::String(text))), None) if kind == "text" => Ok(Value::Text(text)),
-                (Some((kind, Json::String(digits))), None) if kind == "blob" => {
-                    bytes(&digits.to_ascii_lowercase()).map(Value::Blob).ok_or_else(|| reject("not a valid blob"))
-                }
-                _ => Err(reject("an unsupported object")),
-            }
-        }
-    }
+/// How many bytes results need.
+pub(in crate::api) struct Sizes {
+    pub rows: usize,
+    /// An upper bound.
+    pub json: usize,
 }
 
-/// Reads lower-case hexadecimal digits.
-fn bytes(digits: &str) -> Option<Vec<u8>> {
-    let digit = |digit: u8| HEX_DIGITS.iter().position(|known| *known == digit).map(|value| value as u8);
-    let pairs = digits.as_bytes().chunks(2);
-    pairs.map(|pair| if let [high, low] = pair { Some((digit(*high)? << 4) | digit(*low)?) } else { None }).collect()
+pub(in crate::api) fn sizes(results: &[QueryResult]) -> Sizes {
+    let mut sizes = Sizes { rows: size_of_val(results), json: HEAD.len() + (1 + results.len()) * RESULT_BYTES };
+    for result in results {
+        let QueryResult::Rows { columns, rows } = result else { continue };
+        sizes.rows += columns.iter().map(|column| ALLOCATION_BYTES + column.len()).sum::<usize>();
+        sizes.json += columns.iter().map(|column| text_size(column)).sum::<usize>();
+        sizes.rows += rows.len() * ALLOCATION_BYTES;
+        sizes.json += rows.len() * "[],".len();
+        for value in rows.iter().flatten() {
+            sizes.rows += value.size();
+            sizes.json += match value {
+                Value::Null | Value::Integer(_) | Value::Real(_) => SCALAR_BYTES,
+                Value::Text(text) => text_size(text),
+                Value::Blob(bytes) => SCALAR_BYTES + 2 * bytes.len(),
+            };
+        }
+    }
+    sizes
+}
+
+/// The most bytes of a string in JSON.
+pub(super) fn text_size(text: &str) -> usize {
+    let escape = |byte| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
+        ..b' ' => 5,
+        _ => 0,
+    };
+    r#"{"text":""},"#.len() + text.len() + text.bytes().map(escape).sum::<usize>()
 }
 
 /// The whole answer, including the envelope. `writes` tells by index whether a statement wrote the rows that it
 /// returns. `is_tagged` marks the strings that look like another type.
-pub(super) fn results(results: &[QueryResult], is_tagged: bool, writes: impl Fn(usize) -> bool) -> Vec<u8> {
-    let mut out = Vec::with_capacity(256);
+pub(super) fn results(
+    results: &[QueryResult],
+    capacity: usize,
+    is_tagged: bool,
+    writes: impl Fn(usize) -> bool,
+) -> Vec<u8> {
+    let mut out = Vec::with_capacity(capacity);
     out.extend_from_slice(HEAD);
     if results.is_empty() {
         out.extend_from_slice(b"null");
@@ -154,7 +155,7 @@ mod tests {
     use super::*;
 
     fn written(answers: &[QueryResult]) -> Envelope<SqlResults> {
-        serde_json::from_slice(&results(answers, false, |_| false)).unwrap()
+        serde_json::from_slice(&results(answers, 0, false, |_| false)).unwrap()
     }
 
     #[test]
@@ -194,29 +195,11 @@ mod tests {
     }
 
     #[test]
-    fn parameters_keep_their_exact_value_or_are_refused() {
-        let good = [
-            (json!(null), Value::Null),
-            (json!(true), Value::Integer(1)),
-            (json!(i64::MAX), Value::Integer(i64::MAX)),
-            (json!(1.5), Value::Real(1.5)),
-            (json!("x"), Value::Text("x".into())),
-            (json!("x'00ff'"), Value::Blob(vec![0, 255])),
-            (json!("x''"), Value::Blob(vec![])),
-            (json!("x'0'"), Value::Text("x'0'".into())),
-            (json!("x'FF'"), Value::Text("x'FF'".into())),
-            (json!({"text": "x'00ff'"}), Value::Text("x'00ff'".into())),
-            (json!({"blob": "00Ff"}), Value::Blob(vec![0, 255])),
-        ];
-        for (json, expected) in good {
-            assert_eq!(value((0, json)).unwrap(), expected);
-        }
-        for json in
-            [json!(u64::MAX), json!([1]), json!({"a": 1}), json!({"blob": "0"}), json!({"blob": "00", "text": ""})]
-        {
-            let error = value((1, json)).unwrap_err();
-            assert_eq!(error.status(), 400);
-            assert!(error.message().contains("?2"), "{error}");
-        }
+    fn the_estimated_size_is_an_upper_bound_that_is_close() {
+        let long = [Value::Text("\"\u{1}é".repeat(1000)), Value::Blob(vec![0; 1000])];
+        let short = [Value::Integer(i64::MIN), Value::Real(-f64::MIN_POSITIVE), Value::Text("Inf".into())];
+        let answers = [QueryResult::Rows { columns: vec!["a".into()], rows: vec![long.into(), short.into()] }];
+        let (written, estimated) = (results(&answers, 0, true, |_| false).len(), sizes(&answers).json);
+        assert!((written..written + 200).contains(&estimated), "{estimated} for {written}");
     }
 }
