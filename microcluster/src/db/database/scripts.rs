@@ -4,7 +4,7 @@ use microcluster_client::sql::statements;
 
 use super::submit::check_effect;
 use super::{Consistency, Database, WriteForm};
-use crate::db::entry::{Error, QueryResult, Statement, Value, places};
+use crate::db::entry::{Error, QueryResult, REQUEST_BYTES_MAX, Statement, Value, places};
 use crate::db::sql::{Verb, contains, tokens};
 use crate::db::state::{Read, local_queries};
 
@@ -78,7 +78,7 @@ pub(super) fn parts(sql: &str, values: &[Value]) -> Result<Option<Vec<Statement>
         return Ok(None);
     }
     let mut parts = Vec::new();
-    let (mut used, mut highest) = (0, 0);
+    let (mut used, mut highest, mut size) = (0, 0, 0);
     for text in statements(sql).map(|statement| statement.text) {
         let count = places(text).len();
         let is_numbered = tokens(text).any(|(_, token)| token.len() > 1 && token.starts_with('?'));
@@ -86,6 +86,11 @@ pub(super) fn parts(sql: &str, values: &[Value]) -> Result<Option<Vec<Statement>
         used += if is_numbered { 0 } else { count };
         highest = highest.max(first + count);
         let bound = values.get(first..first + count).unwrap_or_default();
+        // Before the copy, because each of many statements can name the same large value.
+        size += bound.iter().map(Value::size).sum::<usize>();
+        if size > REQUEST_BYTES_MAX && !parts.is_empty() {
+            return Err(Error::TooLarge { what: "the request", size, limit: REQUEST_BYTES_MAX });
+        }
         parts.push(Statement { sql: text.to_owned(), parameters: bound.to_vec() });
     }
     let (count, given) = (parts.len(), values.len());
@@ -121,6 +126,8 @@ mod tests {
         assert_eq!(shared(trigger, 1), [vec![], vec![1]]);
         let error = parts("SELECT ?; SELECT ?", &[Value::Null]).unwrap_err().to_string();
         assert!(error.contains("2 parameters"), "{error}");
+        let copies = parts(&"SELECT ?1;".repeat(17), &[Value::Blob(vec![0; 1 << 20])]);
+        assert!(matches!(copies, Err(Error::TooLarge { .. })));
     }
 
     #[test]
