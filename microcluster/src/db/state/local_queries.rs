@@ -214,7 +214,9 @@ pub(super) fn read_rows(
     match query(statement, parameters, RESULT_BYTES_MAX.saturating_sub(size), usize::MAX)? {
         Queried::Rows { columns, rows } => Ok(QueryResult::Rows { columns, rows }),
         Queried::None => Ok(QueryResult::Changed { rows_affected: 0 }),
-        Queried::TooLarge { size } => Err(Error::TooLarge { what: "the result", size, limit: RESULT_BYTES_MAX }),
+        Queried::TooLarge { size: own } => {
+            Err(Error::TooLarge { what: "the result", size: size + own, limit: RESULT_BYTES_MAX })
+        }
     }
 }
 

@@ -52,7 +52,8 @@ async fn a_statement_that_expands_exponentially_is_stopped() {
     let insert = format!("INSERT INTO t {}", subqueries(40, "x + x"));
     let error = cluster.db(1).with_timeout(Duration::from_millis(100)).execute(&insert, ()).await.unwrap_err();
     assert!(matches!(error, Error::TooLong { .. }), "{error:?}");
-    assert_too_deep("with time", cluster.db(1).with_timeout(Duration::from_secs(120)).execute(&insert, ()).await);
+    let error = cluster.db(1).with_timeout(Duration::from_secs(120)).execute(&insert, ()).await.unwrap_err();
+    assert!(matches!(&error, Error::NoRoom { message } if message.contains("--memory-budget")), "{error:?}");
 }
 
 /// Version 0.1.2 logged such entries, and then crashed at each start.
