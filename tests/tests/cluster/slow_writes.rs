@@ -1,7 +1,10 @@
 //! An operator finds and ends a write that holds the write lock.
 
-use cluster_tests::{Daemon, TestCluster, eventually, microctl};
+use std::time::Duration;
+
+use cluster_tests::{Daemon, TestCluster, eventually, microctl, microctl_command};
 use microcluster_client::{RunningStatement, StatementKind};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 const ENDLESS: &str = "INSERT INTO t WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n) \
@@ -64,7 +67,7 @@ async fn sigterm_interrupts_a_slow_write() {
     daemon.sql("CREATE TABLE t (a)").await;
     let operator = async {
         running_write(daemon).await;
-        daemon.signal(rustix::process::Signal::TERM);
+        daemon.signal(Signal::TERM);
     };
     let arguments = ["sql", "--timeout", "10m", ENDLESS];
     let (writer, ()) = tokio::join!(microctl(daemon, &arguments), operator);
@@ -72,4 +75,27 @@ async fn sigterm_interrupts_a_slow_write() {
     assert!(cluster.members[0].ended().await.success());
     cluster.start_all().await;
     assert_eq!(cluster.any().sql("INSERT INTO t VALUES (1); SELECT count(*) FROM t").await, [[json!(1)]]);
+}
+
+#[tokio::test]
+async fn ctrl_c_stops_the_running_statement() {
+    let cluster = TestCluster::start(2).await;
+    let daemon = &cluster.members[cluster.follower().await];
+    daemon.sql("CREATE TABLE t (a)").await;
+    let is_running = async |sql: &str| {
+        daemon.client().running_statements().await.unwrap().iter().any(|running| running.sql.starts_with(&sql[..15]))
+    };
+    for sql in [ENDLESS, ENDLESS.trim_start_matches("INSERT INTO t ")] {
+        let mut command = microctl_command();
+        command.arg("--state-dir").arg(daemon.dir()).args(["sql", "--timeout", "10m", sql]);
+        let mut process = command.spawn().unwrap();
+        eventually("the statement runs", async || is_running(sql).await.then_some(()).ok_or("not yet")).await;
+        let pid = Pid::from_raw(process.id().unwrap().cast_signed()).unwrap();
+        kill_process(pid, Signal::INT).unwrap();
+        assert!(!process.wait().await.unwrap().success());
+        // Well before the deadline of a read.
+        let stopped = eventually("it has stopped", async || (!is_running(sql).await).then_some(()).ok_or("it runs"));
+        tokio::time::timeout(Duration::from_secs(20), stopped).await.unwrap();
+    }
+    assert_eq!(daemon.sql("INSERT INTO t VALUES (1); SELECT count(*) FROM t").await, [[json!(1)]]);
 }
