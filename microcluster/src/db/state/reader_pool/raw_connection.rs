@@ -6,6 +6,7 @@ use rusqlite::{Connection, StatementStatus};
 use super::Reader;
 use crate::db::entry::Error;
 use crate::db::state::determinism::allow_list::FUNCTION_MODULES;
+use crate::db::state::operation::allocated_bytes;
 
 impl Reader {
     /// As [`Reader::in_transaction`], for code that may define functions, collations or modules.
@@ -14,10 +15,14 @@ impl Reader {
         // SQLite compiles all statements again after a definition is replaced.
         let mut witness = self.connection.prepare("SELECT 1")?;
         self.is_customised.set(true);
+        let allocated = allocated_bytes();
         let result = self.in_transaction(read);
+        // A new definition takes memory. Counting them would double the cost of a point read, which takes none.
+        let has_allocated = allocated_bytes() != allocated;
         let is_unchanged = self.engine_query(|connection| {
             witness.exists([])?;
-            Ok(witness.get_status(StatementStatus::RePrepare) == 0 && count_definitions(connection)? == before)
+            let has_added = has_allocated && count_definitions(connection)? != before;
+            Ok(!has_added && witness.get_status(StatementStatus::RePrepare) == 0)
         });
         // After an error, the connection is closed too.
         if is_unchanged.is_ok_and(|is_unchanged| is_unchanged) {
@@ -68,7 +73,10 @@ mod tests {
             (|db| db.create_collation("NOCASE", str::cmp), 0),
         ];
         for (index, (read, idle)) in reads.into_iter().enumerate() {
-            readers.with(Duration::from_secs(60), |reader| reader.lend(|db| Ok(read(db)?))).unwrap();
+            // The first use of a connection always allocates.
+            for read in [|_: &Connection| Ok(()), read] {
+                readers.with(Duration::from_secs(60), |reader| reader.lend(|db| Ok(read(db)?))).unwrap();
+            }
             assert_eq!(readers.pool.lock().idle.len(), idle, "read {index}");
         }
     }
