@@ -144,8 +144,8 @@ impl Charge {
             usage.rejections += 1;
             let (share, limit) = (self.budget.share(self.client, 0), self.budget.limit());
             // A request and its database calls have separate charges. All belong to it if the client has no other one.
-            let own = if requests + self.uncounted_requests() == 1 { held } else { self.bytes };
-            return Err(OverBudget { share, limit, is_temporary: own.saturating_add(bytes) <= share });
+            let request_bytes = if requests + self.uncounted_requests() == 1 { held } else { self.bytes };
+            return Err(OverBudget { share, limit, is_temporary: request_bytes.saturating_add(bytes) <= share });
         }
         usage.add(self.client, Holding { bytes, requests: self.uncounted_requests() });
         self.bytes += bytes;

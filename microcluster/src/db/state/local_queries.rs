@@ -214,8 +214,8 @@ pub(super) fn read_rows(
     match query(statement, parameters, RESULT_BYTES_MAX.saturating_sub(size), usize::MAX)? {
         Queried::Rows { columns, rows } => Ok(QueryResult::Rows { columns, rows }),
         Queried::None => Ok(QueryResult::Changed { rows_affected: 0 }),
-        Queried::TooLarge { size: own } => {
-            Err(Error::TooLarge { what: "the result", size: size + own, limit: RESULT_BYTES_MAX })
+        Queried::TooLarge { size: added } => {
+            Err(Error::TooLarge { what: "the result", size: size + added, limit: RESULT_BYTES_MAX })
         }
     }
 }

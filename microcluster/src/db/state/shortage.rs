@@ -1,7 +1,7 @@
 //! Keeps a member running while it lacks the disk space or memory for a committed entry.
 //!
-//! openraft stops at the first error of the state machine, and a committed entry cannot be skipped. So the state machine
-//! repeats the step until it succeeds, and publishes what it needs meanwhile.
+//! openraft stops at the first error of the state machine, and a committed entry cannot be skipped. So the state
+//! machine repeats the step until it succeeds, and publishes what it needs meanwhile.
 
 use std::error::Error as StdError;
 use std::path::Path;

@@ -35,7 +35,7 @@ const SLOW_READ: Duration = Duration::from_millis(150);
 const READS_HELD_MAX: Duration = Duration::from_secs(5);
 /// How long writes wait for a reset, not counting the checkpoint.
 const WRITES_HELD_MAX: Duration = Duration::from_millis(300);
-/// After writes have waited in vain, or a checkpoint has failed, they are not held for this long.
+/// After a failed reset or checkpoint, writes are not held for this long.
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A WAL that is reset within this time is not reported.
