@@ -42,7 +42,8 @@ pub(crate) use raft_types::{
 pub use raft_types::{NodeId, Peer};
 pub(crate) use recovery_id::RecoveryId;
 pub(crate) use request::{
-    Batch, Body, DecodeError, Failure, NO_SPACE, Outcome, Request, RequestId, Scope, is_mark, is_restore, now_ms,
+    Batch, Body, DecodeError, Failure, NO_SPACE, Outcome, Request, RequestId, Scope, command_of, is_mark, is_restore,
+    now_ms,
 };
 pub use request::{QueryResult, Statement};
 pub use restore_parameters::Counter;

@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use openraft::EntryPayload;
 use rusqlite::Connection;
 
-use super::entry::{Batch, Body, CodecError, CompletedWrite, Entry, Execution, Failure, Outcome, chunk, is_restore};
+use super::entry::{
+    Batch, Body, CodecError, CompletedWrite, Entry, Execution, Failure, Outcome, chunk, command_of, is_restore,
+};
 use super::state::determinism::unknown_name;
 use super::state::{Applier, ApplyError, Level, level};
 
@@ -113,7 +114,7 @@ impl Replay {
 fn check_names(entries: &[Entry], (id, index, outcome): CompletedWrite) -> Result<(), ReplayError> {
     let Outcome::Failed(Failure::Sql { message }) = outcome else { return Ok(()) };
     let entry = entries.iter().find(|entry| entry.log_id.index == index && unknown_name(&message).is_some());
-    let Some(EntryPayload::Normal(command)) = entry.map(|entry| &entry.payload) else { return Ok(()) };
+    let Some(command) = entry.and_then(command_of) else { return Ok(()) };
     let requests = Batch::decode(command).map_err(|source| ApplyError::Entry { index, source })?.requests;
     let has_sql = requests.iter().any(|request| request.id == id && !matches!(request.body.sql(), Body::Rejected(_)));
     if has_sql && Execution::of(command).is_some() { Err(ReplayError::Undefined { index, message }) } else { Ok(()) }
@@ -122,7 +123,7 @@ fn check_names(entries: &[Entry], (id, index, outcome): CompletedWrite) -> Resul
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use openraft::{CommittedLeaderId, LogId};
+    use openraft::{CommittedLeaderId, EntryPayload, LogId};
 
     use super::*;
     use crate::db::entry::{Request, RequestId, Scope};

@@ -8,6 +8,8 @@ const KEY_BYTES: usize = 64;
 const MAP_BYTES: usize = 640;
 /// In a tree: the smallest vector of values.
 const LIST_BYTES: usize = 128;
+/// `serde_json` rejects a text that is nested more deeply.
+const DEPTH_MAX: usize = 128;
 
 /// Reads a text in chunks.
 #[derive(Debug)]
@@ -15,6 +17,7 @@ pub(crate) struct JsonScan {
     is_tree: bool,
     is_in_string: bool,
     is_escaped: bool,
+    depth: usize,
 }
 
 impl JsonScan {
@@ -25,7 +28,7 @@ impl JsonScan {
 
     /// For a text whose objects all become structs.
     pub fn of_structs() -> JsonScan {
-        JsonScan { is_tree: false, is_in_string: false, is_escaped: false }
+        JsonScan { is_tree: false, is_in_string: false, is_escaped: false, depth: 0 }
     }
 
     /// How many bytes the values in the next chunk need in addition to their text.
@@ -42,7 +45,13 @@ impl JsonScan {
                 continue;
             }
             self.is_in_string = *byte == b'"';
+            match byte {
+                b'{' | b'[' => self.depth += 1,
+                b'}' | b']' => self.depth = self.depth.saturating_sub(1),
+                _ => {}
+            }
             bytes = bytes.saturating_add(match (byte, self.is_tree) {
+                _ if self.depth > DEPTH_MAX => 0,
                 (b',', _) | (b'{' | b'[', false) => VALUE_BYTES,
                 (b':', true) => KEY_BYTES,
                 (b'{', true) => MAP_BYTES,
@@ -66,5 +75,6 @@ mod tests {
             assert_eq!(bytes, MAP_BYTES + KEY_BYTES + LIST_BYTES + VALUE_BYTES, "{at}");
         }
         assert_eq!(JsonScan::of_structs().overhead(text), 3 * VALUE_BYTES);
+        assert_eq!(JsonScan::of_tree().overhead(&[b'['; 1000]), DEPTH_MAX * LIST_BYTES);
     }
 }

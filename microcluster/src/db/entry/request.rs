@@ -141,11 +141,13 @@ pub(crate) fn is_restore(entry: &Entry) -> bool {
     version(entry) == Some(RESTORE_VERSION)
 }
 
+/// `None` for Raft's own entries.
+pub(crate) fn command_of(entry: &Entry) -> Option<&Command> {
+    if let openraft::EntryPayload::Normal(command) = &entry.payload { Some(command) } else { None }
+}
+
 fn version(entry: &Entry) -> Option<u8> {
-    match &entry.payload {
-        openraft::EntryPayload::Normal(command) => command.0.first().copied(),
-        _ => None,
-    }
+    command_of(entry)?.0.first().copied()
 }
 
 /// What a request runs.

@@ -36,7 +36,10 @@ pub(crate) async fn read_body(headers: &HeaderMap, body: Body, limits: &Limits) 
     let late = |_| ApiError::request_timeout(format!("the request body did not arrive within {time:?}"));
     let body = body.map_err(late)??;
     offload::announce(body.len()).await;
-    memory::reserve_for_body(media_type(headers), &body)?;
+    // The reader of protobuf reserves memory as it finds the fields.
+    if media_type(headers) != protobuf::MEDIA_TYPE {
+        memory::reserve_for_body(media_type(headers), &body)?;
+    }
     Ok(body)
 }
 
