@@ -7,7 +7,7 @@ mod available;
 mod json_scan;
 mod request;
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ struct Usage {
     rejections: u64,
     /// What large charges have released since the last notification.
     released: usize,
-    by_client: HashMap<Option<ClientKey>, Holding>,
+    by_client: BTreeMap<Option<ClientKey>, Holding>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -30,6 +30,8 @@ use parameter::values;
 
 /// The longest `timeout_ms` for a user who is not an admin, because all other writes wait meanwhile.
 const RESTRICTED_TIMEOUT_MS_MAX: u64 = 60_000;
+/// Results up to this size count as a part of the request's own state.
+const UNRESERVED_BYTES: usize = 2 << 10;
 
 /// What POST `/core/internal/sql` takes: an [`SqlRequest`](microcluster_client::SqlRequest), or a
 /// [`SqlBatch`](microcluster_client::SqlBatch).
@@ -83,7 +85,8 @@ pub async fn statements_run(
     };
     let writes = |index: usize| written.get(index).is_some_and(|is| *is);
     let sizes = sizes(&answered);
-    let _memory = reserve(&answered, &written, sizes.rows + sizes.json)?;
+    let bytes = sizes.rows + sizes.json;
+    let _memory = (bytes > UNRESERVED_BYTES).then(|| reserve(&answered, &written, bytes)).transpose()?;
     Ok(json_response(StatusCode::OK, results(&answered, sizes.json, flags.has("tagged"), writes)))
 }
 

@@ -15,7 +15,8 @@ pub(in crate::api) struct CancelOnDisconnect<'a>(Option<&'a Revocation>);
 impl CancelOnDisconnect<'_> {
     /// `None` unless the client has sent the header.
     pub fn of<'a>(headers: &HeaderMap, revocation: &'a Revocation) -> Option<CancelOnDisconnect<'a>> {
-        headers.contains_key(HEADER).then(|| CancelOnDisconnect(Some(revocation)))
+        // Comparing a few names is faster than hashing this one.
+        headers.keys().any(|name| name.as_str() == HEADER).then(|| CancelOnDisconnect(Some(revocation)))
     }
 
     pub fn disarm(mut self) {

@@ -87,6 +87,8 @@ pub(crate) struct Guard(Arc<Mutex<Inner>>);
 #[derive(Debug)]
 struct Inner {
     mode: Mode,
+    /// SQLite has compiled a statement since [`Guard::take_has_compiled`].
+    has_compiled: bool,
     touched: AccessedTables,
     /// The statement creates, drops or alters something, so SQLite writes to its own tables.
     is_definition: bool,
@@ -121,6 +123,7 @@ impl Guard {
     pub fn install(connection: &mut Connection) -> rusqlite::Result<Guard> {
         let guard = Guard(Arc::new(Mutex::new(Inner {
             mode: Mode::Engine,
+            has_compiled: false,
             touched: AccessedTables::default(),
             is_definition: false,
             is_alteration: false,
@@ -139,8 +142,17 @@ impl Guard {
             catalog: None,
         })));
         let authorizer = guard.clone();
-        connection.authorizer(Some(move |context: AuthContext<'_>| authorizer.0.lock().decide(&context)))?;
+        connection.authorizer(Some(move |context: AuthContext<'_>| {
+            let mut inner = authorizer.0.lock();
+            inner.has_compiled = true;
+            inner.decide(&context)
+        }))?;
         Ok(guard)
+    }
+
+    /// Whether SQLite has compiled a statement since the last call.
+    pub fn take_has_compiled(&self) -> bool {
+        std::mem::take(&mut self.0.lock().has_compiled)
     }
 
     /// Switches to `mode`, and forgets the last statement.

@@ -286,7 +286,7 @@ impl Executor {
 
     /// See [`CacheSize::limit`].
     pub fn limit_cache(&self, allocated_before: i64) {
-        self.cache_size.limit(&self.connection, allocated_before);
+        self.cache_size.limit(&self.connection, &self.guard, allocated_before);
     }
 
     /// Sets whether the [step limits](super::step_limits) apply to the following requests. Initially they do.

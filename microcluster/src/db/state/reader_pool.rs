@@ -216,7 +216,7 @@ impl Readers {
         reader.is_initialised.set(is_intact);
         let has_usual_memory = sorting.is_none() || is_intact && reader.set_page_memory(PAGES_KIB).is_ok();
         reader.is_spent.set(!is_intact || !has_usual_memory);
-        reader.cache_size.limit(&reader.connection, allocated);
+        reader.cache_size.limit(&reader.connection, &reader.guard, allocated);
         match result.map_err(|reason| operation.error("the read", reason))? {
             Err(error @ Error::Damaged { .. }) => {
                 self.suspect();

@@ -6,6 +6,7 @@ use std::ffi::c_int;
 
 use rusqlite::{Connection, ffi};
 
+use super::authorizer::Guard;
 use super::operation::allocated_bytes;
 
 /// How many statements each connection caches.
@@ -24,8 +25,12 @@ pub(crate) struct CacheSize {
 
 impl CacheSize {
     /// Call this after work on the connection, with the [`allocated_bytes`] from before.
-    pub fn limit(&self, connection: &Connection, allocated_before: i64) {
+    pub fn limit(&self, connection: &Connection, guard: &Guard, allocated_before: i64) {
         let grown = usize::try_from(allocated_bytes() - allocated_before).unwrap_or(0);
+        // Cached statements grow only pages and journals.
+        if grown == 0 || !guard.take_has_compiled() {
+            return;
+        }
         self.unmeasured.set(self.unmeasured.get() + grown);
         if self.unmeasured.get() > UNMEASURED_BYTES_MAX {
             self.unmeasured.set(0);

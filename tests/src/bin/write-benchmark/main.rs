@@ -151,11 +151,12 @@ async fn throughput(arguments: &Arguments, program: &str, workloads: &[(Workload
     }
     let etcd = OptionFuture::from(arguments.etcd.as_deref().map(Etcd::start)).await;
     let (mut results, duration) = (Results::new(), arguments.duration);
-    for _ in 0..arguments.rounds {
+    for round in 0..arguments.rounds as usize {
         for &(workload, clients) in workloads {
             // Earlier versions lack the route of the read-modify-write transactions.
             let count = if matches!(workload, Workload::OwnRow | Workload::SameRow) { 1 } else { clusters.len() };
-            for (version, cluster) in &clusters[..count] {
+            // The first to run meets what the previous workload has left, such as a checkpoint.
+            for (version, cluster) in clusters[..count].iter().cycle().skip(round % count).take(count) {
                 let load = Load::start(cluster, workload, clients);
                 tokio::time::sleep(duration).await;
                 results.entry((workload, clients, *version)).or_default().push(load.stop().await);

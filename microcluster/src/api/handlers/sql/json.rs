@@ -50,7 +50,9 @@ pub(super) fn text_size(text: &str) -> usize {
         ..b' ' => 5,
         _ => 0,
     };
-    r#"{"text":""},"#.len() + text.len() + text.bytes().map(escape).sum::<usize>()
+    // Without an early exit, the compiler vectorises this scan.
+    let has_escapes = text.bytes().fold(false, |has, byte| has | (byte < b' ') | (byte == b'"') | (byte == b'\\'));
+    r#"{"text":""},"#.len() + text.len() + if has_escapes { text.bytes().map(escape).sum() } else { 0 }
 }
 
 /// The whole answer, including the envelope. `writes` tells by index whether a statement wrote the rows that it
