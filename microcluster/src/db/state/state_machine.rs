@@ -22,7 +22,7 @@ use crate::db::entry::{
 };
 
 pub(crate) use consistent_snapshot::{OwnState, PinnedSnapshot, SnapshotError};
-pub(crate) use disk_space::{DiskSpace, ENOUGH_BYTES, check_space, free_bytes, watch_space};
+pub(crate) use disk_space::{DiskSpace, ENOUGH_BYTES, HEADROOM_BYTES, check_space, free_bytes, watch_space};
 
 /// Gets the state of another member that has applied the log up to an index at least, as a file in a folder with its
 /// index. `None` when the database is closed.

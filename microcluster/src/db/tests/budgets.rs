@@ -78,13 +78,13 @@ async fn a_write_that_does_not_fit_on_the_disk_is_rejected_and_may_be_retried_wi
         (id INTEGER PRIMARY KEY, name UNIQUE, number, statements, at, outcome)";
     script(&db.core(), keys).await.unwrap();
     let set_free = |mib: usize| std::fs::write(cluster.dir(1).join("free-bytes"), (mib * MIB).to_string()).unwrap();
-    let insert = format!("INSERT INTO t {}", megabytes(60));
+    let insert = format!("INSERT INTO t {}", megabytes(110));
     let write = || {
         let key = SentKey { owner: "", name: "key", number: None, is_shared: false };
         db.write(vec![Statement::new(&insert)], WriteOptions { key: Some(key), ..WriteForm::Parts.into() })
     };
-    // First the write-ahead log would reach the reserve, then only the state file would not fit.
-    for mib in [65, 70] {
+    // First the write-ahead log would reach the headroom, then only the state file would not fit.
+    for mib in [113, 118] {
         set_free(mib);
         assert_no_room(write().await, "does not fit on the disk");
         let insert = insert.clone();
@@ -93,8 +93,18 @@ async fn a_write_that_does_not_fit_on_the_disk_is_rejected_and_may_be_retried_wi
     set_free(200);
     for _ in 0..2 {
         write().await.unwrap();
-        assert_eq!(number(&db, "SELECT count(*) FROM t").await, 60);
+        assert_eq!(number(&db, "SELECT count(*) FROM t").await, 110);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_requests_leave_disk_space_for_small_writes() {
+    let (cluster, db) = small_member().await;
+    std::fs::write(cluster.dir(1).join("free-bytes"), (100 * MIB).to_string()).unwrap();
+    assert_no_room(db.execute(&format!("INSERT INTO t {}", megabytes(8)), ()).await, "does not fit on the disk");
+    let copy = db.copy(|_| Ok(())).await.map(drop);
+    assert!(format!("{copy:?}").contains("DiskFull"), "{copy:?}");
+    db.execute("INSERT INTO t DEFAULT VALUES", ()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

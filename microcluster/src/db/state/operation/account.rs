@@ -11,7 +11,7 @@ use super::allocator::allocated_bytes;
 use super::{Operation, Stopped, check_running, is_first_run, note_fault, with_current};
 use crate::db::sql::begins_with;
 use crate::db::state::Budgets;
-use crate::db::state::state_machine::{DiskSpace, free_bytes};
+use crate::db::state::state_machine::{DiskSpace, HEADROOM_BYTES, free_bytes};
 use crate::fair_share::ClientKey;
 use crate::memory_budget::{Charge, MemoryBudget};
 
@@ -198,11 +198,14 @@ pub(super) fn guarded_dir() -> Option<PathBuf> {
     with_account(|account| account.quotas.dir.clone()).filter(|_| is_first_run())
 }
 
-/// Whether a first run may add `bytes` to the disk of `dir`. As for new requests, only a deletion may use the reserve.
+/// Whether a first run may add `bytes` to the disk of `dir`. Only a deletion may use the headroom and the reserve.
 pub(super) fn may_use_disk(dir: &Path, bytes: u64) -> bool {
     let statement = with_current(Operation::statement).unwrap_or_default();
     let deletes = ["DELETE", "DROP"].iter().any(|word| begins_with(&statement, &[word]));
-    leaves(dir, bytes, if deletes { DiskSpace::Reserve } else { DiskSpace::Enough })
+    match deletes {
+        true => leaves(dir, bytes, DiskSpace::Reserve),
+        false => leaves(dir, bytes.saturating_add(HEADROOM_BYTES), DiskSpace::Enough),
+    }
 }
 
 /// Stops a first run if its member would accept no more entries after it has written another `bytes`.

@@ -8,7 +8,7 @@ use std::{fmt, io};
 use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
 
-use super::disk_space::check_space;
+use super::disk_space::{HEADROOM_BYTES, check_space};
 use crate::db::entry::{IncomingSnapshot, LogId, SnapshotMeta, SnapshotSource};
 use crate::db::state::apply::{ApplyError, Position, read_position};
 use crate::db::state::reader_pool::{Readers, open_read_only};
@@ -51,17 +51,27 @@ impl OwnState {
         Ok(PinnedSnapshot::take(&self.0.readers)?.meta())
     }
 
-    /// Copies the present state into a new file in `dir`, and reads from the same view.
+    /// Copies the present state into a new file in `dir`, and reads from the same view. A client decides how long such
+    /// a copy lives, so it leaves the headroom free, unless the member cannot apply writes anyway.
     pub(crate) fn copy<T>(
         &self,
         dir: &Path,
+        read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+    ) -> Result<(SnapshotMeta, IncomingSnapshot, T), SnapshotError> {
+        self.copy_leaving(dir, if self.0.has_shortage() { 0 } else { HEADROOM_BYTES }, read)
+    }
+
+    fn copy_leaving<T>(
+        &self,
+        dir: &Path,
+        spare_bytes: u64,
         read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
     ) -> Result<(SnapshotMeta, IncomingSnapshot, T), SnapshotError> {
         let _hold = self.0.wal.hold(Holder::Copy);
         let pinned = PinnedSnapshot::take(&self.0.readers)?;
         let size = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size";
         let size: i64 = pinned.read(|connection| connection.query_row(size, [], |row| row.get(0)))?;
-        check_space(dir, size.cast_unsigned())?;
+        check_space(dir, size.cast_unsigned().saturating_add(spare_bytes))?;
         let read_value = pinned.read(read)?;
         Ok((pinned.meta(), pinned.copy_to(dir)?, read_value))
     }
@@ -69,7 +79,7 @@ impl OwnState {
 
 impl SnapshotSource for OwnState {
     fn copy_to(&self, dir: &Path) -> io::Result<(SnapshotMeta, IncomingSnapshot)> {
-        let (meta, file, ()) = self.copy(dir, |_| Ok(())).map_err(io::Error::other)?;
+        let (meta, file, ()) = self.copy_leaving(dir, 0, |_| Ok(())).map_err(io::Error::other)?;
         Ok((meta, file))
     }
 }
