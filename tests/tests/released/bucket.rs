@@ -33,6 +33,16 @@ async fn bucket_of_0_1_2_restores_to_each_point_in_time() {
 }
 
 #[tokio::test]
+async fn bucket_of_0_1_3_restores_to_each_point_in_time() {
+    restore_each_point_in_time("ac453d1").await;
+}
+
+#[tokio::test]
+async fn bucket_of_0_1_4_restores_to_each_point_in_time() {
+    restore_each_point_in_time("1267e06").await;
+}
+
+#[tokio::test]
 async fn bucket_of_0_1_6_restores_to_each_point_in_time() {
     restore_each_point_in_time("776816e").await;
 }

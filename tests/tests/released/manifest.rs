@@ -87,6 +87,22 @@ async fn state_of_0_1_2_opens_completely() {
     }
 }
 
+/// This state has no examples. Its log has transactions, and writes that were repeated with an idempotency key.
+#[tokio::test]
+async fn state_of_0_1_3_opens_completely() {
+    if !ran_in_own_network("manifest::state_of_0_1_3_opens_completely") {
+        open_state("ac453d1").await;
+    }
+}
+
+/// Like the state of 0.1.3, with a write of a user who has SQL permissions.
+#[tokio::test]
+async fn state_of_0_1_4_opens_completely() {
+    if !ran_in_own_network("manifest::state_of_0_1_4_opens_completely") {
+        open_state("1267e06").await;
+    }
+}
+
 /// This state also has a user's SQL permissions, and a log whose writes ran before they were logged.
 #[tokio::test]
 async fn state_of_0_1_6_opens_completely() {
@@ -95,8 +111,8 @@ async fn state_of_0_1_6_opens_completely() {
     }
 }
 
-/// The state has three members, and one member of each of the examples `kv`, `inventory`, `minik8s` and `hypercloud`.
-/// All were killed with SIGKILL.
+/// The state has three members, and may have one member of each of the examples `kv`, `inventory`, `minik8s` and
+/// `hypercloud`. All were killed with SIGKILL.
 async fn open_state(commit: &str) {
     let _addresses = ADDRESSES.lock().await;
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(commit);
