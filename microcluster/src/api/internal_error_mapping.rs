@@ -217,7 +217,6 @@ impl From<LeaveOutError> for Error {
         match error {
             LeaveOutError::NotFound { .. } => Error::not_found(error.to_string()),
             LeaveOutError::NotBehind { .. } | LeaveOutError::Responsive { .. } => Error::conflict(error.to_string()),
-            LeaveOutError::Upgrading => Error::unavailable(error.to_string()),
             LeaveOutError::Database(source) => source.into(),
         }
     }
@@ -227,7 +226,6 @@ impl From<SettingsError> for Error {
     fn from(error: SettingsError) -> Error {
         match error {
             SettingsError::Voters { .. } | SettingsError::EmptyDomain { .. } => Error::bad_request(error.to_string()),
-            SettingsError::Upgrading => Error::unavailable(error.to_string()),
             SettingsError::Database(source) => source.into(),
         }
     }

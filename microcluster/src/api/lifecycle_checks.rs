@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::context::RequestContext;
 use super::route::{Phase, Route, WhileStopping};
 use crate::cluster::schema;
+use crate::db::Level;
 use crate::error::Error;
 use crate::state::{Lifecycle, LifecycleError, State};
 
@@ -28,7 +29,9 @@ pub(super) fn check_phase(route: &Route, context: &RequestContext) -> Result<(),
         Some(Err(LifecycleError::ShuttingDown)) if route.stop == WhileStopping::Allowed => {}
         Some(Ok(node)) if route.phase == Phase::Current => node.upgrades.check_serving()?,
         Some(Ok(node)) if route.phase == Phase::Repair => match node.upgrades.check_serving() {
-            Err(waits) if waits.error.is_none() => return Err(waits.into()),
+            Err(waits) if waits.error.is_none() || !node.system_db.has_version(Level::FLOOR) => {
+                return Err(waits.into());
+            }
             _ => {}
         },
         Some(node) => drop(node?),

@@ -24,7 +24,7 @@ use crate::s3::{AddressError, S3, S3Address, S3Error, SettingsError};
 use crate::tasks::TaskLost;
 use encryption::{DecryptError, Key, KeyError};
 
-pub(super) use encryption::{Encryption, Format};
+pub(super) use encryption::Encryption;
 pub(super) use object_names::{Full, Part, Run, timestamp};
 pub(super) use owner::Owner;
 pub(super) use point_in_time_selection::Coverage;

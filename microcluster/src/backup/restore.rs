@@ -62,8 +62,8 @@ pub(crate) struct Restores {
 pub(crate) enum RestoreError {
     #[error("another restore is running on this member; wait for it to finish")]
     Running,
-    #[error("the cluster cannot restore tables while a member runs an earlier version")]
-    Upgrading,
+    #[error("the daemon is still starting; retry the restore")]
+    Starting,
     #[error("the file cannot be restored: {}", Chain(.0))]
     Source(#[from] SourceError),
     #[error("the file cannot be restored: {}", Chain(.0))]
@@ -199,11 +199,8 @@ pub(super) async fn restore_file(
     fill: impl FnOnce(&Path) -> Result<Option<BackupDescription>, RestoreError> + Send + 'static,
 ) -> Result<RestoreReport, RestoreError> {
     // The daemon adds this value when it starts.
-    let restores = state.shared::<Restores>().ok_or(RestoreError::Upgrading)?;
+    let restores = state.shared::<Restores>().ok_or(RestoreError::Starting)?;
     let _running = restores.running.try_lock().map_err(|_| RestoreError::Running)?;
-    if !node.system_db.has_version(schema::restores_version()) {
-        return Err(RestoreError::Upgrading);
-    }
     let file = node.system_db.restore_file();
     let path = file.path();
     let fill_and_prepare =
@@ -341,7 +338,7 @@ impl From<RestoreError> for Error {
         let message = error.to_string();
         match error {
             RestoreError::Running => Error::conflict(message),
-            RestoreError::Upgrading => Error::unavailable(message).retry_after(10),
+            RestoreError::Starting => Error::unavailable(message).retry_after(10),
             RestoreError::Source(error) if is_disk_full(&error) => {
                 Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
             }

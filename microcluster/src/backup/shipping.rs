@@ -20,11 +20,11 @@ use microcluster_client::{Backoff, Timestamp};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::bucket::{BackupBucket, BucketError, Format, Run};
+use super::bucket::{BackupBucket, BucketError, Run};
 use super::create::CreateError;
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
-use crate::db::{self, Level};
+use crate::db;
 use crate::s3::S3Error;
 use crate::state::State;
 use crate::tasks::TaskLost;
@@ -160,11 +160,6 @@ impl Shipping {
         });
         request
     }
-}
-
-/// Version 0.1.2 cannot read objects that authenticate their names. The next level tells that no member runs it.
-fn object_format(node: &Node) -> Format {
-    if node.system_db.has_version(Level::WRITE_LOCK) { Format::Named } else { Format::Unnamed }
 }
 
 async fn sleep_unless_requested(duration: Duration, requests: &mut watch::Receiver<u64>) {

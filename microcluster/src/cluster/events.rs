@@ -10,7 +10,7 @@ use microcluster_client::{ClusterEvent, EventKind};
 use crate::changes::{FollowError, Follower, History};
 use crate::cluster::local::LocalMember;
 use crate::cluster::schema;
-use crate::db::{self, Consistency, Database, PingError, ResponseTimeout};
+use crate::db::{self, Consistency, Database, Level, PingError, ResponseTimeout};
 use crate::error::Error;
 use crate::events::{self, StoredEvent, TABLE};
 
@@ -79,14 +79,13 @@ impl Events {
         self.system_db.execute(&sql, (kind.as_str(), self.local.name.as_str(), detail)).await.map(drop)
     }
 
-    /// Rejects calls about events until all members know them.
+    /// Rejects calls about events until the cluster is converted.
     fn check_enabled(&self) -> Result<(), Error> {
-        let upgrading = "cluster events are available once all members run this version; see `microctl cluster list`";
-        if self.is_enabled() { Ok(()) } else { Err(Error::unavailable(upgrading).retry_after(10)) }
+        if self.is_enabled() { Ok(()) } else { Err(Error::unavailable(schema::UPGRADING).retry_after(10)) }
     }
 
     fn is_enabled(&self) -> bool {
-        self.system_db.has_version(schema::events_version())
+        self.system_db.has_version(Level::FLOOR)
     }
 
     /// Adds an event for each term in which this member leads.

@@ -215,7 +215,7 @@ pub(crate) fn set_address(tx: &Transaction<'_>, id: NodeId, address: Address) ->
     tx.execute(set, (id.cast_signed(), address)).map(drop)
 }
 
-/// Records the DNS name of a member. The column exists from `schema::hosts_version` on.
+/// Records the DNS name of a member.
 pub(crate) fn set_host(tx: &Transaction<'_>, id: NodeId, host: Option<&HostAddress>) -> Result<(), Error> {
     let values = (id.cast_signed(), host.map(HostAddress::as_str));
     tx.execute("UPDATE core_cluster_members SET host = ?2 WHERE id = ?1", values).map(drop)

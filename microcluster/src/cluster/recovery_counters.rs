@@ -15,7 +15,7 @@ use crate::error::Chain;
 /// How far AUTOINCREMENT is advanced. Less than other counters, because applications display these numbers.
 const ROWS: i64 = 1_000_000;
 
-/// Notes the counters once all members know the table, and again when this member begins to lead.
+/// Notes the counters once the cluster is upgraded, and again when this member begins to lead.
 pub(crate) async fn keep_counters(system_db: Database, upgrades: Arc<Upgrades>, counters: Vec<Counter>) {
     // Texts always have a JSON form.
     let counters: BTreeSet<String> =
@@ -36,9 +36,6 @@ pub(crate) async fn keep_counters(system_db: Database, upgrades: Arc<Upgrades>, 
 }
 
 async fn record(system_db: &Database, counters: &BTreeSet<String>) -> Result<(), db::Error> {
-    if !system_db.has_version(schema::bounded_version()) {
-        return Ok(());
-    }
     let noted = system_db.query(Consistency::Local, SELECT, (), |row| row.get::<_, String>(0)).await?;
     if noted.into_iter().collect::<BTreeSet<_>>() == *counters {
         return Ok(());

@@ -4,7 +4,8 @@
 ///
 /// During an upgrade the new version leads, lists members and removes them while the tables are still those of the
 /// version before. So an update must keep existing columns readable, and a statement may name a new column only from
-/// the next version on.
+/// the next version on. Code that needs an update after [`Level::FLOOR`](crate::db::Level::FLOOR) asks
+/// `Database::has_version` first.
 pub(crate) const INTERNAL: &[&str] = &[
     MEMBERS_AND_TOKENS,
     CERTIFICATES,
@@ -24,10 +25,6 @@ pub(crate) const INTERNAL: &[&str] = &[
     PROBES,
     FRAMEWORKS,
 ];
-
-/// The lowest version of these tables with which a member serves: that of the last release. So all code that needs a
-/// later update asks `Database::has_version` first.
-pub(crate) const SERVED_SINCE: u64 = 10;
 
 /// `id` is the Raft node id. AUTOINCREMENT gives no id twice, because a member that lost its log must not vote again
 /// under the same id.
@@ -275,8 +272,7 @@ WHEN NEW.certificate <> OLD.certificate BEGIN
 END;
 ";
 
-/// Version 13, [`Level::WRITE_LOCK`](crate::db::Level::WRITE_LOCK), changes no table. It records that all members know
-/// the write lock and its log entries.
+/// Version 13 changes no table. It records that all members know the write lock and its log entries.
 const WRITE_LOCK: &str = "
 -- The write lock.
 ";
@@ -297,7 +293,7 @@ CREATE TABLE core_cluster_idempotency_keys (
 );
 ";
 
-/// The version from which on groups can have SQL permissions, and idempotency keys belong to their user.
+/// The version from which on groups can have SQL permissions.
 pub(crate) fn sql_permissions_version() -> u64 {
     version_of(SQL_PERMISSIONS)
 }
@@ -307,13 +303,7 @@ const HOSTS: &str = "
 ALTER TABLE core_cluster_members ADD COLUMN host TEXT;
 ";
 
-/// The version from which on the cluster records the DNS names of its members.
-pub(super) fn hosts_version() -> u64 {
-    version_of(HOSTS)
-}
-
-/// [`Level::PROBES`](crate::db::Level::PROBES) changes no table. It records that all members know probes and the
-/// preferred failure domain.
+/// Version 16 changes no table. It records that all members know probes and the preferred failure domain.
 const PROBES: &str = "
 -- Probes between voters.
 ";
@@ -325,38 +315,13 @@ CREATE TABLE core_cluster_rules (unused);
 DROP TABLE core_cluster_rules;
 ";
 
-/// The version from which on a member can renew its own certificate.
-pub(super) fn renewals_version() -> u64 {
-    version_of(RENEWALS)
-}
-
-/// The version from which on all members know log entries that restore tables.
-pub(crate) fn restores_version() -> u64 {
-    version_of(RESTORES)
-}
-
 /// Why a call needs an upgrade first.
 pub(crate) const UPGRADING: &str =
     "this is available once all members have this version; `microctl cluster list` shows those that need the upgrade";
 
-/// The version from which on the cluster has labels, tickets and registrations.
-pub(crate) fn fleet_version() -> u64 {
-    version_of(FLEET)
-}
-
-/// The version from which on the cluster has notes of counters and of disks that hang.
-pub(super) fn bounded_version() -> u64 {
-    version_of(BOUNDED)
-}
-
-/// The version from which on the cluster has users.
+/// The version from which on the cluster has users. They also authenticate while the cluster waits for its conversion.
 pub(crate) fn users_version() -> u64 {
     version_of(USERS)
-}
-
-/// The version from which on the cluster has events.
-pub(crate) fn events_version() -> u64 {
-    version_of(EVENTS)
 }
 
 /// Whether this replica has a table.
@@ -394,16 +359,6 @@ mod tests {
     #[test]
     fn the_level_of_bounded_work_is_its_update() {
         assert_eq!(INTERNAL.iter().position(|update| *update == BOUNDED), Some(Level::BOUNDED as usize - 1));
-    }
-
-    #[test]
-    fn the_level_of_the_write_lock_is_its_update() {
-        assert_eq!(version_of(WRITE_LOCK), Level::WRITE_LOCK);
-    }
-
-    #[test]
-    fn the_level_of_probes_is_its_update() {
-        assert_eq!(version_of(PROBES), Level::PROBES);
     }
 
     #[test]

@@ -35,11 +35,6 @@ pub(crate) enum SettingsError {
     #[error("there cannot be {voters} voters; choose an odd number: 3 voters tolerate as many failures as 4")]
     Voters { voters: u64 },
     #[error(
-        "the cluster settings can be changed once all members have this version; `microctl cluster list` shows \
-         those that do not"
-    )]
-    Upgrading,
-    #[error(
         "no member is in failure domain {domain}; give the members of that site this `failure_domain` in their daemon \
          configuration first"
     )]
@@ -155,10 +150,7 @@ impl SettingsStore {
         if let Some(voters) = update.voters.filter(|voters| voters % 2 == 0) {
             return Err(SettingsError::Voters { voters });
         }
-        let has_table = self.system_db.read(Consistency::Linearizable, stored).await?.is_some();
-        if !has_table || update.leader_domain.is_some() && !self.system_db.has_version(Level::PROBES) {
-            return Err(SettingsError::Upgrading);
-        }
+        self.system_db.linearize().await?;
         if let Some(domain @ 1..) = update.leader_domain
             && !self.local.member_rows().await?.iter().any(|row| row.failure_domain == domain)
         {
@@ -239,7 +231,7 @@ impl SettingsStore {
 
     /// The name in the local replica, because people need it most when the cluster has no quorum.
     pub async fn cluster_name(&self) -> Result<Option<ClusterName>, db::Error> {
-        if !self.system_db.has_version(Level::STATEMENTS) {
+        if !self.system_db.has_version(Level::FLOOR) {
             return Ok(None);
         }
         let sql = "SELECT value FROM core_cluster_settings WHERE name = 'name'";

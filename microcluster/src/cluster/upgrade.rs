@@ -7,6 +7,7 @@
 //! can.
 
 mod absent_members;
+mod conversion;
 mod coordinator;
 mod feed_triggers;
 mod migration_readiness;
@@ -56,6 +57,8 @@ pub(crate) struct Upgrades {
     standing: watch::Sender<Standing>,
     /// The level of the cluster that `standing` follows from.
     cluster: Mutex<Level>,
+    /// The running members of an earlier version that keep this member from converting its cluster.
+    earlier_members: Mutex<Vec<String>>,
     /// Held while `standing` is updated.
     looking: tokio::sync::Mutex<()>,
     /// Wakes the upgrade coordinator after another member was upgraded.
@@ -103,7 +106,7 @@ pub(crate) struct TooOld {
 pub(crate) struct WaitsForUpgrade {
     /// The members with older versions. If there are none, the leader is about to apply the updates.
     pub members: Vec<Name>,
-    /// Why the leader cannot apply the updates, if it has tried.
+    /// Why the leader cannot apply the updates, if it has tried, or why the cluster cannot be converted.
     pub error: Option<String>,
 }
 
@@ -160,6 +163,7 @@ impl Upgrades {
             // Until the versions are compared.
             standing: watch::Sender::new(Standing::Waits(WaitsForUpgrade::default())),
             cluster: Mutex::default(),
+            earlier_members: Mutex::default(),
             looking: tokio::sync::Mutex::new(()),
             upgraded: Notify::new(),
             // Not from the status, which Raft has not filled yet.
@@ -196,6 +200,9 @@ impl Upgrades {
             && let Some(waits) = self.waits_for_feeds(&view.cluster).await?
         {
             standing = Standing::Waits(waits);
+        }
+        if let (Standing::Waits(waits), Some(advice)) = (&mut standing, self.floor_advice(&view.cluster)) {
+            waits.error = Some(advice);
         }
         self.cluster.lock().clone_from(&view.cluster);
         self.standing.send_if_modified(|before| {

@@ -259,7 +259,7 @@ impl Users {
         }
     }
 
-    /// Whether all members know users, so that the cluster has their tables.
+    /// Whether the cluster has the tables of users.
     fn is_enabled(&self) -> bool {
         self.system_db.has_version(schema::users_version())
     }

@@ -52,5 +52,5 @@ pub(crate) use shortage::Shortage;
 pub(crate) use size_limits::{PATTERN_BYTES_MAX, REQUEST_BYTES_MAX, RESULT_BYTES_MAX, VALUE_BYTES_MAX};
 pub(crate) use snapshot::{IncomingSnapshot, SnapshotSource};
 pub use statement_result::{Column, Description, StatementResult};
-pub(crate) use submission::{CompletedWrite, Seen, Submission, SubmitError, WriteResponse};
+pub(crate) use submission::{CompletedWrite, Submission, SubmitError, WriteResponse};
 pub use value::Value;

@@ -22,6 +22,7 @@ mod openraft_facade;
 mod options;
 mod read_index;
 mod status;
+pub(crate) mod version_floor;
 
 #[cfg(test)]
 pub(crate) use adaptive_timeouts::Timeouts;

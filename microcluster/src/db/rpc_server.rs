@@ -17,12 +17,12 @@ use tokio::sync::Semaphore;
 use tokio_util::codec::FramedRead;
 use tokio_util::sync::CancellationToken;
 
-use super::entry::{NodeId, Submission, SubmitError, Terms, Vote, WriteResponse, now_ms};
+use super::entry::{NodeId, Submission, Terms, Vote, now_ms};
 use super::log::LogStore;
 use super::raft::network::connection::{batch_delay, next_frame};
 use super::raft::network::message::{self, Call, Frame, Hello, Pong, Reply, VERSION, Welcome, kind};
 use super::raft::{Consensus, PeerStream, Route};
-use super::state::{DiskSpace, Level, Shared, corruption};
+use super::state::{DiskSpace, Shared, corruption};
 use super::write::{IN_FLIGHT_MAX, Sequencer};
 
 /// How many calls of one connection run at once. Further ones wait unread. A member seldom has more in flight,
@@ -212,7 +212,7 @@ async fn run(
         Call::Confirm(vote) => {
             Reply::Confirmed(service.log.vote().is_some_and(|stored| stored.leader_id() == vote.leader_id()))
         }
-        Call::Submit(submission) => submit(service, caller, submission, None).await,
+        Call::Submit(submission) => submit(service, caller, submission.reject_unlocked(), None).await,
         Call::Write(submission, terms) => submit(service, caller, submission, Some(terms)).await,
         Call::Lock(call) => {
             let _open_call = service.consensus.open_call();
@@ -232,6 +232,7 @@ async fn run(
         Call::Space => {
             Reply::HasRoom(*service.shared.space.borrow() == DiskSpace::Enough && !service.shared.has_shortage())
         }
+        Call::Floor => Reply::Floor,
         Call::Clock => Reply::Clock(now_ms()),
         Call::Digest(index) => Reply::Digest(service.shared.digest(index)),
         Call::Condemn(reason) => {
@@ -252,10 +253,5 @@ async fn submit(service: &Service, caller: &Caller, submission: Submission, term
     let _open_call = service.consensus.open_call();
     // The semaphore is never closed.
     let _place = caller.submits.acquire().await;
-    Reply::Submit(match service.sequencer.submit(submission, terms).await {
-        Err(SubmitError::NoRoom) if !service.shared.has_version(Level::BOUNDED) => {
-            Ok(WriteResponse::disk_full_for_0_1_1())
-        }
-        answer => answer,
-    })
+    Reply::Submit(service.sequencer.submit(submission, terms).await)
 }

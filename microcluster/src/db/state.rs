@@ -19,13 +19,13 @@ pub(crate) mod operation;
 mod read_scheduler;
 mod reader_pool;
 pub(crate) mod recovery_history;
+pub(crate) mod replay;
 pub(crate) mod restore;
 mod schema_copy;
 mod shortage;
 pub(crate) mod state_file;
 mod state_machine;
 pub(crate) mod statement_cache;
-pub(crate) mod step_limits;
 mod table_watch;
 pub(crate) mod vacuum;
 mod waiters;
@@ -34,14 +34,9 @@ mod wal_limit;
 mod writer;
 mod written_tables;
 
-pub(crate) use apply::{
-    Applier, ApplyError, Candidate, Position, put_position, read_applied_index, read_position, rules,
-};
-pub(crate) use authorizer::SEQUENCES;
+pub(crate) use apply::{Applier, ApplyError, Candidate, Position, put_position, read_applied_index, read_position};
 pub(crate) use budgets::Budgets;
 pub(crate) use corruption::{Standing, means_corruption};
-pub(crate) use deduplication::NumberedWrite;
-pub(crate) use determinism::can_read_schema;
 pub(crate) use digest::Digest;
 pub(crate) use dump::Contents;
 pub(crate) use executor::{Analysis, ConnectionState, Executor, Queried, query as run_query, reserve_row};
@@ -51,6 +46,7 @@ pub(crate) use local_queries::Read;
 pub(crate) use module_versions::ModuleVersions;
 pub(crate) use read_scheduler::ReadScheduler;
 pub(crate) use reader_pool::{ReadTransaction, Reader, Readers, open_read_only};
+pub(crate) use replay::{NumberedWrite, Rules};
 pub(crate) use schema_copy::SchemaCopy;
 pub(crate) use shortage::{Need, Shortage};
 pub(crate) use state_machine::{

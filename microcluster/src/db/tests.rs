@@ -15,7 +15,6 @@ mod liveness;
 mod members;
 mod openraft_behaviour;
 mod openraft_suite;
-mod optimistic;
 pub(crate) mod power_loss;
 mod random_sql;
 mod reads;
@@ -30,6 +29,7 @@ mod sqlite_compatibility;
 mod statistics;
 mod transaction_api;
 mod vacuum;
+mod version_floor;
 mod wal_limit;
 mod write_lock;
 

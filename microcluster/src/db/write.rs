@@ -4,7 +4,6 @@ mod caller;
 mod disk_reserve;
 mod fencing;
 mod forwarder;
-mod legacy_optimistic;
 mod revocation;
 mod sequencer;
 mod transaction;

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use cluster_tests::{TestCluster, finished, microctl, microctl_command};
+use cluster_tests::{Daemon, TestCluster, address_free, finished, microctl, microctl_command};
 use serde::Deserialize;
 
 use server::S3Server;
@@ -56,13 +56,17 @@ async fn restore_each_point_in_time(commit: &str) {
     for (key, content) in objects {
         s3.store().objects.insert(key, BASE64_STANDARD.decode(content).unwrap().into());
     }
-    let cluster = TestCluster::start(1).await;
+    // Some buckets have the tables of the API server.
+    let mut daemon = Daemon::new("c1");
+    daemon.arguments(["--apiserver", &address_free().to_string()]);
+    let cluster = TestCluster::of(vec![daemon]).await;
     assert_eq!(moments.len(), 3);
     for PointInTime { at, rows } in moments {
         let mut restore = microctl_command();
         restore.envs(s3.environment()).arg("--state-dir").arg(cluster.any().dir());
         restore.args(["restore", "s3://backups/released", "--at", &at, "--yes"]);
         finished(restore.arg("--backup-key").arg(released.join("test-bucket.key"))).await.done();
+        microctl(cluster.any(), &["waitready"]).await.done();
         let restored = microctl(cluster.any(), &["sql", "SELECT * FROM moments", "-f", "csv"]).await.done();
         assert_eq!(restored, rows, "{at}");
     }

@@ -1,4 +1,4 @@
-//! Compatibility with released versions: their stored state, and rolling upgrades from them.
+//! Compatibility with released versions: their stored state, its conversion, and the rolling upgrade from the last one.
 //!
 //! `tests/released/COMMIT` holds the state that the daemons of a commit wrote, and never changes. 4ca4af6 is version
 //! 0.1.0, 8040838 is 0.1.1, 38a733a is 0.1.2, ac453d1 is 0.1.3, 1267e06 is 0.1.4, and 776816e is 0.1.6.
@@ -6,8 +6,10 @@
 
 mod api_server;
 mod bucket;
+mod conversion;
 mod manifest;
 mod modules;
+mod programs;
 mod rolling_upgrade;
 mod state;
 mod transactions;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::env;
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::slice::SliceIndex;
 
 use bytes::Bytes;
 use cluster_tests::{Daemon, binary};
@@ -15,13 +16,22 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 
 /// Set for a test that runs in a network of its own.
 const IN_NETWORK: &str = "MICROCLUSTER_TEST_IN_NETWORK";
 
 /// The states share their fixed addresses, so the tests take turns where they cannot get a network namespace.
 static ADDRESSES: Mutex<()> = Mutex::const_new(());
+
+/// The daemons of a released state, which have not been started.
+pub struct Released {
+    /// In the order of the manifest: c1, c2 and c3 come first.
+    pub daemons: Vec<Daemon>,
+    directory: PathBuf,
+    manifest: Manifest,
+    _addresses: MutexGuard<'static, ()>,
+}
 
 #[derive(Deserialize)]
 struct Manifest {
@@ -114,63 +124,87 @@ async fn state_of_0_1_6_opens_completely() {
 /// The state has three members, and may have one member of each of the examples `kv`, `inventory`, `minik8s` and
 /// `hypercloud`. All were killed with SIGKILL.
 async fn open_state(commit: &str) {
-    let _addresses = ADDRESSES.lock().await;
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(commit);
-    let manifest: Manifest = serde_json::from_slice(&fs::read(released.join("manifest.json")).unwrap()).unwrap();
-    let unpacked = tempfile::tempdir().unwrap();
-    let archive = File::open(released.join("state.tar.gz")).unwrap();
-    tar::Archive::new(flate2::read::GzDecoder::new(archive)).unpack(unpacked.path()).unwrap();
+    let mut released = Released::unpack(commit).await;
+    released.start(..).await;
+    released.check_answers().await;
 
-    let mut daemons = BTreeMap::new();
-    for entry in &manifest.daemons {
-        let mut daemon = Daemon::new(&entry.name);
-        daemon.take_over(&unpacked.path().join("state").join(&entry.name));
-        daemon.run_program(binary(&entry.program));
-        daemon.arguments(entry.flags.iter().map(String::as_str));
-        daemon.spawn();
-        daemons.insert(&*entry.name, (daemon, &*entry.ctl));
+    released.run("c2", &["sql", "INSERT INTO log (what) VALUES ('written since')"]);
+    released.run("c2", &["restore", released.directory.join("backup").to_str().unwrap(), "--yes"]);
+    // The backup has the schema of its release, so the cluster updates it again.
+    released.run("c3", &["waitready"]);
+    let log = released.run("c3", &["sql", "SELECT what FROM log", "-f", "csv"]);
+    assert!(log.contains("4 came") && !log.contains("written since"), "{log}");
+    released.run("c2", &["waitready"]);
+    released.check_account().await;
+}
+
+impl Released {
+    pub async fn unpack(commit: &str) -> Released {
+        let addresses = ADDRESSES.lock().await;
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(commit);
+        let manifest: Manifest = serde_json::from_slice(&fs::read(directory.join("manifest.json")).unwrap()).unwrap();
+        let unpacked = tempfile::tempdir().unwrap();
+        let archive = File::open(directory.join("state.tar.gz")).unwrap();
+        tar::Archive::new(flate2::read::GzDecoder::new(archive)).unpack(unpacked.path()).unwrap();
+        let daemon = |entry: &DaemonEntry| {
+            let mut daemon = Daemon::new(&entry.name);
+            daemon.take_over(&unpacked.path().join("state").join(&entry.name));
+            daemon.run_program(binary(&entry.program));
+            daemon.arguments(entry.flags.iter().map(String::as_str));
+            daemon
+        };
+        Released { daemons: manifest.daemons.iter().map(daemon).collect(), directory, manifest, _addresses: addresses }
     }
-    for (daemon, _) in daemons.values_mut() {
-        daemon.wait_ready().await;
+
+    /// Starts some of the daemons together, and waits until they are ready.
+    pub async fn start(&mut self, which: impl SliceIndex<[Daemon], Output = [Daemon]>) {
+        let daemons = &mut self.daemons[which];
+        daemons.iter_mut().for_each(Daemon::spawn);
+        for daemon in daemons {
+            daemon.wait_ready().await;
+        }
     }
-    let run = |name: &str, arguments: &[&str]| {
-        let (daemon, ctl) = &daemons[name];
-        let output = Command::new(binary(ctl)).arg("--state-dir").arg(daemon.dir()).args(arguments).output().unwrap();
+
+    /// Runs the CLI of a daemon, and returns its output.
+    pub fn run(&self, name: &str, arguments: &[&str]) -> String {
+        let index = self.manifest.daemons.iter().position(|entry| entry.name == name).unwrap();
+        let (ctl, directory) = (&self.manifest.daemons[index].ctl, self.daemons[index].dir());
+        let output = Command::new(binary(ctl)).arg("--state-dir").arg(directory).args(arguments).output().unwrap();
         assert!(output.status.success(), "{name}: {ctl} {arguments:?}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
-    };
+    }
 
-    for answer in &manifest.answers {
-        let arguments: Vec<_> = answer.arguments.iter().map(String::as_str).collect();
-        let output = run(&answer.daemon, &arguments);
-        assert!(output.contains(&answer.output), "{}: {arguments:?} prints {output}", answer.daemon);
-    }
-    let anyone = Client::any([manifest.user.address], &daemons["c1"].0.trust()).unwrap();
-    let admin = anyone.bearer(run("c1", &["users", "token", "check", "--group", "admins"]).trim());
-    let user = anyone.bearer(manifest.user.token.as_str());
-    assert!(manifest.objects.len() > 20);
-    for (path, object) in &manifest.objects {
-        let client = if path.contains("/hosts/") { &user } else { &admin };
-        assert_eq!(read_object(client, path).await, *object, "{path}");
-    }
-    let check_account = async || {
-        if let Some(ServiceAccount { token, path }) = &manifest.account {
-            assert_eq!(read_object(&anyone.bearer(token.as_str()), path).await, manifest.objects[path]);
+    /// Checks that the daemons respond as the released ones did.
+    pub async fn check_answers(&self) {
+        let manifest = &self.manifest;
+        for answer in &manifest.answers {
+            let arguments: Vec<_> = answer.arguments.iter().map(String::as_str).collect();
+            let output = self.run(&answer.daemon, &arguments);
+            assert!(output.contains(&answer.output), "{}: {arguments:?} prints {output}", answer.daemon);
         }
-    };
-    check_account().await;
-    for answer in &manifest.http {
-        assert_eq!(get(&answer.url).await, answer.answer, "{}", answer.url);
+        let admin = self.client(self.run("c1", &["users", "token", "check", "--group", "admins"]).trim());
+        let user = self.client(&manifest.user.token);
+        assert!(manifest.objects.len() > 20);
+        for (path, object) in &manifest.objects {
+            let client = if path.contains("/hosts/") { &user } else { &admin };
+            assert_eq!(read_object(client, path).await, *object, "{path}");
+        }
+        self.check_account().await;
+        for answer in &manifest.http {
+            assert_eq!(get(&answer.url).await, answer.answer, "{}", answer.url);
+        }
     }
 
-    run("c2", &["sql", "INSERT INTO log (what) VALUES ('written since')"]);
-    run("c2", &["restore", released.join("backup").to_str().unwrap(), "--yes"]);
-    // The backup has the schema of its release, so the cluster updates it again.
-    run("c3", &["waitready"]);
-    let log = run("c3", &["sql", "SELECT what FROM log", "-f", "csv"]);
-    assert!(log.contains("4 came") && !log.contains("written since"), "{log}");
-    run("c2", &["waitready"]);
-    check_account().await;
+    async fn check_account(&self) {
+        if let Some(ServiceAccount { token, path }) = &self.manifest.account {
+            assert_eq!(read_object(&self.client(token), path).await, self.manifest.objects[path]);
+        }
+    }
+
+    /// A client of the API server.
+    fn client(&self, token: &str) -> Client {
+        Client::any([self.manifest.user.address], &self.daemons[0].trust()).unwrap().bearer(token)
+    }
 }
 
 async fn read_object(client: &Client, path: &str) -> Value {
@@ -184,7 +218,7 @@ async fn read_object(client: &Client, path: &str) -> Value {
 
 /// Runs a test of this program again in a network of its own, because its daemons have fixed addresses on loopback.
 /// Returns `false` if it runs there already, or if the machine does not allow that.
-fn ran_in_own_network(test: &str) -> bool {
+pub fn ran_in_own_network(test: &str) -> bool {
     let within = |command: &str| {
         let mut unshare = Command::new("unshare");
         unshare.args(["--user", "--map-root-user", "--net", "sh", "-c"]);
@@ -195,7 +229,8 @@ fn ran_in_own_network(test: &str) -> bool {
         return false;
     }
     let mut again = within(r#"exec "$0" "$@""#);
-    let output = again.args(["--exact", test, "--nocapture"]).env(IN_NETWORK, "1").output().unwrap();
+    let output =
+        again.args(["--exact", test, "--nocapture", "--include-ignored"]).env(IN_NETWORK, "1").output().unwrap();
     println!("{}", String::from_utf8_lossy(&output.stdout));
     eprintln!("{}", String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains("1 passed"));

@@ -1,88 +1,55 @@
-//! Members of a released version are replaced one by one, while clients write.
+//! Members of the previous release are replaced one by one, while clients read and write.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use cluster_tests::{Daemon, Requests, TestCluster, Unretried, Writers, binary, microctl};
 
-use cluster_tests::{Daemon, Requests, RollingUpgrade, TestCluster, Writers, binary};
+use crate::programs::{PREVIOUS_RELEASE, released_program};
 
-/// The oldest version that supports a rolling upgrade to this one.
-const VERSION_0_1_0: &str = "4ca4af6";
-/// From this version on, old and new members serve side by side.
-const VERSION_0_1_1: &str = "8040838";
-pub const VERSION_0_1_2: &str = "38a733a";
 /// Rows that each writer writes between two steps.
-const ROWS: u64 = 200;
+const ROWS: u64 = 50;
 
-#[tokio::test]
+/// Upgrades, rolls back and upgrades again, each time in another order. No request to a running member fails, no read
+/// is stale, and no acknowledged write is lost.
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
-async fn an_upgrade_under_load_loses_no_write() {
-    let released = build(VERSION_0_1_0, "microclusterd", "microclusterd");
-    let members = ["c1", "c2", "c3"].map(|name| {
-        let mut daemon = Daemon::new(name);
-        daemon.run_program(&released);
-        daemon
-    });
-    let mut cluster = TestCluster::of(members.into()).await;
-    let mut writers = Writers::start(&cluster, 4).await;
-    writers.advance(ROWS).await;
-    for index in 0..cluster.members.len() {
-        let member = &mut cluster.members[index];
-        if index == 2 {
-            // The upgraded members lead while this old member is down. It must understand their log
-            // entries after its restart, and it is then the only member that serves.
-            assert!(member.stop().await.success());
-            member.spawn();
+async fn clients_notice_no_upgrade_from_the_previous_release() {
+    let (old, new) = (released_program(PREVIOUS_RELEASE, "microclusterd", "microclusterd"), binary("microclusterd"));
+    let mut daemons = Vec::from(["c1", "c2", "c3"].map(Daemon::new));
+    daemons.iter_mut().for_each(|daemon| daemon.run_program(&old));
+    let mut cluster = TestCluster::of(daemons).await;
+    cluster.any().sql("CREATE TABLE notes (id INTEGER PRIMARY KEY)").await;
+    let mut writers = Writers::start(&cluster, 3).await;
+    let clients = Unretried::start(&cluster.members, Requests::Sql);
+    for (program, order) in [(&new, [0, 1, 2]), (&old, [1, 0, 2]), (&new, [2, 1, 0])] {
+        for index in order {
+            let member = &mut cluster.members[index];
+            let name = member.name().to_string();
+            let restart = async {
+                assert!(member.stop().await.success());
+                member.run_program(program);
+                member.start_again().await;
+            };
+            clients.during_restart(&name, false, restart).await;
+            microctl(member, &["cluster", "upgrade", "--wait", "50s"]).await.done();
+            clients.advance().await;
             writers.advance(ROWS).await;
         }
-        assert!(member.stop().await.success());
-        member.run_program(binary("microclusterd"));
-        member.spawn();
-        writers.advance(ROWS).await;
     }
-    cluster.settled(&["c1", "c2", "c3"]).await;
-    writers.advance(ROWS).await;
+    microctl(cluster.any(), &["cluster", "upgrade", "--wait", "50s", "--check"]).await.done();
+    println!("{:?}", clients.stop().await);
     writers.stop_and_check(&cluster).await;
     cluster.all_same(3).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "builds a released commit once, and takes minutes: run it by hand before a release"]
-async fn clients_notice_no_upgrade_from_0_1_1() {
-    upgrade_in_many_orders(VERSION_0_1_1).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "builds a released commit once, and takes minutes: run it by hand before a release"]
-async fn clients_notice_no_upgrade_from_0_1_2() {
-    upgrade_in_many_orders(VERSION_0_1_2).await;
-}
-
-async fn upgrade_in_many_orders(commit: &str) {
-    let released = build(commit, "microclusterd", "microclusterd");
-    let old = |daemon: &mut Daemon| daemon.run_program(&released);
-    let new = |daemon: &mut Daemon| daemon.run_program(binary("microclusterd"));
-    let is_from_8040838 = commit == VERSION_0_1_1;
-    RollingUpgrade { old: &old, new: &new, requests: Requests::Sql, is_from_8040838 }.run_many().await;
-}
-
-/// Builds a program of a commit unless it exists, and returns its path.
-pub fn build(commit: &str, package: &str, program: &str) -> PathBuf {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
-    let source = root.join("target/released").join(commit);
-    let program = source.join("target/release").join(program);
-    if !program.is_file() {
-        std::fs::create_dir_all(&source).unwrap();
-        run(Command::new("sh")
-            .args(["-c", &format!("git archive {commit} | tar -x -C '{}'", source.display())])
-            .current_dir(root));
-        let mut cargo = Command::new("cargo");
-        cargo.args(["build", "--release", "--locked", "-p", package]).current_dir(&source);
-        run(cargo.env_remove("CARGO_TARGET_DIR"));
+/// Each joiner replays a log that the other version has written from its first entry on.
+#[tokio::test]
+#[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
+async fn each_version_joins_a_cluster_of_the_other() {
+    let (old, new) = (released_program(PREVIOUS_RELEASE, "microclusterd", "microclusterd"), binary("microclusterd"));
+    for programs in [[&old, &new, &old], [&new, &old, &new]] {
+        let mut daemons = Vec::from(["c1", "c2", "c3"].map(Daemon::new));
+        daemons.iter_mut().zip(programs).for_each(|(daemon, program)| daemon.run_program(program));
+        let cluster = TestCluster::of(daemons).await;
+        cluster.members[1].sql("CREATE TABLE t AS SELECT random()").await;
+        cluster.all_same(3).await;
     }
-    program
-}
-
-fn run(command: &mut Command) {
-    let status = command.status().unwrap_or_else(|e| panic!("{command:?}: {e}"));
-    assert!(status.success(), "{command:?} ends with {status}");
 }

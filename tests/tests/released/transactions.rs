@@ -1,4 +1,4 @@
-//! A rolling upgrade from optimistic transactions to the write lock, while clients run contended transactions.
+//! A rolling upgrade from the previous release, while clients run contended transactions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::rolling_upgrade::{VERSION_0_1_2, build};
+use crate::programs::{PREVIOUS_RELEASE, released_program};
 
 const COUNTER: &str = "/1.0/kv/counter";
 const CLIENTS_PER_MEMBER: usize = 3;
@@ -32,8 +32,8 @@ struct Item {
 /// Each put of `kvd` is a closure that compares the revision and writes. Overlapping ones would lose increments.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
-async fn an_upgrade_from_0_1_2_loses_no_increment() {
-    let released = build(VERSION_0_1_2, "kv-example", "kvd");
+async fn an_upgrade_loses_no_increment() {
+    let released = released_program(PREVIOUS_RELEASE, "kv-example", "kvd");
     for order in [[0, 1, 2], [2, 1, 0], [1, 0, 2]] {
         let mut daemons = Vec::from(["c1", "c2", "c3"].map(Daemon::new));
         daemons.iter_mut().for_each(|daemon| daemon.run_program(&released));

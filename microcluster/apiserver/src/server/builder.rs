@@ -325,7 +325,7 @@ impl From<ApiServer> for Module {
         let rejected = api.limits.body_bytes.saturating_mul(REJECTED_FACTOR);
         let mut module = member_tasks::add(Module::new(ApiServer::MODULE), &auth_filter)
             .schema(objects::schema())
-            // The tables of the last release: the later updates add rows and triggers, and the tables of admission.
+            // So that a restored backup of 0.1.1 or later is served while it is migrated.
             .serves_schema_since(4)
             .credential_table("apiserver_keys")
             .credential_table("apiserver_certificates")

@@ -266,16 +266,13 @@ async fn the_roles_of_0_1_3_are_migrated_once_all_members_are_upgraded() {
         eventually("the member serves", is_ready).await;
     };
     upgrade(cluster.member_mut(0)).await;
-    let (server, roles) = (client(cluster.member(0)), format!("{ROLES}/clusterroles"));
+    let server = client(cluster.member(0));
     for role in LEVELS {
         server.bind(None, role, role).await;
     }
     let wildcard = server.cluster_role("view").await["rules"][0].clone();
     assert_eq!(wildcard["resources"], json!(["*"]));
     assert!(server.can("view", "get", "nodes").await && !server.can("view", "get", "secrets").await);
-    let selector = json!({"matchExpressions": [{"key": "a", "operator": "Exists"}]});
-    let selecting = json!({"metadata": {"name": "s"}, "aggregationRule": {"clusterRoleSelectors": [selector]}});
-    assert_eq!(server.create("", &roles, selecting.clone()).await.0, 422, "0.1.3 would select every role");
     // `view` is extended, `edit` only labelled, and `admin` replaced.
     server.patch_role("view", json!({"rules": [wildcard, get_rule("persistentvolumes")]})).await;
     server.patch_role("edit", json!({"metadata": {"labels": {"team": "a"}}})).await;
@@ -297,5 +294,4 @@ async fn the_roles_of_0_1_3_are_migrated_once_all_members_are_upgraded() {
     ] {
         assert_eq!(join_all(LEVELS.map(|user| server.can(user, verb, resource))).await, expected, "{verb} {resource}");
     }
-    server.add(&roles, selecting).await;
 }

@@ -24,7 +24,7 @@ pub async fn control_sql_run(
     let text = request.query.clone();
     let parameters = request.parameters.into_iter().map(sql::Parameter::from).collect();
     let script = sql::Script { query: request.query, parameters, consistency: request.consistency };
-    let results = sql::run(&state, state.node()?.app_db.clone(), key, &flags, script).await?;
+    let results = sql::run(state.node()?.app_db.clone(), key, &flags, script).await?;
     // The rows become a tree of JSON values, and then a text.
     let sizes = sql::sizes(&results);
     let _memory = sql::reserve(&results, &written_rows([text.as_str()]), sizes.rows + 2 * sizes.json)?;

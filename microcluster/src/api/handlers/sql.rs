@@ -60,7 +60,6 @@ pub(super) struct Script {
 
 /// POST `/core/internal/sql`: all statements of a request are one transaction.
 pub async fn statements_run(
-    state: State,
     CallerDatabase(database): CallerDatabase,
     key: Option<IdempotencyKey>,
     flags: Flags,
@@ -72,12 +71,12 @@ pub async fn statements_run(
             let (parameters, consistency) = (parameters.unwrap_or_default(), consistency.unwrap_or_default());
             let request = Script { query, parameters, consistency };
             let written = written_rows([request.query.as_str()]);
-            (run(&state, database, key, &flags, request).await?, written)
+            (run(database, key, &flags, request).await?, written)
         }
         (None, Some(statements)) if !statements.is_empty() => {
             let written = written_rows(statements.iter().map(|statement| statement.query.as_str()));
             // Boxed, so that the future of a single query stays small.
-            (Box::pin(run_batch(&state, database, key, &flags, statements, piece)).await?, written)
+            (Box::pin(run_batch(database, key, &flags, statements, piece)).await?, written)
         }
         _ => {
             return Err(Error::bad_request("the body must have either a query or a list of one or more statements"));
@@ -103,7 +102,6 @@ pub(super) fn reserve(results: &[QueryResult], written: &[bool], bytes: usize) -
 
 /// Runs a list of statements. With `is_chunk`, they are a part of a longer script.
 async fn run_batch(
-    state: &State,
     database: Database,
     key: Option<IdempotencyKey>,
     flags: &Flags,
@@ -117,14 +115,13 @@ async fn run_batch(
     let database = with_timeout(database, flags)?;
     let form = if is_chunk { WriteForm::Chunk } else { WriteForm::Parts };
     match key.filter(|_| !database.is_read_only()) {
-        Some(key) => key.run(&*state.node()?, &database, parts, form).await,
+        Some(key) => key.run(&database, parts, form).await,
         None => database.write(parts, form.into()).await.map_err(of_given_sql),
     }
 }
 
 /// Runs the statements of a query.
 pub(super) async fn run(
-    state: &State,
     database: Database,
     key: Option<IdempotencyKey>,
     flags: &Flags,
@@ -142,7 +139,7 @@ pub(super) async fn run(
     database.check_schema_change(std::slice::from_ref(&text)).await.map_err(of_given_sql)?;
     let database = with_timeout(database, flags)?;
     match key.filter(|_| !database.is_read_only()) {
-        Some(key) => Box::pin(key.run(&*state.node()?, &database, vec![text], WriteForm::Parts)).await,
+        Some(key) => Box::pin(key.run(&database, vec![text], WriteForm::Parts)).await,
         None => database.sql(&text.sql, text.parameters, consistency).await.map_err(of_given_sql),
     }
 }

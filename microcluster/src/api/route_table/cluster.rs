@@ -9,7 +9,6 @@ use crate::api::handlers::{cluster, events};
 use crate::api::openapi::Success;
 use crate::api::rbac::{APPROVERS, VIEWERS};
 use crate::api::route::{Access, Route};
-use crate::cluster::schema;
 use crate::db::Level;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -55,17 +54,18 @@ pub(super) fn routes() -> Vec<Route> {
         patch("/core/1.0/cluster/{name}", "Change a member's labels", cluster::member_change)
             .groups(&[APPROVERS])
             .body_max(CONTROL_BODY_MAX)
-            .since(schema::fleet_version())
+            .since(Level::FLOOR)
             .details("`null` removes a label. Omitted labels are unchanged.")
             .fails(400, "The member would have too many labels.")
             .fails(404, "There is no member of that name."),
         put("/core/1.0/cluster/{name}/role", "Set whether a member may vote", cluster::member_role_set)
             .body_max(CONTROL_BODY_MAX)
-            .since(schema::fleet_version())
+            .since(Level::FLOOR)
             .details("The cluster chooses its voters and stand-bys from the members that may vote.")
             .fails(404, "There is no member of that name.")
             .fails(409, "No other member may vote."),
         delete("/core/1.0/cluster/{name}", "Remove a member", cluster::member_remove)
+            .since(Level::FLOOR)
             .leader()
             .details(
                 "Any member can be removed, including the leader and the member that receives the request. The \
@@ -92,7 +92,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(503, "The member is unreachable and `force` is not set."),
         put("/core/1.0/leader/{name}", "Transfer leadership to a voter", cluster::leader_set)
             .leader()
-            .since(Level::PROBES)
+            .since(Level::FLOOR)
             .details("Returns when the member leads. Writes and linearizable reads wait during the transfer.")
             .fails(404, "There is no member of that name.")
             .fails(409, "The member is not a voter, or is outside the preferred failure domain.")
@@ -104,7 +104,7 @@ pub(super) fn routes() -> Vec<Route> {
         patch("/core/1.0/settings", "Change the cluster settings", cluster::settings_change)
             .details("Omitted fields are unchanged. Returns the new settings. The leader reassigns roles immediately.")
             .fails(400, "The number of voters is even, or no member is in the failure domain `leader_domain`.")
-            .fails(503, "Some members have not been upgraded to this version yet."),
+            .since(Level::FLOOR),
         get("/core/1.0/upgrade", "Show the status of a rolling upgrade", cluster::upgrade_show)
             .reserved()
             .groups(&[VIEWERS])
@@ -113,6 +113,7 @@ pub(super) fn routes() -> Vec<Route> {
              clients will notice.",
             ),
         post("/core/1.0/upgrade", "Continue an upgrade without unresponsive members", cluster::upgrade_continue)
+            .since(Level::FLOOR)
             .body_max(CONTROL_BODY_MAX)
             .details("They remain members, and serve requests again once they run the new version.")
             .fails(404, "There is no member of that name.")

@@ -10,6 +10,7 @@ use crate::api::body_limits::SQL_BODY_MAX;
 use crate::api::handlers::{activity, backup, bench, control_sql, database, sql};
 use crate::api::openapi::Success;
 use crate::api::route::{Phase, Route};
+use crate::db::Level;
 
 const TIMEOUT: &str = "How long a write may execute, in milliseconds. The default is the member's `--write-timeout`.";
 
@@ -52,6 +53,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(502, "S3 fails, or the prefix is encrypted and the leader has no key."),
         // Phase::Member, because a restore can mend an application that waits for an upgrade.
         post("/core/1.0/restore", "Restore the application's tables", backup::backup_restore)
+            .since(Level::FLOOR)
             .body_max(usize::MAX)
             .details(
                 "The body is a backup, an SQLite file or an SQL script of any size. All members replace their tables \
@@ -74,7 +76,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(400, "The file cannot be restored; the message says why. Nothing was changed.")
             .fails(404, "This member has no replaced tables.")
             .fails(409, "The tables are newer than the cluster, or another restore is running on this member.")
-            .fails(503, "Too few members are reachable, or some run an earlier version.")
+            .fails(503, "Too few members are reachable.")
             .fails(507, "The member has too little free disk space for the file."),
         post("/core/1.0/database/verify", "Verify that the members' replicas match", database::database_verify)
             .details(

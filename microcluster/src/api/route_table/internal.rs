@@ -5,12 +5,12 @@ use http::Method;
 use crate::api::body_limits::CONTROL_BODY_MAX;
 use crate::api::handlers::{certificates, cluster, database, internal, registrations, repair, users};
 use crate::api::route::{Access, Phase, Route, TLS};
-use crate::cluster::schema;
+use crate::db::Level;
 
 pub(super) fn routes() -> Vec<Route> {
     let with_token = |route: Route| route.access(Access::Token).leader().body_max(CONTROL_BODY_MAX);
     vec![
-        with_token(Route::new(Method::POST, "/core/internal/cluster", cluster::joiner_admit)),
+        with_token(Route::new(Method::POST, "/core/internal/cluster", cluster::joiner_admit)).since(Level::FLOOR),
         with_token(Route::new(Method::POST, "/core/internal/cluster/{name}/confirm", cluster::joiner_confirm)).on(TLS),
         with_token(Route::new(Method::POST, "/core/internal/cluster/{name}/drop", cluster::joiner_drop)).on(TLS),
         Route::new(Method::POST, "/core/internal/cluster/{name}/rebuild", cluster::member_readmit).on(TLS).leader(),
@@ -22,7 +22,7 @@ pub(super) fn routes() -> Vec<Route> {
         with_token(Route::new(Method::POST, "/core/internal/registrations", registrations::machine_register))
             .on(TLS)
             .untraced()
-            .since(schema::fleet_version()),
+            .since(Level::FLOOR),
         // Open, because removed members ask here. The handler checks the certificate.
         Route::new(Method::GET, "/core/internal/membership", cluster::membership_show).on(TLS).access(Access::Open),
         Route::new(Method::POST, "/core/internal/database", database::transport_open)

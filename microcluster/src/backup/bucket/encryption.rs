@@ -9,8 +9,7 @@
 //! chunks cannot be reordered or cut off: this is STREAM, from Hoang, Reyhanitabar, Rogaway and Vizár, *Online
 //! Authenticated-Encryption and its Nonce-Reuse Misuse-Resistance*.
 //!
-//! Version 0.1.2 writes no name. The two formats differ in their key IDs and not in `MAGIC`, so that 0.1.2 still
-//! recognises a prefix as encrypted.
+//! The objects of version 0.1.2 have no name, and another key ID.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -49,8 +48,8 @@ pub(super) struct Key {
 
 /// The format of an encrypted object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::backup) enum Format {
-    /// The format of version 0.1.2, written as long as a member has that version.
+enum Format {
+    /// The format of version 0.1.2, which is only read.
     Unnamed,
     /// Authenticates the name of the object.
     Named,
@@ -200,16 +199,13 @@ pub(super) struct Encrypter {
 }
 
 impl Encrypter {
-    pub fn start(key: Option<&Key>, name: &str, format: Format, to: &mut Vec<u8>) -> Encrypter {
+    pub fn start(key: Option<&Key>, name: &str, to: &mut Vec<u8>) -> Encrypter {
         let cipher = key.map(|key| {
             let (mut context, name) = (rand::random::<[u8; SALT_BYTES]>().to_vec(), authenticated(name));
-            if format == Format::Named {
-                // S3 limits a name to 1,024 bytes.
-                context.extend(u16::try_from(name.len()).unwrap_or(u16::MAX).to_be_bytes());
-                context.extend(name.as_bytes());
-            }
-            let id = if format == Format::Named { &key.named_id } else { &key.id };
-            to.extend_from_slice(&[MAGIC, id, &context].concat());
+            // S3 limits a name to 1,024 bytes.
+            context.extend(u16::try_from(name.len()).unwrap_or(u16::MAX).to_be_bytes());
+            context.extend(name.as_bytes());
+            to.extend_from_slice(&[MAGIC, &key.named_id, &context].concat());
             key.cipher(&context)
         });
         Encrypter { cipher, pending: Vec::new() }
@@ -303,7 +299,7 @@ mod tests {
 
     fn encrypted(key: Option<&Key>, plain: &[u8]) -> Vec<u8> {
         let mut object = Vec::new();
-        let mut encrypter = Encrypter::start(key, NAME, Format::Named, &mut object);
+        let mut encrypter = Encrypter::start(key, NAME, &mut object);
         plain.chunks(50_000).for_each(|chunk| encrypter.push(chunk, &mut object));
         encrypter.finish(&mut object);
         object
@@ -341,10 +337,6 @@ mod tests {
         object[HEADER_BYTES - NAME.len()..HEADER_BYTES].copy_from_slice(other.as_bytes());
         let (mut decrypter, rest) = Decrypter::start(Some(&key), other, &object).unwrap();
         assert_eq!(decrypter.push(rest, true), Err(DecryptError::Corrupt), "the header is authenticated");
-
-        let mut unnamed = Vec::new();
-        Encrypter::start(Some(&key), other, Format::Unnamed, &mut unnamed).finish(&mut unnamed);
-        assert_eq!(decrypted(Some(&key), &unnamed).unwrap(), b"");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use microcluster_client::{BackupDescription, BackupStream};
 
-use super::encryption::{Decrypter, Encryption, Format};
+use super::encryption::{Decrypter, Encryption};
 use super::object_names::{self, Full};
 use super::owner::OWNER;
 use super::{BackupBucket, BucketError, no_backup};
@@ -61,7 +61,7 @@ impl BackupBucket {
         self.check_may_store(&description).await?;
         let name = self.file.clone().unwrap_or_else(|| object_names::manual(&description));
         let chunks = stream::iter([Ok(Bytes::from(start))]).chain(chunks);
-        self.upload(&name, Format::Named, description.database_bytes, chunks).await?;
+        self.upload(&name, description.database_bytes, chunks).await?;
         Ok(self.s3.address.url(&name))
     }
 

@@ -6,7 +6,7 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 
-use super::encryption::{Decrypter, Encrypter, Format};
+use super::encryption::{Decrypter, Encrypter};
 use super::{BackupBucket, BucketError};
 use crate::s3::{Multipart, Object};
 
@@ -24,12 +24,11 @@ impl BackupBucket {
     pub(in crate::backup) async fn upload(
         &self,
         name: &str,
-        format: Format,
         expected_bytes: u64,
         chunks: impl Stream<Item = io::Result<Bytes>>,
     ) -> Result<(), BucketError> {
         let mut multipart = None;
-        let uploaded = self.send(name, format, part_bytes(expected_bytes), chunks, &mut multipart).await;
+        let uploaded = self.send(name, part_bytes(expected_bytes), chunks, &mut multipart).await;
         if let (Err(_), Some(multipart)) = (&uploaded, &multipart)
             && let Err(error) = self.s3.abort(multipart).await
         {
@@ -41,13 +40,12 @@ impl BackupBucket {
     async fn send(
         &self,
         name: &str,
-        format: Format,
         part_bytes: usize,
         chunks: impl Stream<Item = io::Result<Bytes>>,
         multipart: &mut Option<Multipart>,
     ) -> Result<(), BucketError> {
         let (mut chunks, mut body) = (pin!(chunks), Vec::new());
-        let mut encrypter = Encrypter::start(self.key.as_ref(), name, format, &mut body);
+        let mut encrypter = Encrypter::start(self.key.as_ref(), name, &mut body);
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.map_err(BucketError::Incomplete)?;
             if body.len() > UPLOAD_SLACK_BYTES {

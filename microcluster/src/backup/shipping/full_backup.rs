@@ -7,7 +7,7 @@ use microcluster_client::{Backoff, BackupGap, EventKind};
 use super::ownership_check::Expectation;
 use super::retention::expired;
 use super::status::Work;
-use super::{RETRY_DELAY, ShipError, Shipper, object_format, sleep_unless_requested};
+use super::{RETRY_DELAY, ShipError, Shipper, sleep_unless_requested};
 use crate::backup::bucket::{Full, timestamp};
 use crate::backup::create::{CreateError, take};
 use crate::db::{self, Consistency, level};
@@ -94,7 +94,7 @@ impl Shipper<'_> {
             (Full::name(self.run, description), description.made_at, description.database_bytes);
         let (chunks, written) = taken.chunks();
         // An error of the writer is also the last item of the stream.
-        let (uploaded, _) = tokio::join!(bucket.upload(&name, object_format(self.node), bytes, chunks), written);
+        let (uploaded, _) = tokio::join!(bucket.upload(&name, bytes, chunks), written);
         uploaded?;
         tracing::info!(object = bucket.s3.address.url(&name), "made a backup");
         books.ledger.fulls.push(name);

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::status::Work;
-use super::{BACKOFF, IDLE_INTERVAL, ShipError, Shipper, Shipping, object_format, sleep_unless_requested};
+use super::{BACKOFF, IDLE_INTERVAL, ShipError, Shipper, Shipping, sleep_unless_requested};
 use crate::backup::bucket::{Part, Run};
 use crate::cluster::Node;
 use crate::db::{LogChunk, LogHold};
@@ -135,7 +135,7 @@ impl Shipping {
         let digest = Part::digest_of(&last_digest, self.bucket.key_id());
         let name = Part::name(run, sent.index + 1, last, until_ms, digest);
         let zipped = blocking("log segment", move || zip(&bytes)).await??;
-        self.bucket.upload(&name, object_format(node), zipped.len() as u64, stream::iter([Ok(zipped.into())])).await?;
+        self.bucket.upload(&name, zipped.len() as u64, stream::iter([Ok(zipped.into())])).await?;
         *sent = Sent { index: last, at: Some(Instant::now()), until_ms: Some(until_ms) };
         Ok(next)
     }

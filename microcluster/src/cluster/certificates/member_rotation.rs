@@ -17,7 +17,7 @@ use microcluster_client::{MemberLocal, Name, Secret, Timestamp, TlsError};
 use crate::cluster::certificates::Certificates;
 use crate::cluster::upgrade::Upgrades;
 use crate::cluster::{members, schema};
-use crate::db::{self, Consistency};
+use crate::db::{self, Consistency, Level};
 use crate::error::Chain;
 use crate::state_dir::{FileError, SERVER_TRUSTED, StateDir, read_file, remove_file, sync_directory};
 use crate::tasks::{TaskLost, blocking};
@@ -185,7 +185,7 @@ impl Certificates {
         if let Some(other) = others.find(|row| row.has_certificate(certificate.fingerprint)) {
             return Err(RenewalError::Taken { member: other.identity.name.clone() });
         }
-        if self.system_db.has_version(schema::renewals_version()) { Ok(()) } else { Err(RenewalError::Upgrading) }
+        if self.system_db.has_version(Level::FLOOR) { Ok(()) } else { Err(RenewalError::Upgrading) }
     }
 
     async fn record(&self, new: String, replaced: Option<String>) -> Result<(), RenewalError> {

@@ -5,8 +5,7 @@ use rusqlite::Row;
 
 use crate::cluster::fleet::Fleet;
 use crate::cluster::members::{self, MemberRow, new_column, new_parsed};
-use crate::cluster::schema;
-use crate::db::{self, NodeId, Transaction};
+use crate::db::{self, Level, NodeId, Transaction};
 
 /// Most labels of a member.
 pub const LABELS_MAX: usize = 64;
@@ -105,9 +104,9 @@ impl Fleet {
         Ok(())
     }
 
-    /// Whether all members have the fleet tables.
+    /// Whether the cluster is converted, so that it has the fleet tables.
     pub fn is_enabled(&self) -> bool {
-        self.system_db.has_version(schema::fleet_version())
+        self.system_db.has_version(Level::FLOOR)
     }
 }
 

@@ -13,8 +13,7 @@ use crate::cluster::hook_calls::{HookCalls, HookError, RoleChanges, RoleStatus};
 use crate::cluster::liveness::stalled_disk::Progress;
 use crate::cluster::liveness::{ALIVE, Liveness};
 use crate::cluster::members::{self, MemberRow};
-use crate::cluster::schema;
-use crate::db::{self, Consistency, DiskSpace, NodeId, Statement};
+use crate::db::{self, Consistency, DiskSpace, Level, NodeId, Statement};
 use crate::tasks::Tasks;
 
 /// Why a heartbeat round failed.
@@ -42,7 +41,7 @@ pub(crate) async fn keep_heartbeat(
             () = tasks.stopping() => return,
             () = tokio::time::sleep(interval) => {}
         }
-        if !liveness.system_db.status().is_leader() {
+        if !liveness.system_db.status().is_leader() || !liveness.system_db.has_version(Level::FLOOR) {
             // These findings are outdated when this member leads again.
             liveness.last_roles.lock().clear();
             liveness.wrong_clocks.lock().clear();
@@ -112,9 +111,6 @@ impl Liveness {
 
     /// Notes which members are silent, as far as that is new. Triggers make events of it.
     async fn store_unreachable(&self, rows: &[MemberRow], alive: &[NodeId]) -> Result<(), db::Error> {
-        if !self.system_db.has_version(schema::events_version()) {
-            return Ok(());
-        }
         let sql = "SELECT member FROM core_cluster_silent";
         let noted = self.system_db.query(Consistency::Local, sql, (), |row| row.get(0)).await?;
         let noted: BTreeSet<String> = noted.into_iter().collect();
@@ -134,9 +130,6 @@ impl Liveness {
 
     /// Notes which members answer but store nothing, as far as that is new. A trigger makes events of it.
     async fn store_stalled(&self, rows: &[MemberRow]) -> Result<(), db::Error> {
-        if !self.system_db.has_version(schema::bounded_version()) {
-            return Ok(());
-        }
         let (noted, stalled) = (self.stored_stalled().await?, self.stalled());
         let stalled = rows.iter().filter(|row| stalled.contains(&row.id)).map(|row| row.identity.name.to_string());
         let stalled: BTreeSet<String> = stalled.collect();
@@ -150,7 +143,7 @@ impl Liveness {
 
     /// The names of the members that answer but store nothing, as the leader has noted them.
     pub(super) async fn stored_stalled(&self) -> Result<BTreeSet<String>, db::Error> {
-        if !self.system_db.has_version(schema::bounded_version()) {
+        if !self.system_db.has_version(Level::FLOOR) {
             return Ok(BTreeSet::new());
         }
         let sql = "SELECT member FROM core_cluster_hanging";

@@ -16,8 +16,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::member_config::CurrentConfig;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::membership::MembershipChanges;
-use crate::cluster::schema;
-use crate::db::{self, Consistency, Database};
+use crate::db::{self, Consistency, Database, Level};
 use crate::error::{Chain, Fatal};
 use crate::tasks::Tasks;
 use crate::trust_store::TrustSet;
@@ -89,7 +88,7 @@ impl Announcer {
             let address = self.local.address;
             return Err(format!("the cluster has not recorded this member's address {address} yet{reason}"));
         }
-        if row.host != self.config.current().host && self.system_db.has_version(schema::hosts_version()) {
+        if row.host != self.config.current().host && self.system_db.has_version(Level::FLOOR) {
             return Err("the cluster has not recorded this member's DNS name yet".to_owned());
         }
         Ok(())
@@ -192,13 +191,13 @@ impl Announcer {
         tokio::time::timeout(TELL_TIMEOUT, current).await.unwrap_or(false)
     }
 
-    /// Writes this member's DNS name into its row. Returns false while the table has no column for it.
+    /// Writes this member's DNS name into its row. Returns false until the cluster is converted.
     async fn record_host(&self) -> Result<bool, db::Error> {
         let (id, host) = (self.local.id, self.config.current().host);
         if self.own_row().await?.is_none_or(|row| row.host == host) {
             return Ok(true);
         }
-        if !self.system_db.has_version(schema::hosts_version()) {
+        if !self.system_db.has_version(Level::FLOOR) {
             return Ok(false);
         }
         self.system_db.transaction(move |tx| members::set_host(tx, id, host.as_ref())).await?;

@@ -5,22 +5,14 @@ use rusqlite::Connection;
 
 use crate::cluster::membership::MembershipChanges;
 use crate::cluster::settings;
-use crate::db::{self, Consistency, Level, NodeId, Transaction};
+use crate::db::{self, Consistency, NodeId, Transaction};
 
 const NOTE: &str = "INSERT INTO core_cluster_settings (name, value) VALUES (?1, '1') ON CONFLICT (name) DO NOTHING";
 const IS_NOTED: &str = "SELECT count(*) FROM core_cluster_settings WHERE name = ?1";
 
 impl MembershipChanges {
-    /// Whether the cluster has the table of settings.
-    pub fn can_record_deletions(&self) -> bool {
-        self.system_db.has_version(Level::STATEMENTS)
-    }
-
     /// Whether a member that is being removed is to delete its data.
     pub async fn deletes_data(&self, id: NodeId) -> Result<bool, db::Error> {
-        if !self.can_record_deletions() {
-            return Ok(false);
-        }
         let is_noted = move |db: &Connection| db.query_row(IS_NOTED, [setting(id)], |row| row.get::<_, bool>(0));
         self.system_db.read(Consistency::Local, is_noted).await
     }

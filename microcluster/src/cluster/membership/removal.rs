@@ -138,7 +138,7 @@ impl MembershipChanges {
             return Err(RemoveError::NoMajority { name: name.clone(), unresponsive });
         }
         let (id, leader_id, removed) = (row.id, self.local.id, name.clone());
-        let note_deletion = *delete_data && self.can_record_deletions();
+        let note_deletion = *delete_data;
         let marked = self.system_db.transaction(move |tx| {
             // Checked again with all committed entries, because a former leader may be removing other members.
             let rows = members::all_in(tx)?;
@@ -167,12 +167,9 @@ impl MembershipChanges {
 
     /// The last step of a removal: deletes the row, so that all members stop trusting the certificate.
     pub async fn delete_row(&self, row: &MemberRow) -> Result<(), db::Error> {
-        let (id, marks, has_settings) = (row.id, row.marks.clone(), self.can_record_deletions());
-        let now = self.local.now();
+        let (id, marks, now) = (row.id, row.marks.clone(), self.local.now());
         let forget = move |tx: &db::Transaction<'_>| {
-            if has_settings {
-                data_deletion::forget(tx, id)?;
-            }
+            data_deletion::forget(tx, id)?;
             registrations::remember_removed(tx, &marks, now)?;
             members::delete(tx, id, RowRole::Leaving)
         };

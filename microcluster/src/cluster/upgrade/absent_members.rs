@@ -10,7 +10,7 @@ use rusqlite::Connection;
 
 use super::{Upgrades, View, highest};
 use crate::cluster::members::MemberRow;
-use crate::cluster::{schema, settings};
+use crate::cluster::settings;
 use crate::db::{self, Level, NodeId, Statement};
 
 /// Why a member is rebuilt whose former version has applied log entries from after the upgrade.
@@ -37,8 +37,7 @@ pub(crate) enum LeaveOutError {
     NotBehind { name: Name },
     #[error("{name} is responding, so the upgrade waits for it; install the new version there, or stop its daemon")]
     Responsive { name: Name },
-    #[error("{}", schema::UPGRADING)]
-    Upgrading,
+
     #[error("cannot record that the upgrade proceeds without a member")]
     Database(#[from] db::Error),
 }
@@ -92,9 +91,7 @@ impl Upgrades {
     /// Lets the current upgrade skip these members for as long as they are unresponsive.
     pub async fn skip_members(&self, names: &[Name]) -> Result<(), LeaveOutError> {
         self.system_db.linearize().await?;
-        if !self.system_db.has_version(Level::STATEMENTS) {
-            return Err(LeaveOutError::Upgrading);
-        }
+
         let View { rows, cluster, .. } = self.view().await?;
         let target = highest(&rows);
         let mut notes = Vec::new();

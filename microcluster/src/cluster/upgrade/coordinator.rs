@@ -40,6 +40,8 @@ struct Coordinator {
     postponed: Option<Postponed>,
     /// When this member last handed the leadership over.
     transferred: Option<Instant>,
+    /// Since when this member has led a cluster below the version floor.
+    converting_since: Option<Instant>,
 }
 
 /// An update that has failed, or waits because some members have other rows.
@@ -55,7 +57,13 @@ struct Postponed {
 pub(crate) async fn keep_upgraded(upgrades: Arc<Upgrades>, tasks: Tasks) -> Result<(), TooOld> {
     let (mut changes, mut restores) = (upgrades.system_db.changes(), upgrades.system_db.watch([TABLE]));
     let (mut deciding, mut raft) = (upgrades.system_db.watch(DECIDING_TABLES), upgrades.system_db.status_watch());
-    let mut keeper = Coordinator { upgrades: upgrades.clone(), is_recorded: false, postponed: None, transferred: None };
+    let mut keeper = Coordinator {
+        upgrades: upgrades.clone(),
+        is_recorded: false,
+        postponed: None,
+        transferred: None,
+        converting_since: None,
+    };
     loop {
         changes.mark_unchanged();
         let pause = match keeper.step().await {
@@ -94,6 +102,13 @@ impl Coordinator {
     async fn step(&mut self) -> Result<Standing, db::Error> {
         let upgrades = self.upgrades.clone();
         let mut standing = upgrades.refresh().await?;
+        if upgrades.cluster().internal < Level::FLOOR && !matches!(standing, Standing::TooOld(_)) {
+            self.convert().await?;
+            standing = upgrades.refresh().await?;
+            if upgrades.cluster().internal < Level::FLOOR {
+                return Ok(standing);
+            }
+        }
         if matches!(standing, Standing::Waits(_)) && upgrades.create_feeds().await? {
             standing = upgrades.refresh().await?;
         }
@@ -124,10 +139,32 @@ impl Coordinator {
         Ok(standing)
     }
 
+    /// Takes the next step of the [conversion](super::conversion).
+    async fn convert(&mut self) -> Result<(), db::Error> {
+        let upgrades = self.upgrades.clone();
+        upgrades.system_db.stand_back(true);
+        if upgrades.meets_earlier_version().await? {
+            self.converting_since = None;
+            return Ok(());
+        }
+        self.is_recorded = upgrades.record_versions().await?;
+        if !upgrades.system_db.status().is_leader() {
+            self.converting_since = None;
+            return Ok(());
+        }
+        let waited = self.converting_since.get_or_insert_with(Instant::now).elapsed();
+        upgrades.convert(waited).await.inspect_err(|error| {
+            if !is_transient(error) {
+                tracing::error!(%error, "cannot convert the cluster; trying again");
+            }
+        })
+    }
+
     /// How long to wait for a change before the next step.
     fn pause(&self, mut standing: Standing) -> Duration {
         // The leader's next attempt changes nothing here if it fails.
-        let usual = if standing.due().is_some() { RETRY_PAUSE } else { INTERVAL };
+        let is_converting = self.upgrades.cluster().internal < Level::FLOOR;
+        let usual = if is_converting || standing.due().is_some() { RETRY_PAUSE } else { INTERVAL };
         self.postponed
             .as_ref()
             .map_or(usual, |update| update.next.saturating_duration_since(Instant::now()).clamp(PAUSE, INTERVAL))

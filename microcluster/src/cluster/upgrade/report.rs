@@ -40,6 +40,10 @@ impl Upgrades {
         let is_settled = is_settled && self.announcer.check_recorded().await.is_ok();
         report.is_settled = is_settled && (has_started || matches!(standing, Standing::Waits(_)));
         report.error = standing.due().and_then(|waits| waits.error.take());
+        if let Some(advice) = self.floor_advice(&view.cluster) {
+            // The steps of a rolling upgrade do not apply.
+            (report.error, report.next, report.pauses) = (Some(advice), None, Vec::new());
+        }
         Ok(report)
     }
 }

@@ -9,7 +9,6 @@ use rusqlite::Connection;
 use super::absent_members::{self, Absence};
 use super::{Standing, TooOld, WaitsForUpgrade};
 use crate::cluster::members::{self, MemberRow};
-use crate::cluster::schema;
 use crate::config::Settings;
 use crate::db::{Level, NodeId, level};
 
@@ -71,7 +70,7 @@ pub(crate) fn serves_since(settings: &Settings) -> Level {
     let module =
         |(name, version): (&String, &Option<u64>)| (name.clone(), since.modules.get(name).copied().or(*version));
     Level {
-        internal: schema::SERVED_SINCE,
+        internal: Level::FLOOR,
         external: since.schema.unwrap_or(settings.schema_external_version),
         extensions: 0,
         sqlite: since.sqlite.unwrap_or(settings.sqlite).min(settings.sqlite),

@@ -121,8 +121,8 @@ impl Users {
         Ok(())
     }
 
-    /// Whether all members enforce SQL permissions and keep idempotency keys by user.
-    pub fn has_sql_permissions(&self) -> bool {
+    /// Whether the cluster has the table of SQL permissions.
+    fn has_sql_permissions(&self) -> bool {
         self.system_db.has_version(schema::sql_permissions_version())
     }
 

@@ -6,7 +6,6 @@ use futures_util::future::join_all;
 
 use super::Database;
 use crate::db::raft::{Call, Reply};
-use crate::db::state::Level;
 use crate::db::state::activity::{Kind, Running};
 
 /// How long a member may take to respond.
@@ -61,9 +60,6 @@ impl Database {
     }
 
     async fn ask_others(&self, call: impl Fn() -> Call) -> Vec<(String, Reply)> {
-        if !self.has_version(Level::WRITE_LOCK) {
-            return Vec::new();
-        }
         let (status, peers) = (self.status(), &self.inner.consensus.peers);
         let mut replies = Vec::new();
         for (id, peer) in &status.nodes {

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use crate::db::Database;
 use crate::db::entry::{NodeId, now_ms};
 use crate::db::raft::ResponseTimeout;
 use crate::db::raft::network::message::{Call, Reply};
-use crate::db::{Database, Level};
 
 /// The difference between another clock and this member's, from one answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,9 +65,6 @@ impl Database {
     ) -> Option<ClockOffset> {
         if id == self.inner.service.node_id {
             return Some(ClockOffset::default());
-        }
-        if !self.has_version(Level::STATEMENTS) {
-            return None;
         }
         let sent_at = Instant::now();
         match self.inner.consensus.peers.ask(id, address, Call::Clock, patience).await {

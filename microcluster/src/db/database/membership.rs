@@ -65,6 +65,12 @@ impl Database {
         self.inner.consensus.timeouts.extend(timeout)
     }
 
+    /// The names of the running members of version 0.1.6 or earlier. While there is one, this member neither leads nor
+    /// writes in a cluster below [`Level::FLOOR`](crate::db::Level::FLOOR).
+    pub(crate) async fn earlier_members(&self) -> Vec<String> {
+        self.inner.consensus.earlier_members().await
+    }
+
     /// Sets whether this member leaves the lead to other voters if possible.
     pub(crate) fn stand_back(&self, stands_back: bool) {
         self.inner.consensus.stand_back(stands_back);

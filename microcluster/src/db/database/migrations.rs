@@ -121,7 +121,7 @@ pub(crate) fn level_in(tx: &Transaction<'_>) -> Result<Level, Error> {
 }
 
 impl Database {
-    /// Whether the cluster's own tables have at least this version, such as [`Level::STATEMENTS`], on this replica.
+    /// Whether the cluster's own tables have at least this version, such as [`Level::FLOOR`], on this replica.
     /// Then all members know the calls and log entries that came with it. Cheap: the answer is kept once it is true,
     /// and until then takes a read of a few rows.
     ///
@@ -147,21 +147,7 @@ impl Database {
     }
 
     /// Applies updates in one log entry if the cluster is still at their first level. Returns whether it was.
-    ///
-    /// From [`Level::STATEMENTS`] on, statements behave as in SQLite. The application's updates may rely on that, so an
-    /// upgrade to this level applies them in a second entry.
     pub(crate) async fn upgrade(&self, upgrade: Upgrade<'_>) -> Result<bool, Error> {
-        let Upgrade { from, to, .. } = &upgrade;
-        let between = Level { internal: to.internal, ..from.clone() };
-        if from.internal < Level::STATEMENTS && to.internal >= Level::STATEMENTS && between != *to {
-            let internal = Upgrade { to: between.clone(), first: "", finally: "", ..upgrade.clone() };
-            let rest = Upgrade { from: between, ..upgrade };
-            return Ok(self.upgrade_at_once(internal).await? && self.upgrade_at_once(rest).await?);
-        }
-        self.upgrade_at_once(upgrade).await
-    }
-
-    async fn upgrade_at_once(&self, upgrade: Upgrade<'_>) -> Result<bool, Error> {
         let updates = upgrade.updates();
         // Texts are applied as they are, for as long as that takes. The writes of a function are recorded first.
         let texts: Option<Vec<&str>> = updates.iter().map(SchemaUpdate::text).collect();
@@ -257,7 +243,7 @@ fn script(upgrade: &Upgrade<'_>, updates: &[&str]) -> String {
 
 /// Records the new level.
 fn arrived(to: &Level) -> String {
-    // Members of the first release do not know the last kind.
+    // A cluster with the first SQLite has no row for it.
     let kinds = to.kinds().into_iter().filter(|(_, version)| *version != Level::FIRST_SQLITE);
     let modules = to.modules.versions().map(|(module, version)| (ModuleVersions::kind(module), version));
     let kinds = kinds.map(|(kind, version)| (kind.to_owned(), version)).chain(modules);
@@ -333,21 +319,21 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn knows_the_version_of_the_clusters_own_tables() {
-        let cluster = crate::db::tests::harness::Cluster::at_level(1, Level::WRITE_LOCK).await;
+        let cluster = crate::db::tests::harness::Cluster::new(1).await;
         let db = cluster.db(1);
-        assert!(db.has_version(Level::WRITE_LOCK) && !db.has_version(Level::WRITE_LOCK + 1));
+        assert!(db.has_version(Level::FLOOR) && !db.has_version(Level::FLOOR + 1));
         let from = db.read(Consistency::Local, level).await.unwrap();
-        let to = Level { internal: Level::WRITE_LOCK + 1, ..from.clone() };
+        let to = Level { internal: Level::FLOOR + 1, ..from.clone() };
         let modules = &ModuleSchemas::new();
         let upgrade =
             Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", first: "", finally: "" };
         assert!(db.upgrade(upgrade).await.unwrap());
-        assert!(db.has_version(Level::WRITE_LOCK + 1));
+        assert!(db.has_version(Level::FLOOR + 1));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_change_of_sqlite_has_no_deadline() {
-        let cluster = crate::db::tests::harness::Cluster::at_level(1, Level::WRITE_LOCK).await;
+        let cluster = crate::db::tests::harness::Cluster::new(1).await;
         let db = cluster.db(1).with_timeouts(crate::db::WriteTimeouts::default().migration(Duration::from_nanos(1)));
         let from = db.read(Consistency::Local, level).await.unwrap();
         let finally =

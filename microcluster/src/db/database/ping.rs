@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::Database;
 use crate::db::entry::NodeId;
 use crate::db::raft::{AtAddress, Call, CallError, Pong, Reply, ResponseTimeout};
-use crate::db::state::Level;
 
 /// Why a ping to a member failed.
 #[derive(Debug, thiserror::Error)]
@@ -68,12 +67,10 @@ impl Database {
         })
     }
 
-    /// Whether node `id` responds within `timeout` and has disk space for writes. Members of earlier versions do not
-    /// report disk space, so for them a successful ping is enough.
+    /// Whether node `id` responds within `timeout` and has disk space for writes.
     pub(crate) async fn has_space(&self, id: NodeId, address: &str, timeout: Duration) -> bool {
-        let call = if self.has_version(Level::BOUNDED) { Call::Space } else { Call::Ping };
-        let reply = tokio::time::timeout(timeout, self.inner.consensus.peers.call(id, address, call)).await;
-        matches!(reply, Ok(Ok(Reply::HasRoom(true) | Reply::Pong(_))))
+        let reply = tokio::time::timeout(timeout, self.inner.consensus.peers.call(id, address, Call::Space)).await;
+        matches!(reply, Ok(Ok(Reply::HasRoom(true))))
     }
 
     /// Keeps pinging a member, and returns when it stops responding.

@@ -16,7 +16,7 @@ use crate::db::raft::is_majority;
 use crate::db::raft::network::message::RestoreFileStart;
 use crate::db::raft::network::restore_transfer::send_file;
 use crate::db::state::operation::{Operation, TIMEOUT_MAX, without_depth_limit};
-use crate::db::state::{Level, can_read_schema, restore, state_file};
+use crate::db::state::{restore, state_file};
 use crate::tasks::{TaskLost, blocking};
 
 /// How long the outcome of a restore is looked for when its answer is lost.
@@ -93,14 +93,6 @@ impl Database {
         mut restore_parameters: RestoreParameters,
         reached: impl Fn(&str),
     ) -> Result<Restored, RestoreError> {
-        let path = file.path();
-        if !self.has_version(Level::BOUNDED)
-            && !blocking("restore file", move || can_read_schema(&path).map_err(Error::from)).await??
-        {
-            let message = "the file uses date functions in an index or a generated column, which members of an \
-                 earlier version cannot read; upgrade all members, then retry the restore";
-            return Err(Error::Refused { message: message.to_owned() }.into());
-        }
         let (path, dir) = (file.path(), file.dir.clone());
         let measured = move || -> io::Result<(u64, [u8; 32])> {
             let measured = measure(&path)?;

@@ -8,7 +8,7 @@ use super::Database;
 use super::scripts::{parts, without_end};
 use crate::db::entry::{Body, ClientWrite, Error, IdempotencyKey, QueryResult, Statement};
 use crate::db::sql::{contains, unused_setting, unused_temporary};
-use crate::db::state::{Level, NumberedWrite};
+use crate::db::state::NumberedWrite;
 
 /// What the texts of a write may contain.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,8 +37,6 @@ pub(crate) struct SentKey<'a> {
     pub owner: &'a str,
     pub name: &'a str,
     pub number: Option<u64>,
-    /// The cluster has [`Level::BOUNDED`] but no SQL permissions yet. All users share names, and a key needs a number.
-    pub is_shared: bool,
 }
 
 impl From<WriteForm> for WriteOptions<'_> {
@@ -72,15 +70,8 @@ impl Database {
             }
             let body = match form {
                 WriteForm::Script => Body::Script(texts.into_iter().map(|text| text.sql).collect()),
-                WriteForm::Parts | WriteForm::Chunk if self.has_version(Level::STATEMENTS) => {
-                    Body::Parts { parts: texts, is_piece }
-                }
-                WriteForm::Statements | WriteForm::Parts => Body::Statements(texts),
-                WriteForm::Chunk => {
-                    let message = "sending a script in chunks requires all members to be upgraded; send it as one \
-                         request of up to 16 MiB";
-                    return Err(Error::Refused { message: message.to_owned() });
-                }
+                WriteForm::Parts | WriteForm::Chunk => Body::Parts { parts: texts, is_piece },
+                WriteForm::Statements => Body::Statements(texts),
             };
             Ok(self.submit(body, None).await?.1)
         })
@@ -104,9 +95,6 @@ impl Database {
     /// Even statements that only read go through the log, because the first attempt may have dropped what they read.
     async fn submit_keyed(&self, key: SentKey<'_>, body: Body) -> Result<Vec<QueryResult>, Error> {
         let shared = key.number.map(|number| NumberedWrite::new(key.name, number, &body)).transpose()?;
-        if let Some(write) = shared.filter(|_| key.is_shared) {
-            return Ok(self.inner.forwarder.submit_numbered(&self.caller, body, write).await?.1);
-        }
         let name = postcard::to_stdvec(&(key.owner, key.name, key.number.is_some())).map_err(Error::other)?;
         let statements = postcard::to_stdvec(&body).map_err(Error::other)?;
         let key = IdempotencyKey {

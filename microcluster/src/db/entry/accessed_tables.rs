@@ -18,16 +18,4 @@ impl AccessedTables {
     pub fn tables(&self) -> impl Iterator<Item = &String> {
         self.reads.iter().chain(&self.writes)
     }
-
-    /// Adds what `more` touches.
-    pub fn add(&mut self, more: &AccessedTables) {
-        for (ours, theirs) in [(&mut self.reads, &more.reads), (&mut self.writes, &more.writes)] {
-            for table in theirs {
-                if !ours.contains(table) {
-                    ours.insert(table.clone());
-                }
-            }
-        }
-        self.schema |= more.schema;
-    }
 }

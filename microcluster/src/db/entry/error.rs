@@ -29,7 +29,7 @@ pub enum Error {
         leader: Option<Peer>,
     },
     /// The transaction must be retried. [`Database::transaction`](crate::db::Database::transaction) retries
-    /// automatically, so its caller sees this error only during an upgrade from 0.1.2 or earlier.
+    /// automatically, so its caller does not see this error.
     #[error("the transaction conflicted with other writers {attempts} times and was aborted")]
     Conflict {
         /// How many times the closure ran.

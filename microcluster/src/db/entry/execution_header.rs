@@ -2,8 +2,7 @@
 
 use super::raft_types::Command;
 
-/// The first byte of such an entry. The second byte holds the flags. Only for clusters at
-/// [`Level::WRITE_LOCK`](crate::db::Level::WRITE_LOCK).
+/// The first byte of such an entry. The second byte holds the flags.
 pub(super) const EXECUTED_VERSION: u8 = 4;
 
 const GROUP: u8 = 1;

@@ -16,14 +16,14 @@ use super::raft_types::{Command, Entry};
 use super::restore_parameters::RestoreParameters;
 use super::value::Value;
 
-/// The version of the encoding of [`Batch`].
+/// The version of a batch that no member has run. Versions up to 0.1.2 logged all writes so.
 const BATCH_VERSION: u8 = 1;
 /// The version of an entry with a [`Body::Mark`], so that [`is_mark`] need not decode the entry.
 const MARK_VERSION: u8 = 2;
 /// The version of an entry with a [`Body::Restore`].
 const RESTORE_VERSION: u8 = 3;
 
-/// The rejection of a write by a member with a full disk. Version 0.1.1 compares with this text.
+/// The rejection of a write by a member with a full disk.
 pub(crate) const NO_SPACE: &str = "the disk of a member is full: make room on it, or delete rows; until then it takes no writes except DELETE and DROP";
 
 /// One SQL statement with its bound parameters, for [`Database::batch`](crate::db::Database::batch).
@@ -115,7 +115,7 @@ pub(crate) struct Request {
     pub time_ms: i64,
     /// Seeds `random()` and `randomblob()`.
     pub seed: u64,
-    /// The term in which the leader checked an interactive transaction. Under another term, the transaction conflicts.
+    /// The term in which the request ran. Under another term, it conflicts.
     pub only_in_term: Option<u64>,
     /// The permissions of the statements.
     pub scope: Scope,
@@ -162,18 +162,14 @@ pub(crate) enum Body {
     /// The writes of a closure that uses `last_insert_rowid()` or `changes()`. These functions answer each statement as
     /// they did in the closure.
     Settled(Vec<Statement>),
-    /// Statements with parameters, and texts of several statements without parameters. Only for clusters with
-    /// [`Rules::Sqlite`].
-    ///
-    /// [`Rules::Sqlite`]: crate::db::state::Rules::Sqlite
+    /// Statements with parameters, and texts of several statements without parameters.
     Parts {
         parts: Vec<Statement>,
         /// The parts are a chunk of a longer text. A transaction may end in another chunk, and foreign keys that were
         /// off are not checked at the end of this chunk.
         is_piece: bool,
     },
-    /// Replaces the application's tables. The only request of its entry. Logged only once all members support it: see
-    /// `restores_version`.
+    /// Replaces the application's tables. The only request of its entry.
     Restore(RestoreParameters),
     /// Stands in for a request that was rejected before the log, so that a retry gets the same outcome and the SQL
     /// never runs again. Only in an entry with an [`Execution`].
@@ -320,7 +316,7 @@ impl Request {
 }
 
 impl Batch {
-    /// Encodes the batch for a log entry.
+    /// Encodes a mark, a restore, or the statements that each member derives from a restore.
     pub fn encode(&self) -> Result<Command, postcard::Error> {
         let version = match self.requests.last().map(|request| &request.body) {
             Some(Body::Mark) => MARK_VERSION,

@@ -3,7 +3,7 @@
 //! It is stored and sent as [`Failure::Refused`], which every version can decode, and is recognised by its message.
 
 use super::error::Error;
-use super::request::{Failure, NO_SPACE};
+use super::request::Failure;
 
 const LASTING: &str = "insufficient resources: ";
 const MEMORY_BUDGET_IN_USE: &str = "other requests are using this client's share of the member's --memory-budget";
@@ -36,8 +36,7 @@ impl From<Shortage<'_>> for Failure {
 pub(super) fn refusal(message: String) -> Error {
     match [MEMORY_BUDGET_IN_USE, TEMP_FILES_IN_USE, IO].into_iter().find(|detail| *detail == message) {
         Some(detail) => Error::Busy { detail },
-        // A leader of version 0.1.1 sends `NO_SPACE`.
-        None if message == NO_SPACE || message.starts_with(LASTING) => Error::NoRoom { message },
+        None if message.starts_with(LASTING) => Error::NoRoom { message },
         None => Error::Refused { message },
     }
 }

@@ -4,23 +4,31 @@ use serde::{Deserialize, Serialize};
 
 use super::accessed_tables::AccessedTables;
 use super::raft_types::{NodeId, Peer};
-use super::request::{Failure, NO_SPACE, Outcome, Request, RequestId};
+use super::request::{Body, Failure, NO_SPACE, Outcome, Request, RequestId};
 
 /// A request to the leader's sequencer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Submission {
     pub request: Request,
-    /// Set for a transaction that ran without the write lock, in a cluster with members of 0.1.2 or earlier.
-    pub seen: Option<Seen>,
+    /// The snapshot and the tables of a transaction that ran without the write lock. Only 0.1.5 and 0.1.6 send this,
+    /// while their replica is catching up with an old part of the log.
+    pub unlocked: Option<(u64, AccessedTables)>,
     /// The request is a retry, and may be in the log already.
     pub resent: bool,
 }
 
-/// The snapshot that an interactive transaction ran on, and the tables that it touched there.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Seen {
-    pub index: u64,
-    pub touched: AccessedTables,
+impl Submission {
+    pub fn new(request: Request) -> Submission {
+        Submission { request, unlocked: None, resent: false }
+    }
+
+    /// Replaces a transaction that ran without the write lock by a conflict, so that its member runs it again.
+    pub fn reject_unlocked(mut self) -> Submission {
+        if self.unlocked.take().is_some() {
+            self.request.body = Body::Rejected(Failure::Conflict);
+        }
+        self
+    }
 }
 
 /// Why a request was not sequenced, or got no answer. Only after [`SubmitError::Lost`], the request may be in the log.
@@ -32,7 +40,7 @@ pub(crate) enum SubmitError {
     /// A majority of the voters does not answer.
     #[error("the leader cannot reach a majority of the voters")]
     NoQuorum,
-    /// The transaction's lease has expired, or the tables that it used without the lock have changed.
+    /// The transaction's lease has expired.
     #[error("the transaction conflicts with one sequenced before it")]
     Conflict,
     /// Too many requests wait.
@@ -41,7 +49,7 @@ pub(crate) enum SubmitError {
     /// The leader stopped before it answered.
     #[error("the leader stopped before it responded")]
     Lost,
-    /// The disk of the leader is full. Version 8040838 gets [`WriteResponse::disk_full_for_0_1_1`] instead.
+    /// The disk of the leader is full.
     #[error("{NO_SPACE}")]
     NoRoom,
 }
@@ -51,13 +59,6 @@ pub(crate) enum SubmitError {
 pub(crate) struct WriteResponse {
     pub index: u64,
     pub outcome: Outcome,
-}
-
-impl WriteResponse {
-    /// [`SubmitError::NoRoom`] in the form that version 8040838 sends and knows.
-    pub fn disk_full_for_0_1_1() -> WriteResponse {
-        WriteResponse { index: 0, outcome: Outcome::Failed(Failure::Refused { message: NO_SPACE.to_owned() }) }
-    }
 }
 
 /// A request, the log index at which it was applied, and its outcome.

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::network::{Call, CallError, LinkReport, Reply};
 use super::{Consensus, Status};
 use crate::db::entry::NodeId;
-use crate::db::state::{DiskSpace, Level};
+use crate::db::state::DiskSpace;
 
 /// The result of the last probe of each peer.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub(super) struct Connectivity(Mutex<BTreeMap<NodeId, Probed>>);
 #[derive(Debug, Clone)]
 enum Probed {
     Unreachable,
-    /// A member of an earlier version responds without a report.
+    /// Without a report if the peer has rejected the probe, as a member below the version floor does.
     Reachable(Option<LinkReport>),
 }
 
@@ -84,9 +84,9 @@ impl Consensus {
 
     /// Probes one peer, and returns its response time if it is reachable.
     pub(super) async fn probe(&self, id: NodeId, address: &str) -> Option<Duration> {
-        let call = if self.shared.has_version(Level::PROBES) { Call::Probe } else { Call::Ping };
         let (started, patience) = (Instant::now(), self.timings.election.1);
-        let reply = tokio::time::timeout(self.peers.extend(id, patience), self.peers.call(id, address, call)).await;
+        let call = self.peers.call(id, address, Call::Probe);
+        let reply = tokio::time::timeout(self.peers.extend(id, patience), call).await;
         let probed = match reply {
             Ok(Ok(Reply::Probe(report))) => Some(Probed::Reachable(Some(report))),
             Ok(Ok(_)) => Some(Probed::Reachable(None)),

@@ -37,6 +37,7 @@ use super::leader_tracking::Leadership;
 use super::network::{Call, Peers, Reply};
 use super::read_index::{Quorum, is_majority};
 use super::status::quorum_age;
+use super::version_floor::VersionFloor;
 use crate::db::entry::{LogId, NOBODY, NodeId, Peer, Vote};
 use crate::db::log::LogStore;
 use crate::db::raft::Raft;
@@ -66,11 +67,13 @@ pub(crate) struct Elections {
     /// Whether this member waits for an upgrade, and leaves the lead to other members if possible.
     stands_back: AtomicBool,
     vote: Mutex<OwnVote>,
+    pub floor: VersionFloor,
 }
 
 impl Elections {
     /// Replaces openraft's own election timer, which must be off.
     pub fn new(quorum: Quorum, leadership: Arc<Leadership>, timings: &Timings) -> Elections {
+        let floor = VersionFloor(quorum.clone());
         let Quorum { node_id, raft, log, peers, shared, timeouts } = quorum;
         let (vote, since) = (raft.metrics().borrow().vote, Instant::now());
         let vote = Mutex::new(OwnVote { vote, since, candidacy: None, grants: 0, vote_time_max: Duration::ZERO });
@@ -88,6 +91,7 @@ impl Elections {
             margin,
             stands_back,
             vote,
+            floor,
         }
     }
 
@@ -192,6 +196,9 @@ impl Elections {
 
     /// Becomes a candidate because the leader hands over to this member, unless another election is going on.
     pub async fn campaign(&self) {
+        if !self.floor.may_lead().await {
+            return;
+        }
         let before = self.vote_and_state();
         if before.1 == ServerState::Follower {
             self.become_candidate(before).await;
@@ -202,6 +209,9 @@ impl Elections {
     async fn try_election(&self) {
         // A member with a corrupt state must not decide the outcome of writes if other voters can.
         if self.shared.corruption.borrow().is_some() && !self.is_only_voter() {
+            return;
+        }
+        if !self.floor.may_lead().await {
             return;
         }
         let (before, last_contact) = (self.vote_and_state(), self.leadership.contact.last());
@@ -283,8 +293,7 @@ impl Elections {
         self.has_majority(|id, peer| async move {
             let patience = self.peers.extend(id, self.pre_vote_timeout);
             let response = timeout(patience, self.peers.call(id, &peer.address, Call::PreVote(last))).await;
-            // A member of an earlier version does not know the call.
-            matches!(response, Ok(Ok(Reply::WouldVote(true) | Reply::Failed(_))))
+            matches!(response, Ok(Ok(Reply::WouldVote(true))))
         })
         .await
     }

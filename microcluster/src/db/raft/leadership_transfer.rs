@@ -183,7 +183,7 @@ impl Consensus {
             |id: &NodeId| matches!(successor, Successor::Preferably(_)) || wanted.contains(id) && can_win(id);
         let steps = |time: Duration| Reverse(time.as_millis() / ROUND_TRIP_STEP_MS);
         status.voters.iter().copied().filter(|id| *id != self.node_id && is_allowed(id)).max_by_key(|id| {
-            // Members of earlier versions send no report. Their distance from this member stands in for it.
+            // Without a report, the voter's distance from this member stands in for it.
             let (report, response_time) = (self.connectivity.report_of(*id), reachable.get(id).copied());
             let is_fit = report.as_ref().is_none_or(|report| report.is_fit);
             let quorum = report.map_or(response_time, |report| report.quorum_round_trip);

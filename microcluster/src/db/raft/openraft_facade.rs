@@ -249,6 +249,11 @@ impl Consensus {
         self.elections.stand_back(stands_back);
     }
 
+    /// The names of the running members that do not know the version floor.
+    pub async fn earlier_members(&self) -> Vec<String> {
+        self.elections.floor.survey().await.earlier
+    }
+
     /// Sets the members that should lead if they can.
     pub fn prefer_leaders(&self, members: BTreeSet<NodeId>) {
         *self.leadership.preferred.lock() = members;

@@ -13,13 +13,12 @@ use std::path::{Path, PathBuf};
 use openraft::EntryPayload;
 use rusqlite::Connection;
 
-use super::authorizer::Rules;
 use super::deduplication::{self, Sessions};
 use super::determinism::mend_checks;
 use super::executor::Executor;
-use super::feature_level::{Level, level};
 use super::idempotency;
 use super::operation::{self, without_depth_limit};
+use super::replay::Rules;
 use super::written_tables::Written;
 use crate::db::entry::{
     Batch, CompletedWrite, DecodeError, Entry, Execution, Failure, LogId, Outcome, QueryResult, Request, RequestId,
@@ -108,7 +107,7 @@ impl Applier {
         let position = read_position(connection)?;
         let sessions = Sessions::load(connection)?;
         let has_deferred_keys = has_deferred_keys(connection)?;
-        executor.set_rules(rules(connection)?)?;
+        executor.set_rules(Rules::of(connection)?)?;
         let path = path.to_owned();
         Ok(Applier {
             path,
@@ -320,7 +319,7 @@ impl Applier {
             self.executor.make_all_reload_schema()?;
             self.has_deferred_keys = has_deferred_keys(self.executor.engine())?;
             // An upgrade of the cluster changes the schema, too.
-            self.needs_reopening = !self.executor.set_rules(rules(self.executor.engine())?)?;
+            self.needs_reopening = !self.executor.set_rules(Rules::of(self.executor.engine())?)?;
             if self.needs_reopening && mend_checks(self.executor.engine())? {
                 self.executor.make_all_reload_schema()?;
             }
@@ -338,7 +337,7 @@ impl Applier {
         }
         self.executor.forget_reserved();
         self.needs_reopening = false;
-        self.executor.set_rules(rules(self.executor.engine())?)?;
+        self.executor.set_rules(Rules::of(self.executor.engine())?)?;
         self.has_deferred_keys = has_deferred_keys(self.executor.engine())?;
         self.sessions = Sessions::load(self.executor.engine())?;
         Ok(())
@@ -367,16 +366,6 @@ impl Applier {
         }
         position
     }
-}
-
-/// The rules for SQL that is applied to the state behind `connection`.
-pub(crate) fn rules(connection: &Connection) -> rusqlite::Result<Rules> {
-    Ok(match level(connection)?.internal {
-        Level::FRAMEWORKS.. => Rules::Frameworks,
-        Level::BOUNDED.. => Rules::Bounded,
-        Level::STATEMENTS.. => Rules::Sqlite,
-        _ => Rules::First,
-    })
 }
 
 /// Whether the schema may have deferred foreign keys, which SQLite checks at the end of a transaction.

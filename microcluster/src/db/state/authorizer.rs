@@ -14,6 +14,7 @@ use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization, TransactionOperation};
 
 use super::determinism::Suspects;
+use super::replay::Rules;
 use crate::db::entry::{AccessedTables, Scope};
 use crate::db::sql::Directive;
 use catalog::Catalog;
@@ -50,33 +51,6 @@ pub(crate) enum Mode {
     Look(Scope),
     /// SQL of a request, which may only read.
     Read,
-}
-
-/// The rules for SQL. All members change them with the same log entry, so earlier entries keep their results.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Rules {
-    /// The rules of the first release: no directives, recursive triggers, all names that begin with `core_` are
-    /// reserved.
-    First,
-    /// Statements do what they do in `sqlite3`, as far as a replicated database can.
-    Sqlite,
-    /// As [`Rules::Sqlite`], and the work of a request is bounded, also that within a function.
-    Bounded,
-    /// As [`Rules::Bounded`], with savepoints, temporary tables and more pragmas. A request that disables foreign keys
-    /// may keep old violations.
-    Frameworks,
-}
-
-impl Rules {
-    /// The rejection of statements that begin or end a transaction.
-    pub fn transactions(self) -> &'static str {
-        if self < Rules::Frameworks {
-            return "BEGIN, COMMIT, ROLLBACK and SAVEPOINT are not allowed: the statements of one request are one \
-                    transaction already";
-        }
-        "a request is one transaction already: ROLLBACK is not allowed, and only a script may have BEGIN with COMMIT; \
-         SAVEPOINT needs its RELEASE in the same request"
-    }
 }
 
 /// The authorizer of one connection. Its user sets the mode, compiles a statement, and then asks for its tables or the

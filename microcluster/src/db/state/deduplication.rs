@@ -5,8 +5,7 @@
 //! requests. Each request carries the number below which the origin has received all responses, and the session
 //! discards those outcomes.
 //!
-//! An origin is a member, or a client that numbers its writes itself ([`NumberedWrite`]) in a cluster whose level
-//! does not include the table of [idempotency keys](super::idempotency) yet.
+//! An origin is a member, or in old entries a client that numbered its writes itself ([`NumberedWrite`]).
 //!
 //! A session expires when both [`SESSION_MS_MAX`] and [`SESSION_ENTRIES_MIN`] entries have passed since its last
 //! request. The timestamps come from several members' clocks, and one incorrect clock must not expire sessions with
@@ -16,10 +15,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
 use super::executor::Executor;
-use crate::db::entry::{Body, Error, Failure, Outcome, QueryResult, Request, RequestId};
+use super::replay::NumberedWrite;
+use crate::db::entry::{Failure, Outcome, QueryResult, Request, RequestId};
 
 /// A session lasts at least this long after its last request.
 pub(super) const SESSION_MS_MAX: i64 = 600_000;
@@ -37,49 +36,6 @@ pub(crate) const TABLE: &str =
 
 const SAVE: &str = "INSERT OR REPLACE INTO microcluster_sessions(origin, state) VALUES (?1, ?2)";
 const FORGET: &str = "DELETE FROM microcluster_sessions WHERE origin = ?1";
-
-/// A write that a client has numbered. Each member makes the same id of it, so a retry can go to any member.
-///
-/// The origin is a digest of the client's name. The sequence has, from its highest bit down: [`Self::MARK`], the
-/// client's number, and a digest of the statements, which shows a number that is used for two different writes. Only
-/// for clusters with [`Level::BOUNDED`](super::Level::BOUNDED), because earlier versions do not compare the digests.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct NumberedWrite(RequestId);
-
-impl NumberedWrite {
-    /// The sequences of members count from 1, and never reach this bit.
-    const MARK: u64 = 1 << 63;
-    const DIGEST_BITS: u32 = 20;
-    /// Enough for the milliseconds since 1970.
-    const NUMBER_MAX: u64 = (Self::MARK >> Self::DIGEST_BITS) - 1;
-
-    /// # Errors
-    /// [`Error::Refused`] if the number is too large.
-    pub fn new(client: &str, number: u64, body: &Body) -> Result<NumberedWrite, Error> {
-        if number > Self::NUMBER_MAX {
-            let message = format!("the number of a write is at most {}; count from 1", Self::NUMBER_MAX);
-            return Err(Error::Refused { message });
-        }
-        let digest =
-            |bytes: &[u8]| Sha256::digest(bytes).iter().take(8).fold(0, |all, byte| all << 8 | u64::from(*byte));
-        let statements = digest(&postcard::to_stdvec(body).map_err(Error::other)?) >> (u64::BITS - Self::DIGEST_BITS);
-        let sequence = Self::MARK | number << Self::DIGEST_BITS | statements;
-        Ok(NumberedWrite(RequestId { origin: digest(client.as_bytes()), sequence }))
-    }
-
-    pub fn id(self) -> RequestId {
-        self.0
-    }
-
-    /// The lowest sequence with this number: a client sends a write once it has the answers to all earlier ones.
-    pub fn answered_below(self) -> u64 {
-        self.0.sequence >> Self::DIGEST_BITS << Self::DIGEST_BITS
-    }
-
-    fn of(id: RequestId) -> Option<NumberedWrite> {
-        (id.sequence & Self::MARK != 0).then_some(NumberedWrite(id))
-    }
-}
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Session {
@@ -193,7 +149,7 @@ pub(super) fn kept(outcome: &Outcome) -> Outcome {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::db::entry::Scope;
+    use crate::db::entry::{Body, Scope};
 
     fn request(origin: u64, sequence: u64, answered_below: u64, time_ms: i64) -> Request {
         let id = RequestId { origin, sequence };

@@ -7,7 +7,6 @@ pub(super) mod clock;
 mod hazard_detection;
 mod inventory;
 mod known_answers;
-mod legacy_dates;
 pub(crate) mod math;
 mod mentions;
 mod registrations;
@@ -24,14 +23,13 @@ use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, Error, Result, ffi};
 
-use super::authorizer::Rules;
-use super::step_limits::Work;
+use super::replay::step_limits::Work;
+use super::replay::{Rules, date_functions};
 use crate::db::entry::{PATTERN_BYTES_MAX, VALUE_BYTES_MAX};
 
 pub(crate) use check_constraints::{mend_checks, with_clock_in_checks};
 pub(crate) use hazard_detection::Hazard;
 pub(super) use hazard_detection::{LARGE_ROWID, Suspects, check_rowids};
-pub(crate) use legacy_dates::can_read_schema;
 pub use registrations::{declare_deterministic, register_functions};
 pub(super) use registrations::{install_declared, install_for_reads};
 pub(super) use string_functions::{Bound, Deadline, install as install_texts};
@@ -83,7 +81,7 @@ impl Environment {
         clock::is_zone_read()
     }
 
-    fn time_ms(&self) -> i64 {
+    pub(super) fn time_ms(&self) -> i64 {
         self.time_ms.load(Ordering::Relaxed)
     }
 
@@ -163,8 +161,8 @@ pub(crate) fn set_rules(connection: &Connection, environment: &Arc<Environment>,
         _ => math::install(connection)?,
     }
     let path = connection.path().filter(|path| !path.is_empty());
-    if rules < Rules::Bounded && path.map_or(Ok(true), |path| can_read_schema(Path::new(path)))? {
-        legacy_dates::install(connection, environment)?;
+    if rules < Rules::Bounded && path.map_or(Ok(true), |path| date_functions::can_read_schema(Path::new(path)))? {
+        date_functions::install(connection, environment)?;
     }
     Ok(())
 }

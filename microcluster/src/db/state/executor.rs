@@ -25,12 +25,12 @@ use std::sync::Arc;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags};
 
-use super::apply::rules;
-use super::authorizer::{Guard, Mode, Rules};
+use super::authorizer::{Guard, Mode};
 use super::determinism::{self, Environment, Hazard, UnlistedUse, clock, with_clock_in_checks};
 use super::operation;
+use super::replay::Rules;
+use super::replay::step_limits::Work;
 use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
-use super::step_limits::Work;
 use super::written_tables::{WriteNotes, Written};
 use crate::db::entry::{AccessedTables, Failure, Permissions, QueryResult, Request, Scope};
 use error_classification::Stop;
@@ -192,7 +192,7 @@ impl Executor {
 
     /// Whether [`Executor::set_rules`] can give this connection the present rules of the cluster.
     pub fn has_present_rules(&self) -> bool {
-        self.rules.get() >= Rules::Bounded || rules(self.engine()).is_ok_and(|present| present < Rules::Bounded)
+        self.rules.get() >= Rules::Bounded || Rules::of(self.engine()).is_ok_and(|present| present < Rules::Bounded)
     }
 
     /// Switches to the present rules of the cluster. Must not be called while a statement runs. Returns `false` if only
@@ -289,7 +289,7 @@ impl Executor {
         self.cache_size.limit(&self.connection, &self.guard, allocated_before);
     }
 
-    /// Sets whether the [step limits](super::step_limits) apply to the following requests. Initially they do.
+    /// Sets whether the [step limits](super::replay::step_limits) apply to the following requests. Initially they do.
     pub fn limit_steps(&self, is_limited: bool) {
         self.work.set_limited(is_limited);
     }

@@ -39,9 +39,11 @@ impl Default for Level {
 }
 
 impl Level {
-    /// From this value of [`Level::internal`] on, the cluster decides what statements do, by its settings and its
-    /// version of SQLite. Members of the first release have lower values. Messages and log entries that the first
-    /// release does not know need a cluster with this version: see `Database::has_version`.
+    /// The version floor: the lowest value of [`Level::internal`] at which this version serves, and shares a cluster
+    /// with an earlier one. Versions 0.1.5 and 0.1.6 have it. A cluster below it is converted first.
+    pub const FLOOR: u64 = 17;
+
+    /// From this value of [`Level::internal`] on, the cluster has settings, and members record their SQLite version.
     pub const STATEMENTS: u64 = 4;
 
     /// The version of the cluster's own tables from which on members record the schema updates of their modules. Until
@@ -49,19 +51,11 @@ impl Level {
     pub const MODULES: u64 = 6;
 
     /// From this value of [`Level::internal`] on, members apply SQL by
-    /// [`Rules::Bounded`](super::authorizer::Rules::Bounded).
+    /// [`Rules::Bounded`](crate::db::state::Rules::Bounded).
     pub const BOUNDED: u64 = 11;
 
-    /// From this value of [`Level::internal`] on, transactions take the cluster's write lock, and the leader executes
-    /// plain writes before it logs them.
-    pub const WRITE_LOCK: u64 = 13;
-
-    /// From this value of [`Level::internal`] on, members respond to probes with a report of their links, and the
-    /// leader follows the preferred failure domain.
-    pub const PROBES: u64 = 16;
-
     /// From this value of [`Level::internal`] on, members apply SQL by
-    /// [`Rules::Frameworks`](super::authorizer::Rules::Frameworks).
+    /// [`Rules::Frameworks`](crate::db::state::Rules::Frameworks).
     pub const FRAMEWORKS: u64 = 17;
 
     /// The version of SQLite in the first release, and of all members and clusters that name no version.

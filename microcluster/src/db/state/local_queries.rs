@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use rusqlite::Connection;
 
-use super::authorizer::{NO_LAST_WRITE, Rules};
+use super::authorizer::NO_LAST_WRITE;
 use super::executor::{Queried, fetch, query};
 use super::operation::Operation;
 use super::reader_pool::{Reader, Readers};
+use super::replay::Rules;
 use crate::db::entry::{
     Column, Description, Error, Permissions, QueryResult, RESULT_BYTES_MAX, Scope, Statement, StatementResult, Value,
 };

@@ -21,7 +21,7 @@ use super::authorizer::{Guard, Mode};
 use super::determinism::{self, Deadline};
 use super::operation::{self, Operation, vfs, without_depth_limit};
 use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
-use crate::db::entry::{AccessedTables, Error, Scope, is_corruption};
+use crate::db::entry::{Error, Scope, is_corruption};
 use crate::db::sql::Directive;
 use cached_view::CachedView;
 use read_transaction::Pinned;
@@ -326,22 +326,6 @@ impl Reader {
         self.engine("BEGIN")?;
         // SQLite pins the state with the first statement.
         self.engine_query(read_applied_index)
-    }
-
-    /// The tables of the statements that `prepare` compiles; `None` if a statement does not compile.
-    pub fn analyze(
-        &self,
-        scope: Scope,
-        prepare: impl FnOnce(&Connection) -> rusqlite::Result<()>,
-    ) -> Option<AccessedTables> {
-        // SQLite notices a schema change of another connection only when a statement runs.
-        self.engine_query(read_applied_index).ok()?;
-        self.guard.set_mode(Mode::Look(scope));
-        self.guard.take_touched();
-        let prepared = prepare(&self.connection);
-        let touched = self.guard.take_touched();
-        self.guard.set_mode(Mode::Read);
-        prepared.ok().map(|()| touched)
     }
 
     /// The last compiled statement, if it is a directive.

@@ -3,8 +3,8 @@
 
 use rusqlite::Connection;
 
-use super::apply::rules;
 use super::executor::{Executor, MachineError};
+use super::replay::Rules;
 use crate::db::entry::{Body, ClientWrite, Failure, Permissions, QueryResult, Request, RequestId, Scope, Statement};
 
 pub(crate) struct SchemaCopy(Executor);
@@ -13,7 +13,7 @@ impl SchemaCopy {
     /// Copies the schema behind `connection`.
     pub fn of(connection: &Connection) -> rusqlite::Result<SchemaCopy> {
         let copy = Executor::open(":memory:".as_ref())?;
-        copy.set_rules(rules(connection)?)?;
+        copy.set_rules(Rules::of(connection)?)?;
         let mut definitions = connection.prepare(
             "SELECT sql FROM sqlite_schema WHERE sql NOT NULL
              ORDER BY CASE type WHEN 'table' THEN 1 WHEN 'index' THEN 2 WHEN 'view' THEN 3 ELSE 4 END, rowid",

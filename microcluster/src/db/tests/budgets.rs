@@ -80,7 +80,7 @@ async fn a_write_that_does_not_fit_on_the_disk_is_rejected_and_may_be_retried_wi
     let set_free = |mib: usize| std::fs::write(cluster.dir(1).join("free-bytes"), (mib * MIB).to_string()).unwrap();
     let insert = format!("INSERT INTO t {}", megabytes(110));
     let write = || {
-        let key = SentKey { owner: "", name: "key", number: None, is_shared: false };
+        let key = SentKey { owner: "", name: "key", number: None };
         db.write(vec![Statement::new(&insert)], WriteOptions { key: Some(key), ..WriteForm::Parts.into() })
     };
     // First the write-ahead log would reach the headroom, then only the state file would not fit.

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::harness::{Cluster, number, script, until};
-use crate::db::{Consistency, Error, Level};
+use super::version_floor::{LEVEL_OF_0_1_2, log_unexecuted};
+use crate::db::{Consistency, Error};
 
 /// A table whose generated columns each add `terms` to the next.
 fn generated_columns(columns: usize, terms: usize) -> String {
@@ -59,11 +60,9 @@ async fn a_statement_that_expands_exponentially_is_stopped() {
 /// Version 0.1.2 logged such entries, and then crashed at each start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deep_entry_that_is_already_in_the_log_is_applied() {
-    let mut cluster = Cluster::at_level(2, Level::WRITE_LOCK - 1).await;
+    let mut cluster = Cluster::at_level(2, LEVEL_OF_0_1_2).await;
     let deep = format!("{}; INSERT INTO deep VALUES (0)", generated_columns(20, 900));
-    // Applying the entry can take longer than the wait for its result.
-    let logged = cluster.db(1).script(deep).await;
-    assert!(matches!(logged, Ok(_) | Err(Error::OutcomeUnknown { .. })), "{logged:?}");
+    assert!(log_unexecuted(&cluster.db(cluster.leader().await), deep).await.is_applied());
     cluster.restart(2).await;
     for db in [cluster.db(1), cluster.db(2)] {
         until("the entry is applied", async || script(&db, "SELECT c20 FROM deep").await.is_ok()).await;

@@ -7,9 +7,10 @@ use futures_util::{FutureExt, StreamExt};
 
 use super::count;
 use super::harness::{Cluster, address, until};
-use crate::db::entry::{Batch, Body, Request, RequestId, Scope, Submission, SubmitError, Terms};
+use super::version_floor::{LEVEL_OF_0_1_2, log_unexecuted};
+use crate::db::entry::{Batch, Body, Outcome, Request, RequestId, Scope, Submission, SubmitError, Terms};
 use crate::db::raft::{APPEND_ENTRIES_MAX, BACKLOG_ENTRIES_MAX, Call, CallError, Reply};
-use crate::db::{Consistency, Error, Level, QueryResult, Statement, Value, Verdict};
+use crate::db::{Consistency, Error, QueryResult, Statement, Value};
 
 /// A query without an end.
 const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
@@ -187,7 +188,7 @@ fn insertion(sequence: u64, value: Value) -> Submission {
         scope: Scope::User,
         body: Body::Statements(vec![statement]),
     };
-    Submission { request, seen: None, resent: false }
+    Submission::new(request)
 }
 
 /// The follower's writer thread is blocked. Its log stays bounded, it does not count as dead, and it starts no
@@ -236,38 +237,17 @@ async fn slow_member_is_held_back() -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_the_write_lock_a_statement_stops_at_the_same_step_everywhere() {
-    let cluster = Cluster::at_level(2, Level::WRITE_LOCK - 1).await;
-    let leader = cluster.leader().await;
-    cluster.db(leader).execute("CREATE TABLE t(a)", ()).await.unwrap();
-    for id in [leader, 3 - leader] {
-        let db = cluster.db(id);
-        let insert = format!("INSERT INTO t {ENDLESS}");
-        let script = format!("INSERT INTO t VALUES (1); {insert}");
-        let in_closure = insert.clone();
-        let closure = db.transaction(move |tx| {
-            tx.execute("INSERT INTO t VALUES (2)", ())?;
-            tx.execute(&in_closure, ())
-        });
-        let read = db.transaction(|tx| {
-            tx.execute("INSERT INTO t VALUES (3)", ())?;
-            tx.query_row(ENDLESS, (), |row| row.get::<_, i64>(0))
-        });
-        for (what, result) in [
-            ("a statement", db.execute(&insert, ()).await.map(drop)),
-            ("a script", db.script(script).await.map(drop)),
-            ("a closure", closure.await.map(drop)),
-            ("a closure's read", read.await.map(drop)),
-        ] {
-            let error = result.unwrap_err();
-            assert!(matches!(error, Error::TooManySteps { .. }), "{what}: {error:?}");
-            assert_eq!(code(error), 400);
-        }
-        db.execute("INSERT INTO t VALUES (4)", ()).await.unwrap();
-    }
-    assert_eq!(count(&cluster, 1, "t").await, 2);
-    let verification = cluster.db(1).verify().await.unwrap();
-    assert!(verification.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same), "{verification:?}");
+async fn an_entry_of_0_1_2_stops_at_the_same_step_everywhere() {
+    let cluster = Cluster::at_level(2, LEVEL_OF_0_1_2).await;
+    let db = cluster.db(cluster.leader().await);
+    db.execute("CREATE TABLE t(a)", ()).await.unwrap();
+    let endless = log_unexecuted(&db, format!("INSERT INTO t VALUES (1); INSERT INTO t {ENDLESS}")).await;
+    let Outcome::Failed(failure) = endless else { panic!("{endless:?}") };
+    let error = Error::from(failure);
+    assert!(matches!(error, Error::TooManySteps { .. }), "{error:?}");
+    assert!(log_unexecuted(&db, "INSERT INTO t VALUES (2)".to_owned()).await.is_applied());
+    assert_eq!(count(&cluster, 1, "t").await, 1);
+    cluster.assert_verified().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -18,11 +18,11 @@ use super::caller::Caller;
 use super::disk_reserve::{NO_SPACE, may_use_reserve};
 use super::sequencer::Sequencer;
 use crate::db::entry::{
-    Body, Error, Grant, LockCall, LockReply, Outcome, QueryResult, REQUEST_BYTES_MAX, Request, RequestId, Scope, Seen,
-    Submission, Terms, TransactionGroup,
+    Body, Error, Grant, LockCall, LockReply, Outcome, QueryResult, REQUEST_BYTES_MAX, Request, RequestId, Scope,
+    Submission, TransactionGroup,
 };
 use crate::db::raft::{Peers, ReadIndex, Status};
-use crate::db::state::{DiskSpace, Level, NumberedWrite, Shared};
+use crate::db::state::{DiskSpace, Shared};
 pub(super) use forward_to_leader::BUSY;
 use forward_to_leader::{Leader, Locking, ReadingIndex, Submitting};
 use read_index_batch::ReadIndexBatch;
@@ -102,47 +102,18 @@ impl Forwarder {
         // The leader sets the time and the seed.
         let (_ticket, request) =
             self.number(Recorded { scope: caller.scope, time_ms: 0, seed: 0, body: caller.guard(body) })?;
-        let sent = self.send(Submission { request, seen: None, resent: false }, self.terms(caller)).await;
-        let (index, mut results) = sent.map_err(|error| caller.explain(error))?;
+        self.check(request.scope, &request.body)?;
+        let write = Submitting { submission: Submission::new(request), terms: caller.terms() };
+        let response = self.ask_leader(write, Instant::now() + self.timeout).await?;
+        self.answered.fetch_max(response.index, Ordering::AcqRel);
+        let mut results = match response.outcome {
+            Outcome::Done(results) => results,
+            Outcome::Failed(failure) => return Err(caller.explain(failure.into())),
+        };
         if is_guarded {
             results.pop();
         }
-        Ok((index, results))
-    }
-
-    /// Has a write applied, unless a member has done so under the same number. Returns its first results.
-    pub async fn submit_numbered(
-        &self,
-        caller: &Caller,
-        body: Body,
-        write: NumberedWrite,
-    ) -> Result<(u64, Vec<QueryResult>), Error> {
-        caller.check_access()?;
-        let (id, answered_below, scope) = (write.id(), write.answered_below(), caller.scope);
-        let request = Request { id, answered_below, time_ms: 0, seed: 0, only_in_term: None, scope, body };
-        // Only the client knows whether this is the first attempt.
-        self.send(Submission { request, seen: None, resent: true }, self.terms(caller)).await
-    }
-
-    /// Has a transaction validated and applied that ran without the write lock: see
-    /// [`legacy_optimistic`](super::legacy_optimistic).
-    pub async fn submit_unlocked(&self, writes: Recorded, seen: Seen) -> Result<(), Error> {
-        let (_ticket, request) = self.number(writes)?;
-        self.send(Submission { request, seen: Some(seen), resent: false }, None).await.map(drop)
-    }
-
-    async fn send(&self, submission: Submission, terms: Option<Terms>) -> Result<(u64, Vec<QueryResult>), Error> {
-        self.check(submission.request.scope, &submission.request.body)?;
-        let response = self.ask_leader(Submitting { submission, terms }, Instant::now() + self.timeout).await?;
-        self.answered.fetch_max(response.index, Ordering::AcqRel);
-        match response.outcome {
-            Outcome::Done(results) => Ok((response.index, results)),
-            Outcome::Failed(failure) => Err(failure.into()),
-        }
-    }
-
-    fn terms(&self, caller: &Caller) -> Option<Terms> {
-        self.shared.has_version(Level::WRITE_LOCK).then(|| caller.terms())
+        Ok((response.index, results))
     }
 
     /// Rejects a write that is too large, or for which this member's disk is too full.

@@ -55,8 +55,8 @@ impl Sequencer {
         (sequencer, task)
     }
 
-    /// Queues a plain write and waits until this member has applied it. A member that does not know the write lock
-    /// sends no `terms`.
+    /// Queues a plain write and waits until this member has applied it. Without `terms`, this member's own
+    /// timeouts apply.
     pub async fn submit(&self, submission: Submission, terms: Option<Terms>) -> Result<WriteResponse, SubmitError> {
         self.check_leader()?;
         self.check_space(submission.request.scope, &submission.request.body)?;

@@ -30,9 +30,9 @@ use tokio_util::sync::CancellationToken;
 use super::caller::Caller;
 use super::forwarder::Forwarder;
 use crate::db::entry::{Error, Scope};
+use crate::db::state::Shared;
 use crate::db::state::activity::Kind;
 use crate::db::state::operation::{CancelOnDrop, Operation, Stopped};
-use crate::db::state::{Level, Shared};
 use crate::db::write::client;
 use connection::{Connections, Session};
 use queue::Queue;
@@ -219,9 +219,6 @@ impl Transactions {
         Box::pin(async move {
             // The transaction returns rows before it commits, so they must not come from a deposed leader's state.
             self.catch_up().await?;
-            if !self.shared.has_version(Level::WRITE_LOCK) {
-                return Err(Error::Busy { detail: "begin() is available once all members have been upgraded" });
-            }
             AsyncTransaction::begin(self, caller).await
         })
     }

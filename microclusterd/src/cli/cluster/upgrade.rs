@@ -117,7 +117,7 @@ fn sentences(report: &UpgradeReport) -> String {
         left_out.map(|member| format!("{} will serve requests again once it runs the new version.", member.name)),
     );
     match &report.error {
-        Some(error) => lines.push(format!("The migrations are failing: {error}")),
+        Some(error) => lines.push(format!("The upgrade is failing: {error}")),
         None if !report.is_complete && report.next.is_none() && report.blocked_by.is_empty() => {
             lines.push("The migrations are about to be applied.".to_owned());
         }

@@ -5,13 +5,10 @@ use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::built_in_roles::GROUP;
-use super::role_aggregation::has_expressions;
 use super::role_evaluation::Binding;
 use super::{Action, Rbac, Rule};
 use crate::auth::requester::Requester;
 use crate::wire::api_error::{ApiError, Result, Subject};
-use crate::wire::object::text;
-use crate::{Cause, FieldError};
 
 /// Checks a new or changed role or binding: the user needs all its rights, or the verb `escalate` on the role, or
 /// `bind` for a binding. `kind` is the plural name with the group, and `old` the object before the change.
@@ -24,14 +21,6 @@ pub(crate) async fn check_grant(
     new: &Value,
 ) -> Result<()> {
     let Some(plural) = kind.strip_suffix(GROUP).and_then(|kind| kind.strip_suffix('.')) else { return Ok(()) };
-    // Earlier versions ignore the expressions, so for them the selector would match every role, also `cluster-admin`.
-    if has_expressions(new) && !rbac.roles(&state.database()?).await?.is_migrated {
-        let subject =
-            Subject { group: GROUP.into(), kind: "ClusterRole".into(), name: text(new, "/metadata/name").into() };
-        let message = "matchExpressions are available once all members have been upgraded to 0.1.4";
-        let error = FieldError::new("aggregationRule.clusterRoleSelectors", Cause::Forbidden, message);
-        return Err(ApiError::invalid(subject, vec![error]));
-    }
     let fields = ["rules", "aggregationRule", "subjects", "roleRef"];
     // Another role may take the rules of this one because of its labels.
     let labels = |object: &Value| object["metadata"]["labels"].clone();

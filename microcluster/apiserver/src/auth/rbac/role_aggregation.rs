@@ -133,11 +133,6 @@ pub(crate) fn check_selectors(role: &Value) -> Vec<FieldError> {
     selectors(role).iter().enumerate().filter_map(check).collect()
 }
 
-/// Whether an aggregation rule has `matchExpressions`.
-pub(super) fn has_expressions(role: &Value) -> bool {
-    selectors(role).iter().any(|selector| !items(&selector["matchExpressions"]).is_empty())
-}
-
 /// Warns the author of a change to rules that the server maintains.
 pub(crate) fn overwrite_warning(old: &Value, new: &Value) -> Option<String> {
     if old["rules"] == new["rules"] || new["rules"].is_null() {

@@ -40,8 +40,6 @@ pub(crate) struct Roles {
     local: HashMap<(String, String), Vec<Rule>>,
     /// By namespace; an empty one for the whole cluster.
     bindings: HashMap<String, Bound>,
-    /// Whether the stored roles have been migrated to explicit rules, which implies that no member is older than 0.1.4.
-    pub is_migrated: bool,
     pub outdated: Vec<Outdated>,
 }
 
@@ -108,7 +106,7 @@ impl RolesBuilder {
             Some(kinds) => self.cluster.resolve(kinds),
             None => (self.cluster.resolve_unmigrated(), Vec::new()),
         };
-        Roles { cluster, outdated, is_migrated: custom_kinds.is_some(), ..self.roles }
+        Roles { cluster, outdated, ..self.roles }
     }
 
     fn bind(&mut self, own_namespace: &str, binding: Binding) {

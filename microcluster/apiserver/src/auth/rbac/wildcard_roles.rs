@@ -1,4 +1,4 @@
-//! The built-in roles of 0.1.3 and earlier, which apply until the cluster has migrated its roles.
+//! The built-in roles of 0.1.3 and earlier, which apply until a converted cluster or a restored backup is migrated.
 //!
 //! Their stored rules are wildcards, whose exceptions exist only in code. Taken literally, `view` would open Secrets.
 

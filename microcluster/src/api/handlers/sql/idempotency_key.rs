@@ -8,14 +8,11 @@ use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::internal_error_mapping::of_given_sql;
 use crate::api::openapi::Describe;
-use crate::cluster::Node;
-use crate::db::{self, Database, KeyReused, Level, QueryResult, SentKey, Statement, WriteForm, WriteOptions};
+use crate::db::{self, Database, KeyReused, QueryResult, SentKey, Statement, WriteForm, WriteOptions};
 use crate::error::Error;
 
 const HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 const NAME_BYTES_MAX: usize = 255;
-const UPGRADING: &str =
-    "the cluster accepts this Idempotency-Key only after all members are upgraded; see `microctl status`";
 
 /// A unique string such as a UUID, or `CLIENT:NUMBER`: a name that a client has chosen, and the number of its write.
 pub(in crate::api) struct IdempotencyKey {
@@ -40,21 +37,12 @@ impl IdempotencyKey {
     /// Runs the SQL as one transaction, or returns the results of an earlier request with this key.
     pub async fn run(
         &self,
-        node: &Node,
         database: &Database,
         texts: Vec<Statement>,
         form: WriteForm,
     ) -> Result<Vec<QueryResult>, Error> {
         let IdempotencyKey { owner, name, number } = self;
-        if !node.users.has_sql_permissions() {
-            // An earlier attempt may have gone to a member that has already applied the upgrade.
-            database.linearize().await?;
-        }
-        let is_shared = !node.users.has_sql_permissions();
-        if is_shared && (number.is_none() || !database.has_version(Level::BOUNDED)) {
-            return Err(Error::unavailable(UPGRADING).retry_after(10));
-        }
-        let key = Some(SentKey { owner, name, number: *number, is_shared });
+        let key = Some(SentKey { owner, name, number: *number });
         let ran = database.write(texts, WriteOptions { key, ..form.into() }).await;
         ran.map_err(|error| match (error.downcast::<KeyReused>(), number) {
             (Ok(reused), _) => Error::new(StatusCode::UNPROCESSABLE_ENTITY, reused.to_string()),

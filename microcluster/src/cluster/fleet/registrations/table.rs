@@ -8,7 +8,6 @@ use rusqlite::{Connection, Row};
 use crate::cluster::fleet::labels_and_voting::{Marks, labels_json};
 use crate::cluster::fleet::tickets::{labels, time};
 use crate::cluster::members::{self, parsed};
-use crate::cluster::schema;
 use crate::db::{self, NodeId, Transaction};
 
 /// How many removed machines are remembered.
@@ -110,9 +109,6 @@ pub(in crate::cluster) fn forget_ticket(tx: &Transaction<'_>, ticket: &Name) -> 
 
 /// Gives a new member the labels and the key of the machine that has its token.
 pub(in crate::cluster) fn mark_member(tx: &Transaction<'_>, token: i64, member: NodeId) -> Result<(), db::Error> {
-    if !has_tables(tx)? {
-        return Ok(());
-    }
     let sql = "SELECT machine, labels FROM core_cluster_registrations WHERE token = ?1";
     let machines = tx.query(sql, [token], |row| Ok((parsed::<Fingerprint>(row, 0)?, labels(row, 1)?)))?;
     machines.into_iter().try_for_each(|(machine, labels)| {
@@ -122,9 +118,6 @@ pub(in crate::cluster) fn mark_member(tx: &Transaction<'_>, token: i64, member: 
 
 /// A join token is spent, so its machine is a member.
 pub(in crate::cluster) fn spent(tx: &Transaction<'_>, token: i64) -> Result<(), db::Error> {
-    if !has_tables(tx)? {
-        return Ok(());
-    }
     tx.execute("DELETE FROM core_cluster_registrations WHERE token = ?1", [token]).map(drop)
 }
 
@@ -165,11 +158,6 @@ pub(super) fn free_name(tx: &Transaction<'_>, machine: &RegistrationRecord, now:
     // The host name can be too long for an addition.
     let generated = || format!("machine-{}", &fingerprint[..48]).parse::<Name>();
     free.map_or_else(|| generated().map_err(db::Error::other), Ok)
-}
-
-/// Whether the cluster has the tables, which is not so during an upgrade from an earlier version.
-fn has_tables(tx: &Transaction<'_>) -> Result<bool, db::Error> {
-    Ok(db::level_in(tx)?.internal >= schema::fleet_version())
 }
 
 /// A token that has expired by `now` does not count.

@@ -167,7 +167,7 @@ impl Connection {
                 note_progress(progress);
             }
             let mut is_urgent = pending.is_none();
-            if pending.as_ref().is_some_and(|pending| matches!(pending.call, Call::Submit(_) | Call::Write(..))) {
+            if pending.as_ref().is_some_and(|pending| matches!(pending.call, Call::Write(..))) {
                 if let Some((count, at)) = answers.lock().take() {
                     group_commit.done(if count <= GROUP_MAX { count } else { 0 }, at);
                 }

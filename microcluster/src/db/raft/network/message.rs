@@ -58,10 +58,9 @@ pub(crate) enum Call {
     PreVote(Option<LogId>),
     /// Do you follow this vote? Sent by its leader.
     Confirm(Vote),
-    /// Put this request in order. For the leader.
+    /// Like `Write`, without deadlines. Only 0.1.5 and 0.1.6 send this, while their replica is catching up.
     Submit(Submission),
-    /// Which log index must a linearizable read have applied? For the leader. Some earlier versions send no
-    /// [`Follower`].
+    /// Which log index must a linearizable read have applied? For the leader.
     ReadIndex(Option<Follower>),
     Ping,
     /// Send the digest of your state at the log index of a mark.
@@ -70,14 +69,11 @@ pub(crate) enum Call {
     Condemn(String),
     /// Become a candidate now, because the leader hands over to you.
     Campaign,
-    /// Send your time. The first release does not know this call, so members make it only from
-    /// [`Level::STATEMENTS`](crate::db::Level::STATEMENTS) on.
+    /// Send your time.
     Clock,
-    /// Say whether your disk has room for writes. Members make this call only from
-    /// [`Level::BOUNDED`](crate::db::Level::BOUNDED) on.
+    /// Say whether your disk has room for writes.
     Space,
-    /// Like `Submit`, with the deadlines of the write. This call and the following ones are made only from
-    /// [`Level::WRITE_LOCK`](crate::db::Level::WRITE_LOCK) on.
+    /// Put this write in order. For the leader.
     Write(Submission, Terms),
     /// A call about the write lock. For the leader.
     Lock(LockCall),
@@ -85,8 +81,10 @@ pub(crate) enum Call {
     Activity,
     /// Cancel the statement or transaction with this id, if it runs there.
     Cancel(u32),
-    /// Send your [`LinkReport`]. Members make this call only from [`Level::PROBES`](crate::db::Level::PROBES) on.
+    /// Send your [`LinkReport`].
     Probe,
+    /// Do you know the [version floor](crate::db::raft::version_floor)? Versions up to 0.1.6 reply [`Reply::Failed`].
+    Floor,
 }
 
 impl Call {
@@ -110,7 +108,8 @@ impl Call {
             | Call::Space
             | Call::Activity
             | Call::Cancel(_)
-            | Call::Probe => 0,
+            | Call::Probe
+            | Call::Floor => 0,
         }
     }
 }
@@ -132,8 +131,7 @@ pub(crate) struct SnapshotStart {
     pub checksum: u32,
 }
 
-/// The start of a file for a restore, on its own connection. `size` bytes follow in frames of [`kind::CHUNK`]. Only for
-/// members that know restores.
+/// The start of a file for a restore, on its own connection. `size` bytes follow in frames of [`kind::CHUNK`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RestoreFileStart {
     /// The name of the file in the log.
@@ -201,6 +199,7 @@ pub(crate) enum Reply {
     /// Whether the member had something to cancel.
     Cancelled(bool),
     Probe(LinkReport),
+    Floor,
 }
 
 impl Reply {
@@ -236,6 +235,7 @@ pub(crate) mod kind {
     pub const ACTIVITY: u8 = 20;
     pub const CANCEL: u8 = 21;
     pub const PROBE: u8 = 22;
+    pub const FLOOR: u8 = 23;
     pub const REPLY: u8 = 128;
 }
 
@@ -306,6 +306,7 @@ impl Frame {
             kind::ACTIVITY => Call::Activity,
             kind::CANCEL => Call::Cancel(self.decode()?),
             kind::PROBE => Call::Probe,
+            kind::FLOOR => Call::Floor,
             kind::DIGEST => Call::Digest(self.decode()?),
             kind::CONDEMN => Call::Condemn(self.decode()?),
             unknown => return Err(MessageError::Kind(unknown)),
@@ -353,6 +354,7 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Activity => put_frame(buffer, kind::ACTIVITY, number, &()),
         Call::Cancel(id) => put_frame(buffer, kind::CANCEL, number, id),
         Call::Probe => put_frame(buffer, kind::PROBE, number, &()),
+        Call::Floor => put_frame(buffer, kind::FLOOR, number, &()),
         Call::Digest(index) => put_frame(buffer, kind::DIGEST, number, index),
         Call::Condemn(reason) => put_frame(buffer, kind::CONDEMN, number, reason),
     }

@@ -11,6 +11,7 @@ use openraft::CommittedLeaderId;
 
 use super::*;
 use crate::db::entry::{Body, QueryResult, RequestId, Scope, Statement};
+use crate::db::state::Level;
 
 fn entry(index: u64, sql: &str) -> Entry {
     let statement = Statement { sql: sql.to_owned(), parameters: Vec::new() };

@@ -5,7 +5,7 @@
 //! CHECK. This module therefore registers `julianday()` without it, and substitutes it for the current time in each
 //! CHECK.
 //!
-//! [`Rules::Bounded`]: super::super::authorizer::Rules::Bounded
+//! [`Rules::Bounded`]: crate::db::state::Rules::Bounded
 
 use std::borrow::Cow;
 

@@ -13,8 +13,9 @@ use std::sync::Arc;
 use super::{Collected, Executor, Stop};
 use crate::db::entry::{AccessedTables, Body, Description, Error, Permissions, QueryResult, Scope, Statement};
 use crate::db::sql::{Directive, Script, expect_one, prepare_one};
+use crate::db::state::Rules;
 use crate::db::state::apply::RESET;
-use crate::db::state::authorizer::{Mode, Rules};
+use crate::db::state::authorizer::Mode;
 use crate::db::state::determinism::Hazard;
 use crate::db::state::operation::{self, Stopped};
 

@@ -4,7 +4,7 @@ use rusqlite::ErrorCode;
 
 use super::{Executor, MachineError};
 use crate::db::entry::{Error, Failure, is_corruption};
-use crate::db::state::authorizer::Rules;
+use crate::db::state::Rules;
 use crate::db::state::operation;
 
 /// The longest message of a failure.

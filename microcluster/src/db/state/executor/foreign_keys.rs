@@ -11,7 +11,7 @@ use rusqlite::{Connection, ErrorCode, OptionalExtension, Statement};
 use super::{Executor, Stop, cut};
 use crate::db::entry::Failure;
 use crate::db::sql::identifier;
-use crate::db::state::authorizer::Rules;
+use crate::db::state::Rules;
 
 /// Stands for a table whose foreign keys SQLite cannot check, because they match no unique index.
 const MISMATCH: &str = "mismatch";

@@ -1,5 +1,5 @@
 //! The progress handler of a writing connection. It interrupts a stopped operation, and enforces the
-//! [step limits](crate::db::state::step_limits) on entries that have them.
+//! [step limits](crate::db::state::replay::step_limits) on entries that have them.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::{Executor, Stop};
 use crate::db::entry::VALUE_BYTES_MAX;
 use crate::db::state::authorizer::Guard;
 use crate::db::state::operation;
-use crate::db::state::step_limits::Work;
+use crate::db::state::replay::step_limits::Work;
 
 /// SQLite calls the progress handler after this many steps of a statement.
 const STEPS_PER_CHECK: u16 = 1_000;

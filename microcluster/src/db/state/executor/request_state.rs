@@ -12,7 +12,7 @@ use super::virtual_tables::VirtualTable;
 use super::{Executor, Stop};
 use crate::db::entry::{AccessedTables, Body, Failure, Scope};
 use crate::db::sql::Directive;
-use crate::db::state::authorizer::Rules;
+use crate::db::state::Rules;
 use crate::db::state::statement_cache::status;
 
 #[derive(Debug, Default)]

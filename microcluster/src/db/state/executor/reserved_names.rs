@@ -5,7 +5,8 @@ use rusqlite::{Connection, OptionalExtension};
 
 use super::{Executor, Stop};
 use crate::db::entry::Scope;
-use crate::db::state::authorizer::{BOOKKEEPING_PREFIX, CLUSTER_PREFIX, CLUSTER_TABLES, CORE_PREFIX, Rules};
+use crate::db::state::Rules;
+use crate::db::state::authorizer::{BOOKKEEPING_PREFIX, CLUSTER_PREFIX, CLUSTER_TABLES, CORE_PREFIX};
 
 impl Executor {
     /// Checks the schema that a request has changed. SQLite does not ask the authorizer about the new name of a table

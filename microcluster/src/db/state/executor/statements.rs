@@ -10,7 +10,8 @@ use super::virtual_tables::schema_row;
 use super::{Collected, Executor, Stop, time_zones};
 use crate::db::entry::{Body, Failure, QueryResult, RESULT_BYTES_MAX, Request, Scope, Statement, Value};
 use crate::db::sql::{Script, begins_with, lacks_statement, names_last_write, prepare_one, tokens};
-use crate::db::state::authorizer::{NO_LAST_WRITE, Rules};
+use crate::db::state::Rules;
+use crate::db::state::authorizer::NO_LAST_WRITE;
 use crate::db::state::operation::{self, interrupted};
 
 /// The result of a statement that does nothing.

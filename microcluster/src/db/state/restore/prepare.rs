@@ -12,7 +12,7 @@ use super::kept_cluster_tables::{drop_reserved, is_reserved};
 use super::{go_daemon, integrity, warnings};
 use crate::db::entry::{Statement, Value, is_corruption};
 use crate::db::sql::identifier;
-use crate::db::state::authorizer::Rules;
+use crate::db::state::Rules;
 use crate::db::state::determinism::allow_list::TABLE_MODULES;
 use crate::db::state::determinism::mend_checks;
 use crate::db::state::dump::{columns, rowid_name};

@@ -5,7 +5,8 @@ use rusqlite::Connection;
 use super::connection::{Kind, Table, outcome};
 use crate::db::entry::Scope;
 use crate::db::sql::identifier;
-use crate::db::state::authorizer::{Guard, Mode, Rules};
+use crate::db::state::Rules;
+use crate::db::state::authorizer::{Guard, Mode};
 use crate::db::state::dump::columns;
 use crate::db::state::executor::time_zones::names_time_zone;
 

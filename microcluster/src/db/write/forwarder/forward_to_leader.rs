@@ -12,6 +12,7 @@ use super::Forwarder;
 use crate::db::entry::{Error, LockCall, LockReply, NodeId, Peer, Submission, SubmitError, Terms, WriteResponse};
 use crate::db::raft::{
     AtAddress, Attempt, Call, CallError, CallSlot, LeaderCall, NoResponse, Reply, Route, Status, call_leader,
+    version_floor,
 };
 
 /// The queue of the leader, or of the connection to it, is full or too slow.
@@ -92,7 +93,9 @@ impl Forwarder {
         })
     }
 
+    /// Sends a write, or a call about the write lock.
     async fn call(&self, leader: NodeId, peer: &Peer, is_sent: &AtomicBool, call: Call) -> Result<Reply, CallError> {
+        version_floor::check_leader(&self.shared, &self.peers, leader, peer).await?;
         let slot = self.slot(leader, peer, Route::of(call.size())).await?;
         is_sent.store(true, Ordering::Relaxed);
         slot.call(call).await
@@ -260,10 +263,10 @@ pub(super) trait LeaderRequest {
     fn answer(leader: &Leader, reply: Reply) -> Option<Result<Self::Response, SubmitError>>;
 }
 
-/// A plain write. It has no `terms` while some members do not know the write lock.
+/// A plain write.
 pub(super) struct Submitting {
     pub submission: Submission,
-    pub terms: Option<Terms>,
+    pub terms: Terms,
 }
 
 impl LeaderRequest for Submitting {
@@ -274,12 +277,12 @@ impl LeaderRequest for Submitting {
     }
 
     fn is_unexecuted(&self) -> bool {
-        self.terms.is_some()
+        true
     }
 
     fn patience(&self) -> Duration {
         // The leader runs some writes a second time when it applies them.
-        self.terms.as_ref().map_or(Duration::ZERO, |terms| terms.queue + terms.execution * 2)
+        self.terms.queue + self.terms.execution * 2
     }
 
     fn again(&mut self) {
@@ -287,7 +290,7 @@ impl LeaderRequest for Submitting {
     }
 
     async fn here(&self, forwarder: &Forwarder) -> Reply {
-        Reply::Submit(forwarder.sequencer.submit(self.submission.clone(), self.terms.clone()).await)
+        Reply::Submit(forwarder.sequencer.submit(self.submission.clone(), Some(self.terms.clone())).await)
     }
 
     async fn there(
@@ -297,10 +300,7 @@ impl LeaderRequest for Submitting {
         peer: &Peer,
         is_sent: &AtomicBool,
     ) -> Result<Reply, CallError> {
-        let call = match self.terms.clone() {
-            Some(terms) => Call::Write(self.submission.clone(), terms),
-            None => Call::Submit(self.submission.clone()),
-        };
+        let call = Call::Write(self.submission.clone(), self.terms.clone());
         forwarder.call(leader, peer, is_sent, call).await
     }
 

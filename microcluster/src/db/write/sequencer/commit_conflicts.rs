@@ -39,7 +39,7 @@ impl Sequencer {
     async fn decide(&self, requests: Vec<Request>) -> Result<Outcomes, SubmitError> {
         let decide = |request| {
             let request = Request { body: Body::Rejected(Failure::Conflict), ..request };
-            self.submit(Submission { request, seen: None, resent: true }, None)
+            self.submit(Submission { resent: true, ..Submission::new(request) }, None)
         };
         outcomes(requests.into_iter().map(decide)).await
     }

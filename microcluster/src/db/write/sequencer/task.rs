@@ -12,8 +12,7 @@ use super::lock_queue::{BATCH_REQUESTS_MAX, Group, Lease, Member, Turn, Write};
 use super::{NOT_LEADER, Sequencer};
 use crate::db::entry::{Batch, Body, Command, Execution, Failure, Grant, Request, RequestId, SubmitError};
 use crate::db::raft::{GroupCommit, Status};
-use crate::db::state::{Candidate, Level, ResponseSender, Writer};
-use crate::db::write::legacy_optimistic::History;
+use crate::db::state::{Candidate, ResponseSender, Writer};
 use crate::error::chain;
 
 /// How often the deadlines of the queue and the lease are checked during a turn.
@@ -27,7 +26,6 @@ pub(super) struct SequencerTask {
     group_commit: GroupCommit,
     /// The term in which this member is known to have applied every request in its log.
     settled_term: Option<u64>,
-    history: History,
 }
 
 /// What the sequencer waits for.
@@ -44,8 +42,8 @@ impl SequencerTask {
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let status = sequencer.consensus.status_watch.clone();
-        let (group_commit, history) = (GroupCommit::new(), History::default());
-        SequencerTask { sequencer, writer, status, checks, group_commit, settled_term: None, history }
+        let group_commit = GroupCommit::new();
+        SequencerTask { sequencer, writer, status, checks, group_commit, settled_term: None }
     }
 
     pub async fn run(mut self) {
@@ -86,7 +84,7 @@ impl SequencerTask {
             let (term, last_index) = self.wait(Awaiting::Raft, consensus.term_and_last_index()).await??;
             let caught_up = async { applied.wait_for(|applied| *applied >= last_index).await.is_ok() };
             self.wait(Awaiting::Raft, caught_up).await?.then_some(())?;
-            (self.settled_term, self.history) = (Some(term), History::after(last_index));
+            self.settled_term = Some(term);
         }
         self.settled_term
     }
@@ -115,7 +113,7 @@ impl SequencerTask {
         };
         let callers = ids(&requests).into_iter().zip(answers);
         let command = Batch { requests }.encode_executed(Execution { is_group: true, is_isolated });
-        self.replicate(encoded(command)?, callers).await.map(drop)
+        self.replicate(encoded(command)?, callers).await
     }
 
     /// Makes one entry of the waiting plain writes.
@@ -125,15 +123,15 @@ impl SequencerTask {
         let mut writes = queue.take_writes();
         let Some(first) = writes.front() else { return Some(()) };
         let (count, is_sql) = (writes.len(), !first.submission.request.body.is_alone());
-        for Write { submission, .. } in writes.iter_mut().filter(|write| write.submission.seen.is_none()) {
+        for Write { submission, .. } in &mut writes {
             (submission.request.time_ms, submission.request.seed) =
                 (self.sequencer.shared.clock.now_ms(), rand::random());
         }
         self.group_commit.sent();
-        if is_sql && self.sequencer.shared.has_version(Level::WRITE_LOCK) {
+        if is_sql {
             self.execute_and_log(term, writes).await?;
         } else {
-            self.log_unexecuted(term, writes).await?;
+            self.log_alone(writes).await?;
         }
         // After a full batch, more requests are ready, so the next one need not wait.
         let expected = if count < BATCH_REQUESTS_MAX { count + queue.waiting_writes() } else { 0 };
@@ -143,12 +141,8 @@ impl SequencerTask {
 
     async fn execute_and_log(&mut self, term: u64, mut writes: VecDeque<Write>) -> Option<()> {
         let candidates = writes.iter_mut().map(|Write { submission, terms, .. }| {
-            // A transaction that ran without the lock, just before the upgrade finished, runs again with it.
             let body = std::mem::replace(&mut submission.request.body, Body::Rejected(Failure::Conflict));
-            let mut request = submission.request.clone();
-            if submission.seen.is_none() {
-                request.body = body;
-            }
+            let request = Request { body, ..submission.request };
             Candidate { request, client: std::mem::take(&mut terms.client), timeout: terms.execution }
         });
         let (writer, leader) = (Arc::clone(&self.writer), (term, self.sequencer.consensus.node_id));
@@ -168,45 +162,24 @@ impl SequencerTask {
         }
         self.sequencer.queue.put_back(later);
         // The permits stay in `writes` until the entry is applied.
-        self.replicate(command, writes.iter_mut().filter_map(Write::take_caller)).await.map(drop)
+        self.replicate(command, writes.iter_mut().filter_map(Write::take_caller)).await
     }
 
-    /// Logs a mark or a restore, or the writes of a cluster whose members do not all know the write lock.
-    async fn log_unexecuted(&mut self, term: u64, mut writes: VecDeque<Write>) -> Option<()> {
-        let (mut requests, mut callers) = (Vec::new(), Vec::new());
-        for write in &mut writes {
-            let Some((id, response)) = write.take_caller() else { continue };
-            let mut request = write.submission.request.clone();
-            if let Some(seen) = &write.submission.seen {
-                let is_valid = self.history.admits(&self.sequencer.shared.readers, seen, &requests);
-                if !is_valid && !write.submission.resent {
-                    drop(response.send(Err(SubmitError::Conflict)));
-                    continue;
-                }
-                // A retry may conflict with its own first copy. No leader has term 0, so it gets the first outcome if
-                // there is one, and otherwise a conflict is recorded.
-                request.only_in_term = Some(if is_valid { term } else { 0 });
-            }
-            requests.push(request);
-            callers.push((id, response));
-        }
-        if !requests.is_empty() {
-            let batch = Batch { requests };
-            let index = self.replicate(encoded(batch.encode())?, callers).await?;
-            self.history.note(index, batch.requests);
-        }
-        Some(())
+    /// Logs a mark or a restore. It has no SQL that could run first.
+    async fn log_alone(&mut self, mut writes: VecDeque<Write>) -> Option<()> {
+        let requests = writes.iter().map(|write| write.submission.request.clone()).collect();
+        self.replicate(encoded(Batch { requests }.encode())?, writes.iter_mut().filter_map(Write::take_caller)).await
     }
 
-    /// Proposes an entry, and returns its index once it is applied. The writer thread answers the callers.
+    /// Proposes an entry, and returns once it is applied. The writer thread answers the callers.
     async fn replicate(
         &mut self,
         command: Command,
         callers: impl IntoIterator<Item = (RequestId, ResponseSender)>,
-    ) -> Option<u64> {
+    ) -> Option<()> {
         self.sequencer.shared.waiters.register(callers);
         let applied = self.sequencer.consensus.propose(command).await?;
-        self.wait(Awaiting::Raft, applied).await?
+        self.wait(Awaiting::Raft, applied).await?.map(drop)
     }
 
     /// Waits for `work`, and meanwhile enforces the deadlines of the lease and the queue.

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::db::entry::{Error, Permissions, Scope};
 use crate::db::state::operation::{Operation, attempt, explain};
-use crate::db::state::{Analysis, Executor, Level, Shared, read_applied_index, rules};
+use crate::db::state::{Analysis, Executor, Rules, Shared, read_applied_index};
 
 /// How many idle connections are kept.
 const IDLE_MAX: usize = 8;
@@ -48,8 +48,6 @@ impl Session {
         let operation = Operation::unlimited().charged_to(&shared.quotas, None);
         let opened = operation.enter(|| {
             let mut connection: Connection = shared.readers.connect(|path| attempt(|| connections.take(path)))?;
-            // Members that do not know the write lock apply the writes with step limits.
-            connection.executor.limit_steps(!shared.has_version(Level::WRITE_LOCK));
             let index = attempt(|| connection.begin(begin))?;
             *slot = Some(connection);
             rusqlite::Result::Ok(index)
@@ -81,6 +79,7 @@ impl Connections {
         }
         drop(idle);
         let executor = Executor::open_for_transactions(path)?;
+        executor.limit_steps(false);
         let path = path.to_owned();
         Ok(Connection { executor, path, scope: Scope::User, analyses: HashMap::new(), schema: None, is_spent: false })
     }
@@ -94,7 +93,7 @@ impl Connection {
         let schema = self.executor.engine_query_row("PRAGMA schema_version", (), |row| row.get(0))?;
         if self.schema.replace(schema) != Some(schema) {
             // The rules change only with the schema.
-            self.executor.set_rules(rules(engine)?)?;
+            self.executor.set_rules(Rules::of(engine)?)?;
             self.analyses.clear();
         }
         Ok(index)

@@ -15,9 +15,9 @@ use parking_lot::Mutex;
 
 use super::connection::Session;
 use super::queue::Job;
-use super::run::{self, Access};
+use super::run;
 use super::{Returned, Transactions};
-use crate::db::entry::{Error, Seen};
+use crate::db::entry::Error;
 use crate::db::state::Preemptible;
 use crate::db::state::activity::{Kind, Listing};
 use crate::db::state::operation::{Operation, Stopped};
@@ -40,7 +40,6 @@ thread_local! {
 
 pub(super) struct Group {
     transactions: Arc<Transactions>,
-    access: Access,
     session: Session,
     state: Mutex<State>,
 }
@@ -66,24 +65,19 @@ pub(super) struct Ran {
     /// `None` if the transaction only read, or failed.
     pub writes: Option<Recorded>,
     pub is_isolated: bool,
-    /// Set for [`Access::Unlocked`].
-    pub seen: Option<Seen>,
 }
 
 impl Group {
-    pub fn new(transactions: &Arc<Transactions>, access: Access) -> Arc<Group> {
+    pub fn new(transactions: &Arc<Transactions>) -> Arc<Group> {
         let transactions = Arc::clone(transactions);
-        Arc::new(Group { transactions, access, session: Session::default(), state: Mutex::default() })
+        Arc::new(Group { transactions, session: Session::default(), state: Mutex::default() })
     }
 
-    /// Runs the jobs that are `eligible`. Returns those that finished, and one that has to run again.
+    /// Runs the waiting jobs. Returns those that finished, and one that has to run again.
     ///
     /// A closure that is stopped may never return. Its thread is then abandoned, and the next user of the state file
     /// rolls its transaction back.
-    pub async fn run(
-        self: &Arc<Self>,
-        eligible: impl Fn(&Job) -> bool + Send + 'static,
-    ) -> (Vec<Finished>, Option<Job>) {
+    pub async fn run(self: &Arc<Self>) -> (Vec<Finished>, Option<Job>) {
         struct Close<'a>(&'a Group);
         impl Drop for Close<'_> {
             fn drop(&mut self) {
@@ -92,7 +86,7 @@ impl Group {
         }
         let _close = Close(self);
         let group = Arc::clone(self);
-        let mut thread = std::pin::pin!(tasks::caught(move || group.run_jobs(eligible)));
+        let mut thread = std::pin::pin!(tasks::caught(move || group.run_jobs()));
         while tokio::time::timeout(CHECK_INTERVAL, &mut thread).await.is_err() {
             let state = self.state.lock();
             let Some((job, listing)) = &state.current else { continue };
@@ -122,15 +116,14 @@ impl Group {
         }
     }
 
-    fn run_jobs(self: &Arc<Self>, eligible: impl Fn(&Job) -> bool) {
+    fn run_jobs(self: &Arc<Self>) {
         let Transactions { shared, connections, queue, .. } = &*self.transactions;
         let Some(_entered) = shared.gate.enter_as_transaction(Arc::clone(self) as _, FILE_TIMEOUT) else { return };
         // Dropped first, so that SQLite's lock is free before the next holder enters.
         let _thread = Thread::enter(self);
-        let index = match self.session.open(connections, shared, "BEGIN IMMEDIATE") {
-            Ok(index) => index,
-            Err(error) => return queue.pop(eligible).map_or((), |job| job.finish(Err(error))),
-        };
+        if let Err(error) = self.session.open(connections, shared, "BEGIN IMMEDIATE") {
+            return queue.pop(|_| true).map_or((), |job| job.finish(Err(error)));
+        }
         let (started, mut bytes) = (Instant::now(), 0);
         loop {
             let mut state = self.state.lock();
@@ -138,16 +131,16 @@ impl Group {
             if state.is_closed || state.finished.len() >= TRANSACTIONS_MAX {
                 return;
             }
-            let Some(job) = queue.pop(|job| eligible(job) && (is_first || !job.is_interactive)) else { return };
+            let Some(job) = queue.pop(|job| is_first || !job.is_interactive) else { return };
             let (body, caller) = (Arc::clone(&job.body), job.caller.clone());
-            let is_alone = job.is_interactive || self.access == Access::Unlocked;
+            let is_alone = job.is_interactive;
             let operation = Operation::new(caller.timeouts.execution).charged_to(&shared.quotas, job.account);
             let listing = shared.activity.start(Kind::Transaction, job.client.clone(), operation);
             let operation = Arc::clone(&listing.operation);
             state.current = Some((job, listing));
             drop(state);
 
-            let (ran, is_reusable) = self.run_job(&body, &caller, &operation, index);
+            let (ran, is_reusable) = self.run_job(&body, &caller, &operation);
             bytes += ran.writes.as_ref().map_or(0, |writes| writes.body.size());
             let mut state = self.state.lock();
             // The job is gone if this thread was abandoned.

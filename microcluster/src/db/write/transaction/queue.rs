@@ -145,15 +145,14 @@ impl Queue {
         eligible(jobs.waiting.front()?).then(|| jobs.waiting.pop_front())?
     }
 
-    /// Queues jobs again whose run was definitely not committed, at the front or at the back.
-    pub fn repeat(&self, repeated: Vec<Job>, at_front: bool) {
+    /// Queues jobs again whose run was definitely not committed, at the front.
+    pub fn repeat(&self, repeated: Vec<Job>) {
         let mut jobs = self.jobs.lock();
         for job in repeated.into_iter().rev() {
             match job {
                 job if job.is_interactive => job.finish(Err(lock_lost())),
                 job if job.deadline() <= Instant::now() => job.finish(Err(BUSY)),
-                job if at_front => jobs.waiting.push_front(job),
-                job => jobs.waiting.push_back(job),
+                job => jobs.waiting.push_front(job),
             }
         }
     }

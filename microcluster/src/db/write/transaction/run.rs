@@ -6,9 +6,7 @@ use std::sync::Arc;
 use super::connection::{Connection, Session, note_corruption};
 use super::rows::Rows;
 use super::savepoint::Mark;
-use crate::db::entry::{
-    AccessedTables, Body, Error, Permissions, QueryResult, REQUEST_BYTES_MAX, Scope, Statement, Value,
-};
+use crate::db::entry::{Body, Error, Permissions, QueryResult, REQUEST_BYTES_MAX, Scope, Statement, Value};
 use crate::db::sql::{Script, TransactionControl, Verb, tokens};
 use crate::db::state::determinism::Hazard;
 use crate::db::state::operation::{Operation, Stopped, allocated_bytes};
@@ -25,9 +23,6 @@ pub(super) enum Access {
     ReadOnly,
     /// The member holds the write lock.
     Locked,
-    /// It writes optimistically, and records the tables that it uses: see
-    /// [`legacy_optimistic`](crate::db::write::legacy_optimistic).
-    Unlocked,
 }
 
 pub(super) struct Run<'a> {
@@ -44,7 +39,6 @@ pub(super) struct Run<'a> {
     pub savepoints: RefCell<Vec<Mark>>,
     /// Counts the savepoints, so that each has its own id.
     pub savepoints_made: Cell<u64>,
-    pub touched: RefCell<AccessedTables>,
     pub last_insert_rowid: Cell<i64>,
     /// Whether one of the writes calls `last_insert_rowid()` or `changes()`.
     asks_for_connection_state: Cell<bool>,
@@ -72,7 +66,6 @@ impl<'a> Run<'a> {
             writes_bytes: Cell::default(),
             savepoints: RefCell::default(),
             savepoints_made: Cell::default(),
-            touched: RefCell::default(),
             last_insert_rowid: Cell::default(),
             asks_for_connection_state: Cell::default(),
             is_isolated: Cell::default(),
@@ -137,11 +130,7 @@ impl<'a> Run<'a> {
     /// Compiles a statement.
     pub fn analyze(&self, sql: &str) -> Result<Arc<Analysis>, Error> {
         self.operation.note_statement(sql);
-        let analysis = self.with(|connection| connection.analyze(sql))?;
-        if self.access == Access::Unlocked {
-            self.touched.borrow_mut().add(&analysis.touched);
-        }
-        Ok(analysis)
+        self.with(|connection| connection.analyze(sql))
     }
 
     /// Runs a statement that only reads.

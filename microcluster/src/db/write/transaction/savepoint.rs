@@ -8,7 +8,7 @@ use super::run::Run;
 use crate::db::entry::Error;
 use crate::db::sql::TransactionControl;
 use crate::db::state::ConnectionState;
-use crate::db::state::authorizer::Rules;
+use crate::db::state::Rules;
 
 /// A nested transaction, from [`Transaction::savepoint`]. Dropping it rolls back the statements since it started.
 ///

@@ -8,10 +8,9 @@ use tokio::time::Instant;
 use super::Transactions;
 use super::group::{Finished, Group, Ran};
 use super::queue::Job;
-use super::run::Access;
 use crate::db::entry::{Error, Failure, Outcome, Scope};
+use crate::db::state::DiskSpace;
 use crate::db::state::operation::Stopped;
-use crate::db::state::{DiskSpace, Level};
 use crate::db::write::disk_reserve::may_use_reserve;
 use crate::db::write::forwarder::{BUSY, Lock};
 
@@ -19,7 +18,7 @@ use crate::db::write::forwarder::{BUSY, Lock};
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many renewals fit into the time of a lease.
 const RENEWALS_PER_LEASE: u32 = 5;
-/// How long to wait before the next attempt if the leader's queue was full, or the last transaction had a conflict.
+/// How long to wait before the next attempt if the leader's queue was full, or no leader has granted the lock.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 impl Transactions {
@@ -28,12 +27,7 @@ impl Transactions {
         let mut served_at = Instant::now();
         loop {
             let (oldest, latest_deadline) = self.queue.wait().await;
-            let started = Instant::now();
-            let served = match self.shared.has_version(Level::WRITE_LOCK) {
-                true => self.take_turn(oldest.max(served_at) + timeout, latest_deadline - started).await,
-                false => self.run_unlocked(started).await,
-            };
-            match served {
+            match self.take_turn(oldest.max(served_at) + timeout, latest_deadline - Instant::now()).await {
                 Ok(()) => served_at = Instant::now(),
                 // Each job gives up at its own deadline.
                 Err(Error::Busy { .. }) => {
@@ -55,7 +49,7 @@ impl Transactions {
         // Until then, the leader's log index may mean another entry here.
         self.forwarder.compared().await?;
         let lock = self.forwarder.lock(deadline, queue_timeout).await?;
-        let group = Group::new(self, Access::Locked);
+        let group = Group::new(self);
         let is_behind = tokio::select! {
             biased;
             is_behind = self.use_lock(&lock, &group) => is_behind,
@@ -75,8 +69,8 @@ impl Transactions {
             return true;
         }
         let started = Instant::now();
-        let (mut finished, interrupted) = group.run(|_| true).await;
-        self.queue.repeat(interrupted.into_iter().collect(), true);
+        let (mut finished, interrupted) = group.run().await;
+        self.queue.repeat(interrupted.into_iter().collect());
         // A rollback of `begin()` waits for nothing.
         let is_rollback =
             |last: &mut Finished| last.job.is_interactive && last.ran.writes.is_none() && !last.ran.is_ok();
@@ -151,37 +145,7 @@ impl Transactions {
                 }
             }
         }
-        self.queue.repeat(repeated, true);
-    }
-
-    /// Runs one job that was queued before `started`, in a cluster without the write lock.
-    async fn run_unlocked(self: &Arc<Self>, started: Instant) -> Result<(), Error> {
-        // A result without writes is then up to date.
-        let index = self.catch_up().await?;
-        let (mut finished, interrupted) =
-            Group::new(self, Access::Unlocked).run(move |job| job.queued_at <= started).await;
-        self.queue.repeat(interrupted.into_iter().collect(), false);
-        let Some(mut last) = finished.pop() else { return Ok(()) };
-        let Some((writes, seen)) = last.ran.writes.take().zip(last.ran.seen.take()) else {
-            last.deliver();
-            return Ok(());
-        };
-        let mut in_flight = InFlight { jobs: vec![last], since: Instant::now() };
-        let submitted = self.forwarder.submit_unlocked(writes, seen).await;
-        let Some(last) = in_flight.jobs.pop() else { return Ok(()) };
-        match submitted {
-            // The results were too large to keep, and are not needed here.
-            Ok(()) | Err(Error::ResultLost) => last.deliver(),
-            Err(Error::Conflict { .. }) => {
-                self.queue.repeat(vec![last.job], false);
-                self.has_applied(index + 1, RETRY_DELAY).await;
-            }
-            Err(error) => {
-                let error = last.job.caller.explain(error);
-                last.job.finish(Err(error));
-            }
-        }
-        Ok(())
+        self.queue.repeat(repeated);
     }
 }
 

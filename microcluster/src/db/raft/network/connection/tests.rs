@@ -107,7 +107,7 @@ fn submit(script: String) -> Call {
     let id = RequestId { origin: 1, sequence: 1 };
     let (scope, body) = (Scope::User, Body::Script(script));
     let request = Request { id, answered_below: 0, time_ms: 0, seed: 0, only_in_term: None, scope, body };
-    Call::Submit(Submission { request, seen: None, resent: false })
+    Call::Submit(Submission::new(request))
 }
 
 /// The first write of callers that ask again, one after the other, after a leader has answered them together.

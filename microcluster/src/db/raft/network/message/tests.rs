@@ -10,7 +10,7 @@ use tokio_util::codec::Decoder;
 
 use super::*;
 use crate::db::entry::{
-    AccessedTables, Body, Command, Entry, Outcome, QueryResult, Request, RequestId, Scope, Seen, Statement, Value,
+    AccessedTables, Body, Command, Entry, Outcome, QueryResult, Request, RequestId, Scope, Statement, Value,
 };
 use crate::fuzz::{almost, cases};
 
@@ -77,9 +77,9 @@ fn call() -> impl Strategy<Value = Call> {
     let tables = || proptest::collection::btree_set("[a-z]{0,6}", 0..3);
     let touched = (tables(), tables(), any::<bool>());
     let touched = touched.prop_map(|(reads, writes, schema)| AccessedTables { reads, writes, schema });
-    let seen = (any::<u64>(), touched).prop_map(|(index, touched)| Seen { index, touched });
-    let submit = (request(), option(seen), any::<bool>())
-        .prop_map(|(request, seen, resent)| Call::Submit(Submission { request, seen, resent }));
+
+    let submit = (request(), option((any::<u64>(), touched)), any::<bool>())
+        .prop_map(|(request, unlocked, resent)| Call::Submit(Submission { request, unlocked, resent }));
     prop_oneof![
         append,
         (vote(), option(log_id())).prop_map(|(vote, last)| Call::Vote(VoteRequest::new(vote, last))),
@@ -88,6 +88,7 @@ fn call() -> impl Strategy<Value = Call> {
         Just(()).prop_map(|()| Call::Ping),
         Just(()).prop_map(|()| Call::Campaign),
         Just(()).prop_map(|()| Call::Clock),
+        Just(()).prop_map(|()| Call::Floor),
         Just(()).prop_map(|()| Call::Space),
         Just(()).prop_map(|()| Call::Activity),
         any::<u32>().prop_map(Call::Cancel),

@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use super::{Group, Ran};
 use crate::db::state::operation::Operation;
+use crate::db::write::Caller;
 use crate::db::write::forwarder::Recorded;
 use crate::db::write::transaction::run::{Access, Run};
 use crate::db::write::transaction::{Body, Transaction, Transactions};
-use crate::db::write::{Caller, legacy_optimistic};
 
 impl Group {
     /// Runs one transaction in a savepoint. Also returns whether another may follow on the same connection.
-    pub(super) fn run_job(&self, body: &Body, caller: &Caller, operation: &Arc<Operation>, index: u64) -> (Ran, bool) {
+    pub(super) fn run_job(&self, body: &Body, caller: &Caller, operation: &Arc<Operation>) -> (Ran, bool) {
         let Transactions { shared, forwarder, .. } = &*self.transactions;
-        let failed = |error| Ran { result: Err(error), writes: None, is_isolated: false, seen: None };
+        let failed = |error| Ran { result: Err(error), writes: None, is_isolated: false };
         let started =
-            Run::start(&self.session, shared, operation, caller.scope, caller.permissions.clone(), self.access)
+            Run::start(&self.session, shared, operation, caller.scope, caller.permissions.clone(), Access::Locked)
                 .and_then(|run| {
                     run.with(|connection| Ok(connection.executor.engine_execute("SAVEPOINT job", ())?)).map(|_| run)
                 });
@@ -30,16 +30,11 @@ impl Group {
                 connection.executor.finish_closure()?;
                 let writes = run.take_writes().map(|writes| Recorded { body: caller.guard(writes.body), ..writes });
                 writes.as_ref().map(|writes| forwarder.check(writes.scope, &writes.body)).transpose()?;
-                let is_unlocked = self.access == Access::Unlocked;
-                Ok((
-                    writes,
-                    is_unlocked
-                        .then(|| legacy_optimistic::seen(connection.executor.engine(), index, run.touched.take())),
-                ))
+                Ok(writes)
             });
-            checked.map_or_else(failed, |(writes, seen)| Ran { result: Ok(returned), writes, is_isolated: false, seen })
+            checked.map_or_else(failed, |writes| Ran { result: Ok(returned), writes, is_isolated: false })
         } else {
-            Ran { result: Ok(returned), writes: None, is_isolated: false, seen: None }
+            Ran { result: Ok(returned), writes: None, is_isolated: false }
         };
         ran.is_isolated = ran.writes.is_some() && run.is_isolated.get();
         let is_reusable = run.with(|connection| {

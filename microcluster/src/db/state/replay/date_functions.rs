@@ -1,7 +1,7 @@
 //! Replacements for SQLite's date functions in clusters below [`Rules::Bounded`]. Their results must never change,
-//! because members of earlier versions apply the same log.
+//! because the entries of that time are replayed with them.
 //!
-//! [`Rules::Bounded`]: super::super::authorizer::Rules::Bounded
+//! [`Rules::Bounded`]: crate::db::state::Rules::Bounded
 
 use std::cell::OnceCell;
 use std::path::Path;
@@ -12,8 +12,8 @@ use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Error, ErrorCode, OpenFlags, Result};
 
-use super::{Environment, bound_values, is_local};
 use crate::db::entry::Borrowed;
+use crate::db::state::determinism::{Environment, bound_values, is_local};
 
 /// Not marked deterministic, so that no index or generated column can depend on the time.
 const CHANGING: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_INNOCUOUS);
@@ -39,7 +39,7 @@ const FUNCTIONS: [(&str, i32, &str, usize); 11] = [
 const YEAR_10000_MS: i64 = 253_402_300_800_000;
 
 /// Replaces all date functions of `connection`.
-pub(super) fn install(connection: &Connection, environment: &Arc<Environment>) -> Result<()> {
+pub(crate) fn install(connection: &Connection, environment: &Arc<Environment>) -> Result<()> {
     // SQLite's own date functions compute the results on a separate connection, with 'now' replaced.
     let calendar = Connection::open_in_memory()?;
     bound_values(&calendar)?;
@@ -58,7 +58,7 @@ pub(super) fn install(connection: &Connection, environment: &Arc<Environment>) -
 /// functions in an index or a generated column. Only a restore of an earlier version can have brought such a schema
 /// into a cluster below [`Rules::Bounded`], and no member of that version can read it. So all members agree on this.
 ///
-/// [`Rules::Bounded`]: super::super::authorizer::Rules::Bounded
+/// [`Rules::Bounded`]: crate::db::state::Rules::Bounded
 pub(crate) fn can_read_schema(path: &Path) -> Result<bool> {
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let other = Connection::open_with_flags(path, flags)?;
