@@ -29,7 +29,7 @@ impl TestCluster {
                 None => daemon.bootstrap().await,
                 Some(first) => {
                     let token = first.token(daemon.name()).await;
-                    daemon.join(&token).await.unwrap_or_else(|e| panic!("{} cannot join: {e}", daemon.name()));
+                    daemon.join_retrying(&token).await;
                 }
             }
             cluster.members.push(daemon);
@@ -53,7 +53,7 @@ impl TestCluster {
         let mut daemon = Daemon::start(name).await;
         self.members[0].watchdog.iter().for_each(|watchdog| daemon.watch(watchdog));
         let token = self.members[0].token(daemon.name()).await;
-        daemon.join(&token).await.expect("the join");
+        daemon.join_retrying(&token).await;
         self.members.push(daemon);
         &self.members[self.members.len() - 1]
     }

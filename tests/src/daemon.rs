@@ -15,6 +15,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::binaries::binary;
+use crate::retry::{is_rejected_for_now, is_transient, retried};
 use crate::status_invariant::{Process, Watchdog};
 use crate::{DEADLINE, Network, address_free, eventually};
 
@@ -382,6 +383,17 @@ impl Daemon {
             .await
     }
 
+    /// Like [`Daemon::join`], but retries after a rejection or a timeout, unless the join has completed meanwhile.
+    pub(crate) async fn join_retrying(&self, token: &Secret) {
+        let mut result = self.join(token).await;
+        if result.as_ref().is_err_and(is_transient) {
+            let join = || async { if self.members().await.is_ok() { Ok(()) } else { self.join(token).await } };
+            // The daemon rejects a second join in several ways while the first one continues.
+            result = retried(|_| true, join).await;
+        }
+        result.unwrap_or_else(|e| panic!("{} cannot join: {e}", self.name));
+    }
+
     /// Removes a member through this daemon. Retries on every error, because the leader may change
     /// or a member may answer late.
     pub async fn remove(&self, name: &Name) {
@@ -399,12 +411,29 @@ impl Daemon {
     /// Issues a join token for a name.
     pub async fn token(&self, name: &Name) -> Secret {
         let request = TokenRequest { name: name.clone(), expire_after: None };
-        self.client().add_token(&request).await.expect("a token")
+        let client = self.client().timeout(DEADLINE);
+        let replace = || async {
+            match client.revoke_token(name).await {
+                Ok(()) | Err(Error::Status { code: 404, .. }) => client.add_token(&request).await,
+                Err(e) => Err(e),
+            }
+        };
+        match client.add_token(&request).await {
+            // The lost response may have contained a token, and a name can have only one.
+            Err(e) if is_transient(&e) => retried(is_transient, replace).await,
+            result => result,
+        }
+        .expect("a token")
     }
 
-    /// Runs SQL with linearizable reads and returns the rows of the last statement.
+    /// Runs SQL with linearizable reads and returns the rows of the last statement. Retries a rejected request, and a
+    /// single `SELECT` also after a timeout.
     pub async fn sql(&self, query: &str) -> Vec<Vec<Value>> {
-        self.try_sql(query).await.unwrap_or_else(|e| panic!("{}: {e} in {query:.200}", self.name))
+        let is_read = query.starts_with("SELECT ") && !query.contains(';');
+        let may_retry = if is_read { is_transient } else { is_rejected_for_now };
+        retried(may_retry, || self.try_sql(query))
+            .await
+            .unwrap_or_else(|e| panic!("{}: {e} in {query:.200}", self.name))
     }
 
     /// The method and target of a join request from a daemon with the same SQLite as this one.
@@ -414,7 +443,7 @@ impl Daemon {
         format!("POST /core/internal/cluster?sqlite={}", parts.fold(0, |number, part| number * 1000 + part))
     }
 
-    /// Like [`Daemon::sql`], but returns the error.
+    /// Like [`Daemon::sql`], but returns the first error.
     pub async fn try_sql(&self, query: &str) -> Result<Vec<Vec<Value>>, Error> {
         self.run(SqlRequest::new(query)).await
     }

@@ -20,6 +20,7 @@ mod network;
 mod no_retry_clients;
 pub mod notes;
 mod raw_http;
+mod retry;
 mod rolling;
 mod seed;
 mod status_invariant;
