@@ -4,10 +4,10 @@ mod or_not_found;
 mod secret_path;
 
 use std::error::Error as StdError;
-use std::fmt;
 
 use http::StatusCode;
 
+pub(crate) use microcluster_db::support::errors::{Chain, chain};
 pub use or_not_found::OrNotFound;
 pub(crate) use secret_path::printable_path;
 
@@ -119,6 +119,13 @@ impl Error {
     }
 }
 
+/// Lets a closure in a handler abort its transaction with an API error, which the client receives unchanged.
+impl From<Error> for microcluster_db::Error {
+    fn from(error: Error) -> Self {
+        microcluster_db::Error::other(error)
+    }
+}
+
 /// An error that stops the daemon. [`Builder::run`](crate::Builder::run) returns it.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}")]
@@ -140,26 +147,6 @@ impl Fatal {
         self.source = Some(source.into());
         self
     }
-}
-
-/// An error and all its causes in one line, for the log.
-pub(crate) struct Chain<'a>(pub &'a dyn StdError);
-
-impl fmt::Display for Chain<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)?;
-        let mut source = self.0.source();
-        while let Some(cause) = source {
-            write!(f, ": {cause}")?;
-            source = cause.source();
-        }
-        Ok(())
-    }
-}
-
-/// An error with its causes, on one line.
-pub(crate) fn chain(error: &dyn StdError) -> String {
-    Chain(error).to_string()
 }
 
 #[cfg(test)]

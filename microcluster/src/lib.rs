@@ -94,9 +94,7 @@
 // loop. `tests/layers.rs` checks that.
 
 // L0
-mod aligned_timers;
 mod audit;
-mod backoff;
 mod config;
 mod error;
 mod fair_share;
@@ -107,10 +105,10 @@ mod memory_release;
 mod metrics;
 mod runtimes;
 mod tar_gz;
-mod tasks;
-mod test_breakpoints;
 #[doc(hidden)]
 pub mod yaml;
+
+use microcluster_db::support::{aligned_timers, backoff, tasks, test_breakpoints};
 
 // L1
 #[cfg(feature = "web")]

@@ -11,24 +11,21 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
+use microcluster_db::support::latencies::{RawHistogram, SECONDS};
 use parking_lot::Mutex;
 use prometheus_client::encoding::prometheus_text;
-use prometheus_client::metrics::{counter, gauge, histogram};
+use prometheus_client::metrics::{counter, gauge};
 use prometheus_client::registry::Registry;
 
 use self::family::{AnyFamily, Family, Series};
 
 type RawGauge = gauge::Gauge<f64, AtomicU64>;
 type RawCounter = counter::Counter<f64, AtomicU64>;
-pub(crate) use histogram::Histogram as RawHistogram;
 
 /// The media type of [`Metrics::text`].
 pub(crate) const TEXT: &str = prometheus_text::CONTENT_TYPE;
 /// Most names of metrics.
 const FAMILIES_MAX: usize = 1_000;
-/// The buckets of a histogram of times, in seconds: from a sync of a fast disk to the timeout of a write.
-const SECONDS: [f64; 15] =
-    [0.0001, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
 /// A registry of application metrics, which `/core/1.0/metrics` exports alongside the daemon's own. Returned by
 /// [`State::metrics`](crate::State::metrics). Cheap to clone.
@@ -206,11 +203,6 @@ impl Histogram {
     pub fn observe_since(&self, begun: Instant) {
         self.observe(begun.elapsed().as_secs_f64());
     }
-}
-
-/// A histogram of times that a part of the daemon keeps until [`Metrics::show_histogram`].
-pub(crate) fn times() -> RawHistogram {
-    RawHistogram::new(SECONDS)
 }
 
 /// A time in seconds.

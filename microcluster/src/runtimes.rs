@@ -2,11 +2,10 @@
 //! nor a handler that blocks can cause an election or fail a liveness probe.
 
 use std::io;
-use std::panic::resume_unwind;
 use std::time::Duration;
 
+pub(crate) use microcluster_db::support::tasks::run_on;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio_util::task::AbortOnDropHandle;
 
 /// The control runtime has as many workers as the application's, up to this number, because it runs all TLS handshakes.
 const CONTROL_WORKERS_MAX: usize = 4;
@@ -60,14 +59,4 @@ impl Drop for ReservedThreads {
             thread.join().ok();
         }
     }
-}
-
-/// Runs `work` on `runtime`, as if the caller had awaited it: dropping the call cancels the work, and a panic
-/// propagates. Returns `None` if the runtime has shut down.
-pub(crate) async fn run_on<T: Send + 'static>(
-    runtime: &Handle,
-    work: impl Future<Output = T> + Send + 'static,
-) -> Option<T> {
-    let ended = AbortOnDropHandle::new(runtime.spawn(work)).await;
-    ended.map_err(|error| error.try_into_panic().map(|panic| resume_unwind(panic))).ok()
 }

@@ -106,7 +106,7 @@ impl State {
     ) -> State {
         let shared = Shared {
             request_slots: FairShare::new(settings.requests_max),
-            budgets: Budgets::of(settings.budgets),
+            budgets: settings.budgets.budgets(),
             settings,
             values,
             roots,

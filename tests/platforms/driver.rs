@@ -2,46 +2,44 @@
 //! name, input and result each. `compare` builds it with the daemon's own replacements of SQLite's functions.
 
 #[allow(dead_code)]
-mod db {
-    pub mod entry {
-        mod binding;
-        pub(crate) use binding::*;
-        pub const VALUE_BYTES_MAX: i32 = 32 << 20;
+pub mod entry {
+    mod binding;
+    pub(crate) use binding::*;
+    pub const VALUE_BYTES_MAX: i32 = 32 << 20;
 
-        mod value {
-            pub struct Value;
+    mod value {
+        pub struct Value;
 
-            impl Value {
-                pub fn borrowed(&self) -> rusqlite::types::ValueRef<'_> {
-                    rusqlite::types::ValueRef::Null
-                }
+        impl Value {
+            pub fn borrowed(&self) -> rusqlite::types::ValueRef<'_> {
+                rusqlite::types::ValueRef::Null
             }
         }
     }
+}
 
-    pub mod state {
-        pub mod allow_list;
-        mod math;
-        mod string_functions;
+pub mod state {
+    pub mod allow_list;
+    mod math;
+    mod string_functions;
 
-        mod operation {
-            pub fn has_time_for(_: std::time::Duration) -> bool {
-                true
-            }
+    mod operation {
+        pub fn has_time_for(_: std::time::Duration) -> bool {
+            true
         }
+    }
 
-        pub fn install(connection: &rusqlite::Connection) -> rusqlite::Result<()> {
-            math::install(connection)?;
-            string_functions::install(connection, &std::sync::Arc::new(string_functions::Deadline))
-        }
+    pub fn install(connection: &rusqlite::Connection) -> rusqlite::Result<()> {
+        math::install(connection)?;
+        string_functions::install(connection, &std::sync::Arc::new(string_functions::Deadline))
     }
 }
 
 use std::io::{BufWriter, Stdout, Write};
 
-use db::state::allow_list::{COLLATIONS, FUNCTION_MODULES, FUNCTIONS, TABLE_MODULES, TOKENIZERS};
 use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, params_from_iter};
+use state::allow_list::{COLLATIONS, FUNCTION_MODULES, FUNCTIONS, TABLE_MODULES, TOKENIZERS};
 
 /// Their results come from the request. The daemon computes them with integers.
 const OF_REQUEST: &[&str] = &["current_date", "current_time", "current_timestamp", "random", "randomblob"];
@@ -56,7 +54,7 @@ struct Driver {
 
 fn main() {
     let connection = Connection::open_in_memory().unwrap();
-    db::state::install(&connection).unwrap();
+    state::install(&connection).unwrap();
     connection.execute_batch("CREATE TABLE t(a, b)").unwrap();
     let mut driver = Driver { connection, output: BufWriter::new(std::io::stdout()), state: 1 };
     for name in FUNCTIONS.iter().filter(|name| !OF_REQUEST.contains(name) && !FULL_TEXT.contains(name)) {

@@ -527,4 +527,15 @@ mod tests {
         let given = of_given_sql(mistake());
         assert_eq!((given.status().as_u16(), given.message()), (400, "no such column: secret"));
     }
+
+    #[test]
+    fn the_limits_of_the_database_have_their_own_statuses() {
+        let errors = [
+            db::Error::Busy { detail: "full" },
+            db::Error::TooLong { what: "the read", limit: Duration::ZERO },
+            db::Error::TooManySteps { limit: 1 },
+            db::Error::TooLarge { what: "the request", size: 2, limit: 1 },
+        ];
+        assert_eq!(errors.map(|error| Error::from(error).status().as_u16()), [503, 400, 400, 413]);
+    }
 }

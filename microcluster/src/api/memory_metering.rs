@@ -127,7 +127,10 @@ impl Metered {
         };
         self.memory.release_peaks();
         self.memory.hold(bound, data).map_err(|over| match self.is_mutating {
-            true => over.result_lost(&format!("the request was executed with the status {}", status.as_u16())),
+            true => crate::memory_budget::result_lost(
+                over,
+                &format!("the request was executed with the status {}", status.as_u16()),
+            ),
             false => over.into(),
         })
     }

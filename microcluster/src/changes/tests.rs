@@ -10,8 +10,8 @@ use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 
 use super::{Columns, FollowError, Follower, History, Kept};
-use crate::db::tests::harness::{Cluster, until};
 use crate::db::{Database, Error};
+use microcluster_db::harness::{Cluster, until};
 
 const TABLE: &str = "CREATE TABLE events (number INTEGER PRIMARY KEY, at INTEGER, text TEXT)";
 

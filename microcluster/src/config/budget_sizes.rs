@@ -1,5 +1,8 @@
 //! The sizes that the application or the operator has set for a member's budgets.
 
+use microcluster_db::internal::Budgets;
+use microcluster_db::support::memory_budget::MemoryBudget;
+
 /// In bytes; `None` selects the default.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BudgetSizes {
@@ -18,6 +21,17 @@ pub(crate) struct BudgetTooSmall {
 }
 
 impl BudgetSizes {
+    /// The budgets with these sizes, and the defaults for the others.
+    pub fn budgets(self) -> Budgets {
+        let default = Budgets::default();
+        let memory = self.memory.map(|bytes| MemoryBudget::new(usize::try_from(bytes).unwrap_or(usize::MAX)));
+        Budgets {
+            memory: memory.unwrap_or(default.memory),
+            temp_file_bytes: self.temp_files.unwrap_or(default.temp_file_bytes),
+            wal_bytes: self.wal.unwrap_or(default.wal_bytes),
+        }
+    }
+
     pub fn check(&self) -> Result<(), BudgetTooSmall> {
         for (setting, size, least_mib) in [
             ("--memory-budget (Builder::memory_budget)", self.memory, 32),

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock, Weak};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{Charge, JsonScan, OverBudget};
+use super::{Charge, JsonScan, OverBudget, result_lost};
 use crate::error::Error;
 
 /// The charge is a multiple of this, so that a small request locks the budget only when it starts and finishes.
@@ -107,7 +107,7 @@ impl MemoryReservation {
     /// # Errors
     /// 500 if the whole budget is exhausted. The message says that the write was committed.
     pub fn grow_after_commit(&mut self, bytes: usize) -> Result<(), Error> {
-        self.grow_within(Bound::Budget, bytes).map_err(|over| over.result_lost("the write was committed"))
+        self.grow_within(Bound::Budget, bytes).map_err(|over| result_lost(over, "the write was committed"))
     }
 
     /// Releases all but `bytes`.
@@ -161,8 +161,8 @@ impl Drop for MemoryReservation {
 
 impl RequestMemory {
     /// Starts a request with an empty `charge` and a head of this size.
-    pub fn new(mut charge: Charge, bound: Bound, head_bytes: usize) -> Result<RequestMemory, OverBudget> {
-        charge.is_request = true;
+    pub fn new(charge: Charge, bound: Bound, head_bytes: usize) -> Result<RequestMemory, OverBudget> {
+        let charge = charge.for_request();
         let mut account = Account { charge, used: 0, peaks: [0; 2], body_rejection: None };
         account.add(bound, STATE_BYTES + head_bytes)?;
         Ok(RequestMemory(Arc::new(Mutex::new(account))))

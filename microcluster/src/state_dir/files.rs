@@ -1,5 +1,6 @@
 //! Atomic file replacement, and I/O errors that name the file.
 
+pub(crate) use microcluster_db::support::errors::ignore_missing;
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -34,11 +35,6 @@ impl FileError {
 /// Turns an error of the system into a [`FileError`].
 pub(crate) fn failed(action: &'static str, path: &Path) -> impl Fn(io::Error) -> FileError {
     move |source| FileError { action, path: path.into(), source }
-}
-
-/// Treats a missing file as success.
-pub(crate) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
-    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 /// Replaces a file atomically: after a crash it has either the old or the new content. A link stays, and the file that

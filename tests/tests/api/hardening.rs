@@ -160,7 +160,7 @@ async fn log_lines_name_their_request_at_each_log_level() {
     let answer = target.send(&format!("DELETE /core/1.0/cluster/{name}?force=1"), Payload::none()).await;
     let id = answer.headers["x-request-id"].to_str().unwrap().to_owned();
     let _ = answer.metadata();
-    let line = logged(&cluster.members[leader], ["cannot tell a removed member", &id]).await;
+    let line = logged(&cluster.members[leader], ["a removed member", &id]).await;
     assert!(line.contains(&who), "{line}");
 }
 

@@ -27,7 +27,7 @@ impl State {
         // For this answer alone, so that values that are gone do not stay. The metrics of the state count on.
         let (core, application) = (Metrics::default(), Metrics::default());
         metrics::process::measure(&core);
-        self.budgets().memory.measure(&core);
+        crate::memory_budget::measure(&self.budgets().memory, &core);
         core.gauge("microcluster_build_info", "Application version").with("version", self.version()).set(1.0);
         if let Some(health) = self.shared::<Health>() {
             for outcome in health.outcomes(self).await {

@@ -30,7 +30,11 @@ impl Levels {
             || format!("invalid log levels {text:?}; use levels such as `info` or `microcluster=debug,openraft=off`");
         // `Targets` would read a span as the name of a target.
         anyhow::ensure!(!text.contains(['[', '{']), "{}; spans are not supported", invalid());
-        Ok(Levels { targets: text.parse().with_context(invalid)?, text: text.to_owned() })
+        // The database is a crate of its own, but keeps the name under which applications know it.
+        Ok(Levels {
+            targets: text.replace("microcluster::db", "microcluster_db").parse().with_context(invalid)?,
+            text: text.to_owned(),
+        })
     }
 
     /// Makes `lines` the log of the process, with these levels.
@@ -100,7 +104,9 @@ mod tests {
     #[test]
     fn levels_are_read_target_by_target() {
         let targets = Levels::parse("warn,microcluster=debug,openraft=off").unwrap().targets;
-        assert!(targets.would_enable("microcluster::db", &Level::DEBUG));
+        assert!(targets.would_enable("microcluster_db::log", &Level::DEBUG));
+        let of_raft = Levels::parse("warn,microcluster::db::raft=debug").unwrap().targets;
+        assert!(of_raft.would_enable("microcluster_db::raft::elections", &Level::DEBUG));
         assert!(!targets.would_enable("hyper", &Level::INFO));
         assert!(!targets.would_enable("openraft::core", &Level::ERROR));
         let rejected = format!("{:#}", Levels::parse("microcluster=loud").unwrap_err());

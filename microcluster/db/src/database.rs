@@ -1,0 +1,440 @@
+//! [`Database`], the handle through which applications read and write the replicated database.
+
+mod activity;
+mod clock_offset;
+mod debug_state;
+mod declared_types;
+mod deserialize;
+mod dumps;
+mod log_chunk;
+mod membership;
+mod migrations;
+mod open;
+mod ping;
+mod read_consistency;
+mod replica_comparison;
+mod restore;
+mod restore_undo;
+mod restricted_handle;
+mod schema_check;
+mod scripts;
+mod session;
+mod slow_reads;
+mod stats;
+mod submit;
+mod temporary_copy;
+mod transactions;
+mod vacuum;
+
+use std::panic::resume_unwind;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::entry::{Error, Parameters, QueryResult, RecoveryId, Scope, Statement};
+use super::log::LogStore;
+use super::raft::{Consensus, PeerStream, RecoveryGeneration, Status};
+use super::rpc_server::{self, Service};
+use super::sql::prepare_one;
+use super::state::activity::{Kind, Listing};
+use super::state::operation::Operation;
+use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Shared, Shortage, Watch, Writer, level, reserve_row};
+use super::timeouts::{Timings, WriteTimeouts};
+use super::write::{Caller, Fence, Forwarder, Transactions, client};
+use crate::support::tasks;
+
+pub use clock_offset::ClockOffset;
+pub use declared_types::DeclaredTypes;
+pub use deserialize::from_row;
+pub use log_chunk::LogChunk;
+pub use migrations::ModuleSchemas;
+pub use migrations::SchemaUpdate;
+pub use migrations::Upgrade;
+pub use migrations::level_in;
+pub use open::OpenError;
+pub use ping::PingError;
+pub use read_consistency::Consistency;
+pub use replica_comparison::{Verdict, Verification};
+pub use restore::RestoreError;
+#[cfg(test)]
+pub(crate) use restore::RestoreFile;
+pub use restore::Restored;
+pub use schema_check::SchemaCheck;
+pub use scripts::written_rows;
+pub use session::{Session, SessionError};
+pub use submit::SentKey;
+pub use submit::WriteForm;
+pub use submit::WriteOptions;
+pub use temporary_copy::CopyError;
+pub use temporary_copy::DatabaseCopy;
+pub use vacuum::StateSize;
+
+/// A handle to the replicated SQLite database. Get one from `State::database`; the daemon
+/// opens and closes the database. Cheap to clone.
+///
+/// ```
+/// # mod microcluster { pub use microcluster_db as db; }
+/// use microcluster::db::{Consistency, Database, Error};
+///
+/// async fn visits(database: &Database, name: &str) -> Result<Option<i64>, Error> {
+///     let add = "INSERT INTO visits VALUES (?1, 1) ON CONFLICT DO UPDATE SET count = count + 1";
+///     database.execute(add, (name,)).await?;
+///     let sql = "SELECT count FROM visits WHERE name = ?1";
+///     database.query_row(Consistency::Linearizable, sql, (name,), |row| row.get(0)).await
+/// }
+/// ```
+#[derive(Clone)]
+pub struct Database {
+    pub(super) inner: Arc<Inner>,
+    caller: Caller,
+}
+
+pub(super) struct Inner {
+    pub(super) consensus: Arc<Consensus>,
+    pub(super) timings: Timings,
+    pub(super) log: LogStore,
+    pub(super) shared: Arc<Shared>,
+    writer: Arc<Writer>,
+    forwarder: Arc<Forwarder>,
+    transactions: Arc<Transactions>,
+    pub(super) service: Arc<Service>,
+    internal_schema: Vec<&'static str>,
+    reads: ReadScheduler,
+    schema_check: OnceLock<SchemaCheck>,
+    pub(super) tasks: TaskTracker,
+    pub(super) cancelled: CancellationToken,
+}
+
+impl Database {
+    /// Returns a handle that may write to the cluster's internal tables, and uses the migration timeout.
+    #[doc(hidden)]
+    pub fn core(&self) -> Database {
+        let mut database = self.with_timeout(self.caller.timeouts.migration);
+        database.caller.scope = Scope::Core;
+        database
+    }
+
+    /// Returns a handle whose writes are applied only while the fence is open.
+    #[doc(hidden)]
+    pub fn fenced(&self, fence: Fence) -> Database {
+        let mut database = self.clone();
+        database.caller.fence = Some(fence);
+        database
+    }
+
+    /// Returns a handle whose writes and transactions may each run for `timeout`, instead of [the
+    /// default](crate::WriteTimeouts::execution). A running write blocks all other writes in the cluster.
+    ///
+    /// ```
+    /// # mod microcluster { pub use microcluster_db as db; }
+    /// # async fn example(database: microcluster::db::Database) -> Result<(), microcluster::db::Error> {
+    /// let patient = database.with_timeout(std::time::Duration::from_secs(120));
+    /// patient.execute("CREATE INDEX orders_by_day ON orders (day)", ()).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Database {
+        self.with_timeouts(self.caller.timeouts.execution(timeout))
+    }
+
+    /// Returns a handle that overrides the member's [`WriteTimeouts`].
+    #[must_use]
+    pub fn with_timeouts(&self, timeouts: WriteTimeouts) -> Database {
+        let mut database = self.clone();
+        database.caller.timeouts = timeouts;
+        database
+    }
+
+    /// Executes one statement and returns the number of rows that it inserted, updated or deleted.
+    ///
+    /// # Errors
+    /// Any [`Error`]. Only after [`Error::OutcomeUnknown`] is it unknown whether the statement was committed.
+    pub async fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
+        let statement = Statement::with(sql, parameters)?;
+        match self.batch(vec![statement]).await?.pop() {
+            Some(QueryResult::Changed { rows_affected }) => Ok(rows_affected),
+            Some(QueryResult::Rows { rows, .. }) => Ok(rows.len() as u64),
+            None => Ok(0),
+        }
+    }
+
+    /// Executes the statements in one transaction and returns the result of each.
+    ///
+    /// # Errors
+    /// Same as [`Database::execute`].
+    pub async fn batch(&self, statements: Vec<Statement>) -> Result<Vec<QueryResult>, Error> {
+        self.write(statements, WriteForm::Statements.into()).await
+    }
+
+    /// Executes an SQL script in one transaction.
+    #[doc(hidden)]
+    pub async fn script(&self, script: String) -> Result<Vec<QueryResult>, Error> {
+        self.write(vec![Statement::new(script)], WriteOptions { is_checked: true, ..WriteForm::Script.into() }).await
+    }
+
+    /// Runs `read` in a read-only transaction, on a thread where it may block. Functions and collations that it defines
+    /// last only for this call; [`register_functions`](crate::register_functions) defines them for all reads.
+    ///
+    /// # Errors
+    /// [`Error::Sql`] or [`Error::TooLong`]. A linearizable read can also fail with [`Error::NoQuorum`]. A
+    /// restricted handle (`Caller::database`) always fails with [`Error::Forbidden`].
+    pub async fn read<T, F>(&self, consistency: Consistency, read: F) -> Result<T, Error>
+    where
+        T: Send + 'static,
+        F: FnOnce(&rusqlite::Connection) -> Result<T, rusqlite::Error> + Send + 'static,
+    {
+        if self.is_restricted() {
+            let message = "SQL permissions cannot be enforced on a raw connection; use query, sql or transaction";
+            return Err(Error::Forbidden { message: message.to_owned() });
+        }
+        self.reach(consistency).await?;
+        let scope = self.caller.scope;
+        let read = move |reader: &Reader| match scope {
+            Scope::Core => reader.in_transaction(|connection| Ok(read(connection)?)),
+            Scope::User => reader.lend(|connection| Ok(read(connection)?)),
+        };
+        self.read_sql_blocking("", move |readers, operation| readers.with_operation(operation, read)).await
+    }
+
+    /// Runs a query and returns all rows, each converted by `map`. Fast queries run on the calling thread.
+    ///
+    /// # Errors
+    /// Same as [`Database::read`].
+    pub async fn query<T, F>(
+        &self,
+        consistency: Consistency,
+        sql: &str,
+        parameters: impl Parameters,
+        map: F,
+    ) -> Result<Vec<T>, Error>
+    where
+        T: Send + 'static,
+        F: Fn(&rusqlite::Row<'_>) -> rusqlite::Result<T> + Send + Sync + 'static,
+    {
+        let parameters = parameters.into_values(sql)?;
+        self.reach(consistency).await?;
+        let (text, permissions) = (sql.to_owned(), self.caller.permissions.clone());
+        self.read_sql(sql, move |readers, operation| {
+            readers.with_operation(operation, |reader| {
+                reader.restricted(permissions.as_ref(), &text, |text| {
+                    let mut statement = prepare_one(reader.connection(), text)?;
+                    let rows = statement.query_map(rusqlite::params_from_iter(&parameters), |row| {
+                        reserve_row(row).and_then(|()| map(row))
+                    })?;
+                    Ok(rows.collect::<rusqlite::Result<_>>()?)
+                })
+            })
+        })
+        .await
+    }
+
+    /// Runs a query and returns the first row, converted by `map`, or `None` if there are no rows.
+    ///
+    /// # Errors
+    /// Same as [`Database::read`].
+    pub async fn query_row<T, F>(
+        &self,
+        consistency: Consistency,
+        sql: &str,
+        parameters: impl Parameters,
+        map: F,
+    ) -> Result<Option<T>, Error>
+    where
+        T: Send + 'static,
+        F: Fn(&rusqlite::Row<'_>) -> rusqlite::Result<T> + Send + Sync + 'static,
+    {
+        use rusqlite::OptionalExtension;
+        let parameters = parameters.into_values(sql)?;
+        self.reach(consistency).await?;
+        let (text, permissions) = (sql.to_owned(), self.caller.permissions.clone());
+        self.read_sql(sql, move |readers, operation| {
+            readers.with_operation(operation, |reader| {
+                reader.restricted(permissions.as_ref(), &text, |text| {
+                    let mut statement = prepare_one(reader.connection(), text)?;
+                    let map = |row: &rusqlite::Row<'_>| reserve_row(row).and_then(|()| map(row));
+                    Ok(statement.query_row(rusqlite::params_from_iter(&parameters), map).optional()?)
+                })
+            })
+        })
+        .await
+    }
+
+    /// Whether the database accepts calls. This is true from member startup until the daemon shuts down or its storage
+    /// fails. An open database may still lack a quorum: see [`Database::status`].
+    pub fn is_open(&self) -> bool {
+        !self.inner.cancelled.is_cancelled() && !self.status().is_shut_down()
+    }
+
+    /// Returns the number of the application's schema migrations that the local replica has applied. This equals the
+    /// number of migrations in this binary, unless it serves an older schema (`Builder::serves_schema_since`)
+    /// during a rolling upgrade.
+    ///
+    /// # Errors
+    /// Same as [`Database::read`] on the local replica.
+    pub async fn schema_version(&self) -> Result<u64, Error> {
+        Ok(self.unrestricted().read(Consistency::Local, level).await?.external)
+    }
+
+    /// Returns this member's current Raft status.
+    pub fn status(&self) -> Status {
+        self.inner.consensus.status()
+    }
+
+    /// Subscribes to the status. The receiver is notified when the leader, the membership or the quorum changes, but
+    /// not when only the log indices advance.
+    pub fn status_watch(&self) -> watch::Receiver<Status> {
+        self.inner.consensus.status_watch.clone()
+    }
+
+    /// Subscribes to the applied log index, which advances whenever a write becomes visible on the local replica.
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.inner.shared.applied.subscribe()
+    }
+
+    /// Watches tables for changes. The watch is notified of every committed write to one of them, from any member,
+    /// including writes by triggers and foreign key actions. It uses only the local replica.
+    ///
+    /// ```no_run
+    /// # mod microcluster { pub use microcluster_db as db; }
+    /// # async fn example(database: microcluster::db::Database) -> Result<(), microcluster::db::Error> {
+    /// use microcluster::db::Consistency;
+    ///
+    /// let mut watch = database.watch(["kv"]);
+    /// loop {
+    ///     let count: Option<i64> =
+    ///         database.query_row(Consistency::Local, "SELECT count(*) FROM kv", (), |row| row.get(0)).await?;
+    ///     println!("{count:?}");
+    ///     watch.changed().await?;
+    /// }
+    /// # }
+    /// ```
+    pub fn watch<T: AsRef<str>>(&self, tables: impl IntoIterator<Item = T>) -> Watch {
+        let tables = tables.into_iter().map(|table| table.as_ref().to_lowercase()).collect();
+        let clock = Arc::clone(&self.inner.shared.tables);
+        Watch::new(tables, clock, self.changes(), self.inner.cancelled.clone())
+    }
+
+    /// Why Raft has stopped.
+    #[doc(hidden)]
+    pub fn stop_reason(&self) -> String {
+        self.inner.consensus.stop_reason()
+    }
+
+    /// Whether this member has enough free disk space for writes.
+    #[doc(hidden)]
+    pub fn space(&self) -> watch::Receiver<DiskSpace> {
+        self.inner.shared.space.subscribe()
+    }
+
+    /// Set while this member lacks the disk space or memory for a committed entry.
+    #[doc(hidden)]
+    pub fn shortage(&self) -> watch::Receiver<Option<Shortage>> {
+        self.inner.shared.shortage.subscribe()
+    }
+
+    /// The size of the write-ahead log and what holds it, if that needs attention.
+    #[doc(hidden)]
+    pub fn wal_report(&self) -> Option<String> {
+        self.inner.shared.wal.report(&self.inner.shared.activity)
+    }
+
+    /// Set to the reason when this member's files are corrupt and the member must be rebuilt from its peers.
+    #[doc(hidden)]
+    pub fn corruption(&self) -> watch::Receiver<Option<String>> {
+        self.inner.shared.corruption.subscribe()
+    }
+
+    /// Marks this member for a rebuild: persists the reason and disables elections.
+    #[doc(hidden)]
+    pub async fn condemn_own(&self, reason: String) {
+        let inner = Arc::clone(&self.inner);
+        let _ = tasks::caught(move || inner.service.condemn(&reason)).await;
+    }
+
+    /// Serves the calls of another member until its connection closes or the database shuts down. The caller must have
+    /// authenticated the member.
+    #[doc(hidden)]
+    pub async fn serve_peer(&self, stream: PeerStream) {
+        let served = rpc_server::serve(&self.inner.service, stream);
+        if let Some(Err(error)) = self.inner.cancelled.run_until_cancelled(served).await {
+            tracing::debug!(%error, "a peer connection closed");
+        }
+    }
+
+    /// A live view of this database's recovery generation.
+    #[doc(hidden)]
+    pub fn era(&self) -> Arc<RecoveryGeneration> {
+        Arc::clone(&self.inner.consensus.generation)
+    }
+
+    /// Whether this database belongs to the recovery generation `other` of a request's sender. If not, and the sender
+    /// `is_member`, logs once how to resolve the mismatch.
+    #[doc(hidden)]
+    pub fn stems_from(&self, other: RecoveryId, is_member: bool) -> bool {
+        let generation = &self.inner.consensus.generation;
+        if is_member { generation.check(Some(other)).is_ok() } else { generation.is_same(Some(other)) }
+    }
+
+    /// The index of the last entry that log compaction has purged.
+    #[cfg(test)]
+    pub(crate) fn purged_index(&self) -> u64 {
+        self.inner.consensus.openraft().metrics().borrow().purged.map_or(0, |log_id| log_id.index)
+    }
+
+    /// Runs `read`, which executes `sql`, on the calling thread if the query is fast.
+    async fn read_sql<T: Send + 'static>(
+        &self,
+        sql: &str,
+        read: impl Fn(&Readers, &Operation) -> Result<T, Error> + Send + Sync + 'static,
+    ) -> Result<T, Error> {
+        let Inner { reads, shared, .. } = &*self.inner;
+        if let Some(result) = reads.inline(&shared.quotas, |operation| read(&shared.readers, operation)) {
+            return result;
+        }
+        // Boxed, so that the future of a quick read stays small.
+        Box::pin(self.read_sql_slow(sql, read)).await
+    }
+
+    /// Runs `read`, which executes `sql`, on a blocking thread.
+    async fn read_sql_blocking<T: Send + 'static>(
+        &self,
+        sql: &str,
+        read: impl FnOnce(&Readers, &Operation) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.read_sql_within(sql, self.inner.timings.read, read).await
+    }
+
+    /// The same, with a time limit for `read`.
+    async fn read_sql_within<T: Send + 'static>(
+        &self,
+        sql: &str,
+        limit: Duration,
+        read: impl FnOnce(&Readers, &Operation) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let Inner { reads, shared, timings, .. } = &*self.inner;
+        // A client's own SQL gets the tag by which a revocation cancels it.
+        let client =
+            if self.is_restricted() { self.caller.check_access().map(|()| self.caller.client())? } else { client() };
+        let start = || {
+            let operation = Operation::new(limit).charged_to(&shared.quotas, self.caller.account());
+            operation.note_statement(sql);
+            match self.caller.scope {
+                // Neither an operator nor the limit of the write-ahead log stops the cluster's own closures.
+                Scope::Core if sql.is_empty() => Listing::hidden(operation),
+                _ => shared.activity.start(Kind::Read, client, operation),
+            }
+        };
+        let shared = Arc::clone(shared);
+        reads.blocking(timings.read, start, move |operation| read(&shared.readers, operation)).await
+    }
+}
+
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    tasks::caught(work).await.unwrap_or_else(|panic| resume_unwind(panic))
+}

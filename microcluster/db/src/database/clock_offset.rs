@@ -1,0 +1,93 @@
+//! Measures the clock offset between two members.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use tokio::time::Instant;
+
+use crate::Database;
+use crate::entry::{NodeId, now_ms};
+use crate::raft::ResponseTimeout;
+use crate::raft::network::message::{Call, Reply};
+
+/// The difference between another clock and this member's, from one answer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClockOffset {
+    /// How many milliseconds the other clock is ahead; negative if it is behind.
+    pub ahead_ms: i64,
+    /// How many milliseconds this may be wrong, because the call and the answer may have taken different times.
+    pub error_ms: i64,
+}
+
+impl ClockOffset {
+    /// `other_ms` came in an answer that has just arrived, `way` after the call.
+    pub fn new(now_ms: i64, other_ms: i64, way: Duration) -> ClockOffset {
+        let half = i64::try_from(way.as_millis() / 2).unwrap_or(i64::MAX);
+        let asked_between = now_ms.saturating_sub(half);
+        ClockOffset { ahead_ms: other_ms.saturating_sub(asked_between), error_ms: half }
+    }
+}
+
+impl Database {
+    /// The time of the cluster, as writes see it with `unixepoch()`: the median of the voters' clocks. A read sees the
+    /// clock of this machine, which may be wrong, so compare stored times with this one.
+    ///
+    /// ```
+    /// # mod microcluster { pub use microcluster_db as db; }
+    /// # use microcluster::db::Consistency;
+    /// # async fn example(database: microcluster::db::Database) -> Result<(), Box<dyn std::error::Error>> {
+    /// let now = database.now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
+    /// let held = "SELECT count(*) FROM leases WHERE until > ?1";
+    /// let held: Option<i64> = database.query_row(Consistency::Local, held, (now as i64,), |row| row.get(0)).await?;
+    /// # let _ = held;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn now(&self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_millis(self.now_ms().unsigned_abs())
+    }
+
+    /// The same in milliseconds since 1970.
+    #[doc(hidden)]
+    pub fn now_ms(&self) -> i64 {
+        self.inner.shared.clock.now_ms()
+    }
+
+    /// Corrects the time of the cluster, which is `ahead_ms` ahead of this machine's clock. Returns by how much it has
+    /// changed.
+    #[doc(hidden)]
+    pub fn correct_time(&self, ahead_ms: i64) -> i64 {
+        self.inner.shared.clock.correct(ahead_ms)
+    }
+
+    /// Compares the clock of another member. `None` if it does not answer, and in a cluster with members that do not
+    /// know the call.
+    #[doc(hidden)]
+    pub async fn clock_offset(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Option<ClockOffset> {
+        if id == self.inner.service.node_id {
+            return Some(ClockOffset::default());
+        }
+        let sent_at = Instant::now();
+        match self.inner.consensus.peers.ask(id, address, Call::Clock, patience).await {
+            Ok(Reply::Clock(other_ms)) => Some(ClockOffset::new(now_ms(), other_ms, sent_at.elapsed())),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_of_the_call_is_taken_into_account() {
+        let offset = |now, other, way| {
+            let ClockOffset { ahead_ms, error_ms } = ClockOffset::new(now, other, Duration::from_millis(way));
+            (ahead_ms, error_ms)
+        };
+        assert_eq!(offset(10_000, 10_000, 0), (0, 0));
+        assert_eq!(offset(10_000, 9_900, 200), (0, 100), "the other clock was read 100 ms ago");
+        assert_eq!(offset(10_000, 5_000, 2_000), (-4_000, 1_000));
+        assert_eq!(offset(10_000, i64::MAX, 10), (i64::MAX - 9_995, 5));
+    }
+}

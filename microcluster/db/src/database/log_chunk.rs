@@ -1,0 +1,60 @@
+//! Reads committed log entries for shipping to S3. `db::point_in_time_replay` applies them to a backup.
+
+use sha2::{Digest, Sha256};
+
+use super::Database;
+use crate::entry::{Error, chunk, is_restore};
+use crate::raft::LogHold;
+
+/// Consecutive log entries in their binary form.
+#[derive(Debug)]
+#[allow(missing_docs)]
+pub struct LogChunk {
+    pub bytes: Vec<u8>,
+    /// The index of the last entry; if there is none, that of the preceding entry.
+    pub last: u64,
+    /// The SHA-256 of that entry.
+    pub last_digest: [u8; 32],
+    /// The time of the last entry that has one, in milliseconds since 1970.
+    pub last_time_ms: Option<i64>,
+    /// The time of the restore that follows these entries. Its entry cannot be applied without its file.
+    pub restore_time_ms: Option<i64>,
+}
+
+impl Database {
+    /// The entries after the index `after` up to `until`, as far as they fit into about `bytes_max`, and up to the next
+    /// restore. `None` if the log lacks the entry at `after`.
+    #[doc(hidden)]
+    pub async fn log_chunk(&self, after: u64, until: u64, bytes_max: u64) -> Result<Option<LogChunk>, Error> {
+        let log = &self.inner.log;
+        let failed = |error| Error::Fatal(crate::support::errors::chain(&error));
+        let previous = log.entries(after..after + 1).await.map_err(failed)?;
+        let entries = log.entries_within(after + 1..until.max(after) + 1, bytes_max).await.map_err(failed)?;
+        let is_next_missing = until > after && entries.first().is_none_or(|entry| entry.log_id.index != after + 1);
+        let Some(previous) = previous.into_iter().next().filter(|_| !is_next_missing) else { return Ok(None) };
+        super::blocking(move || {
+            let (entries, rest) = entries.split_at(entries.iter().position(is_restore).unwrap_or(entries.len()));
+            let last = entries.last().unwrap_or(&previous);
+            Ok(Some(LogChunk {
+                bytes: chunk::encode(entries),
+                last: last.log_id.index,
+                last_digest: Sha256::digest(chunk::encode(std::slice::from_ref(last))).into(),
+                last_time_ms: entries.iter().rev().find_map(chunk::time_ms),
+                restore_time_ms: rest.first().map(|restore| chunk::time_ms(restore).unwrap_or_default()),
+            }))
+        })
+        .await
+    }
+
+    /// Protects unshipped entries from compaction, within the size limit of the log, until the result is dropped.
+    #[doc(hidden)]
+    pub fn hold_log(&self) -> LogHold {
+        self.inner.consensus.held.hold()
+    }
+
+    /// The size of the log in bytes.
+    #[doc(hidden)]
+    pub fn log_bytes(&self) -> u64 {
+        self.inner.log.stats().bytes
+    }
+}

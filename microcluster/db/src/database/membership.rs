@@ -1,0 +1,91 @@
+//! Membership changes and leadership transfer, as requested by the cluster layer. [`Consensus`] documents the errors.
+//!
+//! [`Consensus`]: crate::raft::Consensus
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::Database;
+use crate::entry::{Error, NodeId, Peer};
+use crate::raft::{Successor, Unfit};
+
+impl Database {
+    /// Adds a learner, and returns when it has the log.
+    #[doc(hidden)]
+    pub async fn add_learner(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
+        self.inner.consensus.add_learner(id, peer).await
+    }
+
+    /// Adds a learner without waiting for it.
+    #[doc(hidden)]
+    pub async fn add_node(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
+        self.inner.consensus.add_node(id, peer).await
+    }
+
+    /// Gives a node a new address.
+    #[doc(hidden)]
+    pub async fn move_node(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
+        self.inner.consensus.move_node(id, peer).await
+    }
+
+    /// Makes `voters` the nodes that vote.
+    #[doc(hidden)]
+    pub async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), Error> {
+        self.inner.consensus.set_voters(voters).await
+    }
+
+    /// Removes a voter or a learner.
+    #[doc(hidden)]
+    pub async fn remove_node(&self, id: NodeId) -> Result<(), Error> {
+        self.inner.consensus.remove_node(id).await
+    }
+
+    /// Hands the lead to another voter, before this member leaves or stops.
+    #[doc(hidden)]
+    pub async fn transfer_leadership(&self) -> Result<(), Error> {
+        self.transfer_leadership_to(&BTreeSet::new()).await
+    }
+
+    /// Hands the lead to one of the `preferred` voters if possible.
+    #[doc(hidden)]
+    pub async fn transfer_leadership_to(&self, preferred: &BTreeSet<NodeId>) -> Result<(), Error> {
+        self.inner.consensus.transfer_leadership(Successor::Preferably(preferred)).await.map(drop)
+    }
+
+    /// Checks that the voter `id` could take over from this leader.
+    #[doc(hidden)]
+    pub async fn check_successor(&self, id: NodeId) -> Result<(), Unfit> {
+        self.inner.consensus.check_successor(id).await
+    }
+
+    /// Asks only the voter `id` to take over, and returns the new leader.
+    #[doc(hidden)]
+    pub async fn make_leader(&self, id: NodeId) -> Result<NodeId, Error> {
+        self.inner.consensus.transfer_leadership(Successor::OneOf(&BTreeSet::from([id]))).await
+    }
+
+    /// Sets the members that should lead if they can. Empty for no preference.
+    #[doc(hidden)]
+    pub fn prefer_leaders(&self, members: BTreeSet<NodeId>) {
+        self.inner.consensus.prefer_leaders(members);
+    }
+
+    /// Extends a timeout for a LAN by the distance to the leader and its quorum.
+    #[doc(hidden)]
+    pub fn extend_timeout(&self, timeout: Duration) -> Duration {
+        self.inner.consensus.timeouts.extend(timeout)
+    }
+
+    /// The names of the running members of version 0.1.6 or earlier. While there is one, this member neither leads nor
+    /// writes in a cluster below [`Level::FLOOR`](crate::Level::FLOOR).
+    #[doc(hidden)]
+    pub async fn earlier_members(&self) -> Vec<String> {
+        self.inner.consensus.earlier_members().await
+    }
+
+    /// Sets whether this member leaves the lead to other voters if possible.
+    #[doc(hidden)]
+    pub fn stand_back(&self, stands_back: bool) {
+        self.inner.consensus.stand_back(stands_back);
+    }
+}

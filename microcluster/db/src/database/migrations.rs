@@ -1,0 +1,364 @@
+//! Schema migrations. They form append-only lists, and a list's length is the schema version. The cluster's version is
+//! stored in the replicated state, so it changes atomically with the migrations.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rusqlite::Connection;
+
+use super::Consistency;
+use crate::Database;
+use crate::entry::{Error, Statement};
+use crate::state::feature_level::{SELECT, from_row};
+use crate::state::{Level, ModuleVersions, SchemaCopy};
+use crate::write::Transaction;
+
+const TABLE: &str =
+    "CREATE TABLE IF NOT EXISTS core_schema(kind TEXT PRIMARY KEY, version INTEGER NOT NULL) STRICT, WITHOUT ROWID";
+/// SQLite's message for the constraint that stops a script.
+const GUARDED: &str = "NOT NULL constraint failed: core_schema.version";
+/// Follows each update in a script. On its own line, because the update may end in a comment.
+const UPDATE_END: &str = "\n;\n";
+
+/// A schema migration: one step in the history of an application's schema. Pass all steps to `Builder::schema`.
+///
+/// ```
+/// # mod microcluster { pub use microcluster_db as db; }
+/// use microcluster::db::SchemaUpdate;
+///
+/// let updates = [
+///     SchemaUpdate::sql("CREATE TABLE nodes (address TEXT NOT NULL); CREATE TABLE ports (port INTEGER)"),
+///     SchemaUpdate::function(|tx| {
+///         for address in tx.query("SELECT address FROM nodes", (), |row| row.get::<_, String>(0))? {
+///             let port = address.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
+///             tx.execute("INSERT INTO ports (port) VALUES (?1)", [port])?;
+///         }
+///         Ok(())
+///     }),
+/// ];
+/// ```
+#[derive(Clone)]
+pub struct SchemaUpdate(Update);
+
+type Function = dyn Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync;
+
+#[derive(Clone)]
+enum Update {
+    Sql(String),
+    Function(Arc<Function>),
+}
+
+impl SchemaUpdate {
+    /// Creates a migration from one or more SQL statements.
+    pub fn sql(text: impl Into<String>) -> Self {
+        SchemaUpdate(Update::Sql(text.into()))
+    }
+
+    /// Creates a migration from a function, for changes that SQL alone cannot express. The function runs in a
+    /// transaction on the leader, possibly more than once, and its writes are replicated to all members. The [migration
+    /// timeout](crate::WriteTimeouts::migration) applies.
+    pub fn function(update: impl Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync + 'static) -> Self {
+        SchemaUpdate(Update::Function(Arc::new(update)))
+    }
+
+    /// The SQL of this update; `None` for a function.
+    #[doc(hidden)]
+    pub fn text(&self) -> Option<&str> {
+        match &self.0 {
+            Update::Sql(text) => Some(text),
+            Update::Function(_) => None,
+        }
+    }
+}
+
+impl From<&str> for SchemaUpdate {
+    fn from(text: &str) -> Self {
+        Self::sql(text)
+    }
+}
+
+impl From<String> for SchemaUpdate {
+    fn from(text: String) -> Self {
+        Self::sql(text)
+    }
+}
+
+impl fmt::Debug for SchemaUpdate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Update::Sql(text) => f.debug_tuple("SchemaUpdate").field(text).finish(),
+            Update::Function(_) => f.write_str("SchemaUpdate(..)"),
+        }
+    }
+}
+
+/// The schema updates of the application's modules, by the name of the module.
+pub type ModuleSchemas = BTreeMap<String, Vec<SchemaUpdate>>;
+
+/// Updates to apply once.
+#[derive(Clone)]
+#[allow(missing_docs)]
+pub struct Upgrade<'a> {
+    pub from: Level,
+    pub to: Level,
+    /// All migrations of the daemon's internal tables.
+    pub internal: &'a [&'a str],
+    /// All migrations of the application's tables.
+    pub external: &'a [SchemaUpdate],
+    /// All migrations of the application's modules.
+    pub modules: &'a ModuleSchemas,
+    /// An SQL expression. While it is true, nothing is changed.
+    pub unless: &'a str,
+    /// SQL that runs before the migrations.
+    pub first: &'a str,
+    /// SQL that runs after the migrations.
+    pub finally: &'a str,
+}
+
+/// The level of the cluster in a transaction.
+pub fn level_in(tx: &Transaction<'_>) -> Result<Level, Error> {
+    Ok(Level::from_rows(tx.query(SELECT, (), from_row)?))
+}
+
+impl Database {
+    /// Whether the cluster's own tables have at least this version, such as [`Level::FLOOR`], on this replica.
+    /// Then all members know the calls and log entries that came with it. Cheap: the answer is kept once it is true,
+    /// and until then takes a read of a few rows.
+    ///
+    /// Code that applies log entries uses [`level`](crate::level) instead, because the kept version may come from a
+    /// later entry.
+    #[doc(hidden)]
+    pub fn has_version(&self, version: u64) -> bool {
+        self.inner.shared.has_version(version)
+    }
+
+    /// Runs statements of a user on a copy of the present schema without rows, and then `look` at that. `None` if they
+    /// fail there.
+    #[doc(hidden)]
+    pub async fn try_on_schema<T: Send + 'static>(
+        &self,
+        parts: Vec<Statement>,
+        look: impl FnOnce(&Connection) -> T + Send + 'static,
+    ) -> Result<Option<T>, Error> {
+        let permissions = self.caller.permissions.as_deref().cloned();
+        let try_them = move |connection: &Connection| {
+            let copy = SchemaCopy::of(connection)?;
+            Ok(copy.run_parts(parts, permissions)?.is_ok().then(|| look(copy.connection())))
+        };
+        self.unrestricted().read(Consistency::Local, try_them).await
+    }
+
+    /// Applies updates in one log entry if the cluster is still at their first level. Returns whether it was.
+    #[doc(hidden)]
+    pub async fn upgrade(&self, upgrade: Upgrade<'_>) -> Result<bool, Error> {
+        let updates = upgrade.updates();
+        // Texts are applied as they are, for as long as that takes. The writes of a function are recorded first.
+        let texts: Option<Vec<&str>> = updates.iter().map(SchemaUpdate::text).collect();
+        match texts {
+            Some(texts) => match self.upgrader(&upgrade).script(script(&upgrade, &texts)).await {
+                Ok(_) => Ok(true),
+                Err(Error::Constraint { message, .. }) if message.ends_with(GUARDED) => Ok(false),
+                Err(e) => Err(e),
+            },
+            None => self.upgrade_by_functions(&upgrade, updates).await,
+        }
+    }
+
+    async fn upgrade_by_functions(&self, upgrade: &Upgrade<'_>, updates: Vec<SchemaUpdate>) -> Result<bool, Error> {
+        let (from, to) = (upgrade.from.clone(), upgrade.to.clone());
+        let unless = format!("SELECT {}", upgrade.unless);
+        let core = self.upgrader(upgrade);
+        let applied = core.transaction(move |tx| {
+            if level_in(tx)? != from || tx.query_row(&unless, (), |row| row.get::<_, bool>(0))? {
+                return Ok(false);
+            }
+            for SchemaUpdate(update) in &updates {
+                match update {
+                    Update::Sql(text) => tx.execute_batch(text)?,
+                    Update::Function(update) => update(tx)?,
+                }
+            }
+            tx.execute_batch(&arrived(&to))?;
+            Ok(true)
+        });
+        applied.await
+    }
+
+    /// A change of SQLite has no deadline: it rebuilds all indexes, and no operator can make that shorter.
+    fn upgrader(&self, upgrade: &Upgrade<'_>) -> Database {
+        if upgrade.from.sqlite == upgrade.to.sqlite { self.core() } else { self.core().with_timeout(Duration::MAX) }
+    }
+}
+
+impl Upgrade<'_> {
+    /// The SQL that migrates the application's tables, excluding function migrations.
+    pub fn application_texts(&self) -> Vec<String> {
+        let updates = Upgrade { internal: &[], finally: "", ..self.clone() }.updates();
+        // As in the log entry, because SQLite stores the text of an index up to its semicolon.
+        let end = if updates.iter().all(|update| update.text().is_some()) { UPDATE_END } else { "" };
+        updates.iter().filter_map(SchemaUpdate::text).map(|text| format!("{text}{end}")).collect()
+    }
+
+    /// The updates between the two levels, in their order.
+    fn updates(&self) -> Vec<SchemaUpdate> {
+        let between = |from: u64, to: u64| {
+            let index = |version| usize::try_from(version).unwrap_or(usize::MAX);
+            index(from)..index(to)
+        };
+        let internal = self.internal.get(between(self.from.internal, self.to.internal)).unwrap_or_default();
+        let external = self.external.get(between(self.from.external, self.to.external)).unwrap_or_default();
+        let internal = internal.iter().map(|text| SchemaUpdate::sql(*text));
+        let modules = self.to.modules.versions().flat_map(|(module, to)| {
+            let updates = self.modules.get(module).map_or(&[][..], Vec::as_slice);
+            updates.get(between(self.from.modules.version(module), to)).unwrap_or_default()
+        });
+        let [first, finally] = [self.first, self.finally].map(|sql| (!sql.is_empty()).then(|| SchemaUpdate::sql(sql)));
+        let of_application = external.iter().chain(modules).cloned();
+        first.into_iter().chain(internal).chain(of_application).chain(finally).collect()
+    }
+}
+
+/// The updates as one script. It runs with the cluster's rights, because an application's update is as trusted as the
+/// daemon.
+fn script(upgrade: &Upgrade<'_>, updates: &[&str]) -> String {
+    let Upgrade { from, to, unless, .. } = upgrade;
+    let mut script = format!("{TABLE};\n");
+    // Checked when the entry is applied, because another leader may have been faster, or a row may have changed. The
+    // NULL breaks a constraint, and then the whole script changes nothing.
+    let modules = to.modules.versions().map(|(module, _)| (ModuleVersions::kind(module), from.modules.version(module)));
+    let kinds = from.kinds().map(|(kind, version)| (kind.to_owned(), version)).into_iter().chain(modules);
+    let elsewhere = kinds.map(|(kind, version)| {
+        let first = if kind == "sqlite" { Level::FIRST_SQLITE } else { 0 };
+        format!("coalesce((SELECT version FROM core_schema WHERE kind = '{kind}'), {first}) <> {version}")
+    });
+    let elsewhere: Vec<String> = elsewhere.collect();
+    script.push_str(&format!(
+        "INSERT INTO core_schema (kind, version) SELECT 'guard', NULL WHERE {} OR ({unless});\n",
+        elsewhere.join(" OR ")
+    ));
+    for update in updates {
+        script.push_str(update);
+        script.push_str(UPDATE_END);
+    }
+    script.push_str(&arrived(to));
+    script
+}
+
+/// Records the new level.
+fn arrived(to: &Level) -> String {
+    // A cluster with the first SQLite has no row for it.
+    let kinds = to.kinds().into_iter().filter(|(_, version)| *version != Level::FIRST_SQLITE);
+    let modules = to.modules.versions().map(|(module, version)| (ModuleVersions::kind(module), version));
+    let kinds = kinds.map(|(kind, version)| (kind.to_owned(), version)).chain(modules);
+    let values: Vec<String> = kinds.map(|(kind, version)| format!("('{kind}', {version})")).collect();
+    format!("INSERT OR REPLACE INTO core_schema (kind, version) VALUES {}", values.join(", "))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::level;
+
+    const INTERNAL: [&str; 2] = ["CREATE TABLE a (x) -- a comment", "ALTER TABLE a ADD COLUMN y"];
+
+    fn level_of(internal: u64, external: u64, extensions: u64) -> Level {
+        Level { internal, external, extensions, ..Level::default() }
+    }
+
+    fn run(db: &Connection, from: Level, to: Level, unless: &str) -> rusqlite::Result<()> {
+        let external = ["CREATE TABLE b (x);", "INSERT INTO b VALUES (1)"].map(SchemaUpdate::from);
+        let modules = ModuleSchemas::from([("m".to_owned(), vec!["CREATE TABLE c (x)".into(), "DROP TABLE c".into()])]);
+        let upgrade = Upgrade {
+            from,
+            to,
+            internal: &INTERNAL,
+            external: &external,
+            modules: &modules,
+            unless,
+            first: "",
+            finally: "",
+        };
+        let updates = upgrade.updates();
+        let texts: Vec<&str> = updates.iter().map(|update| update.text().unwrap()).collect();
+        // As on the writer thread: all or nothing.
+        db.execute_batch("SAVEPOINT s")?;
+        let run = db.execute_batch(&script(&upgrade, &texts));
+        db.execute_batch(if run.is_ok() { "RELEASE s" } else { "ROLLBACK TO s; RELEASE s" })?;
+        run
+    }
+
+    #[test]
+    fn updates_apply_only_at_the_level_that_they_start_from() {
+        let db = Connection::open_in_memory().unwrap();
+        assert_eq!(level(&db).unwrap(), Level::default());
+        run(&db, Level::default(), level_of(1, 1, 2), "false").unwrap();
+        assert_eq!(level(&db).unwrap(), level_of(1, 1, 2));
+        run(&db, level_of(1, 1, 2), level_of(2, 2, 2), "false").unwrap();
+        let elsewhere = run(&db, level_of(1, 1, 2), level_of(2, 2, 2), "false").unwrap_err();
+        assert!(elsewhere.to_string().starts_with(GUARDED), "{elsewhere}");
+        db.execute("INSERT INTO a (x, y) VALUES (1, 2)", []).unwrap();
+        assert_eq!(db.query_row("SELECT count(*) FROM b", [], |row| row.get::<_, i64>(0)).unwrap(), 1, "once");
+        run(&db, level_of(2, 2, 2), level_of(2, 2, 3), "EXISTS (SELECT 1 FROM a)").unwrap_err();
+        assert_eq!(level(&db).unwrap(), level_of(2, 2, 2), "the condition stops the upgrade");
+    }
+
+    #[test]
+    fn a_module_goes_on_from_its_own_version() {
+        let db = Connection::open_in_memory().unwrap();
+        let with_module = |version| {
+            let modules = BTreeMap::from([("m".to_owned(), version)]).into();
+            Level { modules, ..level_of(1, 1, 0) }
+        };
+        run(&db, Level::default(), level_of(1, 1, 0), "false").unwrap();
+        run(&db, level_of(1, 1, 0), with_module(Some(1)), "false").unwrap();
+        assert_eq!(level(&db).unwrap(), with_module(Some(1)));
+        run(&db, level_of(1, 1, 0), with_module(Some(1)), "false").unwrap_err();
+        run(&db, with_module(Some(1)), with_module(None), "false").unwrap();
+        assert_eq!(level(&db).unwrap(), with_module(Some(1)), "a module that was given up stays as it is");
+        run(&db, with_module(Some(1)), with_module(Some(2)), "false").unwrap();
+        assert!(db.execute("INSERT INTO c VALUES (1)", []).is_err(), "the second update has dropped it");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn knows_the_version_of_the_clusters_own_tables() {
+        let cluster = crate::harness::Cluster::new(1).await;
+        let db = cluster.db(1);
+        assert!(db.has_version(Level::FLOOR) && !db.has_version(Level::FLOOR + 1));
+        let from = db.read(Consistency::Local, level).await.unwrap();
+        let to = Level { internal: Level::FLOOR + 1, ..from.clone() };
+        let modules = &ModuleSchemas::new();
+        let upgrade =
+            Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", first: "", finally: "" };
+        assert!(db.upgrade(upgrade).await.unwrap());
+        assert!(db.has_version(Level::FLOOR + 1));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_change_of_sqlite_has_no_deadline() {
+        let cluster = crate::harness::Cluster::new(1).await;
+        let db = cluster.db(1).with_timeouts(crate::WriteTimeouts::default().migration(Duration::from_nanos(1)));
+        let from = db.read(Consistency::Local, level).await.unwrap();
+        let finally =
+            "CREATE TABLE slow AS WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n LIMIT 9999)
+            SELECT i FROM n; REINDEX";
+        let modules = &ModuleSchemas::new();
+        let upgrade = |to| {
+            let from = from.clone();
+            db.upgrade(Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", first: "", finally })
+        };
+        let migration = upgrade(Level { external: 1, ..from.clone() }).await;
+        assert!(matches!(migration, Err(Error::TooLong { .. })), "{migration:?}");
+        assert!(upgrade(Level { sqlite: from.sqlite + 1, ..from.clone() }).await.unwrap());
+    }
+
+    #[test]
+    fn levels_are_compared_part_by_part() {
+        let (one, other) = (level_of(3, 1, 4), level_of(2, 2, 4));
+        assert!(one.is_behind(&other) && other.is_behind(&one) && !one.is_behind(&one));
+        assert_eq!(one.lowest(&other), level_of(2, 1, 4));
+        assert_eq!(one.highest(&other), level_of(3, 2, 4));
+    }
+}

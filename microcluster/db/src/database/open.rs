@@ -1,0 +1,216 @@
+//! Opens a member's database, bootstraps a single-member cluster, and shuts the database down.
+
+use std::fs::{DirBuilder, File, Permissions};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::migrations::{ModuleSchemas, Upgrade};
+use super::{Database, Inner};
+use crate::entry::{Error, NodeId, Peer, Scope};
+use crate::log::{LogError, LogOptions, LogStore};
+use crate::raft::{Consensus, Options, Start};
+use crate::rpc_server::Service;
+use crate::state::activity::SHUTDOWN_GRACE;
+use crate::state::{
+    Budgets, Level, ReadScheduler, Standing, StateMachine, corruption, means_corruption, state_file, watch_space,
+};
+use crate::support::errors::chain;
+use crate::support::tasks::{blocking, run_on};
+use crate::write::{Caller, Forwarder, Sequencer, Transactions};
+
+/// Why a database could not be opened.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum OpenError {
+    /// The database directory is not usable.
+    #[error("cannot use the database directory {dir}")]
+    Folder {
+        /// The database directory.
+        dir: PathBuf,
+        /// The underlying I/O error.
+        source: std::io::Error,
+    },
+    /// The Raft log cannot be read.
+    #[error("cannot open the Raft log in {dir}: {message}")]
+    Log {
+        /// The database directory.
+        dir: PathBuf,
+        /// The cause and its location.
+        message: String,
+    },
+    /// The SQLite state file cannot be read.
+    #[error("cannot open the state file in {dir}: {message}")]
+    State {
+        /// The database directory.
+        dir: PathBuf,
+        /// The cause and its location.
+        message: String,
+    },
+    /// Database files are corrupt or missing. The member must be rebuilt from its peers.
+    #[error("the database in {dir} is corrupt: {message}")]
+    Damaged {
+        /// The database directory.
+        dir: PathBuf,
+        /// The cause and its location.
+        message: String,
+    },
+    /// Raft failed to start.
+    #[error("cannot start Raft: {0}")]
+    Raft(String),
+}
+
+impl Database {
+    /// Opens the database of this member and starts Raft. With an empty folder, the node waits for
+    /// [`Database::initialise`], or for the leader of a cluster to add it.
+    ///
+    /// # Errors
+    /// [`OpenError`] names the file and the cause. Then nothing is changed.
+    #[doc(hidden)]
+    pub async fn open(options: Options) -> Result<Database, OpenError> {
+        let Options { dir, node_id, is_member, connector, internal_schema, timings, budgets, runtime } = options;
+        let folder = dir.clone();
+        let (log, state_machine) = blocking("open", move || open_files(dir, node_id, is_member, budgets))
+            .await
+            .map_err(|error| OpenError::Raft(error.to_string()))??;
+        let (shared, writer) = (Arc::clone(state_machine.shared()), Arc::clone(state_machine.writer()));
+        let (tasks, cancelled) = (TaskTracker::new(), CancellationToken::new());
+        let start = Start { node_id, log: log.clone(), state_machine, connector, timings: timings.clone() };
+        let started = run_on(&runtime, {
+            let (tasks, cancelled) = (tasks.clone(), cancelled.clone());
+            async move { Consensus::start(start, &tasks, &cancelled).await }
+        });
+        let started = started.await.unwrap_or_else(|| Err("the daemon is shutting down".to_owned()));
+        let consensus = started.map_err(OpenError::Raft)?;
+
+        let (sequencer, task) =
+            Sequencer::new(Arc::clone(&consensus), Arc::clone(&shared), Arc::clone(&writer), cancelled.clone());
+        tasks.spawn_on(task, &runtime);
+        let (forwarder, task) = Forwarder::new(
+            sequencer.clone(),
+            consensus.read_index.clone(),
+            Arc::clone(&consensus.peers),
+            consensus.status_watch.clone(),
+            Arc::clone(&shared),
+            timings.request,
+            cancelled.clone(),
+        );
+        tasks.spawn(task);
+        let (state, state_dir) = (Arc::clone(&shared), folder.join("state"));
+        let watch_space = async move { watch_space(&state_dir, &state.space, state.applied.subscribe()).await };
+        tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_space));
+        let (state, trimming) = (Arc::clone(&shared), Arc::clone(&writer));
+        tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move { trimming.keep_wal_small(&state).await }));
+        let (waiting, freeing) = (log.clone(), Arc::clone(&writer));
+        tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move {
+            loop {
+                waiting.needs_space().await;
+                freeing.free_space().await;
+            }
+        }));
+
+        let service = Arc::new(Service {
+            node_id,
+            dir: folder,
+            consensus: Arc::clone(&consensus),
+            log: log.clone(),
+            sequencer,
+            shared: Arc::clone(&shared),
+        });
+        let forwarder = Arc::new(forwarder);
+        let (transactions, task) = Transactions::new(Arc::clone(&shared), Arc::clone(&forwarder), cancelled.clone());
+        tasks.spawn(task);
+        let activity = Arc::clone(&shared.activity);
+        tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move { activity.watch().await }));
+        let caller = Caller { scope: Scope::User, permissions: None, fence: None, timeouts: timings.writes };
+        let inner = Inner {
+            consensus,
+            timings,
+            log,
+            shared,
+            writer,
+            forwarder,
+            transactions,
+            service,
+            internal_schema,
+            reads: ReadScheduler::default(),
+            schema_check: OnceLock::new(),
+            tasks,
+            cancelled,
+        };
+        Ok(Database { inner: Arc::new(inner), caller })
+    }
+
+    /// Makes this node a cluster of one. Returns when it leads and has the internal schema.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the node is already a member of a cluster.
+    #[doc(hidden)]
+    pub async fn initialise(&self, me: Peer) -> Result<(), Error> {
+        self.inner.consensus.initialise(me).await?;
+        let internal = &self.inner.internal_schema;
+        let to = Level { internal: internal.len() as u64, ..Level::default() };
+        let (from, modules) = (Level::default(), &ModuleSchemas::new());
+        self.upgrade(Upgrade { from, to, internal, external: &[], modules, unless: "false", first: "", finally: "" })
+            .await
+            .map(drop)
+    }
+
+    /// Stops Raft, ends all tasks and closes the files. Acknowledged writes are safe; open calls fail.
+    #[doc(hidden)]
+    pub async fn shutdown(&self) {
+        self.inner.cancelled.cancel();
+        self.inner.log.stop_waiting();
+        let mut closed = std::pin::pin!(async {
+            self.inner.consensus.shutdown().await;
+            self.inner.tasks.close();
+            self.inner.tasks.wait().await;
+            self.inner.consensus.peers.close();
+            self.inner.writer.close().await;
+        });
+        if tokio::time::timeout(SHUTDOWN_GRACE, &mut closed).await.is_err() {
+            self.inner.shared.activity.close();
+            closed.await;
+        }
+        self.inner.log.close().await;
+    }
+}
+
+/// The log and the state.
+fn open_files(
+    dir: PathBuf,
+    node_id: NodeId,
+    is_member: bool,
+    budgets: Budgets,
+) -> Result<(LogStore, StateMachine), OpenError> {
+    let folder = |source| OpenError::Folder { dir: dir.clone(), source };
+    let corrupt = |message| OpenError::Damaged { dir: dir.clone(), message };
+    let state_dir = dir.join("state");
+    // The database contains secrets, such as join tokens, so only the daemon's user may read it.
+    DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(folder)?;
+    std::fs::set_permissions(&dir, Permissions::from_mode(0o700)).map_err(folder)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(&state_dir).map_err(folder)?;
+    // A joiner votes before any other write syncs this name. Without the folder, a power cut would take its log.
+    File::open(dir.join("..")).and_then(|parent| parent.sync_all()).map_err(folder)?;
+    let log = LogStore::open(&dir.join("log"), LogOptions::default()).map_err(|error| match &error {
+        LogError::Corrupt { .. } => corrupt(chain(&error)),
+        _ => OpenError::Log { dir: dir.clone(), message: chain(&error) },
+    })?;
+    let state_machine = StateMachine::open(&state_dir, budgets).map_err(|error| match means_corruption(&error) {
+        true => corrupt(chain(&error)),
+        false => OpenError::State { dir: dir.clone(), message: chain(&error) },
+    })?;
+    if is_member {
+        let snapshot = state_file::snapshot_index(&state_dir).map_err(folder)?;
+        let (vote, (purged, last), applied) = (log.vote(), log.ends(), state_machine.applied_at_start());
+        Standing { vote, purged, last, applied, snapshot }.check().map_err(corrupt)?;
+    }
+    // The damage is in the state alone. The vote in the log may be needed until the other members remove this one.
+    if let Some(reason) = corruption::condemned(&dir, node_id).map_err(folder)? {
+        state_machine.shared().corruption.send_replace(Some(reason));
+    }
+    Ok((log, state_machine))
+}

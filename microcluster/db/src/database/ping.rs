@@ -1,0 +1,87 @@
+//! Pings other members over the Raft transport, and classifies the failures.
+
+use std::time::Duration;
+
+use super::Database;
+use crate::entry::NodeId;
+use crate::raft::{AtAddress, Call, CallError, Pong, Reply, ResponseTimeout};
+
+/// Why a ping to a member failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PingError {
+    /// The member is unreachable or unresponsive.
+    #[error("{detail}")]
+    Silent {
+        /// What was tried.
+        detail: String,
+    },
+    /// A server responded, but one side does not trust the other's certificate.
+    #[error("{detail}")]
+    NotTrusted {
+        /// Which side does not trust the other.
+        detail: String,
+    },
+    /// A member with a different node id responded.
+    #[error("{detail}")]
+    OtherNode {
+        /// Which member responded.
+        detail: String,
+    },
+    /// The member's database belongs to a different recovery generation.
+    #[error("{detail}")]
+    OtherRecovery {
+        /// How to resolve the mismatch.
+        detail: String,
+    },
+}
+
+impl Database {
+    /// Pings node `id` at `address`, and waits until it responds or is considered unresponsive.
+    ///
+    /// # Errors
+    /// If the member does not respond, or a different server does.
+    #[doc(hidden)]
+    pub async fn is_there(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Result<Pong, PingError> {
+        if id == self.inner.service.node_id {
+            return Ok(Pong { node_id: id, applied_index: *self.inner.shared.applied.borrow() });
+        }
+        let error = match self.inner.consensus.peers.ask(id, address, Call::Ping, patience).await {
+            Ok(Reply::Pong(pong)) => return Ok(pong),
+            Ok(_) => {
+                let detail = format!("the member at {address} sent an unexpected response");
+                return Err(PingError::Silent { detail });
+            }
+            Err(error) => error,
+        };
+        let detail = error.to_string();
+        Err(match error {
+            CallError::Unreachable { found: AtAddress::Untrusted, .. } => PingError::NotTrusted { detail },
+            CallError::Unreachable { found: AtAddress::OtherNode, .. } => PingError::OtherNode { detail },
+            CallError::Unreachable { found: AtAddress::OtherRecovery, .. } => PingError::OtherRecovery { detail },
+            _ => PingError::Silent { detail },
+        })
+    }
+
+    /// Whether node `id` responds within `timeout` and has disk space for writes.
+    #[doc(hidden)]
+    pub async fn has_space(&self, id: NodeId, address: &str, timeout: Duration) -> bool {
+        let reply = tokio::time::timeout(timeout, self.inner.consensus.peers.call(id, address, Call::Space)).await;
+        matches!(reply, Ok(Ok(Reply::HasRoom(true))))
+    }
+
+    /// Keeps pinging a member, and returns when it stops responding.
+    #[doc(hidden)]
+    pub async fn gone(&self, id: NodeId, address: &str, patience: ResponseTimeout) {
+        if id == self.inner.service.node_id {
+            return std::future::pending().await;
+        }
+        self.inner.consensus.peers.gone(id, address, patience).await;
+    }
+
+    /// Whether a call to a member has been waiting for a response for at least `limit`.
+    #[doc(hidden)]
+    pub fn is_unresponsive(&self, id: NodeId, address: &str, limit: Duration) -> bool {
+        id != self.inner.service.node_id && self.inner.consensus.peers.is_unresponsive(id, address, limit)
+    }
+}

@@ -1,0 +1,79 @@
+//! The consistency levels of reads, and what a read waits for at each level.
+
+use futures_util::future::BoxFuture;
+use tokio::time::Instant;
+
+use super::Database;
+use crate::entry::Error;
+
+/// The consistency level of a read: how stale its result may be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Consistency {
+    /// Reads the local replica as it is, so the result may be stale. Works without a network or a quorum.
+    Local,
+    /// Sees every write that was acknowledged on any member before the read started. Requires a quorum.
+    Linearizable,
+    /// Waits until the local replica has applied the log up to this index. The member must have been in contact with a
+    /// leader since it started. Pass the [`Database::seen_index`] of any member to get read-your-writes and monotonic
+    /// reads across members, without a round trip to the leader.
+    AtLeast(u64),
+}
+
+impl Database {
+    /// A read barrier: waits until a quorum has confirmed the leader and this member has applied every write that was
+    /// acknowledged before the call.
+    ///
+    /// # Errors
+    /// [`Error::NoQuorum`] if that takes longer than the request timeout.
+    pub async fn linearize(&self) -> Result<(), Error> {
+        self.reach_index(None).await
+    }
+
+    /// Returns a log index that covers every write and read that this member has served. A later read with
+    /// [`Consistency::AtLeast`] and this index, on any member, sees a state that is at least as recent.
+    pub fn seen_index(&self) -> u64 {
+        self.inner.forwarder.answered_index().max(*self.inner.shared.applied.borrow())
+    }
+
+    pub(crate) async fn reach(&self, consistency: Consistency) -> Result<(), Error> {
+        match consistency {
+            Consistency::Local => Ok(()),
+            Consistency::Linearizable => self.reach_index(None).await,
+            Consistency::AtLeast(index) => self.reach_index(Some(index)).await,
+        }
+    }
+
+    /// Waits until this member has applied `index`, or the leader's read index for `None`. Boxed, so that the future of
+    /// a local read stays small.
+    fn reach_index(&self, index: Option<u64>) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + self.inner.timings.request;
+            if let Some(shortage) = &*self.inner.shared.shortage.borrow()
+                && index.is_none_or(|index| index > *self.inner.shared.applied.borrow())
+            {
+                return Err(shortage.rejection());
+            }
+            let index = match index {
+                Some(index) => self.inner.forwarder.compared().await.map(|()| index)?,
+                None => self.inner.forwarder.read_index().await?,
+            };
+            self.applied(index, deadline).await
+        })
+    }
+
+    pub(super) async fn applied(&self, index: u64, deadline: Instant) -> Result<(), Error> {
+        let mut applied = self.inner.shared.applied.subscribe();
+        let reached = applied.wait_for(|applied| *applied >= index);
+        match tokio::time::timeout_at(deadline, reached).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => Err(Error::ShuttingDown),
+            Err(_) => {
+                let received = self.status().last_log_index;
+                if received > *self.inner.shared.applied.borrow() {
+                    return Err(Error::Busy { detail: "this member is still applying earlier writes" });
+                }
+                Err(Error::NoQuorum { detail: format!("this member did not receive the log up to {index} in time") })
+            }
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Handles that run a client's SQL with its [`Permissions`].
+
+use std::sync::Arc;
+
+use super::{Consistency, Database};
+use crate::entry::{Error, Permissions, QueryResult, Statement, Value};
+use crate::state::{Read, Reader, local_queries};
+
+impl Database {
+    /// Returns a handle whose SQL is limited to `permissions`. All members must know SQL permissions.
+    #[doc(hidden)]
+    pub fn restricted(&self, permissions: Permissions) -> Database {
+        let mut database = self.clone();
+        database.caller.permissions = Some(Arc::new(permissions));
+        database
+    }
+
+    /// Returns a handle for the daemon's own reads.
+    pub(crate) fn unrestricted(&self) -> Database {
+        let mut database = self.clone();
+        database.caller.permissions = None;
+        database
+    }
+
+    #[doc(hidden)]
+    pub fn is_restricted(&self) -> bool {
+        self.caller.permissions.is_some()
+    }
+
+    /// Whether the handle may only read. Its SQL never goes to the leader, where it would delay writes.
+    #[doc(hidden)]
+    pub fn is_read_only(&self) -> bool {
+        self.caller.permissions.as_ref().is_some_and(|permissions| permissions.is_read_only())
+    }
+
+    pub(super) fn check_may_write(&self) -> Result<(), Error> {
+        if self.is_read_only() { Err(Permissions::read_only()) } else { Ok(()) }
+    }
+
+    /// Runs `sql` on the local replica if it only reads, as [`local_queries::read`] does for an unrestricted
+    /// handle.
+    pub(super) async fn read_restricted(&self, sql: &str, parameters: Vec<Value>) -> Result<Read, Error> {
+        let (permissions, text, is_read_only) = (self.caller.permissions.clone(), sql.to_owned(), self.is_read_only());
+        let read = move |reader: &Reader| {
+            reader.restricted(permissions.as_ref(), &text, |sql| {
+                match local_queries::read_on(reader, sql, &parameters)? {
+                    Read::Writes if is_read_only => Err(Permissions::read_only()),
+                    read => Ok(read),
+                }
+            })
+        };
+        self.read_sql(sql, move |readers, operation| readers.with_operation(operation, &read)).await
+    }
+
+    /// Runs the `parts` of a read-only client on one snapshot of the local replica.
+    pub(super) async fn read_parts(&self, parts: Vec<Statement>) -> Result<Vec<QueryResult>, Error> {
+        self.reach(Consistency::Linearizable).await?;
+        let permissions = self.caller.permissions.clone();
+        let first = parts.first().map(|part| part.sql.clone()).unwrap_or_default();
+        self.read_sql(&first, move |readers, operation| {
+            readers.with_operation(operation, |reader| {
+                reader.in_transaction(|_| reader.read_parts(permissions.as_ref(), &parts))
+            })
+        })
+        .await
+    }
+}

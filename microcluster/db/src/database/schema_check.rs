@@ -1,0 +1,43 @@
+//! A condition that schema changes from clients must keep, such as that change feeds can follow their tables.
+
+use std::sync::Arc;
+
+use rusqlite::Connection;
+
+use super::{Consistency, Database};
+use crate::entry::{Error, Statement};
+use crate::sql::tokens;
+
+/// Returns the reason to reject the schema behind a connection, if there is one.
+pub type SchemaCheck = Arc<dyn Fn(&Connection) -> Option<String> + Send + Sync>;
+
+impl Database {
+    /// Sets the condition. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn set_schema_check(&self, check: SchemaCheck) {
+        self.inner.schema_check.get_or_init(|| check);
+    }
+
+    /// Fails if the schema would violate the condition after these statements.
+    #[doc(hidden)]
+    pub async fn check_schema_change(&self, parts: &[Statement]) -> Result<(), Error> {
+        let is_definition =
+            |(_, token): (usize, &str)| ["CREATE", "DROP", "ALTER"].iter().any(|word| token.eq_ignore_ascii_case(word));
+        let defines = |part: &Statement| tokens(&part.sql).any(is_definition);
+        let check = self.inner.schema_check.get().filter(|_| parts.iter().any(defines));
+        let Some(check) = check.cloned() else { return Ok(()) };
+        // Boxed, so that all other requests have a small future and no allocation.
+        let violation = Box::pin(self.try_on_schema(parts.to_vec(), move |connection| check(connection))).await?;
+        Box::pin(self.reject_if_new(violation.flatten())).await
+    }
+
+    /// Fails with `violation`, unless the present schema violates the condition too: then the change may be a step of
+    /// the repair.
+    pub(super) async fn reject_if_new(&self, violation: Option<String>) -> Result<(), Error> {
+        let Some((message, check)) = violation.zip(self.inner.schema_check.get().cloned()) else { return Ok(()) };
+        match self.unrestricted().read(Consistency::Local, move |connection| Ok(check(connection))).await? {
+            Some(_) => Ok(()),
+            None => Err(Error::Refused { message }),
+        }
+    }
+}

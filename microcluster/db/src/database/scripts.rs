@@ -1,0 +1,153 @@
+//! Executes SQL scripts from the CLI and REST clients as one transaction.
+
+use microcluster_client::sql::statements;
+
+use super::submit::check_effect;
+use super::{Consistency, Database, WriteForm};
+use crate::entry::{Error, QueryResult, REQUEST_BYTES_MAX, Statement, Value, places};
+use crate::sql::{Verb, contains, tokens};
+use crate::state::{Read, local_queries};
+
+impl Database {
+    /// Executes an SQL script in one transaction, as the REST API does. `consistency` applies if the script is
+    /// read-only. Numbered `parameters` (`?1`) are shared by all statements; each unnumbered parameter binds the next
+    /// value.
+    ///
+    /// # Errors
+    /// Any [`Error`]. If the script has several statements or lines, the message starts with the position of the error.
+    pub async fn sql(
+        &self,
+        sql: &str,
+        parameters: Vec<Value>,
+        consistency: Consistency,
+    ) -> Result<Vec<QueryResult>, Error> {
+        let sql = without_end(sql)?;
+        check_effect(std::iter::once(sql))?;
+        if !parameters.is_empty()
+            && let Some(parts) = parts(sql, &parameters)?
+        {
+            return self.write(parts, WriteForm::Parts.into()).await;
+        }
+        if !Verb::of(sql).writes() {
+            self.reach(consistency).await?;
+            let values = parameters.clone();
+            let read = if self.is_restricted() {
+                Box::pin(self.read_restricted(sql, values)).await
+            } else {
+                let text = sql.to_owned();
+                self.read_sql(sql, move |readers, operation| local_queries::read(readers, &text, &values, operation))
+                    .await
+            };
+            if let Read::Results(results) = read? {
+                return Ok(results);
+            }
+        }
+        // Boxed, so that the future of a read stays small.
+        if parameters.is_empty() {
+            Box::pin(self.script(sql.to_owned())).await
+        } else {
+            Box::pin(self.batch(vec![Statement { sql: sql.to_owned(), parameters }])).await
+        }
+    }
+}
+
+/// The text without the NULs that some programs append. Any other NUL is an error, because SQLite ignores the text
+/// after it.
+pub(super) fn without_end(sql: &str) -> Result<&str, Error> {
+    let sql = sql.trim_end_matches('\0');
+    let Some(at) = sql.find('\0') else { return Ok(sql) };
+    let line = 1 + sql[..at].matches('\n').count();
+    let message = format!(
+        "line {line}: the text contains a NUL character, which would truncate the SQL; write char(0) instead, or \
+         remove it"
+    );
+    Err(Error::Sql { message })
+}
+
+/// For each statement of these texts, whether it writes. Empty if no statement returns rows that it has written.
+pub fn written_rows<'a>(texts: impl IntoIterator<Item = &'a str> + Clone) -> Vec<bool> {
+    if !texts.clone().into_iter().any(|text| contains(text, "RETURNING")) {
+        return Vec::new();
+    }
+    texts.into_iter().flat_map(statements).map(|statement| Verb::of(statement.text).changes_rows()).collect()
+}
+
+/// The statements of a text, each with its values; `None` for a single statement.
+pub(super) fn parts(sql: &str, values: &[Value]) -> Result<Option<Vec<Statement>>, Error> {
+    if !sql.trim_end_matches([';', ' ', '\n']).contains(';') {
+        return Ok(None);
+    }
+    let mut parts = Vec::new();
+    let (mut used, mut highest, mut size) = (0, 0, 0);
+    for text in statements(sql).map(|statement| statement.text) {
+        let count = places(text).len();
+        let is_numbered = tokens(text).any(|(_, token)| token.len() > 1 && token.starts_with('?'));
+        let first = if is_numbered { 0 } else { used };
+        used += if is_numbered { 0 } else { count };
+        highest = highest.max(first + count);
+        let bound = values.get(first..first + count).unwrap_or_default();
+        // Before the copy, because each of many statements can name the same large value.
+        size += bound.iter().map(Value::size).sum::<usize>();
+        if size > REQUEST_BYTES_MAX && !parts.is_empty() {
+            return Err(Error::TooLarge { what: "the request", size, limit: REQUEST_BYTES_MAX });
+        }
+        parts.push(Statement { sql: text.to_owned(), parameters: bound.to_vec() });
+    }
+    let (count, given) = (parts.len(), values.len());
+    if count > 1 && highest != given {
+        let message =
+            format!("the {count} statements have {highest} parameters in total, but {given} values were given");
+        return Err(Error::Sql { message });
+    }
+    Ok((count > 1).then_some(parts))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn shared(sql: &str, count: i64) -> Vec<Vec<i64>> {
+        let values: Vec<Value> = (1..=count).map(Value::Integer).collect();
+        let integer = |value: Value| if let Value::Integer(integer) = value { integer } else { 0 };
+        let parts = parts(sql, &values).unwrap().unwrap_or_default();
+        parts.into_iter().map(|part| part.parameters.into_iter().map(integer).collect()).collect()
+    }
+
+    #[test]
+    fn statements_share_values_by_number_or_take_them_in_turn() {
+        assert_eq!(shared("INSERT INTO t VALUES (?1, 5); INSERT INTO t VALUES (?2, 6);", 2), [vec![1], vec![1, 2]]);
+        assert_eq!(
+            shared("INSERT INTO t VALUES (?, ';'); -- ;\nSELECT 1; INSERT INTO t VALUES (?, ?)", 3),
+            [vec![1], vec![], vec![2, 3]]
+        );
+        assert!(shared("SELECT ?1, ';' ;; -- one", 1).is_empty());
+        let trigger = "CREATE TRIGGER r AFTER INSERT ON t BEGIN SELECT 1; END; INSERT INTO t VALUES (?1)";
+        assert_eq!(shared(trigger, 1), [vec![], vec![1]]);
+        let error = parts("SELECT ?; SELECT ?", &[Value::Null]).unwrap_err().to_string();
+        assert!(error.contains("2 parameters"), "{error}");
+        let copies = parts(&"SELECT ?1;".repeat(17), &[Value::Blob(vec![0; 1 << 20])]);
+        assert!(matches!(copies, Err(Error::TooLarge { .. })));
+    }
+
+    #[test]
+    fn written_rows_are_told_from_read_rows() {
+        let trigger = "CREATE TRIGGER r AFTER INSERT ON t BEGIN SELECT 1; DELETE FROM u; END";
+        let text = format!(
+            "INSERT INTO t VALUES (1) RETURNING a; ;{trigger};\nWITH x AS (SELECT 1) DELETE FROM t RETURNING a"
+        );
+        assert_eq!(
+            written_rows([text.as_str(), "WITH x AS (SELECT ';') SELECT * FROM x;"]),
+            [true, false, true, false]
+        );
+        assert_eq!(written_rows(["CREATE TABLE trigger (a); DELETE FROM trigger RETURNING a"]), [false, true]);
+        assert!(written_rows(["DELETE FROM t"]).is_empty());
+    }
+
+    #[test]
+    fn a_nul_in_the_text_is_an_error_with_its_line() {
+        assert_eq!(without_end("SELECT 1;\0\0").unwrap(), "SELECT 1;");
+        let error = without_end("SELECT 1;\n\0\nSELECT 2").unwrap_err().to_string();
+        assert!(error.starts_with("line 2: "), "{error}");
+    }
+}

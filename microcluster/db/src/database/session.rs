@@ -1,0 +1,274 @@
+//! [`Session`], which gives a database driver the behaviour of an SQLite connection.
+
+mod autocommit;
+mod counters;
+mod error;
+mod settings;
+mod transaction;
+
+use std::fmt;
+use std::num::NonZeroUsize;
+
+use super::scripts::without_end;
+use super::{Consistency, Database};
+use crate::entry::{Description, Error, Parameters, Statement, StatementResult, Value};
+use crate::sql::{Directive, Pragma, TransactionControl, Verb};
+use crate::timeouts::WriteTimeouts;
+use counters::Counters;
+use settings::{Setting, Settings};
+use transaction::State;
+
+pub use error::SessionError;
+
+/// The default size limit of the rows of a read.
+const RESULT_BYTES_DEFAULT: usize = 1 << 30;
+
+/// The equivalent of an SQLite connection, for database drivers and for SQL that controls its own transactions. Get
+/// one from [`Database::session`]. Dropping it rolls back its transaction.
+///
+/// ```
+/// # mod microcluster { pub use microcluster_db as db; }
+/// use microcluster::db::{Database, SessionError};
+///
+/// async fn add_order(database: &Database, item: &str) -> Result<i64, SessionError> {
+///     let mut session = database.session();
+///     session.execute("BEGIN IMMEDIATE", ()).await?;
+///     session.execute("UPDATE stock SET count = count - 1 WHERE item = ?1", [item]).await?;
+///     let order = session.execute("INSERT INTO orders (item) VALUES (?1)", [item]).await?;
+///     session.execute("COMMIT", ()).await?;
+///     Ok(order.last_insert_rowid)
+/// }
+/// ```
+///
+/// Outside a transaction, a statement costs about as much as [`Database::query`] or [`Database::execute`].
+///
+/// `BEGIN IMMEDIATE` takes the cluster's write lock, like [`Database::begin`]. After a plain `BEGIN`, reads see one
+/// snapshot without the lock, and the first write takes it. That write fails with `SQLITE_BUSY_SNAPSHOT` if another
+/// write has changed the result of an earlier read.
+///
+/// After that error, a timeout or a lost lock, all statements fail until `ROLLBACK` or `COMMIT`, so that none runs
+/// outside its transaction.
+///
+/// `PRAGMA foreign_keys` and similar settings, `last_insert_rowid()` and `changes()` belong to the session. As in
+/// SQLite, foreign keys that are off when a transaction or batch starts stay off until it is over.
+pub struct Session {
+    database: Database,
+    consistency: Consistency,
+    result_bytes_max: usize,
+    rows_max: usize,
+    settings: Settings,
+    counters: Counters,
+    state: State,
+}
+
+/// How a session handles a statement.
+enum Step {
+    /// The statement has no effect and no rows.
+    Nothing,
+    Control(TransactionControl),
+    Set(Setting, bool),
+    /// SQLite runs it.
+    Run(Statement, Verb),
+}
+
+impl Database {
+    /// Starts a [`Session`] with this handle's permissions and timeouts. An idle session holds no resources.
+    pub fn session(&self) -> Session {
+        Session {
+            database: self.clone(),
+            consistency: Consistency::Linearizable,
+            result_bytes_max: RESULT_BYTES_DEFAULT,
+            rows_max: usize::MAX,
+            settings: Settings::default(),
+            counters: Counters::default(),
+            state: State::default(),
+        }
+    }
+}
+
+impl Session {
+    /// Runs one statement. If the future is dropped, the statement may or may not have run.
+    ///
+    /// # Errors
+    /// Any [`Error`], with SQLite's result code.
+    pub async fn execute(&mut self, sql: &str, parameters: impl Parameters) -> Result<StatementResult, SessionError> {
+        let statement = Statement::with(sql, parameters)?;
+        self.state.fail_unfinished_batch();
+        self.run(statement, self.result_bytes_max).await
+    }
+
+    /// Runs the statements of a script one by one, until one fails. The script is not atomic unless it has a
+    /// transaction. [`Statement::split`] describes how `values` are bound.
+    ///
+    /// # Errors
+    /// As [`Session::execute`], with the [index of the statement](SessionError::statement).
+    pub async fn execute_script(
+        &mut self,
+        sql: &str,
+        values: Vec<Value>,
+    ) -> Result<Vec<StatementResult>, SessionError> {
+        let statements = Statement::split(without_end(sql)?, values)?;
+        self.state.fail_unfinished_batch();
+        self.run_each(statements).await
+    }
+
+    /// Runs all statements or none, and returns the result of each. Outside a transaction, this is a single write that
+    /// does not hold the write lock between calls, or a read of one snapshot.
+    ///
+    /// # Errors
+    /// As [`Session::execute_script`]. The statements must not begin or end a transaction.
+    pub async fn batch(&mut self, statements: Vec<Statement>) -> Result<Vec<StatementResult>, SessionError> {
+        let ends_transaction =
+            |statement: &Statement| TransactionControl::parse(&statement.sql).is_some_and(|found| !found.is_nested());
+        if let Some(index) = statements.iter().position(ends_transaction) {
+            let message = "BEGIN, COMMIT and ROLLBACK are not allowed in a batch, which is atomic already".to_owned();
+            return Err(SessionError::from(Error::Refused { message }).at(index));
+        }
+        self.state.fail_unfinished_batch();
+        match self.is_autocommit() {
+            true => {
+                self.settings.keep_foreign_keys_off(true);
+                self.batch_alone(statements).await
+            }
+            false => self.batch_in_transaction(statements).await,
+        }
+    }
+
+    /// Compiles one statement without running it.
+    ///
+    /// # Errors
+    /// As [`Session::execute`].
+    pub async fn describe(&mut self, sql: &str) -> Result<Description, SessionError> {
+        self.state.fail_unfinished_batch();
+        match self.settings.step(Statement::new(sql))? {
+            Step::Run(statement, _) if self.is_autocommit() => {
+                self.database.reach(self.consistency).await?;
+                Ok(self.describe_locally(&statement.sql).await?)
+            }
+            Step::Run(statement, _) => self.describe_in_transaction(statement.sql).await,
+            step => {
+                let is_read_only = !matches!(step, Step::Control(TransactionControl::BeginImmediate));
+                Ok(Description { is_read_only, ..Description::default() })
+            }
+        }
+    }
+
+    /// Whether the session is outside a transaction.
+    pub fn is_autocommit(&self) -> bool {
+        matches!(self.state, State::Autocommit { .. })
+    }
+
+    /// The rowid of the row that this session inserted last, or 0.
+    pub fn last_insert_rowid(&self) -> i64 {
+        self.counters.last_insert_rowid
+    }
+
+    /// Rolls the transaction back, if there is one. Does not wait until the write lock is released.
+    pub fn rollback(&mut self) {
+        self.end_transaction();
+    }
+
+    /// Sets the consistency of reads. The default is [`Consistency::Linearizable`].
+    pub fn set_consistency(&mut self, consistency: Consistency) {
+        self.consistency = consistency;
+    }
+
+    /// Sets the size limit of the rows that one call reads, in bytes. The default is 1 GiB. The rows that a write
+    /// returns have a fixed limit of 16 MiB instead.
+    pub fn set_result_limit(&mut self, bytes: usize) {
+        self.result_bytes_max = bytes;
+    }
+
+    /// Makes each read stop after `rows` rows, for a driver that needs only the first. Writes always run to their end.
+    pub fn set_row_limit(&mut self, rows: Option<NonZeroUsize>) {
+        self.rows_max = rows.map_or(usize::MAX, NonZeroUsize::get);
+    }
+
+    /// The timeouts of the session's writes and transactions.
+    pub fn timeouts(&self) -> WriteTimeouts {
+        self.database.caller.timeouts
+    }
+
+    /// Sets the timeouts. A transaction that already holds the write lock keeps its own.
+    pub fn set_timeouts(&mut self, timeouts: WriteTimeouts) {
+        self.database.caller.timeouts = timeouts;
+    }
+
+    /// Continues with another handle of the same database, for example one with a caller's current permissions. A
+    /// transaction that already holds the write lock keeps its permissions and timeouts.
+    pub fn set_database(&mut self, database: Database) {
+        self.database = database;
+    }
+
+    async fn run_each(&mut self, statements: Vec<Statement>) -> Result<Vec<StatementResult>, SessionError> {
+        let (mut results, mut bytes_max) = (Vec::with_capacity(statements.len()), self.result_bytes_max);
+        for (index, statement) in statements.into_iter().enumerate() {
+            let result = self.run(statement, bytes_max).await.map_err(|error| error.at(index))?;
+            bytes_max = bytes_max.saturating_sub(result.size());
+            results.push(result);
+        }
+        Ok(results)
+    }
+
+    async fn run(&mut self, statement: Statement, bytes_max: usize) -> Result<StatementResult, SessionError> {
+        let step = self.settings.step(statement)?;
+        if self.is_autocommit() {
+            self.settings.keep_foreign_keys_off(matches!(step, Step::Control(_)));
+        }
+        // All but reads outside a transaction are boxed, so that the future stays small.
+        let (mut statement, verb) = match step {
+            Step::Run(statement, verb) => (statement, verb),
+            other => {
+                Box::pin(self.carry_out(other)).await?;
+                return Ok(self.counters.note(Verb::None, StatementResult::default()));
+            }
+        };
+        self.state.forget_failed_commit();
+        let substitutions = self.counters.substitute(&mut statement, verb, Counters::FUNCTIONS);
+        let result = match self.is_autocommit() {
+            true => self.run_alone(statement, verb, bytes_max).await,
+            false => Box::pin(self.run_in_transaction(statement, verb, bytes_max)).await,
+        };
+        match result {
+            Ok(result) => Ok(self.counters.note(verb, substitutions.undo(result))),
+            Err(error) => Err(Box::pin(self.refine(error)).await),
+        }
+    }
+}
+
+impl Settings {
+    /// Decides how a session with these settings handles a statement.
+    fn step(&self, mut statement: Statement) -> Result<Step, Error> {
+        let length = without_end(&statement.sql)?.len();
+        statement.sql.truncate(length);
+        let step = match Verb::of(&statement.sql) {
+            Verb::None => Some(Step::Nothing),
+            Verb::Other => TransactionControl::parse(&statement.sql).map(Step::Control),
+            Verb::Pragma => Pragma::parse(&statement.sql).and_then(|pragma| self.pragma_step(&pragma)),
+            verb => return Ok(Step::Run(statement, verb)),
+        };
+        match step {
+            None => Ok(Step::Run(statement, Verb::Other)),
+            Some(step) if statement.parameters.is_empty() => Ok(step),
+            Some(_) => Err(rusqlite::Error::InvalidParameterCount(statement.parameters.len(), 0).into()),
+        }
+    }
+
+    fn pragma_step(&self, pragma: &Pragma) -> Option<Step> {
+        let query = |sql: String| Step::Run(Statement::new(sql), Verb::Other);
+        Some(match (Setting::named(&pragma.name), pragma.is_on()) {
+            (Some(setting), Some(is_on)) => Step::Set(setting, is_on),
+            (Some(setting), None) => query(format!("SELECT {} AS {}", u8::from(self.is_on(setting)), setting.name())),
+            (None, _) => match Directive::of_pragma(&pragma.name, pragma.value.as_deref())? {
+                Directive::Answered(sql) => query(sql.to_owned()),
+                _ => Step::Nothing,
+            },
+        })
+    }
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Session").field("is_autocommit", &self.is_autocommit()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,99 @@
+//! The pragmas that belong to a session. Members have no connection for it, so each write repeats them.
+
+use crate::entry::Statement;
+use crate::sql::UNCHECKED;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Setting {
+    ForeignKeys,
+    DeferForeignKeys,
+    IgnoreCheckConstraints,
+    LegacyAlterTable,
+    QueryOnly,
+}
+
+/// The settings that differ from their defaults, one bit each.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Settings(u8);
+
+impl Setting {
+    const ALL: [Setting; 5] = [
+        Setting::ForeignKeys,
+        Setting::DeferForeignKeys,
+        Setting::IgnoreCheckConstraints,
+        Setting::LegacyAlterTable,
+        Setting::QueryOnly,
+    ];
+
+    pub fn named(name: &str) -> Option<Setting> {
+        Setting::ALL.into_iter().find(|setting| setting.name().eq_ignore_ascii_case(name))
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Setting::ForeignKeys => "foreign_keys",
+            Setting::DeferForeignKeys => "defer_foreign_keys",
+            Setting::IgnoreCheckConstraints => "ignore_check_constraints",
+            Setting::LegacyAlterTable => "legacy_alter_table",
+            Setting::QueryOnly => "query_only",
+        }
+    }
+
+    /// The statement that changes the setting within a write. `None` if the session itself enforces it.
+    pub fn directive(self, is_on: bool) -> Option<Statement> {
+        let value = match (self, is_on) {
+            (Setting::QueryOnly, _) => return None,
+            // A table may be rebuilt by several writes, which leave the keys violated in between.
+            (Setting::ForeignKeys, false) => UNCHECKED,
+            (_, false) => "OFF",
+            (_, true) => "ON",
+        };
+        Some(Statement::new(format!("PRAGMA {} = {value}", self.name())))
+    }
+
+    fn is_on_by_default(self) -> bool {
+        self == Setting::ForeignKeys
+    }
+
+    fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
+impl Settings {
+    /// A bit that no setting has.
+    const FOREIGN_KEYS_KEPT_OFF: u8 = 1 << 7;
+
+    pub fn are_default(self) -> bool {
+        self.0 == 0
+    }
+
+    /// Makes `set` ignore attempts to enable foreign keys, if they are off now. Migration tools rely on that within a
+    /// transaction: their scripts enable them between two table rebuilds, and the second would then delete child rows.
+    pub fn keep_foreign_keys_off(&mut self, keeps: bool) {
+        self.0 &= !Settings::FOREIGN_KEYS_KEPT_OFF;
+        if keeps && !self.is_on(Setting::ForeignKeys) {
+            self.0 |= Settings::FOREIGN_KEYS_KEPT_OFF;
+        }
+    }
+
+    pub fn is_on(self, setting: Setting) -> bool {
+        setting.is_on_by_default() != (self.0 & setting.bit() != 0)
+    }
+
+    /// Returns whether the setting has changed.
+    pub fn set(&mut self, setting: Setting, is_on: bool) -> bool {
+        let is_kept = setting == Setting::ForeignKeys && self.0 & Settings::FOREIGN_KEYS_KEPT_OFF != 0;
+        let changes = self.is_on(setting) != is_on && !is_kept;
+        if changes {
+            self.0 ^= setting.bit();
+        }
+        changes
+    }
+
+    /// The statements that a write starts with.
+    pub fn directives(self) -> Vec<Statement> {
+        let changed = Setting::ALL.into_iter().filter(|setting| self.0 & setting.bit() != 0);
+        changed.filter_map(|setting| setting.directive(self.is_on(setting))).collect()
+    }
+}

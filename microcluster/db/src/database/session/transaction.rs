@@ -1,0 +1,412 @@
+//! A session's transaction. It reads without the write lock until its first write, unless it began as `IMMEDIATE`.
+
+use std::sync::Arc;
+
+use super::counters::Counters;
+use super::settings::Setting;
+use super::{Session, SessionError, Step};
+use crate::database::{Consistency, Database};
+use crate::entry::{Description, Error, Statement, StatementResult};
+use crate::sql::{TransactionControl, Verb};
+use crate::state::local_queries::Limits;
+use crate::state::{ReadTransaction, Shared, local_queries};
+use crate::write::AsyncTransaction;
+
+/// The name of the savepoint around a batch. SQL cannot contain it.
+const BATCH: &str = "\0batch";
+
+pub(super) enum State {
+    Autocommit {
+        /// The last statement was a failed `COMMIT`. Drivers then send `ROLLBACK`, which SQLite would accept.
+        follows_failed_commit: bool,
+    },
+    Open(Box<Open>),
+    /// The transaction is over, but the caller has not ended it.
+    Failed {
+        reason: String,
+    },
+}
+
+pub(super) struct Open {
+    access: Access,
+    /// The names of the savepoints, outermost first.
+    savepoints: Vec<String>,
+    /// The transaction began with `SAVEPOINT`, and so commits when that savepoint is released.
+    is_savepoint: bool,
+    is_read_only: bool,
+    is_in_batch: bool,
+}
+
+enum Access {
+    Reading(Snapshot),
+    Locked(AsyncTransaction),
+}
+
+/// The state of the local replica that a transaction reads. Its reads are never tried on the calling thread, because
+/// stopping a slow one there could make SQLite roll the transaction back.
+struct Snapshot {
+    reads: Arc<ReadTransaction>,
+    shared: Arc<Shared>,
+    is_started: bool,
+}
+
+impl Default for State {
+    fn default() -> State {
+        State::Autocommit { follows_failed_commit: false }
+    }
+}
+
+impl State {
+    /// A batch whose future was dropped may have run in part, so its transaction must not commit.
+    pub fn fail_unfinished_batch(&mut self) {
+        if matches!(self, State::Open(open) if open.is_in_batch) {
+            *self = State::Failed { reason: "a batch in it was cancelled".to_owned() };
+        }
+    }
+
+    pub fn forget_failed_commit(&mut self) {
+        if let State::Autocommit { follows_failed_commit } = self {
+            *follows_failed_commit = false;
+        }
+    }
+
+    fn open(&mut self) -> Result<&mut Open, SessionError> {
+        match self {
+            State::Open(open) => Ok(open),
+            State::Failed { reason } => {
+                Err(Error::RolledBack { reason: format!("{reason} (send ROLLBACK to continue)") }.into())
+            }
+            State::Autocommit { .. } => Err(SessionError::sql("no transaction is active")),
+        }
+    }
+}
+
+impl Session {
+    /// Carries out a statement that SQLite does not run.
+    pub(super) async fn carry_out(&mut self, step: Step) -> Result<(), SessionError> {
+        let done = match step {
+            Step::Control(control) => self.control(control).await,
+            Step::Set(setting, is_on) => self.set(setting, is_on).await,
+            Step::Nothing | Step::Run(..) => Ok(()),
+        };
+        self.checked(done).await
+    }
+
+    pub(super) async fn run_in_transaction(
+        &mut self,
+        statement: Statement,
+        verb: Verb,
+        bytes_max: usize,
+    ) -> Result<StatementResult, SessionError> {
+        let ran = self.try_statement(statement, verb, bytes_max).await;
+        self.checked(ran).await
+    }
+
+    pub(super) async fn describe_in_transaction(&mut self, sql: String) -> Result<Description, SessionError> {
+        let described = match &mut self.state.open()?.access {
+            Access::Reading(snapshot) => snapshot.describe(&self.database, self.consistency, sql).await,
+            Access::Locked(transaction) => transaction.describe(sql).await,
+        };
+        self.checked(described.map_err(SessionError::from)).await
+    }
+
+    pub(super) async fn batch_in_transaction(
+        &mut self,
+        batch: Vec<Statement>,
+    ) -> Result<Vec<StatementResult>, SessionError> {
+        let step = |control: fn(String) -> TransactionControl| Step::Control(control(BATCH.to_owned()));
+        self.state.open()?.is_in_batch = true;
+        self.carry_out(step(TransactionControl::Savepoint)).await?;
+        let results = self.run_each(batch).await;
+        let mut ended = Ok(());
+        if results.is_err() {
+            ended = self.carry_out(step(TransactionControl::RollbackTo)).await;
+        }
+        ended = ended.and(self.carry_out(step(TransactionControl::Release)).await);
+        if let State::Open(open) = &mut self.state {
+            open.is_in_batch = false;
+        }
+        results.and_then(|results| ended.map(|()| results))
+    }
+
+    /// Runs a batch on one snapshot. `None` if one of its statements is not a read.
+    pub(super) async fn read_batch(
+        &mut self,
+        batch: Vec<Statement>,
+    ) -> Result<Option<Vec<StatementResult>>, SessionError> {
+        let (mut snapshot, mut settings) = (Snapshot::new(&self.database), self.settings);
+        let (mut results, mut bytes_max) = (Vec::with_capacity(batch.len()), self.result_bytes_max);
+        for (index, statement) in batch.into_iter().enumerate() {
+            let at = |error: Error| SessionError::from(error).at(index);
+            let result = match settings.step(statement).map_err(at)? {
+                Step::Run(mut statement, verb) => {
+                    let substitutions = self.counters.substitute(&mut statement, verb, Counters::FUNCTIONS);
+                    let limits = Limits { bytes: bytes_max, rows: self.rows_max };
+                    let read = snapshot.select(&self.database, self.consistency, &statement, limits).await;
+                    let Some(result) = read.map_err(at)? else { return Ok(None) };
+                    substitutions.undo(result)
+                }
+                Step::Set(setting, is_on) => {
+                    settings.set(setting, is_on);
+                    StatementResult::default()
+                }
+                Step::Control(_) => return Ok(None),
+                Step::Nothing => StatementResult::default(),
+            };
+            bytes_max = bytes_max.saturating_sub(result.size());
+            results.push(self.counters.note(Verb::Other, result));
+        }
+        self.settings = settings;
+        Ok(Some(results))
+    }
+
+    /// Returns to autocommit, and returns the transaction that held the write lock.
+    pub(super) fn end_transaction(&mut self) -> Option<AsyncTransaction> {
+        self.settings.set(Setting::DeferForeignKeys, false);
+        let State::Open(open) = std::mem::take(&mut self.state) else { return None };
+        match open.access {
+            Access::Locked(transaction) => Some(transaction),
+            Access::Reading(_) => None,
+        }
+    }
+
+    async fn try_statement(
+        &mut self,
+        statement: Statement,
+        verb: Verb,
+        bytes_max: usize,
+    ) -> Result<StatementResult, SessionError> {
+        let open = self.state.open()?;
+        let limits = Limits { bytes: bytes_max, rows: self.rows_max };
+        let is_read_only = open.is_read_only || self.settings.is_on(Setting::QueryOnly);
+        let writes = match &mut open.access {
+            _ if verb.writes() => true,
+            Access::Reading(snapshot) => {
+                match snapshot.select(&self.database, self.consistency, &statement, limits).await? {
+                    Some(result) => return Ok(result),
+                    None => true,
+                }
+            }
+            Access::Locked(transaction) => {
+                is_read_only && !transaction.describe(statement.sql.clone()).await?.is_read_only
+            }
+        };
+        if writes && is_read_only {
+            return Err(SessionError::read_only());
+        }
+        Ok(self.lock().await?.run(statement, limits).await?)
+    }
+
+    /// The transaction with the write lock. Takes the lock if the transaction has only read so far.
+    async fn lock(&mut self) -> Result<&AsyncTransaction, SessionError> {
+        let open = self.state.open()?;
+        if let Access::Reading(snapshot) = &open.access {
+            let transaction = begin(&self.database, self.settings.directives()).await?;
+            snapshot.confirm(&self.database).await?;
+            for name in &open.savepoints {
+                transaction.control(TransactionControl::Savepoint(name.clone())).await?;
+            }
+            open.access = Access::Locked(transaction);
+        }
+        match &open.access {
+            Access::Locked(transaction) => Ok(transaction),
+            Access::Reading(_) => Err(Error::Fatal("a transaction has lost the write lock".to_owned()).into()),
+        }
+    }
+
+    /// Finds out whether the transaction has survived an error.
+    async fn checked<T>(&mut self, result: Result<T, SessionError>) -> Result<T, SessionError> {
+        let (Err(error), State::Open(open)) = (&result, &self.state) else { return result };
+        let failure = match (&open.access, error.error()) {
+            (Access::Reading(_), Error::Conflict { .. }) => SessionError::outdated(),
+            (Access::Reading(_), _) => return result,
+            (Access::Locked(transaction), _) => match transaction.is_open().await {
+                Ok(true) => return result,
+                Ok(false) => {
+                    self.end_transaction();
+                    return result;
+                }
+                Err(error) => error.into(),
+            },
+        };
+        let reason = match failure.error() {
+            Error::RolledBack { reason } => reason.clone(),
+            other => other.to_string(),
+        };
+        self.state = State::Failed { reason };
+        Err(failure)
+    }
+
+    async fn set(&mut self, setting: Setting, is_on: bool) -> Result<(), SessionError> {
+        let access = if self.is_autocommit() { None } else { Some(&self.state.open()?.access) };
+        if self.settings.set(setting, is_on)
+            && let (Some(Access::Locked(transaction)), Some(directive)) = (access, setting.directive(is_on))
+        {
+            transaction.execute(&directive.sql, ()).await?;
+        }
+        Ok(())
+    }
+
+    async fn control(&mut self, control: TransactionControl) -> Result<(), SessionError> {
+        let State::Autocommit { follows_failed_commit } = self.state else {
+            return match control {
+                TransactionControl::Commit => self.commit().await,
+                TransactionControl::Rollback => match self.end_transaction() {
+                    Some(transaction) => Ok(transaction.rollback().await?),
+                    None => Ok(()),
+                },
+                control => self.nest(control).await,
+            };
+        };
+        self.state.forget_failed_commit();
+        let is_read_only = control == TransactionControl::BeginReadOnly;
+        let reading = || Access::Reading(Snapshot::new(&self.database));
+        let (access, savepoints) = match control {
+            TransactionControl::Begin | TransactionControl::BeginReadOnly => (reading(), Vec::new()),
+            TransactionControl::Savepoint(name) => (reading(), vec![name]),
+            TransactionControl::BeginImmediate if self.settings.is_on(Setting::QueryOnly) => {
+                return Err(SessionError::read_only());
+            }
+            TransactionControl::BeginImmediate => {
+                (Access::Locked(begin(&self.database, self.settings.directives()).await?), Vec::new())
+            }
+            TransactionControl::Commit => return Err(SessionError::sql("cannot commit - no transaction is active")),
+            TransactionControl::Rollback if follows_failed_commit => return Ok(()),
+            TransactionControl::Rollback => {
+                return Err(SessionError::sql("cannot rollback - no transaction is active"));
+            }
+            TransactionControl::Release(name) | TransactionControl::RollbackTo(name) => return Err(missing(&name)),
+        };
+        let is_savepoint = !savepoints.is_empty();
+        self.state = State::Open(Box::new(Open { access, savepoints, is_savepoint, is_read_only, is_in_batch: false }));
+        Ok(())
+    }
+
+    /// Starts, releases or rolls back a savepoint of the open transaction.
+    async fn nest(&mut self, control: TransactionControl) -> Result<(), SessionError> {
+        let open = self.state.open()?;
+        match &control {
+            TransactionControl::Savepoint(name) => open.savepoints.push(name.clone()),
+            TransactionControl::RollbackTo(name) => open.savepoints.truncate(open.depth(name)? + 1),
+            TransactionControl::Release(name) => match open.depth(name)? {
+                0 if open.is_savepoint => return self.commit().await,
+                depth => open.savepoints.truncate(depth),
+            },
+            _ => return Err(SessionError::sql("cannot start a transaction within a transaction")),
+        }
+        match &open.access {
+            Access::Locked(transaction) => Ok(transaction.control(control).await?),
+            Access::Reading(_) => Ok(()),
+        }
+    }
+
+    async fn commit(&mut self) -> Result<(), SessionError> {
+        let prepared = match &self.state {
+            State::Open(open) => open.prepare_commit(&self.database).await,
+            State::Failed { reason } => Err(Error::RolledBack { reason: reason.clone() }),
+            State::Autocommit { .. } => Ok(()),
+        };
+        // As in SQLite, the caller may still repair a deferred foreign key.
+        if let Err(error @ Error::Constraint { .. }) = prepared {
+            return Err(error.into());
+        }
+        let committed = match (self.end_transaction(), prepared) {
+            (Some(transaction), Ok(())) => transaction.commit().await,
+            (_, prepared) => prepared,
+        };
+        self.state = State::Autocommit { follows_failed_commit: committed.is_err() };
+        Ok(committed?)
+    }
+}
+
+impl Open {
+    /// The position of the innermost savepoint with this name. A batch cannot end the savepoints around it.
+    fn depth(&self, name: &str) -> Result<usize, SessionError> {
+        let depth = self.savepoints.iter().rposition(|known| known.eq_ignore_ascii_case(name) || known == BATCH);
+        depth.filter(|depth| self.savepoints[*depth].eq_ignore_ascii_case(name)).ok_or_else(|| missing(name))
+    }
+
+    async fn prepare_commit(&self, database: &Database) -> Result<(), Error> {
+        let Access::Locked(transaction) = &self.access else { return Ok(()) };
+        let check = database.inner.schema_check.get().cloned();
+        let violation = transaction.prepare_commit(move |connection| check?(connection)).await?;
+        database.reject_if_new(violation).await
+    }
+}
+
+impl Snapshot {
+    fn new(database: &Database) -> Snapshot {
+        Snapshot { reads: Arc::default(), shared: Arc::clone(&database.inner.shared), is_started: false }
+    }
+
+    /// Runs a statement. `None` if it writes.
+    async fn select(
+        &mut self,
+        database: &Database,
+        consistency: Consistency,
+        statement: &Statement,
+        limits: Limits,
+    ) -> Result<Option<StatementResult>, Error> {
+        self.start(database, consistency).await?;
+        let (reads, permissions, own) =
+            (Arc::clone(&self.reads), database.caller.permissions.clone(), statement.clone());
+        let selected = database.read_sql_blocking(&statement.sql, move |readers, operation| {
+            readers.select_within(&reads, permissions.as_ref(), operation, &own, limits)
+        });
+        selected.await
+    }
+
+    async fn describe(
+        &mut self,
+        database: &Database,
+        consistency: Consistency,
+        sql: String,
+    ) -> Result<Description, Error> {
+        self.start(database, consistency).await?;
+        let (reads, permissions, text) = (Arc::clone(&self.reads), database.caller.permissions.clone(), sql.clone());
+        let described = database.read_sql_blocking(&sql, move |readers, operation| {
+            let permissions = permissions.as_ref();
+            readers.within(&reads, permissions, operation, |reader| local_queries::describe(reader, permissions, &text))
+        });
+        described.await
+    }
+
+    /// Fails unless the reads so far give the same rows on the latest state.
+    async fn confirm(&self, database: &Database) -> Result<(), Error> {
+        if !self.is_started {
+            return Ok(());
+        }
+        let (reads, permissions) = (Arc::clone(&self.reads), database.caller.permissions.clone());
+        let confirmed = database.read_sql_blocking("the earlier reads of a transaction", move |readers, operation| {
+            readers.confirm(&reads, permissions.as_ref(), operation)
+        });
+        confirmed.await
+    }
+
+    async fn start(&mut self, database: &Database, consistency: Consistency) -> Result<(), Error> {
+        if !self.is_started {
+            database.reach(consistency).await?;
+            self.is_started = true;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Snapshot {
+    fn drop(&mut self) {
+        self.shared.readers.unpin(&self.reads);
+    }
+}
+
+/// Takes the write lock, and applies the session's settings.
+async fn begin(database: &Database, directives: Vec<Statement>) -> Result<AsyncTransaction, Error> {
+    let transaction = database.begin().await?;
+    for directive in directives {
+        transaction.execute(&directive.sql, ()).await?;
+    }
+    Ok(transaction)
+}
+
+fn missing(savepoint: &str) -> SessionError {
+    SessionError::sql(format!("no such savepoint: {savepoint}"))
+}

@@ -1,0 +1,31 @@
+//! Reads that are too slow for the calling thread. They give way to a reset of the write-ahead log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Database;
+use crate::entry::Error;
+use crate::state::operation::Operation;
+use crate::state::{BRIEF_READ, Readers};
+
+impl Database {
+    /// Runs `read` on a blocking thread. While a reset is under way, a read that is not brief starts again after it.
+    pub(super) async fn read_sql_slow<T: Send + 'static>(
+        &self,
+        sql: &str,
+        read: impl Fn(&Readers, &Operation) -> Result<T, Error> + Send + Sync + 'static,
+    ) -> Result<T, Error> {
+        let (wal, read) = (&self.inner.shared.wal, Arc::new(read));
+        let attempt = |limit: Duration| {
+            let read = Arc::clone(&read);
+            self.read_sql_within(sql, limit, move |readers, operation| read(readers, operation))
+        };
+        if wal.holds_reads() {
+            match attempt(BRIEF_READ).await {
+                Err(Error::TooLong { .. }) => wal.admit_slow_read().await,
+                result => return result,
+            }
+        }
+        attempt(self.inner.timings.read).await
+    }
+}

@@ -1,0 +1,84 @@
+//! Replication and storage statistics for the metrics endpoint.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::Database;
+use crate::entry::NodeId;
+use crate::state::{free_bytes, state_file};
+use crate::support::latencies::RawHistogram;
+use crate::support::tasks::blocking;
+
+/// How long Raft's task may take to tell its commit index. It is late when it waits for the disk.
+const COMMIT_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Figures of this member's database.
+#[derive(Debug)]
+pub struct Stats {
+    /// `None` if Raft's task is busy.
+    pub commit_index: Option<u64>,
+    /// How many entries each follower lacks, while this member leads.
+    pub lag: BTreeMap<NodeId, u64>,
+    /// How often this member became a candidate since it was opened.
+    pub candidacies: u64,
+    pub log_bytes: u64,
+    /// How long the syncs of the log took.
+    pub sync_times: RawHistogram,
+    pub disk: Disk,
+}
+
+/// The state and the disk below it.
+#[derive(Debug, Default)]
+pub struct Disk {
+    /// The state file and its write-ahead log.
+    pub state_bytes: u64,
+    pub wal_bytes: u64,
+    /// What the daemon may still write.
+    pub free_bytes: u64,
+    pub size_bytes: u64,
+}
+
+impl Database {
+    /// The last entry that each follower has on stable storage, while this member leads. `None` while a member gets a
+    /// snapshot, and so stores no entries.
+    #[doc(hidden)]
+    pub fn stored(&self) -> Option<BTreeMap<NodeId, u64>> {
+        let consensus = &self.inner.consensus;
+        (!consensus.transfers.is_recent()).then(|| consensus.stored_by_followers())
+    }
+
+    /// Reads the figures. Needs no other member.
+    #[doc(hidden)]
+    pub async fn stats(&self) -> Stats {
+        let inner = &self.inner;
+        let position = tokio::time::timeout(COMMIT_TIMEOUT, inner.consensus.vote_and_committed()).await;
+        let (last, stored) = (self.status().last_log_index, inner.consensus.stored_by_followers());
+        let lag = stored.into_iter().map(|(id, stored)| (id, last.saturating_sub(stored))).collect();
+        let dir = inner.service.dir.join("state");
+        Stats {
+            commit_index: position.ok().flatten().map(|(_, committed)| committed.map_or(0, |log_id| log_id.index)),
+            lag,
+            candidacies: inner.consensus.leadership.candidacies.load(Ordering::Relaxed),
+            log_bytes: inner.log.stats().bytes,
+            sync_times: inner.log.sync_times().clone(),
+            disk: blocking("disk space", move || Disk::of(&dir)).await.unwrap_or_default(),
+        }
+    }
+}
+
+impl Disk {
+    fn of(dir: &Path) -> Disk {
+        let state = state_file::existing(dir).ok().flatten();
+        let wal_bytes = state.as_deref().map_or(0, state_file::wal_bytes);
+        let state_bytes = state.as_deref().map_or(0, state_file::bytes) + wal_bytes;
+        let Ok(disk) = rustix::fs::statvfs(dir) else { return Disk { state_bytes, wal_bytes, ..Disk::default() } };
+        Disk {
+            state_bytes,
+            wal_bytes,
+            free_bytes: free_bytes(dir).unwrap_or_default(),
+            size_bytes: disk.f_blocks * disk.f_frsize,
+        }
+    }
+}

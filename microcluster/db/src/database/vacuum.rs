@@ -1,0 +1,93 @@
+//! Online vacuum: returns the space of deleted rows to the file system while writes continue.
+
+use std::path::PathBuf;
+
+use tokio::runtime::Handle;
+
+use super::{Consistency, Database};
+use crate::entry::{Error, IncomingSnapshot};
+use crate::state::vacuum::{CopyLost, ReadEntries, catch_up, copy_compactly};
+use crate::state::{Applier, Holder, SnapshotError, WriterError, check_space};
+use crate::support::tasks::{TaskLost, blocking};
+
+/// The copy takes the place of the state once so few entries are missing: the writer thread applies them.
+const ENTRIES_LEFT_MAX: u64 = 16;
+/// How often the copy may catch up before it is given up.
+const ROUNDS_MAX: usize = 100;
+
+/// The size of the state file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct StateSize {
+    pub bytes: u64,
+    /// The bytes of deleted rows.
+    pub unused: u64,
+}
+
+/// Why the state file is as large as before.
+#[derive(Debug, thiserror::Error)]
+pub enum ShrinkError {
+    #[error(transparent)]
+    Space(#[from] SnapshotError),
+    #[error("cannot copy the state file")]
+    Copy(#[from] rusqlite::Error),
+    #[error("copying the state file was aborted")]
+    GivenUp(#[from] CopyLost),
+    #[error("writes arrived faster than the compacted copy could catch up")]
+    Busy,
+    #[error("cannot replace the state file with the compacted copy")]
+    Writer(#[from] WriterError),
+    #[error(transparent)]
+    Database(#[from] Error),
+    #[error(transparent)]
+    Lost(#[from] TaskLost),
+}
+
+impl Database {
+    /// The size of this member's state file.
+    #[doc(hidden)]
+    pub async fn state_size(&self) -> Result<StateSize, Error> {
+        let sql = "SELECT page_count * page_size, freelist_count * page_size
+            FROM pragma_page_count, pragma_page_size, pragma_freelist_count";
+        let size = |row: &rusqlite::Row<'_>| {
+            let (bytes, unused) = (row.get::<_, i64>(0)?, row.get::<_, i64>(1)?);
+            Ok(StateSize { bytes: bytes.cast_unsigned(), unused: unused.cast_unsigned() })
+        };
+        let sizes = self.query_row(Consistency::Local, sql, (), size).await?;
+        sizes.ok_or_else(|| Error::Fatal("cannot determine the size of the state file".to_owned()))
+    }
+
+    /// Replaces this member's state file by a copy without the space of deleted rows.
+    #[doc(hidden)]
+    pub async fn shrink(&self) -> Result<(), ShrinkError> {
+        let size = self.state_size().await?;
+        let (inner, dir) = (&self.inner, self.state_dir());
+        // The copy needs the log since its beginning.
+        let _log_is_kept = inner.consensus.transfers.begin();
+        let mut read = self.entry_reader();
+        let shared = std::sync::Arc::clone(&inner.shared);
+        let copy = move || -> Result<IncomingSnapshot, ShrinkError> {
+            check_space(&dir, size.bytes.saturating_sub(size.unused))?;
+            let file = IncomingSnapshot::create(&dir).map_err(SnapshotError::from)?;
+            let hold = shared.wal.hold(Holder::Vacuum);
+            copy_compactly(&shared.readers.path(), &file)?;
+            drop(hold);
+            let mut copy = Applier::open(file.path()).map_err(CopyLost::from)?;
+            for _ in 0..ROUNDS_MAX {
+                let applied = *shared.applied.borrow();
+                catch_up(&mut copy, applied, &mut *read)?;
+                if *shared.applied.borrow() - applied <= ENTRIES_LEFT_MAX {
+                    return Ok(file);
+                }
+            }
+            Err(ShrinkError::Busy)
+        };
+        let file = blocking("smaller copy of the state", copy).await??;
+        Ok(inner.writer.exchange(PathBuf::from(file.path()), self.entry_reader()).await?)
+    }
+
+    fn entry_reader(&self) -> Box<ReadEntries> {
+        let (log, runtime) = (self.inner.log.clone(), Handle::current());
+        Box::new(move |range| runtime.block_on(log.entries(range)).map_err(std::io::Error::other))
+    }
+}

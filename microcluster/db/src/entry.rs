@@ -1,0 +1,58 @@
+//! The data types of the Raft log and the peer protocol (identifiers, requests and values), and their encoding.
+
+mod accessed_tables;
+mod binding;
+pub(crate) mod chunk;
+mod client_write;
+pub(crate) mod codec;
+mod error;
+mod execution_header;
+mod lock_messages;
+mod monotonic_clock;
+mod named_parameters;
+mod parameters;
+mod raft_types;
+mod recovery_id;
+mod request;
+mod restore_parameters;
+mod script_parameters;
+mod shortage;
+mod size_limits;
+mod snapshot;
+mod statement_result;
+mod submission;
+mod value;
+
+pub(crate) use accessed_tables::AccessedTables;
+pub(crate) use binding::{Borrowed, RawText};
+pub use client_write::KeyReused;
+pub use client_write::Permissions;
+pub(crate) use client_write::{ClientWrite, IdempotencyKey, TableAccess};
+pub(crate) use codec::{CodecError, LOG_ID_BYTES, payload_bytes};
+pub use error::Error;
+pub(crate) use error::is_corruption;
+pub(crate) use execution_header::Execution;
+pub(crate) use lock_messages::{Grant, LockCall, LockReply, Outcomes, Terms, TransactionGroup};
+pub(crate) use monotonic_clock::ClusterClock;
+pub use named_parameters::Named;
+pub(crate) use named_parameters::places;
+pub use parameters::{Parameters, Params};
+pub(crate) use raft_types::{
+    Applied, Command, ERA_TERMS, Entry, LogId, NOBODY, Snapshot, SnapshotData, SnapshotMeta, StorageError,
+    StorageIOError, StoredMembership, TypeConfig, Vote,
+};
+pub use raft_types::{NodeId, Peer};
+pub use recovery_id::RecoveryId;
+pub(crate) use request::{
+    Batch, Body, DecodeError, Failure, NO_SPACE, Outcome, Request, RequestId, Scope, command_of, is_mark, is_restore,
+    now_ms,
+};
+pub use request::{QueryResult, Statement};
+pub use restore_parameters::Counter;
+pub use restore_parameters::RestoreParameters;
+pub use shortage::Shortage;
+pub(crate) use size_limits::{PATTERN_BYTES_MAX, REQUEST_BYTES_MAX, RESULT_BYTES_MAX, VALUE_BYTES_MAX};
+pub(crate) use snapshot::{IncomingSnapshot, SnapshotSource};
+pub use statement_result::{Column, Description, StatementResult};
+pub(crate) use submission::{CompletedWrite, Submission, SubmitError, WriteResponse};
+pub use value::Value;

@@ -1,0 +1,164 @@
+//! Binds named parameters to their positions in a statement. The statement's tables need not exist.
+
+use std::collections::BTreeMap;
+
+use rusqlite::ToSql;
+
+use super::error::Error;
+use super::parameters::{Parameters, value};
+use super::value::Value;
+use crate::sql::tokens;
+
+/// Values for a statement's named parameters: `:name`, `@name` or `$name`. Names include the prefix character.
+///
+/// Closures can also use `rusqlite::named_params!`. Async handlers and hooks cannot, because it is not `Send`.
+///
+/// ```
+/// # mod microcluster { pub use microcluster_db as db; }
+/// use microcluster::db::{Database, Error, Named};
+///
+/// async fn add(database: &Database, name: &str, zone: i64) -> Result<u64, Error> {
+///     let values = Named::new().bind(":name", name)?.bind(":zone", zone)?;
+///     database.execute("INSERT INTO hosts (name, zone) VALUES (:name, :zone)", values).await
+/// }
+/// ```
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct Named(BTreeMap<String, Value>);
+
+impl Named {
+    /// Creates an empty set of parameters.
+    pub fn new() -> Named {
+        Named::default()
+    }
+
+    /// Binds a value to a parameter name.
+    ///
+    /// # Errors
+    /// If the value cannot be converted to a SQLite type.
+    pub fn bind(mut self, name: impl Into<String>, parameter: impl ToSql) -> Result<Named, Error> {
+        self.0.insert(name.into(), value(&parameter)?);
+        Ok(self)
+    }
+}
+
+impl Parameters for Named {
+    fn into_values(mut self, sql: &str) -> Result<Vec<Value>, Error> {
+        let wrong = |message| Error::Sql { message };
+        let values = places(sql).into_iter().enumerate().map(|(index, name)| {
+            let name =
+                name.ok_or_else(|| wrong(format!("the parameter {} of the statement has no name", index + 1)))?;
+            self.0.remove(name).ok_or_else(|| wrong(format!("there is no value for the parameter {name}")))
+        });
+        let values = values.collect::<Result<_, _>>()?;
+        match self.0.into_keys().next() {
+            None => Ok(values),
+            Some(name) => Err(wrong(format!("the statement has no parameter {name}"))),
+        }
+    }
+}
+
+/// The output of `rusqlite::named_params!`.
+impl Parameters for &[(&str, &dyn ToSql)] {
+    fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
+        let named = self.iter().map(|(name, parameter)| Ok(((*name).to_owned(), value(parameter)?)));
+        Named(named.collect::<Result<_, Error>>()?).into_values(sql)
+    }
+}
+
+/// The name of each parameter of a statement, in SQLite's order; `None` for a parameter without a name.
+pub(crate) fn places(sql: &str) -> Vec<Option<&str>> {
+    let mut places: Vec<Option<&str>> = Vec::new();
+    for (_, token) in tokens(sql) {
+        match token.as_bytes() {
+            [b'?', ..] => match token[1..].parse::<usize>() {
+                Ok(number) if number > places.len() && number <= PARAMETERS_MAX => places.resize(number, None),
+                // The number has a place already, or is too large for SQLite.
+                Ok(_) => {}
+                Err(_) => places.push(None),
+            },
+            [b':' | b'@' | b'$', _, ..] if !places.contains(&Some(token)) => places.push(Some(token)),
+            _ => {}
+        }
+    }
+    places
+}
+
+/// SQLite's default limit for the number of a parameter.
+const PARAMETERS_MAX: usize = 32_766;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use proptest::prelude::*;
+    use rusqlite::Connection;
+
+    use super::*;
+
+    /// The parameters that SQLite finds; `None` if the statement does not compile.
+    fn compiled(sql: &str) -> Option<Vec<Option<String>>> {
+        let db = Connection::open_in_memory().unwrap();
+        let statement = db.prepare(sql).ok()?;
+        let name = |index| statement.parameter_name(index).filter(|name| !name.starts_with('?')).map(str::to_owned);
+        Some((1..=statement.parameter_count()).map(name).collect())
+    }
+
+    fn found(sql: &str) -> Vec<Option<String>> {
+        places(sql).into_iter().map(|name| name.map(str::to_owned)).collect()
+    }
+
+    #[test]
+    fn finds_the_same_parameters_as_sqlite() {
+        for sql in [
+            "SELECT 1",
+            "SELECT :a, @b, $c, :a, $c",
+            "SELECT ?, :a, ?5, :b, ?",
+            "SELECT ?3, ?1, :a",
+            "SELECT ':a', \":b\", ':a'':b', :c AS \":d\"",
+            "SELECT `:a`, [:b], :c FROM (SELECT 1 AS ':a', 2 AS ':b')",
+            "SELECT 1 -- :a\n, :b /* :c ' */, :d /* :e",
+            "SELECT :größe, $a::b, $c(d), :e(",
+            "SELECT x'00', 1e5, :a2, a$b FROM (SELECT 1 AS a$b)",
+            "SELECT :a FROM (SELECT 1) WHERE 1 <> :b AND 2-:c - -1",
+        ] {
+            if let Some(expected) = compiled(sql) {
+                assert_eq!(found(sql), expected, "{sql}");
+            }
+        }
+        assert_eq!(found("INSERT INTO nowhere VALUES (:a, :b)"), [Some(":a".into()), Some(":b".into())]);
+    }
+
+    proptest! {
+        /// Statements that do not compile must not cause a panic.
+        #[test]
+        fn finds_the_same_parameters_as_sqlite_in_any_statement(
+            parts in proptest::collection::vec(
+                prop_oneof![
+                    Just(":a"), Just("$b"), Just("@c"), Just("?"), Just("?2"), Just("'"), Just("\""),
+                    Just("':x'"), Just("[:y]"),
+                    Just("/*"), Just("*/"), Just("--"), Just("\n"), Just(","), Just("1"), Just("("), Just(")"),
+                    Just("::"), Just("ß"), Just(" "), Just("-"), Just("x"),
+                ],
+                0..12,
+            ),
+        ) {
+            let sql = format!("SELECT {}", parts.concat());
+            let found = found(&sql);
+            if let Some(expected) = compiled(&sql) {
+                prop_assert_eq!(found, expected, "{}", sql);
+            }
+        }
+    }
+
+    #[test]
+    fn errors_name_missing_and_unknown_parameters() {
+        let named = || Named::new().bind(":a", 1).unwrap().bind(":b", "x").unwrap();
+        assert_eq!(named().into_values("SELECT :b, :a, :b").unwrap(), [Value::Text("x".into()), Value::Integer(1)]);
+        for (sql, part) in [("SELECT :a", ":b"), ("SELECT :a, :b, :c", ":c"), ("SELECT :a, :b, ?", "3")] {
+            let error = named().into_values(sql).unwrap_err().to_string();
+            assert!(error.contains(part), "{sql}: {error}");
+        }
+        let zone = 7_i64;
+        assert_eq!(rusqlite::named_params! {":zone": zone}.into_values("SELECT :zone").unwrap(), [Value::Integer(7)]);
+    }
+}

@@ -1,0 +1,139 @@
+//! Converts the caller's values to the parameters of a statement.
+
+use rusqlite::{Connection, ParamsFromIter, Row, Statement, ToSql};
+
+use super::error::Error;
+use super::named_parameters::places;
+use super::value::Value;
+
+/// Values for `?1`, `?2`, …: `()`, an array, a tuple of up to eight values, or a vector of [`Value`]s. Each element
+/// must implement rusqlite's [`ToSql`]. For more values, use [`params!`](crate::params) or
+/// [`params_from_iter`](rusqlite::params_from_iter). For named parameters, use [`Named`](crate::Named), or
+/// `rusqlite::named_params!` in a closure.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be used as the parameters of an SQL statement",
+    label = "pass a tuple such as `(name,)`, an array, or `()` for no parameters",
+    note = "a tuple holds at most eight values; for more, pass a `Vec<db::Value>`, such as `vec![a.into(), b.into()]`",
+    note = "each value must be a number, a string, a blob, an `Option` of one, or another `rusqlite::ToSql` type"
+)]
+pub trait Parameters {
+    /// Returns the values in the order of the parameters in `sql`.
+    ///
+    /// # Errors
+    /// If a value cannot be converted to a SQLite type, or the names do not match the statement's parameters.
+    fn into_values(self, sql: &str) -> Result<Vec<Value>, Error>;
+}
+
+pub(super) fn value(value: &dyn ToSql) -> Result<Value, Error> {
+    with_echo("SELECT ?", |echo| echo.query_row([value], first_column))
+}
+
+/// rusqlite releases a value only to a statement, so values are bound to one that returns them as rows.
+fn with_echo<T>(sql: &str, run: impl FnOnce(&mut Statement<'_>) -> rusqlite::Result<T>) -> Result<T, Error> {
+    thread_local! {
+        static SQLITE: rusqlite::Result<Connection> = Connection::open_in_memory();
+    }
+    SQLITE.with(|connection| {
+        let connection = connection.as_ref().map_err(|error| Error::Fatal(error.to_string()))?;
+        Ok(run(&mut *connection.prepare_cached(sql)?)?)
+    })
+}
+
+fn first_column(row: &Row<'_>) -> rusqlite::Result<Value> {
+    row.get_ref(0).map(Value::from)
+}
+
+impl Parameters for () {
+    fn into_values(self, _sql: &str) -> Result<Vec<Value>, Error> {
+        Ok(Vec::new())
+    }
+}
+
+impl Parameters for Vec<Value> {
+    fn into_values(self, _sql: &str) -> Result<Vec<Value>, Error> {
+        Ok(self)
+    }
+}
+
+impl<T: ToSql, const N: usize> Parameters for [T; N] {
+    fn into_values(self, _sql: &str) -> Result<Vec<Value>, Error> {
+        self.iter().map(|each| value(each)).collect()
+    }
+}
+
+/// The output of `rusqlite::params!`. Async handlers and hooks cannot use it, because it is not `Send`.
+impl Parameters for &[&dyn ToSql] {
+    fn into_values(self, _sql: &str) -> Result<Vec<Value>, Error> {
+        self.iter().map(|each| value(each)).collect()
+    }
+}
+
+impl<I: IntoIterator<Item: ToSql>> Parameters for ParamsFromIter<I> {
+    fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
+        let echo = match places(sql).len() {
+            0 => "SELECT NULL WHERE false".to_owned(),
+            count => format!("VALUES (?){}", ", (?)".repeat(count - 1)),
+        };
+        with_echo(&echo, |echo| echo.query_map(self, first_column)?.collect())
+    }
+}
+
+/// Owned parameter values, created by [`params!`](crate::params).
+#[derive(Debug)]
+pub struct Params(Result<Vec<Value>, Error>);
+
+impl Params {
+    /// Copies the values.
+    pub fn new(values: &[&dyn ToSql]) -> Params {
+        Params(values.into_values(""))
+    }
+}
+
+impl Parameters for Params {
+    fn into_values(self, _sql: &str) -> Result<Vec<Value>, Error> {
+        self.0
+    }
+}
+
+/// Like `rusqlite::params!`, but copies the values, so that it also works across an `.await` in a handler.
+///
+/// ```
+/// # mod microcluster { pub use microcluster_db as db; }
+/// use microcluster::db::{Database, Error, params};
+///
+/// async fn add(database: Database, name: String, zone: Option<i64>) -> Result<u64, Error> {
+///     database.execute("INSERT INTO hosts (name, zone) VALUES (?1, ?2)", params![name, zone]).await
+/// }
+/// # fn is_send(database: Database) -> impl Send { add(database, String::new(), None) }
+/// ```
+#[macro_export]
+#[doc(hidden)]
+macro_rules! __params {
+    ($($value:expr),* $(,)?) => {{
+        // The statement drops the references, which are not `Send`, before the caller awaits.
+        let params = $crate::Params::new(&[$(&$value as &dyn $crate::rusqlite::ToSql),*]);
+        params
+    }};
+}
+
+macro_rules! tuple {
+    ($($name:ident),+) => {
+        // Otherwise the compiler speaks of the value alone, and hides the notes of the trait.
+        #[diagnostic::do_not_recommend]
+        impl<$($name: ToSql),+> Parameters for ($($name,)+) {
+            #[allow(non_snake_case)]
+            fn into_values(self, _sql: &str) -> Result<Vec<Value>, Error> {
+                let ($($name,)+) = self;
+                Ok(vec![$(value(&$name)?),+])
+            }
+        }
+    };
+}
+tuple!(A);
+tuple!(A, B);
+tuple!(A, B, C);
+tuple!(A, B, C, D);
+tuple!(A, B, C, D, E);
+tuple!(A, B, C, D, E, F);
+tuple!(A, B, C, D, E, F, G);
+tuple!(A, B, C, D, E, F, G, H);

@@ -1,0 +1,42 @@
+//! The rejection of a request for which a member lacks memory or disk space.
+//!
+//! It is stored and sent as [`Failure::Refused`], which every version can decode, and is recognised by its message.
+
+use super::error::Error;
+use super::request::Failure;
+
+const LASTING: &str = "insufficient resources: ";
+const MEMORY_BUDGET_IN_USE: &str = "other requests are using this client's share of the member's --memory-budget";
+const TEMP_FILES_IN_USE: &str = "other requests are using this client's share of the member's --temp-file-limit";
+const IO: &str = "a member failed to read or write a database file, and has logged the cause";
+
+/// What a request lacks.
+#[derive(Clone, Copy)]
+pub enum Shortage<'a> {
+    /// A retry fails too, for this reason.
+    Lasting(&'a str),
+    MemoryBudgetInUse,
+    TempFilesInUse,
+    Io,
+}
+
+impl From<Shortage<'_>> for Failure {
+    fn from(shortage: Shortage<'_>) -> Failure {
+        let message = match shortage {
+            Shortage::Lasting(reason) => format!("{LASTING}{reason}"),
+            Shortage::MemoryBudgetInUse => MEMORY_BUDGET_IN_USE.to_owned(),
+            Shortage::TempFilesInUse => TEMP_FILES_IN_USE.to_owned(),
+            Shortage::Io => IO.to_owned(),
+        };
+        Failure::Refused { message }
+    }
+}
+
+/// The error for a [`Failure::Refused`].
+pub(super) fn refusal(message: String) -> Error {
+    match [MEMORY_BUDGET_IN_USE, TEMP_FILES_IN_USE, IO].into_iter().find(|detail| *detail == message) {
+        Some(detail) => Error::Busy { detail },
+        None if message.starts_with(LASTING) => Error::NoRoom { message },
+        None => Error::Refused { message },
+    }
+}

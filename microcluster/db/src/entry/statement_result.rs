@@ -1,0 +1,87 @@
+//! What a [`Session`](crate::Session) reports about a statement.
+
+use super::request::QueryResult;
+use super::value::Value;
+
+/// The result of one statement of a [`Session`](crate::Session).
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct StatementResult {
+    /// The result columns. Empty if the statement does not return rows.
+    pub columns: Vec<Column>,
+    /// The rows, each with one value for each column.
+    pub rows: Vec<Vec<Value>>,
+    /// How many rows the statement inserted, updated or deleted, not counting those of triggers.
+    pub rows_affected: u64,
+    /// The rowid of the row that the session inserted last, or 0.
+    pub last_insert_rowid: i64,
+}
+
+/// A result column.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Column {
+    /// The column's name or alias.
+    pub name: String,
+    /// The type in the table's definition, such as `DATETIME`. `None` for an expression.
+    pub declared_type: Option<String>,
+}
+
+/// What SQLite knows about a statement before it runs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Description {
+    /// The name of each parameter with its prefix, such as `:id` or `?3`. `None` for `?`.
+    pub parameters: Vec<Option<String>>,
+    /// The result columns.
+    pub columns: Vec<Column>,
+    /// Whether the statement leaves the database unchanged.
+    pub is_read_only: bool,
+    /// Whether it is `EXPLAIN` or `EXPLAIN QUERY PLAN`.
+    pub is_explain: bool,
+}
+
+impl StatementResult {
+    /// The result of a write. `declared` are its columns, as far as they are known.
+    pub(crate) fn of_write(result: QueryResult, declared: &[Column]) -> StatementResult {
+        match result {
+            QueryResult::Changed { rows_affected } => StatementResult { rows_affected, ..StatementResult::default() },
+            QueryResult::Rows { columns, rows } => {
+                let column = |(index, name): (usize, String)| {
+                    let declared = declared.get(index).filter(|column| column.name == name);
+                    Column { declared_type: declared.and_then(|column| column.declared_type.clone()), name }
+                };
+                let columns = columns.into_iter().enumerate().map(column).collect();
+                StatementResult { columns, rows_affected: rows.len() as u64, rows, last_insert_rowid: 0 }
+            }
+        }
+    }
+
+    /// The size of the values, as the limit on results counts it.
+    pub(crate) fn size(&self) -> usize {
+        self.rows.iter().flatten().map(Value::size).sum()
+    }
+}
+
+impl Column {
+    pub(crate) fn all_of(statement: &rusqlite::Statement<'_>) -> Vec<Column> {
+        let mut columns = Vec::with_capacity(statement.column_count());
+        for column in statement.columns() {
+            let declared_type = column.decl_type().map(str::to_owned);
+            columns.push(Column { name: column.name().to_owned(), declared_type });
+        }
+        columns
+    }
+}
+
+impl Description {
+    pub(crate) fn of(statement: &rusqlite::Statement<'_>) -> Description {
+        let name = |number| statement.parameter_name(number).map(str::to_owned);
+        Description {
+            parameters: (1..=statement.parameter_count()).map(name).collect(),
+            columns: Column::all_of(statement),
+            is_read_only: statement.readonly(),
+            is_explain: statement.is_explain() != 0,
+        }
+    }
+}

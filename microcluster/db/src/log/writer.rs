@@ -1,0 +1,327 @@
+//! The log writer thread. It batches all pending changes into one write and one fsync (group commit).
+
+use std::io;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use microcluster_client::Backoff;
+use openraft::storage::LogFlushed;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+use tracing::{error, info, warn};
+
+use super::LogOptions;
+use super::error::LogError;
+use super::format::{GroupEncoder, Mark, Record};
+use super::index::Discontinuity;
+use super::startup_scan::{FIRST, Tail, remove_segments, segment_name};
+use super::state::Shared;
+use crate::entry::{Entry, TypeConfig};
+use crate::support::worker::{Serve, Worker};
+
+/// How many changes may wait for the writer thread. openraft has one in flight at a time.
+pub(super) const QUEUE_MAX: usize = 256;
+
+/// The writer thread writes a group once it has this many bytes. A large entry may exceed the limit.
+const GROUP_BYTES_MAX: usize = 4 << 20;
+
+/// Between the attempts of a write on a full disk.
+const FULL_DISK_BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(200));
+
+/// A request to the writer thread.
+pub(super) enum Request {
+    /// Makes the change with this ticket durable, and then answers.
+    Change(Change, u64, Done),
+    /// Ends the thread after all earlier requests.
+    Close,
+}
+
+/// A change of the log.
+pub(super) enum Change {
+    Append(Vec<Entry>),
+    /// A vote, a truncation or a purge.
+    Mark(Mark),
+}
+
+/// The receiver of the result of a change.
+pub(super) enum Done {
+    /// openraft's callback.
+    Flushed(LogFlushed<TypeConfig>),
+    /// A method of [`LogStore`](super::LogStore).
+    Reply(oneshot::Sender<Result<(), LogError>>),
+}
+
+impl Done {
+    fn send(self, result: Result<(), LogError>) {
+        match self {
+            Self::Flushed(callback) => callback.log_io_completed(result.map_err(|error| error.to_io())),
+            // The receiver is gone if the caller was cancelled. The change stays.
+            Self::Reply(sender) => drop(sender.send(result)),
+        }
+    }
+}
+
+/// The handle of the writer thread. Dropping it joins the thread, so the sender of the queue must be dropped first.
+pub(super) struct WriterThread(Worker, Arc<Shared>);
+
+impl WriterThread {
+    /// Waits until the thread has ended.
+    pub(super) fn join(&mut self) {
+        self.0.join();
+    }
+}
+
+impl Drop for WriterThread {
+    fn drop(&mut self) {
+        self.1.closing.cancel();
+        self.join();
+    }
+}
+
+/// Starts the writer thread at the end of the log.
+pub(super) fn spawn(
+    shared: Arc<Shared>,
+    options: LogOptions,
+    tail: Option<Tail>,
+    last_group: u64,
+) -> io::Result<(mpsc::Sender<Request>, WriterThread)> {
+    let (sender, receiver) = mpsc::channel(QUEUE_MAX);
+    let writer = Writer {
+        shared: Arc::clone(&shared),
+        options,
+        tail,
+        last_group,
+        group: GroupEncoder::default(),
+        open: None,
+        records: Vec::new(),
+        waiting: Vec::new(),
+        ticket: 0,
+        stopped: None,
+    };
+    Ok((sender, WriterThread(Worker::spawn(writer, receiver)?, shared)))
+}
+
+struct Writer {
+    shared: Arc<Shared>,
+    options: LogOptions,
+    /// The end of the newest segment; `None` for an empty log.
+    tail: Option<Tail>,
+    /// The number of the last group written.
+    last_group: u64,
+    /// The group being built, if `open`.
+    group: GroupEncoder,
+    /// The place of the group that is being built; `None` if there is no such group.
+    open: Option<Place>,
+    /// The records of the group, for the index.
+    records: Vec<Record>,
+    /// The callers that wait for the group.
+    waiting: Vec<Done>,
+    /// The ticket of the last change in the group.
+    ticket: u64,
+    /// Why the thread rejects all changes after a failed write. [`State`](super::state::State) has the same reason, but
+    /// a caller that queues a change often holds its lock.
+    stopped: Option<Arc<str>>,
+}
+
+/// The place of a group.
+#[derive(Clone, Copy)]
+enum Place {
+    /// After the last group.
+    Tail,
+    /// At the start of a new segment.
+    NewSegment,
+}
+
+impl Serve for Writer {
+    type Job = Request;
+    const NAME: &'static str = "raft-log";
+
+    fn serve(mut self: Box<Self>, first: Request, waiting: &mut mpsc::Receiver<Request>) -> Option<Box<Self>> {
+        for request in std::iter::once(first).chain(std::iter::from_fn(|| waiting.try_recv().ok())).take(QUEUE_MAX) {
+            let Request::Change(change, ticket, done) = request else {
+                self.flush();
+                return None;
+            };
+            self.change(change, ticket, done);
+        }
+        self.flush();
+        Some(self)
+    }
+
+    fn reject(request: Request) {
+        if let Request::Change(_, _, done) = request {
+            done.send(Err(LogError::Closed));
+        }
+    }
+}
+
+impl Writer {
+    /// Adds a change to the group. `done` gets the result once the group is written.
+    fn change(&mut self, change: Change, ticket: u64, done: Done) {
+        if let Err(error) = self.check() {
+            return done.send(Err(error));
+        }
+        match change {
+            Change::Append(entries) => {
+                for entry in &entries {
+                    self.open_group();
+                    let position = self.group.entry(entry);
+                    self.records.push(Record::Entry(entry.log_id, position));
+                    self.close_large_group();
+                }
+            }
+            Change::Mark(mark) => {
+                self.open_group();
+                self.group.mark(&mark);
+                self.records.push(Record::Mark(mark));
+            }
+        }
+        assert!(ticket > self.ticket, "changes reach the disk in the order of their tickets");
+        self.ticket = ticket;
+        self.waiting.push(done);
+        self.close_large_group();
+    }
+
+    fn open_group(&mut self) {
+        if self.open.is_some() {
+            return;
+        }
+        match &self.tail {
+            Some(tail) if tail.position < self.options.segment_bytes => {
+                self.group.start(tail.segment, tail.position);
+                self.open = Some(Place::Tail);
+            }
+            full => {
+                let summary = *self.shared.lock().index().summary();
+                self.group.start(full.as_ref().map_or(FIRST, |tail| tail.segment + 1), 0);
+                self.group.mark(&Mark::Begin(summary));
+                self.open = Some(Place::NewSegment);
+            }
+        }
+    }
+
+    fn close_large_group(&mut self) {
+        if self.open.is_some() && self.group.len() >= GROUP_BYTES_MAX {
+            self.flush();
+        }
+    }
+
+    /// Writes the group and answers the callers that wait for it.
+    fn flush(&mut self) {
+        let result = match self.open.take() {
+            Some(place) => self.write(place).and_then(|()| self.publish(place)),
+            // There is no group if the change had no entries, or if its last entries filled a large group.
+            None => self.shared.lock().settle(self.ticket).map(|()| Vec::new()),
+        };
+        self.records.clear();
+        let result = result.map_err(|error| self.stop(&error));
+        for done in self.waiting.drain(..) {
+            done.send(match &result {
+                Ok(_) => Ok(()),
+                Err(reason) => Err(LogError::Stopped(Arc::clone(reason))),
+            });
+        }
+        // After the answers, so that no caller waits for the removal.
+        remove_segments(self.shared.storage(), result.into_iter().flatten());
+    }
+
+    /// One write, one sync.
+    fn write(&mut self, place: Place) -> Result<(), LogError> {
+        // After a failed write or sync, the content of the file is unknown, so no group may follow.
+        self.check()?;
+        let storage = self.shared.storage();
+        let mut tail = match (place, self.tail.take()) {
+            (Place::Tail, Some(tail)) => tail,
+            (_, tail) => {
+                let segment = tail.map_or(FIRST, |tail| tail.segment + 1);
+                let name = segment_name(segment);
+                let file = with_space(&self.shared, || storage.create(&name));
+                let file = file.map_err(LogError::io("create", storage.path(&name)))?;
+                Tail { segment, file, last_write: 0, position: 0, allocated: 0 }
+            }
+        };
+        let name = segment_name(tail.segment);
+        let io = |action| LogError::io(action, storage.path(&name));
+        let bytes = self.group.finish(self.last_group + 1);
+        let end = tail.position + bytes.len() as u64;
+        if end > tail.allocated {
+            // See `LogOptions::allocate_bytes`.
+            tail.allocated = end.next_multiple_of(self.options.allocate_bytes.max(1));
+            bytes.resize((tail.allocated - tail.position) as usize, 0);
+        }
+        with_space(&self.shared, || tail.file.write_at(bytes, tail.position)).map_err(io("write"))?;
+        #[cfg(test)]
+        thread::sleep(*self.shared.delay.lock());
+        let begun = Instant::now();
+        tail.file.sync().map_err(io("sync"))?;
+        self.shared.sync_times.observe(begun.elapsed().as_secs_f64());
+        if matches!(place, Place::NewSegment) {
+            storage.sync_dir().map_err(io("sync the directory of"))?;
+        }
+        tail.position = end;
+        self.last_group += 1;
+        self.tail = Some(tail);
+        Ok(())
+    }
+
+    /// Adds the written group to the index. Returns the segments that are now obsolete.
+    fn publish(&mut self, place: Place) -> Result<Vec<u64>, LogError> {
+        let mut state = self.shared.lock();
+        if let Some(tail) = &self.tail {
+            if matches!(place, Place::NewSegment) {
+                state.index_mut().add_segment(tail.segment, Arc::clone(&tail.file));
+            }
+            if let Some(newest) = state.index_mut().newest_mut() {
+                newest.bytes = tail.position;
+            }
+        }
+        // Cannot happen, because `State::append` checks the order of entries.
+        let gap = |gap: Discontinuity| LogError::NotConsecutive { expected: gap.expected, found: gap.found };
+        state.flushed(&self.records).map_err(gap)?;
+        state.settle(self.ticket)?;
+        Ok(state.index_mut().take_removable())
+    }
+
+    /// Fails after a failed write.
+    fn check(&self) -> Result<(), LogError> {
+        self.stopped.as_ref().map_or(Ok(()), |reason| Err(LogError::Stopped(Arc::clone(reason))))
+    }
+
+    /// From now on, rejects all changes.
+    fn stop(&mut self, error: &LogError) -> Arc<str> {
+        if let Some(reason) = &self.stopped {
+            return Arc::clone(reason);
+        }
+        let reason: Arc<str> = Arc::from(error.with_causes());
+        error!(error = %reason, "the Raft log is no longer writable");
+        self.shared.lock().stop(Arc::clone(&reason));
+        self.stopped = Some(Arc::clone(&reason));
+        reason
+    }
+}
+
+/// Repeats `write` while the disk is full. A transaction of the state machine may have filled it for a moment.
+fn with_space<T>(shared: &Shared, write: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let (mut backoff, mut has_waited) = (FULL_DISK_BACKOFF, false);
+    loop {
+        match write() {
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+                    && !shared.closing.is_cancelled() =>
+            {
+                if !std::mem::replace(&mut has_waited, true) {
+                    warn!(%error, "the Raft log is waiting for disk space");
+                }
+                shared.needs_space.notify_one();
+                thread::sleep(backoff.next_delay());
+            }
+            written => {
+                if has_waited && written.is_ok() {
+                    info!("the Raft log has disk space again");
+                }
+                return written;
+            }
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! Offline disaster recovery: reads a database directory without starting Raft, copies it with the whole log applied,
+//! and gives the copy a new membership.
+//!
+//! Each recovery starts a new range of terms (`ERA_TERMS`), so that old entries and votes can never supersede new
+//! ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use openraft::{EntryPayload, Membership};
+use rusqlite::{Connection, ffi};
+use tokio::sync::watch;
+
+use super::entry::{
+    ERA_TERMS, Entry, IncomingSnapshot, LogId, NOBODY, NodeId, Peer, StoredMembership, Vote, is_restore,
+};
+use super::log::{LogError, LogOptions, LogStore, LogView};
+use super::state::{
+    Applier, ApplyError, PinnedSnapshot, Position, Readers, SnapshotError, corruption, open_read_only, put_position,
+    read_position, recovery_history, restore, state_file,
+};
+
+pub use super::entry::RecoveryId;
+pub use super::state::recovery_history::recoveries;
+
+/// About how many bytes of entries are applied at once.
+const APPLY_BYTES: u64 = 1 << 20;
+
+/// Why a database folder could not be read or made without Raft.
+#[derive(Debug, thiserror::Error)]
+pub enum OfflineError {
+    #[error("cannot {action} {}", .path.display())]
+    File { action: &'static str, path: PathBuf, source: io::Error },
+    #[error("cannot use the log in {}", .dir.display())]
+    Log { dir: PathBuf, source: LogError },
+    #[error("cannot use the state in {}", .dir.display())]
+    State { dir: PathBuf, source: ApplyError },
+    #[error("cannot copy the state in {}", .dir.display())]
+    Copy { dir: PathBuf, source: SnapshotError },
+    #[error("the database in {} is corrupt: {reason}", .dir.display())]
+    Corrupt { dir: PathBuf, reason: String },
+}
+
+impl OfflineError {
+    /// Whether files are missing or corrupt. A failing disk or another version's format does not count.
+    pub fn means_corruption(&self) -> bool {
+        let is_missing = |kind| matches!(kind, io::ErrorKind::NotFound | io::ErrorKind::InvalidData);
+        match self {
+            OfflineError::Corrupt { .. } | OfflineError::Log { source: LogError::Corrupt { .. }, .. } => true,
+            OfflineError::File { source, .. } | OfflineError::Log { source: LogError::Io { source, .. }, .. } => {
+                is_missing(source.kind())
+            }
+            // Without its tables, the file is another one, or incomplete. With a rollback journal, the daemon was
+            // killed before the file had its write-ahead log.
+            OfflineError::State { source: ApplyError::Sqlite(error), .. }
+                if error.sqlite_error_code() == Some(rusqlite::ErrorCode::Unknown)
+                    || error.sqlite_extended_error_code() == Some(ffi::SQLITE_READONLY_ROLLBACK) =>
+            {
+                true
+            }
+            OfflineError::State { source, .. } => corruption::means_corruption(source),
+            OfflineError::Copy { source, .. } => corruption::means_corruption(source),
+            OfflineError::Log { .. } => false,
+        }
+    }
+
+    /// Whether the disk is full.
+    pub fn is_disk_full(&self) -> bool {
+        let by_system = |e: &io::Error| matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        let by_sqlite = |e: &rusqlite::Error| e.sqlite_error_code() == Some(rusqlite::ErrorCode::DiskFull);
+        let first: &(dyn std::error::Error + 'static) = self;
+        std::iter::successors(Some(first), |error| (*error).source()).any(|error| {
+            error.downcast_ref().is_some_and(by_system)
+                || error.downcast_ref().is_some_and(by_sqlite)
+                || matches!(error.downcast_ref(), Some(SnapshotError::DiskFull { .. }))
+        })
+    }
+}
+
+/// The log position, vote and membership of a database folder.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Outline {
+    /// The last log id of the log or the state.
+    pub last: Option<LogId>,
+    /// This member's vote.
+    pub vote: Option<Vote>,
+    /// The voters and all nodes of the newest membership.
+    pub voters: BTreeSet<NodeId>,
+    pub nodes: BTreeMap<NodeId, Peer>,
+}
+
+impl Outline {
+    /// The member of this vote, which may be this one, with its term and whether it has led, if the term is later than
+    /// that of the last entry here: that member may have more entries. `None` if the vote names no candidate.
+    pub fn newer(&self) -> Option<(NodeId, u64, bool)> {
+        let vote = self.vote?;
+        let (candidate, term) = (vote.leader_id.voted_for()?, vote.leader_id.term);
+        let last_term = self.last.map_or(0, |last| last.leader_id.term);
+        (term > last_term && candidate != NOBODY).then_some((candidate, term, vote.committed))
+    }
+
+    /// A vote as on a member's disk.
+    #[cfg(feature = "harness")]
+    pub fn vote_of(id: NodeId, term: u64, has_led: bool) -> Vote {
+        if has_led { Vote::new_committed(term, id) } else { Vote::new(term, id) }
+    }
+}
+
+/// Reads the outline of the database in `dir`, and `read` from its state. A daemon may be using the database.
+pub fn look<T>(
+    dir: &Path,
+    read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+) -> Result<(Outline, T), OfflineError> {
+    let log = open_log(dir)?;
+    let state_dir = dir.join("state");
+    let state = |source| OfflineError::State { dir: state_dir.clone(), source };
+    let connection = open_read_only(&current(dir)?).map_err(|e| state(e.into()))?;
+    let position = read_position(&connection).map_err(state)?;
+    let read_value = read(&connection).map_err(|e| state(e.into()))?;
+    Ok((outline(dir, &log, &position)?, read_value))
+}
+
+/// The state file of a database folder that is not complete yet: a copy, or from an archive.
+#[derive(Debug)]
+pub struct Draft {
+    /// The folder of the new database.
+    dir: PathBuf,
+    file: IncomingSnapshot,
+}
+
+impl Draft {
+    /// An empty file in a new folder.
+    pub fn create(dir: &Path) -> Result<Draft, OfflineError> {
+        let state_dir = create_state_dir(dir)?;
+        let file = IncomingSnapshot::create(&state_dir).map_err(file_error("create a file in", &state_dir))?;
+        Ok(Draft { dir: dir.to_owned(), file })
+    }
+
+    /// A copy of the database in `from` with its whole log applied, also the uncommitted entries.
+    pub fn copy(from: &Path, node_id: NodeId, dir: &Path) -> Result<(Draft, Outline), OfflineError> {
+        let log = open_log(from)?;
+        let corrupt = |reason| OfflineError::Corrupt { dir: from.to_owned(), reason };
+        let condemned = corruption::condemned(from, node_id).map_err(file_error("check for corruption in", from))?;
+        if let Some(reason) = condemned {
+            return Err(corrupt(reason));
+        }
+        let state_dir = create_state_dir(dir)?;
+        let copy = |source| OfflineError::Copy { dir: from.join("state"), source };
+        // Damage becomes an error of this copy. No daemon has to be notified.
+        let readers = Readers::new(current(from)?, watch::Sender::new(None));
+        let pinned = PinnedSnapshot::take(&readers).map_err(copy)?;
+        let draft = Draft { dir: dir.to_owned(), file: pinned.copy_to(&state_dir).map_err(copy)? };
+
+        let mut applier = Applier::open(draft.path()).map_err(draft.state_error())?;
+        let position = applier.position().clone();
+        let snapshot = state_file::snapshot_index(&from.join("state")).map_err(file_error("read", from))?;
+        let (purged, last) = log.ends();
+        let applied = position.last_applied;
+        corruption::Standing { vote: log.vote(), purged, last, applied, snapshot }.check().map_err(corrupt)?;
+        let outline = outline(from, &log, &position)?;
+        let mut next = applied.map_or(0, |applied| applied.index + 1);
+        while last.is_some_and(|last| next <= last.index) {
+            let entries = log.entries(next..u64::MAX, APPLY_BYTES).map_err(log_error(from))?;
+            let Some(newest) = entries.last() else {
+                return Err(corrupt(format!("the log has no entry {next}")));
+            };
+            next = newest.log_id.index + 1;
+            for group in entries.chunk_by(|one, next| !is_restore(one) && !is_restore(next)) {
+                match group {
+                    [entry] if is_restore(entry) => applier = draft.restore(applier, entry, from)?,
+                    group => drop(applier.apply(group).map_err(draft.state_error())?),
+                }
+            }
+        }
+        Ok((draft, outline))
+    }
+
+    /// Applies a restore that `from` has not applied yet, with a copy of its file.
+    fn restore(&self, mut applier: Applier, entry: &Entry, from: &Path) -> Result<Applier, OfflineError> {
+        let apply = || -> Result<Applier, ApplyError> {
+            let needed = restore::needed_file(&from.join("state"), entry)?;
+            let copy = self.path().with_extension("restore");
+            if needed.exists() {
+                std::fs::copy(&needed, &copy).map_err(ApplyError::Copy)?;
+            }
+            let (_, replaces) = restore::apply(&mut applier, self.path(), &copy, entry)?;
+            if replaces {
+                drop(applier);
+                std::fs::rename(&copy, self.path()).map_err(ApplyError::Copy)?;
+                applier = Applier::open(self.path())?;
+            }
+            Ok(applier)
+        };
+        apply().map_err(self.state_error())
+    }
+
+    /// The state file.
+    pub fn path(&self) -> &Path {
+        self.file.path()
+    }
+
+    /// Reads from the state.
+    pub fn read<T>(&self, read: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, OfflineError> {
+        let state = self.state_error();
+        let connection = open_read_only(self.path()).map_err(|e| state(e.into()))?;
+        read(&connection).map_err(|e| state(e.into()))
+    }
+
+    /// Whether the state is the direct result of a recovery.
+    pub fn is_at(&self, recovery: RecoveryId) -> Result<bool, OfflineError> {
+        let state = self.state_error();
+        let connection = open_read_only(self.path()).map_err(|e| state(e.into()))?;
+        Ok(read_position(&connection).map_err(state)?.last_applied == Some(recovery.into()))
+    }
+
+    /// Gives the state another membership, after all entries in `outline`. `rows` changes the rows that belong to it.
+    /// Then the state is a single synced file.
+    pub fn recover(
+        &self,
+        outline: &Outline,
+        node_id: NodeId,
+        voters: BTreeSet<NodeId>,
+        nodes: BTreeMap<NodeId, Peer>,
+        rows: impl FnOnce(&Connection) -> rusqlite::Result<()>,
+    ) -> Result<RecoveryId, OfflineError> {
+        let term = outline.last.map(|last| last.leader_id.term).max(outline.vote.map(|vote| vote.leader_id.term));
+        let era = term.unwrap_or(0) / ERA_TERMS + 1;
+        let index = outline.last.map_or(0, |last| last.index) + 1;
+        let mark = RecoveryId { term: era * ERA_TERMS, node: node_id, index, nonce: rand::random() };
+        let log_id = LogId::from(mark);
+        let membership = StoredMembership::new(Some(log_id), Membership::new(vec![voters], nodes));
+        let write = || -> Result<(), ApplyError> {
+            let connection = Connection::open(self.path())?;
+            // Without a write-ahead log, the file has all of the state.
+            connection.execute_batch("PRAGMA journal_mode = DELETE; PRAGMA foreign_keys = ON; BEGIN IMMEDIATE")?;
+            connection.execute_batch(recovery_history::TABLE)?;
+            rows(&connection)?;
+            connection.execute(
+                "INSERT INTO microcluster_recovery(log_index, term, node, nonce) VALUES (?1, ?2, ?3, ?4)",
+                [index, mark.term, node_id, mark.nonce].map(u64::cast_signed),
+            )?;
+            put_position(&connection, &Position { last_applied: Some(log_id), membership })?;
+            connection.execute_batch("COMMIT")?;
+            connection.close().map_err(|(_, error)| error)?;
+            Ok(())
+        };
+        write().map_err(self.state_error())?;
+        state_file::files::sync(self.path()).map_err(file_error("sync", self.path()))?;
+        Ok(mark)
+    }
+
+    /// Makes a database that begins after a recovery, for a member with the former vote `vote`. Needs a thread of a
+    /// runtime that may block.
+    pub fn finish(self, recovery: RecoveryId, vote: Option<Vote>) -> Result<(), OfflineError> {
+        let Draft { dir, file } = self;
+        let log_id = LogId::from(recovery);
+        let state_dir = dir.join("state");
+        state_file::install(&state_dir, file.path(), log_id.index)
+            .map_err(file_error("install the state file in", &state_dir))?;
+        // In the term of the recovery, all members have voted for the member that made it.
+        let leader_vote = Vote::new(log_id.leader_id.term, log_id.leader_id.node_id);
+        let vote = vote.filter(|vote| vote.leader_id.term > leader_vote.leader_id.term).unwrap_or(leader_vote);
+        let log_dir = dir.join("log");
+        let log = LogStore::open(&log_dir, LogOptions::default()).map_err(log_error(&dir))?;
+        tokio::runtime::Handle::current()
+            .block_on(async {
+                let begun = log.begin_behind(vote, log_id).await;
+                log.close().await;
+                begun
+            })
+            .map_err(log_error(&dir))?;
+        for folder in [&state_dir, &log_dir, &dir] {
+            state_file::sync_dir(folder).map_err(file_error("sync", folder))?;
+        }
+        Ok(())
+    }
+
+    fn state_error(&self) -> impl Fn(ApplyError) -> OfflineError {
+        let dir = self.dir.join("state");
+        move |source| OfflineError::State { dir: dir.clone(), source }
+    }
+}
+
+fn create_state_dir(dir: &Path) -> Result<PathBuf, OfflineError> {
+    let state_dir = dir.join("state");
+    DirBuilder::new().recursive(true).mode(0o700).create(&state_dir).map_err(file_error("create", &state_dir))?;
+    Ok(state_dir)
+}
+
+fn outline(dir: &Path, log: &LogView, position: &Position) -> Result<Outline, OfflineError> {
+    let mut membership = position.membership.membership().clone();
+    let (_, last) = log.ends();
+    let mut next = position.last_applied.map_or(0, |applied| applied.index + 1);
+    while last.is_some_and(|last| next <= last.index) {
+        let entries = log.entries(next..u64::MAX, APPLY_BYTES).map_err(log_error(dir))?;
+        let Some(newest) = entries.last() else { break };
+        next = newest.log_id.index + 1;
+        for entry in entries {
+            if let EntryPayload::Membership(newer) = entry.payload {
+                membership = newer;
+            }
+        }
+    }
+    let nodes = membership.nodes().map(|(id, peer)| (*id, peer.clone())).collect();
+    let voters = membership.voter_ids().collect();
+    Ok(Outline { last: last.max(position.last_applied), vote: log.vote(), voters, nodes })
+}
+
+fn open_log(dir: &Path) -> Result<LogView, OfflineError> {
+    LogView::open(&dir.join("log")).map_err(log_error(dir))
+}
+
+/// The present state file. Does not create one.
+fn current(dir: &Path) -> Result<PathBuf, OfflineError> {
+    let state_dir = dir.join("state");
+    let failed = file_error("find the state file in", &state_dir);
+    let existing = state_file::existing(&state_dir).map_err(&failed)?;
+    existing.filter(|path| path.exists()).ok_or_else(|| failed(io::ErrorKind::NotFound.into()))
+}
+
+fn log_error(dir: &Path) -> impl Fn(LogError) -> OfflineError {
+    let dir = dir.join("log");
+    move |source| OfflineError::Log { dir: dir.clone(), source }
+}
+
+fn file_error(action: &'static str, path: &Path) -> impl Fn(io::Error) -> OfflineError {
+    let path = path.to_owned();
+    move |source| OfflineError::File { action, path: path.clone(), source }
+}

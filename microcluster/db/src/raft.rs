@@ -1,0 +1,61 @@
+//! Raft consensus, built on openraft. Only this module holds the openraft handle; higher layers use [`Consensus`].
+//!
+//! openraft decides when an entry is committed, whether logs match, and when a follower needs a snapshot.
+//! `elections`, `check_quorum`, `leadership_transfer`, `leader_log` and `network::direct_replication` add what openraft
+//! 0.9 lacks: PreVote, CheckQuorum, leadership transfer, and replication in parallel with the leader's fsync.
+
+mod adaptive_timeouts;
+mod check_quorum;
+mod connectivity;
+mod elections;
+mod group_apply;
+mod group_commit;
+mod leader_call;
+mod leader_log;
+mod leader_placement;
+pub(crate) mod leader_tracking;
+mod leadership_transfer;
+pub(crate) mod log_compaction;
+mod membership;
+pub(crate) mod network;
+mod openraft_facade;
+mod options;
+mod read_index;
+mod status;
+pub(crate) mod version_floor;
+
+#[cfg(test)]
+pub(crate) use adaptive_timeouts::Timeouts;
+pub(crate) use group_commit::GroupCommit;
+pub use leader_call::Attempt;
+pub use leader_call::LeaderCall;
+pub use leader_call::NoResponse;
+pub use leader_call::call_leader;
+pub(crate) use leadership_transfer::Successor;
+pub use leadership_transfer::Unfit;
+pub use log_compaction::LogHold;
+#[cfg(test)]
+pub(crate) use log_compaction::purge;
+#[cfg(test)]
+pub(crate) use network::BACKLOG_ENTRIES_MAX;
+pub use network::NotTrusted;
+pub use network::PROTOCOL;
+pub use network::PeerConnector;
+pub use network::PeerStream;
+pub use network::RecoveryGeneration;
+pub use network::ResponseTimeout;
+#[cfg(feature = "bench")]
+pub(crate) use network::put_call;
+pub(crate) use network::{AtAddress, Call, CallError, CallSlot, Follower, Peers, Pong, Reply, Route};
+#[cfg(test)]
+pub(crate) use openraft_facade::APPEND_ENTRIES_MAX;
+pub(crate) use openraft_facade::{Consensus, Start};
+pub use options::Options;
+pub(crate) use read_index::{ReadIndex, is_majority};
+pub use status::{RaftState, Status};
+
+use crate::entry::TypeConfig;
+
+type Raft = openraft::Raft<TypeConfig>;
+/// An AppendEntries request: the leader's entries, or a heartbeat.
+pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;

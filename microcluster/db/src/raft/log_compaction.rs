@@ -1,0 +1,139 @@
+//! Log compaction. When the log grows too large, the state file is synced and the entries that it covers are purged.
+//! The most recent ones are retained, so that a member can catch up after a short outage without a snapshot.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::network::SnapshotTransfers;
+use crate::log::LogStore;
+use crate::raft::Raft;
+use crate::state::DiskSpace;
+
+/// How large the log may grow.
+const LOG_BYTES_MAX: u64 = 32 << 20;
+/// How large while a member is getting a snapshot: it will need the entries after that.
+const LOG_BYTES_WHILE_SENDING: u64 = 1 << 30;
+/// How large while its oldest entries are not in the bucket of the backups yet.
+const LOG_BYTES_WHILE_HELD: u64 = 256 << 20;
+/// How much of a log that is too large is kept.
+const LOG_BYTES_KEPT: u64 = 8 << 20;
+/// How often the size is checked while entries are applied, or while the log is too large.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How long syncing the state may take.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The entries that a copy of the log outside of the cluster still needs. Clones share one state.
+#[derive(Clone, Debug)]
+pub(crate) struct HeldEntries {
+    /// The index of the first one; `u64::MAX` without a hold.
+    from: Arc<AtomicU64>,
+    space: watch::Receiver<DiskSpace>,
+}
+
+/// Keeps entries in the log until it is dropped, at first all of them.
+#[derive(Debug)]
+pub struct LogHold(Arc<AtomicU64>);
+
+impl HeldEntries {
+    pub fn new(space: watch::Receiver<DiskSpace>) -> HeldEntries {
+        HeldEntries { from: Arc::new(AtomicU64::new(u64::MAX)), space }
+    }
+
+    /// The caller has at most one hold at a time.
+    pub fn hold(&self) -> LogHold {
+        self.from.store(0, Ordering::Relaxed);
+        LogHold(self.from.clone())
+    }
+
+    /// The last entry that may be dropped from a log of this size. The bounds of the disk come before a hold.
+    fn droppable_upto(&self, log_bytes: u64) -> u64 {
+        let is_affordable = log_bytes < LOG_BYTES_WHILE_HELD && *self.space.borrow() == DiskSpace::Enough;
+        if is_affordable { self.from.load(Ordering::Relaxed).saturating_sub(1) } else { u64::MAX }
+    }
+}
+
+#[allow(missing_docs)]
+impl LogHold {
+    pub fn keep_from(&self, index: u64) {
+        self.0.store(index, Ordering::Relaxed);
+    }
+}
+
+impl Drop for LogHold {
+    fn drop(&mut self) {
+        self.keep_from(u64::MAX);
+    }
+}
+
+/// Shortens the log when needed, until cancelled. `applied` tells of new entries.
+pub(crate) async fn run(
+    raft: Raft,
+    log: LogStore,
+    transfers: SnapshotTransfers,
+    held: HeldEntries,
+    mut applied: watch::Receiver<u64>,
+    cancelled: CancellationToken,
+) {
+    let look = async {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            shorten(&raft, &log, &transfers, &held).await;
+            if log.stats().bytes < LOG_BYTES_MAX && applied.changed().await.is_err() {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        () = cancelled.cancelled() => {}
+        () = look => {}
+    }
+}
+
+/// Drops the oldest entries if the log is too large.
+async fn shorten(raft: &Raft, log: &LogStore, transfers: &SnapshotTransfers, held: &HeldEntries) {
+    let stats = log.stats();
+    let (Some(first), Some(last)) = (stats.first_index, stats.last_index) else { return };
+    let limit = if transfers.is_recent() { LOG_BYTES_WHILE_SENDING } else { LOG_BYTES_MAX };
+    if stats.bytes < limit {
+        return;
+    }
+    let applied = raft.metrics().borrow().last_applied.map_or(0, |log_id| log_id.index);
+    let kept = (last - first + 1).saturating_mul(LOG_BYTES_KEPT) / stats.bytes;
+    let purge_upto = applied.min(last.saturating_sub(kept)).min(held.droppable_upto(stats.bytes));
+    if purge_upto < first {
+        return;
+    }
+    if let Err(error) = purge(raft, purge_upto).await {
+        tracing::warn!(%error, bytes = stats.bytes, "cannot compact the Raft log");
+    }
+}
+
+pub(crate) async fn purge(raft: &Raft, upto: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    raft.trigger().snapshot().await?;
+    raft.wait(Some(SYNC_TIMEOUT))
+        .metrics(|metrics| metrics.snapshot.is_some_and(|log_id| log_id.index >= upto), "synced the state file")
+        .await?;
+    raft.trigger().purge_log(upto).await?;
+    tracing::debug!(upto, "compacted the Raft log");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hold_ends_at_the_bound_of_the_log() {
+        let held = HeldEntries::new(watch::channel(DiskSpace::Enough).1);
+        let hold = held.hold();
+        hold.keep_from(8);
+        assert_eq!(held.droppable_upto(LOG_BYTES_MAX), 7);
+        assert_eq!(held.droppable_upto(LOG_BYTES_WHILE_HELD), u64::MAX);
+        drop(hold);
+        assert_eq!(held.droppable_upto(LOG_BYTES_MAX), u64::MAX - 1);
+    }
+}

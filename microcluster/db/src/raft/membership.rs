@@ -1,0 +1,128 @@
+//! Raft membership changes. Only the leader makes them, one at a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use openraft::error::{ChangeMembershipError, ClientWriteError, Fatal, ForwardToLeader, RaftError};
+use openraft::{ChangeMembers, LogId};
+
+use super::Consensus;
+use crate::entry::{Error, NodeId, Peer};
+
+/// How long a change may take. A new member may need a snapshot first.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause before a retry while another change is under way.
+const CHANGE_PAUSE: Duration = Duration::from_millis(20);
+
+type Changed<T> = Result<T, RaftError<NodeId, ClientWriteError<NodeId, Peer>>>;
+
+impl Consensus {
+    /// Adds a learner, and returns when it has the log.
+    ///
+    /// # Errors
+    /// [`Error::NotLeader`] unless this member leads; [`Error::OutcomeUnknown`] if it took too long.
+    pub async fn add_learner(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
+        self.changed(async {
+            let added = self.when_free(|| self.raft.add_learner(id, peer.clone(), false)).await?.log_id;
+            self.caught_up(id, added).await
+        })
+        .await
+    }
+
+    /// Adds a learner without waiting for it.
+    ///
+    /// # Errors
+    /// As [`Consensus::add_learner`].
+    pub async fn add_node(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
+        self.changed(self.when_free(|| self.raft.add_learner(id, peer.clone(), false))).await
+    }
+
+    /// Gives a node a new address for all members. It must still have its log and its vote.
+    ///
+    /// # Errors
+    /// As [`Consensus::add_learner`].
+    pub async fn move_node(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
+        let nodes = BTreeMap::from([(id, peer)]);
+        let change = || ChangeMembers::SetNodes(nodes.clone());
+        self.changed(self.when_free(|| self.raft.change_membership(change(), true))).await
+    }
+
+    /// Makes `voters` the nodes that vote, by joint consensus. Former voters become learners.
+    ///
+    /// # Errors
+    /// As [`Consensus::add_learner`]. The next change completes one that was interrupted.
+    pub async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), Error> {
+        self.changed(self.when_free(|| self.raft.change_membership(voters.clone(), true))).await
+    }
+
+    /// Removes a voter or a learner.
+    ///
+    /// # Errors
+    /// As [`Consensus::add_learner`].
+    pub async fn remove_node(&self, id: NodeId) -> Result<(), Error> {
+        let remove = |change: fn(BTreeSet<NodeId>) -> ChangeMembers<NodeId, Peer>| {
+            self.changed(self.when_free(move || self.raft.change_membership(change(BTreeSet::from([id])), true)))
+        };
+        if self.status().voters.contains(&id) {
+            remove(ChangeMembers::RemoveVoters).await?;
+        }
+        remove(ChangeMembers::RemoveNodes).await
+    }
+
+    /// Waits until a node has the log up to an entry. openraft's own wait ends as soon as the node is at most some
+    /// thousands of entries behind. In a young cluster that is at once, even if the node was never reached, and as a
+    /// voter such a node can cost the quorum.
+    async fn caught_up(&self, id: NodeId, log_id: LogId<NodeId>) -> Changed<()> {
+        let mut metrics = self.raft.metrics();
+        loop {
+            {
+                let now = metrics.borrow_and_update();
+                let Some(replication) = &now.replication else {
+                    return Err(RaftError::APIError(ClientWriteError::ForwardToLeader(ForwardToLeader::empty())));
+                };
+                let membership = &now.membership_config;
+                let is_removed =
+                    *membership.log_id() >= Some(log_id) && membership.membership().get_node(&id).is_none();
+                if is_removed || replication.get(&id).copied().flatten() >= Some(log_id) {
+                    return Ok(());
+                }
+            }
+            metrics.changed().await.map_err(|_| RaftError::Fatal(Fatal::Stopped))?;
+        }
+    }
+
+    /// Retries a change while openraft makes another, because it makes one at a time and joiners come at any
+    /// time.
+    async fn when_free<T, F: Future<Output = Changed<T>>>(&self, change: impl Fn() -> F) -> Changed<T> {
+        loop {
+            let turn = self.turn.lock().await;
+            let changed = change().await;
+            drop(turn);
+            match changed {
+                Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                    ChangeMembershipError::InProgress(_),
+                ))) => {
+                    tokio::time::sleep(CHANGE_PAUSE).await;
+                }
+                changed => return changed,
+            }
+        }
+    }
+
+    async fn changed<T>(&self, change: impl Future<Output = Changed<T>>) -> Result<(), Error> {
+        match tokio::time::timeout(CHANGE_TIMEOUT, change).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
+                Err(Error::NotLeader { leader: forward.leader_node })
+            }
+            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::InProgress(_),
+            )))) => Err(Error::Busy { detail: "another membership change is in progress" }),
+            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
+                Err(Error::Refused { message: error.to_string() })
+            }
+            Ok(Err(RaftError::Fatal(error))) => Err(Error::Fatal(error.to_string())),
+            Err(_) => Err(Error::OutcomeUnknown { waited: CHANGE_TIMEOUT }),
+        }
+    }
+}

@@ -1,0 +1,438 @@
+//! The wire format of the peer protocol: length-delimited frames with a kind, a call number and a body. Entries use the
+//! same encoding as in the log.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use openraft::SnapshotMeta;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio_util::codec::LengthDelimitedCodec;
+
+use crate::entry::{
+    CodecError, LockCall, LockReply, LogId, NodeId, Peer, RecoveryId, Submission, SubmitError, Terms, TypeConfig, Vote,
+    WriteResponse, codec,
+};
+use crate::state::Digest;
+use crate::state::activity::Running;
+
+/// The version of this protocol, sent in the first frame of each connection.
+pub(crate) const VERSION: u16 = 2;
+/// The largest frame: a log entry of the largest size, and some room.
+const FRAME_BYTES_MAX: usize = 40 << 20;
+/// How long a message that is not urgent waits to share a write with others.
+pub(crate) const BATCH_DELAY: Duration = Duration::from_millis(1);
+/// Kind and call number.
+const HEADER_BYTES: usize = 9;
+
+/// The first frame, from the member that connects.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Hello {
+    pub version: u16,
+    /// The node that the connection is meant for, because an address may have a new owner.
+    pub to: NodeId,
+    /// The recovery that the sender's database stems from; `None` if it is still empty.
+    pub recovery: Option<RecoveryId>,
+}
+
+/// The answer to [`Hello`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Welcome {
+    Accepted { version: u16 },
+    WrongVersion { version: u16 },
+    WrongNode { node_id: NodeId },
+    WrongRecovery { recovery: Option<RecoveryId> },
+}
+
+/// What a member asks of another member.
+#[derive(Debug)]
+pub(crate) enum Call {
+    Append(AppendEntriesRequest<TypeConfig>),
+    /// An append without entries that only brings the commit index. It is not urgent: it waits up to [`BATCH_DELAY`] to
+    /// share a write with another call, and so does its reply.
+    CommitIndex(AppendEntriesRequest<TypeConfig>),
+    Vote(VoteRequest<NodeId>),
+    /// Would you vote for a candidate whose log ends with this entry?
+    PreVote(Option<LogId>),
+    /// Do you follow this vote? Sent by its leader.
+    Confirm(Vote),
+    /// Like `Write`, without deadlines. Only 0.1.5 and 0.1.6 send this, while their replica is catching up.
+    Submit(Submission),
+    /// Which log index must a linearizable read have applied? For the leader.
+    ReadIndex(Option<Follower>),
+    Ping,
+    /// Send the digest of your state at the log index of a mark.
+    Digest(u64),
+    /// Your state differs from that of the others, for this reason. Stop using it, so that it is rebuilt.
+    Condemn(String),
+    /// Become a candidate now, because the leader hands over to you.
+    Campaign,
+    /// Send your time.
+    Clock,
+    /// Say whether your disk has room for writes.
+    Space,
+    /// Put this write in order. For the leader.
+    Write(Submission, Terms),
+    /// A call about the write lock. For the leader.
+    Lock(LockCall),
+    /// List your running statements and transactions.
+    Activity,
+    /// Cancel the statement or transaction with this id, if it runs there.
+    Cancel(u32),
+    /// Send your [`LinkReport`].
+    Probe,
+    /// Do you know the [version floor](crate::raft::version_floor)? Versions up to 0.1.6 reply [`Reply::Failed`].
+    Floor,
+}
+
+impl Call {
+    /// About how many bytes the call has.
+    pub fn size(&self) -> usize {
+        match self {
+            Call::Append(request) | Call::CommitIndex(request) => {
+                request.entries.iter().map(codec::payload_bytes).sum()
+            }
+            Call::Submit(submission) | Call::Write(submission, _) => submission.request.size(),
+            Call::Lock(call) => call.size(),
+            Call::Condemn(reason) => reason.len(),
+            Call::Vote(_)
+            | Call::PreVote(_)
+            | Call::Confirm(_)
+            | Call::ReadIndex(_)
+            | Call::Ping
+            | Call::Digest(_)
+            | Call::Campaign
+            | Call::Clock
+            | Call::Space
+            | Call::Activity
+            | Call::Cancel(_)
+            | Call::Probe
+            | Call::Floor => 0,
+        }
+    }
+}
+
+/// A follower that asks for its reads, and the vote that it followed after the reads began.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Follower {
+    pub node_id: NodeId,
+    pub vote: Vote,
+}
+
+/// The start of a snapshot, on its own connection. `size` bytes follow in frames of [`kind::CHUNK`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SnapshotStart {
+    pub vote: Vote,
+    pub meta: SnapshotMeta<NodeId, Peer>,
+    pub size: u64,
+    /// CRC-32C of all bytes.
+    pub checksum: u32,
+}
+
+/// The start of a file for a restore, on its own connection. `size` bytes follow in frames of [`kind::CHUNK`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RestoreFileStart {
+    /// The name of the file in the log.
+    pub file: u64,
+    pub size: u64,
+    /// The SHA-256 of all bytes.
+    pub digest: [u8; 32],
+}
+
+/// The start of a state that was asked for with [`kind::STATE`]. `size` bytes follow in frames of [`kind::CHUNK`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StateStart {
+    pub index: u64,
+    pub size: u64,
+    /// CRC-32C of all bytes.
+    pub checksum: u32,
+}
+
+/// The answer to [`Call::Ping`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pong {
+    /// Its Raft node id.
+    pub node_id: NodeId,
+    /// The last log index that it has applied.
+    pub applied_index: u64,
+}
+
+/// The response to [`Call::Probe`]: how well a member could lead.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LinkReport {
+    /// The voters that have not responded to its last probe.
+    pub unreachable: BTreeSet<NodeId>,
+    /// The round-trip time to its nearest majority; `None` unless it is connected to a majority in both directions.
+    pub quorum_round_trip: Option<Duration>,
+    /// False while it waits for an upgrade, its disk is full, or its state is corrupt.
+    pub is_fit: bool,
+    pub term: u64,
+    /// The leader of that term, if known.
+    pub leader: Option<NodeId>,
+}
+
+/// The answer to a [`Call`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Reply {
+    Append(AppendEntriesResponse<NodeId>),
+    Vote(VoteResponse<NodeId>),
+    Confirmed(bool),
+    Submit(Result<WriteResponse, SubmitError>),
+    ReadIndex(Result<u64, SubmitError>),
+    Pong(Pong),
+    Campaigning,
+    Condemned,
+    Digest(Digest),
+    Snapshot(Vote),
+    /// The member could not run the call, for this reason.
+    Failed(String),
+    WouldVote(bool),
+    /// Milliseconds since 1970.
+    Clock(i64),
+    /// The file of a restore is on stable storage.
+    Stored,
+    HasRoom(bool),
+    Lock(Result<LockReply, SubmitError>),
+    Activity(Vec<Running>),
+    /// Whether the member had something to cancel.
+    Cancelled(bool),
+    Probe(LinkReport),
+    Floor,
+}
+
+impl Reply {
+    /// Whether this is the reply of a member that follows the leader whose entries it got.
+    pub fn accepts_leader(&self) -> bool {
+        matches!(self, Reply::Append(response) if !matches!(response, AppendEntriesResponse::HigherVote(_)))
+    }
+}
+
+/// The kinds of frames.
+pub(crate) mod kind {
+    pub const HELLO: u8 = 0;
+    pub const APPEND: u8 = 1;
+    pub const VOTE: u8 = 2;
+    pub const SUBMIT: u8 = 3;
+    pub const READ_INDEX: u8 = 4;
+    pub const PING: u8 = 5;
+    pub const CAMPAIGN: u8 = 6;
+    pub const SNAPSHOT: u8 = 7;
+    pub const CHUNK: u8 = 8;
+    pub const DIGEST: u8 = 9;
+    pub const CONDEMN: u8 = 10;
+    pub const COMMIT_INDEX: u8 = 11;
+    pub const CONFIRM: u8 = 12;
+    pub const PRE_VOTE: u8 = 13;
+    pub const CLOCK: u8 = 14;
+    pub const RESTORE_FILE: u8 = 15;
+    /// Asks for a state at this log index or later.
+    pub const STATE: u8 = 16;
+    pub const ROOM: u8 = 17;
+    pub const WRITE: u8 = 18;
+    pub const LOCK: u8 = 19;
+    pub const ACTIVITY: u8 = 20;
+    pub const CANCEL: u8 = 21;
+    pub const PROBE: u8 = 22;
+    pub const FLOOR: u8 = 23;
+    pub const REPLY: u8 = 128;
+}
+
+/// Why a frame could not be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MessageError {
+    #[error("a frame of {0} bytes is too short")]
+    Short(usize),
+    #[error("a frame has the unknown kind {0}")]
+    Kind(u8),
+    #[error("a frame cannot be decoded")]
+    Malformed(#[from] postcard::Error),
+    #[error("a log entry in a frame cannot be decoded")]
+    Entry(#[from] CodecError),
+}
+
+/// A frame, split into its parts.
+#[derive(Debug)]
+pub(crate) struct Frame {
+    pub kind: u8,
+    pub number: u64,
+    pub body: Bytes,
+}
+
+/// The codec that cuts the stream into frames.
+pub(crate) fn frames() -> LengthDelimitedCodec {
+    LengthDelimitedCodec::builder().little_endian().length_field_length(4).max_frame_length(FRAME_BYTES_MAX).new_codec()
+}
+
+/// The kind of the frame at the start of `unread`, if that much of it has arrived.
+pub(crate) fn next_kind(unread: &[u8]) -> Option<u8> {
+    unread.get(size_of::<u32>()).copied()
+}
+
+impl Frame {
+    /// Splits the bytes of a frame.
+    pub fn parse(mut bytes: Bytes) -> Result<Frame, MessageError> {
+        if bytes.len() < HEADER_BYTES {
+            return Err(MessageError::Short(bytes.len()));
+        }
+        let kind = bytes.get_u8();
+        let number = bytes.get_u64_le();
+        Ok(Frame { kind, number, body: bytes })
+    }
+
+    /// The body as `T`.
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, MessageError> {
+        Ok(postcard::from_bytes(&self.body)?)
+    }
+
+    /// The call in the frame.
+    pub fn call(self) -> Result<Call, MessageError> {
+        Ok(match self.kind {
+            kind::APPEND => Call::Append(decode_append(self.body)?),
+            kind::COMMIT_INDEX => Call::CommitIndex(decode_append(self.body)?),
+            kind::VOTE => Call::Vote(self.decode()?),
+            kind::PRE_VOTE => Call::PreVote(self.decode()?),
+            kind::CONFIRM => Call::Confirm(self.decode()?),
+            kind::SUBMIT => Call::Submit(self.decode()?),
+            kind::READ_INDEX if self.body.is_empty() => Call::ReadIndex(None),
+            kind::READ_INDEX => Call::ReadIndex(Some(self.decode()?)),
+            kind::PING => Call::Ping,
+            kind::CAMPAIGN => Call::Campaign,
+            kind::CLOCK => Call::Clock,
+            kind::ROOM => Call::Space,
+            kind::WRITE => self.decode().map(|(submission, terms)| Call::Write(submission, terms))?,
+            kind::LOCK => Call::Lock(self.decode()?),
+            kind::ACTIVITY => Call::Activity,
+            kind::CANCEL => Call::Cancel(self.decode()?),
+            kind::PROBE => Call::Probe,
+            kind::FLOOR => Call::Floor,
+            kind::DIGEST => Call::Digest(self.decode()?),
+            kind::CONDEMN => Call::Condemn(self.decode()?),
+            unknown => return Err(MessageError::Kind(unknown)),
+        })
+    }
+}
+
+/// Appends a whole frame, with its length, to `buffer`.
+pub(crate) fn put_frame<T: Serialize>(
+    buffer: &mut Vec<u8>,
+    kind: u8,
+    number: u64,
+    body: &T,
+) -> Result<(), MessageError> {
+    let start = begin_frame(buffer, kind, number);
+    *buffer = postcard::to_extend(body, std::mem::take(buffer))?;
+    end_frame(buffer, start);
+    Ok(())
+}
+
+/// Appends a whole frame with raw bytes to `buffer`.
+pub(crate) fn put_raw_frame(buffer: &mut Vec<u8>, kind: u8, number: u64, body: &[u8]) {
+    let start = begin_frame(buffer, kind, number);
+    buffer.extend_from_slice(body);
+    end_frame(buffer, start);
+}
+
+/// Appends a call's frame to `buffer`.
+pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result<(), MessageError> {
+    match call {
+        Call::Append(request) => put_append(buffer, kind::APPEND, number, request),
+        Call::CommitIndex(request) => put_append(buffer, kind::COMMIT_INDEX, number, request),
+        Call::Confirm(vote) => put_frame(buffer, kind::CONFIRM, number, vote),
+        Call::Vote(request) => put_frame(buffer, kind::VOTE, number, request),
+        Call::PreVote(last) => put_frame(buffer, kind::PRE_VOTE, number, last),
+        Call::Submit(submission) => put_frame(buffer, kind::SUBMIT, number, submission),
+        Call::ReadIndex(None) => put_frame(buffer, kind::READ_INDEX, number, &()),
+        Call::ReadIndex(Some(follower)) => put_frame(buffer, kind::READ_INDEX, number, follower),
+        Call::Ping => put_frame(buffer, kind::PING, number, &()),
+        Call::Campaign => put_frame(buffer, kind::CAMPAIGN, number, &()),
+        Call::Clock => put_frame(buffer, kind::CLOCK, number, &()),
+        Call::Space => put_frame(buffer, kind::ROOM, number, &()),
+        Call::Write(submission, terms) => put_frame(buffer, kind::WRITE, number, &(submission, terms)),
+        Call::Lock(call) => put_frame(buffer, kind::LOCK, number, call),
+        Call::Activity => put_frame(buffer, kind::ACTIVITY, number, &()),
+        Call::Cancel(id) => put_frame(buffer, kind::CANCEL, number, id),
+        Call::Probe => put_frame(buffer, kind::PROBE, number, &()),
+        Call::Floor => put_frame(buffer, kind::FLOOR, number, &()),
+        Call::Digest(index) => put_frame(buffer, kind::DIGEST, number, index),
+        Call::Condemn(reason) => put_frame(buffer, kind::CONDEMN, number, reason),
+    }
+}
+
+fn put_append(
+    buffer: &mut Vec<u8>,
+    kind: u8,
+    number: u64,
+    request: &AppendEntriesRequest<TypeConfig>,
+) -> Result<(), MessageError> {
+    let start = begin_frame(buffer, kind, number);
+    encode_append(buffer, request)?;
+    end_frame(buffer, start);
+    Ok(())
+}
+
+fn begin_frame(buffer: &mut Vec<u8>, kind: u8, number: u64) -> usize {
+    let start = buffer.len();
+    buffer.extend_from_slice(&[0; 4]);
+    buffer.push(kind);
+    buffer.extend_from_slice(&number.to_le_bytes());
+    start
+}
+
+fn end_frame(buffer: &mut [u8], start: usize) {
+    // Bounded by the size of requests and of log reads, far below 4 GiB.
+    let length = (buffer.len() - start - 4) as u32;
+    buffer[start..start + 4].copy_from_slice(&length.to_le_bytes());
+}
+
+/// The append request without its entries.
+#[derive(Serialize, Deserialize)]
+struct AppendHead {
+    vote: Vote,
+    prev_log_id: Option<LogId>,
+    leader_commit: Option<LogId>,
+    entries: u32,
+}
+
+fn encode_append(buffer: &mut Vec<u8>, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), MessageError> {
+    let head = AppendHead {
+        vote: request.vote,
+        prev_log_id: request.prev_log_id,
+        leader_commit: request.leader_commit,
+        entries: request.entries.len() as u32,
+    };
+    *buffer = postcard::to_extend(&head, std::mem::take(buffer))?;
+    for entry in &request.entries {
+        let start = buffer.len();
+        buffer.extend_from_slice(&[0; 4]);
+        codec::encode_entry(entry, buffer);
+        end_frame(buffer, start);
+    }
+    Ok(())
+}
+
+fn decode_append(body: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, MessageError> {
+    let (head, rest): (AppendHead, _) = postcard::take_from_bytes(&body)?;
+    let mut rest = body.slice_ref(rest);
+    let mut entries = Vec::with_capacity((head.entries as usize).min(rest.len() / 8));
+    for _ in 0..head.entries {
+        if rest.len() < 4 {
+            return Err(MessageError::Short(rest.len()));
+        }
+        let length = rest.get_u32_le() as usize;
+        if rest.len() < length {
+            return Err(MessageError::Short(rest.len()));
+        }
+        entries.push(codec::decode_entry(rest.split_to(length))?);
+    }
+    Ok(AppendEntriesRequest {
+        vote: head.vote,
+        prev_log_id: head.prev_log_id,
+        leader_commit: head.leader_commit,
+        entries,
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,108 @@
+//! Failure detection: decides how long to wait for an unresponsive member.
+//!
+//! The leader's heartbeats already show which members are unresponsive, so other calls can fail fast.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// After a timeout, skip the minimum wait for this member for this long: one operation makes several calls.
+const SKIP_WAIT: Duration = Duration::from_secs(1);
+
+/// How long to wait for a member that does not answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ResponseTimeout {
+    /// Counted from the first call since the member's last message, whichever task made that call.
+    pub silence: Duration,
+    /// The minimum wait from now on. A member that is back needs time for a handshake.
+    pub least: Duration,
+}
+
+/// Since when a member has been silent.
+#[derive(Debug, Default)]
+pub(super) struct PeerTimeout(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The first call since the member's last message.
+    called_at: Option<Instant>,
+    /// The last timeout since then.
+    timed_out: Option<Instant>,
+}
+
+impl PeerTimeout {
+    /// Notes a call to the member.
+    pub fn note_call(&self, now: Instant) {
+        self.0.lock().called_at.get_or_insert(now);
+    }
+
+    /// Notes a message of the member.
+    pub fn note_message(&self) {
+        *self.0.lock() = State::default();
+    }
+
+    /// Notes that a caller's wait for the member timed out.
+    pub fn note_timeout(&self, now: Instant) {
+        let mut state = self.0.lock();
+        state.timed_out = state.called_at.map(|_| now);
+    }
+
+    /// Whether the member has had an unanswered call for `limit`.
+    pub fn is_unresponsive(&self, limit: Duration, now: Instant) -> bool {
+        self.0.lock().called_at.is_some_and(|sent_at| now.saturating_duration_since(sent_at) >= limit)
+    }
+
+    /// When a wait since `begun` times out, if the member sends nothing until then.
+    pub fn deadline(&self, timeout: ResponseTimeout, begun: Instant, now: Instant) -> Instant {
+        let state = self.0.lock();
+        let is_recent = |timed_out: Instant| begun.saturating_duration_since(timed_out) < SKIP_WAIT;
+        let least = if state.timed_out.is_some_and(is_recent) { Duration::ZERO } else { timeout.least };
+        (state.called_at.unwrap_or(now) + timeout.silence).max(begun + least)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: ResponseTimeout =
+        ResponseTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(200) };
+
+    #[test]
+    fn waits_for_a_member_that_has_just_sent_a_message() {
+        let (silence, now) = (PeerTimeout::default(), Instant::now());
+        assert_eq!(silence.deadline(TIMEOUT, now, now), now + TIMEOUT.silence, "never asked");
+        silence.note_call(now);
+        let later = now + Duration::from_millis(400);
+        silence.note_call(later);
+        assert_eq!(
+            silence.deadline(TIMEOUT, later, later),
+            later + TIMEOUT.least,
+            "without an answer for a while, so only the minimum"
+        );
+        silence.note_message();
+        assert_eq!(silence.deadline(TIMEOUT, later, later), later + TIMEOUT.silence);
+    }
+
+    #[test]
+    fn waits_once_for_a_silent_member() {
+        let (silence, begun) = (PeerTimeout::default(), Instant::now());
+        silence.note_call(begun);
+        let now = begun + Duration::from_secs(10);
+        assert!(silence.is_unresponsive(TIMEOUT.silence, now) && !silence.is_unresponsive(TIMEOUT.silence, begun));
+        assert_eq!(silence.deadline(TIMEOUT, now, now), now + TIMEOUT.least, "the member may be back");
+        silence.note_timeout(now);
+        assert!(silence.deadline(TIMEOUT, now, now) <= now);
+        let later = now + SKIP_WAIT;
+        assert_eq!(silence.deadline(TIMEOUT, later, later), later + TIMEOUT.least);
+        silence.note_message();
+        assert!(!silence.is_unresponsive(TIMEOUT.silence, now));
+        silence.note_timeout(now);
+        assert_eq!(
+            silence.deadline(TIMEOUT, now, now),
+            now + TIMEOUT.silence,
+            "a timeout does not count after a message"
+        );
+    }
+}

@@ -1,0 +1,46 @@
+//! Receives a file that another member sends in chunks.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::Path;
+
+use super::connection::{Frames, next_frame};
+use super::message::{MessageError, kind};
+use super::send_snapshot::{CHUNK_TIMEOUT, bounded};
+use crate::support::tasks;
+
+/// How many bytes are written between two syncs. With more, the disk would be busy for so long that the log has to
+/// wait.
+const SYNC_BYTES: u64 = 8 << 20;
+
+/// Writes chunks of `size` bytes in total to the file, and syncs it. `note` sees each chunk. Returns how many bytes
+/// came.
+pub(crate) async fn receive_file(
+    frames: &mut Frames,
+    path: &Path,
+    size: u64,
+    mut note: impl FnMut(&[u8]),
+) -> io::Result<u64> {
+    let path = path.to_owned();
+    let mut file = tasks::io(move || File::create(path)).await?;
+    let (mut received, mut synced) = (0_u64, 0_u64);
+    while received < size {
+        let frame = bounded(CHUNK_TIMEOUT, next_frame(frames)).await?;
+        if frame.kind != kind::CHUNK {
+            return Err(io::Error::other(MessageError::Kind(frame.kind)));
+        }
+        received += frame.body.len() as u64;
+        note(&frame.body);
+        let is_sync_due = received - synced >= SYNC_BYTES;
+        if is_sync_due {
+            synced = received;
+        }
+        let write = move || {
+            file.write_all(&frame.body)?;
+            if is_sync_due { file.sync_data().map(|()| file) } else { Ok(file) }
+        };
+        file = tasks::io(write).await?;
+    }
+    tasks::io(move || file.sync_all()).await?;
+    Ok(received)
+}

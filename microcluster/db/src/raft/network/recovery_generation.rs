@@ -1,0 +1,138 @@
+//! Prevents split brain after disaster recovery, by isolating members of different recovery generations.
+//!
+//! After a recovery from quorum loss, some members may still have the old database: either the recovery dropped them,
+//! or it was a mistake and they are the surviving cluster. In both cases the two sides must not accept each other's
+//! requests. Over Raft, an old member would introduce its votes and entries; over the API, one side could remove the
+//! other's members. Every Raft connection and every request between members therefore carries the sender's recovery
+//! generation, and a member of a different generation rejects it. Installing the recovery archive moves a member to the
+//! recovered cluster.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::entry::RecoveryId;
+use crate::state::Shared;
+
+/// The recovery that a member's database stems from.
+#[derive(Default)]
+pub struct RecoveryGeneration {
+    source: Source,
+    /// Whether the log already says what to do.
+    is_told: AtomicBool,
+}
+
+/// Where the recovery is known from.
+#[derive(Default)]
+enum Source {
+    /// There is no database yet.
+    #[default]
+    Unknown,
+    /// The state, which can change.
+    State {
+        state: Arc<Shared>,
+        /// Whether the state or its log had any content when they were opened.
+        has_begun: bool,
+    },
+    /// A note beside a lost database.
+    Noted(RecoveryId),
+}
+
+impl RecoveryGeneration {
+    /// For a state. `has_begun` says whether the state or its log has any content.
+    pub fn new(state: Arc<Shared>, has_begun: bool) -> RecoveryGeneration {
+        RecoveryGeneration { source: Source::State { state, has_begun }, is_told: AtomicBool::default() }
+    }
+
+    /// For a lost database.
+    pub fn noted(recovery: RecoveryId) -> RecoveryGeneration {
+        RecoveryGeneration { source: Source::Noted(recovery), is_told: AtomicBool::default() }
+    }
+
+    /// What other members are told: the last recovery, or all zeros if there was none. `None` for a node that is still
+    /// empty, because the member that admits it sends it a state.
+    pub fn own(&self) -> Option<RecoveryId> {
+        match &self.source {
+            Source::Unknown => None,
+            Source::State { state, has_begun } => {
+                (*has_begun || *state.applied.borrow() > 0).then(|| *state.recovery.borrow())
+            }
+            Source::Noted(recovery) => Some(*recovery),
+        }
+    }
+
+    /// Whether this member may talk to a member of the recovery `other`; if not, why. The first time that this member
+    /// needs attention, the reason is logged too.
+    pub fn check(&self, other: Option<RecoveryId>) -> Result<(), String> {
+        compare(self.own(), other).map_err(|difference| {
+            if difference.is_own && !self.is_told.swap(true, Ordering::Relaxed) {
+                tracing::error!("{}", difference.reason);
+            }
+            difference.reason.to_owned()
+        })
+    }
+
+    /// Whether this member may talk to a member of the recovery `other`.
+    pub fn is_same(&self, other: Option<RecoveryId>) -> bool {
+        compare(self.own(), other).is_ok()
+    }
+}
+
+impl fmt::Debug for RecoveryGeneration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Era").field(&self.own()).finish()
+    }
+}
+
+/// Why two members do not talk to each other.
+#[derive(Debug, PartialEq)]
+struct Difference {
+    reason: &'static str,
+    /// Whether this member needs attention, perhaps beside the other.
+    is_own: bool,
+}
+
+fn compare(local: Option<RecoveryId>, other: Option<RecoveryId>) -> Result<(), Difference> {
+    let (Some(local), Some(other)) = (local, other) else { return Ok(()) };
+    if local == other {
+        return Ok(());
+    }
+    if local.term > other.term {
+        let reason = "its database predates the cluster's recovery, so it needs the archive recovery_db.tar.gz; if \
+             it still has a quorum, the recovery was a mistake, and this member must rejoin instead";
+        return Err(Difference { reason, is_own: false });
+    }
+    let reason = if local.term < other.term {
+        "another member was recovered from quorum loss, and this member's database predates that recovery. If this \
+         member still has a quorum, the recovery was a mistake: remove the other member here, empty its state \
+         directory, and join it again. Otherwise stop this member, copy recovery_db.tar.gz from the member on which \
+         the cluster was recovered into this member's state directory, and start it again"
+    } else {
+        "the cluster was recovered more than once, independently: stop both members, choose one, copy its \
+         recovery_db.tar.gz into the state directory of the other, and start them again"
+    };
+    Err(Difference { reason, is_own: true })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_members_of_the_same_recovery_talk_to_each_other() {
+        let mark = |term, nonce| Some(RecoveryId { term, node: 1, index: 7, nonce });
+        let (new, before, after) = (None, Some(RecoveryId::default()), mark(5, 1));
+        for generation in [before, after] {
+            assert_eq!(compare(generation, generation), Ok(()));
+            assert_eq!(compare(generation, new), Ok(()), "a joiner");
+            assert_eq!(compare(new, generation), Ok(()));
+        }
+        let refused = |own, other, is_own: bool, hint: &str| {
+            let found = compare(own, other);
+            assert!(found.as_ref().is_err_and(|d| d.is_own == is_own && d.reason.contains(hint)), "{hint}: {found:?}");
+        };
+        refused(before, after, true, "stop this member, copy recovery_db.tar.gz from the member");
+        refused(after, before, false, "its database predates");
+        refused(after, mark(5, 2), true, "more than once");
+    }
+}

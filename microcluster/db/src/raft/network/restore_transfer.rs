@@ -1,0 +1,80 @@
+//! The client side of a restore: distributes the restore file, and fetches the state if this member lacks the file.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt;
+
+use super::client::Peers;
+use super::connection::next_frame;
+use super::message::{self, Reply, RestoreFileStart, StateStart, kind};
+use super::receive_file::receive_file;
+use super::send_snapshot::{SendError, bounded, transmit};
+use crate::entry::{IncomingSnapshot, NodeId, Peer};
+
+/// How long a member may take to copy its state.
+const COPY_TIMEOUT: Duration = Duration::from_secs(600);
+/// Pause before all members are asked again for their state.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Sends the file of a restore to another member, and returns when it is on stable storage there.
+pub(crate) async fn send_file(
+    peers: &Peers,
+    target: NodeId,
+    address: &str,
+    start: &RestoreFileStart,
+    path: &Path,
+) -> Result<(), SendError> {
+    let (mut frames, mut writer) = peers.dedicated(target, address).await.map_err(SendError::Unreachable)?;
+    match transmit(kind::RESTORE_FILE, start, path, &mut frames, &mut writer).await.map_err(SendError::Broken)? {
+        Reply::Stored => Ok(()),
+        reply => Err(SendError::unexpected(reply)),
+    }
+}
+
+/// Gets the state of the first of these members that has applied the log up to `least`. Asks until one has.
+pub(crate) async fn fetch_state(
+    peers: &Peers,
+    nodes: &BTreeMap<NodeId, Peer>,
+    least: u64,
+    dir: PathBuf,
+) -> (u64, IncomingSnapshot) {
+    loop {
+        for (id, peer) in nodes {
+            match fetch_from(peers, *id, &peer.address, least, &dir).await {
+                Ok(fetched) => return fetched,
+                Err(error) => tracing::warn!(member = %peer, %error, "cannot fetch the state from a member"),
+            }
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+async fn fetch_from(
+    peers: &Peers,
+    target: NodeId,
+    address: &str,
+    least: u64,
+    dir: &Path,
+) -> io::Result<(u64, IncomingSnapshot)> {
+    let (mut frames, mut writer) = peers.dedicated(target, address).await?;
+    let mut tried = Vec::new();
+    message::put_frame(&mut tried, kind::STATE, 1, &least).map_err(io::Error::other)?;
+    writer.write_all(&tried).await?;
+    writer.flush().await?;
+    let response = bounded(COPY_TIMEOUT, next_frame(&mut frames)).await?;
+    if response.kind != kind::STATE {
+        let reply: Reply = response.decode().map_err(io::Error::other)?;
+        return Err(io::Error::other(SendError::unexpected(reply)));
+    }
+    let start: StateStart = response.decode().map_err(io::Error::other)?;
+    let (incoming, mut checksum) = (IncomingSnapshot::create(dir)?, 0);
+    let note = |chunk: &[u8]| checksum = crc32c::crc32c_append(checksum, chunk);
+    let received = receive_file(&mut frames, incoming.path(), start.size, note).await?;
+    if received != start.size || checksum != start.checksum {
+        return Err(io::Error::other(format!("the received state is corrupt: {received} of {} bytes", start.size)));
+    }
+    Ok((start.index, incoming))
+}

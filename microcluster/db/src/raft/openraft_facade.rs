@@ -1,0 +1,377 @@
+//! Facade over openraft: starts it with its supporting tasks. Higher layers use Raft only through this type.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use openraft::error::{InitializeError, RaftError};
+use openraft::raft::VoteRequest;
+use openraft::{Config, SnapshotPolicy};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::adaptive_timeouts::Timeouts;
+use super::connectivity::Connectivity;
+use super::elections::Elections;
+use super::group_apply::GroupApply;
+use super::leader_log::LeaderLog;
+use super::leader_tracking::Leadership;
+use super::network::restore_transfer::fetch_state;
+use super::network::{
+    Backlog, DirectReplication, NetworkFactory, OpenCall, PeerConnector, Peers, RecoveryGeneration, Reply,
+    SnapshotTransfers,
+};
+use super::read_index::{Quorum, ReadIndex, is_majority};
+use super::status::{self, Status};
+use super::{AppendRequest, Raft, log_compaction};
+use crate::entry::{Command, Error, LogId, NodeId, Peer, Snapshot, Vote};
+use crate::log::LogStore;
+use crate::state::{Shared, StateMachine};
+use crate::timeouts::Timings;
+
+/// The most entries in one call. A follower gets one call per round trip, so this bounds the rate of entries that a
+/// distant follower can keep up with.
+pub(crate) const APPEND_ENTRIES_MAX: u64 = 512;
+
+/// This member's Raft node.
+pub(crate) struct Consensus {
+    pub node_id: NodeId,
+    /// The connections to the other members.
+    pub peers: Arc<Peers>,
+    pub generation: Arc<RecoveryGeneration>,
+    pub transfers: SnapshotTransfers,
+    pub held: log_compaction::HeldEntries,
+    pub leadership: Arc<Leadership>,
+    pub read_index: ReadIndex,
+    pub group_apply: GroupApply,
+    /// Updated when the leader, the membership or the quorum changes.
+    pub status_watch: watch::Receiver<Status>,
+    /// Held while a member has the write lock. Membership changes and leadership transfers queue for it, because they
+    /// would roll that member's transaction back.
+    pub turn: tokio::sync::Mutex<()>,
+    pub timings: Timings,
+    pub timeouts: Arc<Timeouts>,
+    pub(super) raft: Raft,
+    pub(super) elections: Arc<Elections>,
+    pub(super) connectivity: Connectivity,
+    /// Held during a leadership transfer.
+    pub(super) transfer: tokio::sync::Mutex<()>,
+    pub(super) log: LogStore,
+    pub(super) shared: Arc<Shared>,
+    replication: Arc<DirectReplication>,
+    /// Applies backpressure while the state machine cannot keep up with the log.
+    backlog: Backlog,
+}
+
+/// The inputs for starting Raft.
+pub(crate) struct Start {
+    pub node_id: NodeId,
+    pub log: LogStore,
+    pub state_machine: StateMachine,
+    pub connector: Arc<dyn PeerConnector>,
+    pub timings: Timings,
+}
+
+/// Startup and shutdown.
+impl Consensus {
+    /// Starts Raft. Its tasks are tracked by `tasks`, and stop when `cancelled` fires.
+    pub async fn start(
+        start: Start,
+        tasks: &TaskTracker,
+        cancelled: &CancellationToken,
+    ) -> Result<Arc<Consensus>, String> {
+        let Start { node_id, log, state_machine, connector, timings } = start;
+        let shared = Arc::clone(state_machine.shared());
+        log.follow(shared.applied.subscribe());
+        let has_begun = state_machine.applied_at_start().is_some() || log.ends().1.is_some();
+        let generation = Arc::new(RecoveryGeneration::new(Arc::clone(&shared), has_begun));
+        let peers = Arc::new(Peers::new(connector, Arc::clone(&generation)));
+        fetch_from_others(&state_machine, node_id, Arc::clone(&peers), cancelled.clone());
+        let (transfers, replication) = (SnapshotTransfers::default(), Arc::new(DirectReplication::default()));
+        let network = NetworkFactory {
+            peers: Arc::clone(&peers),
+            replication: Arc::clone(&replication),
+            dir: state_machine.dir().to_owned(),
+            transfers: transfers.clone(),
+            heartbeat: timings.heartbeat,
+            visible: Arc::clone(&shared.visible),
+        };
+        let sender = Arc::clone(&replication);
+        let leading_log = LeaderLog::new(log.clone(), node_id, move |queued| sender.send(queued));
+        let raft = Raft::new(node_id, Arc::new(raft_config(&timings)?), network, leading_log, state_machine.clone());
+        let raft = raft.await.map_err(|error| error.to_string())?;
+        // Only now, because the daemon serves nothing until Raft has started. No entry is applied before an election.
+        state_machine.retry_until(cancelled.clone());
+
+        let leadership = Arc::new(Leadership::default());
+        let (timeouts, stop) = (Arc::new(Timeouts::new(timings.clone())), || cancelled.clone());
+        // Raft may be waiting in a purge for the state machine, and must get to see its error.
+        let (failed, purging) = (state_machine.failed(), log.clone());
+        tasks.spawn(stop().run_until_cancelled_owned(async move {
+            failed.cancelled().await;
+            purging.stop_waiting();
+        }));
+        let first_status =
+            Status::from_metrics(&raft.metrics().borrow(), timeouts.quorum(), &peers, &leadership.contact);
+        let (status_sender, status_watch) = watch::channel(first_status);
+        let quorum = Quorum {
+            node_id,
+            raft: raft.clone(),
+            log: log.clone(),
+            peers: Arc::clone(&peers),
+            shared: Arc::clone(&shared),
+            timeouts: Arc::clone(&timeouts),
+        };
+        tasks.spawn(status::watch_metrics(quorum.clone(), status_sender, Arc::clone(&leadership), stop()));
+        let (read_index, confirm_reads) = ReadIndex::new(quorum.clone(), Arc::clone(&leadership), stop());
+        tasks.spawn(confirm_reads);
+        let held = log_compaction::HeldEntries::new(shared.space.subscribe());
+        tasks.spawn(log_compaction::run(
+            raft.clone(),
+            log.clone(),
+            transfers.clone(),
+            held.clone(),
+            shared.applied.subscribe(),
+            stop(),
+        ));
+        let elections = Arc::new(Elections::new(quorum, Arc::clone(&leadership), &timings));
+        let timer = Arc::clone(&elections);
+        tasks.spawn(stop().run_until_cancelled_owned(async move { timer.run().await }));
+        let consensus = Arc::new(Consensus {
+            node_id,
+            peers,
+            generation,
+            transfers,
+            held,
+            leadership,
+            read_index,
+            group_apply: GroupApply::default(),
+            status_watch,
+            turn: tokio::sync::Mutex::default(),
+            raft,
+            backlog: Backlog::new(timings.heartbeat),
+            timings,
+            timeouts,
+            elections,
+            connectivity: Connectivity::default(),
+            transfer: tokio::sync::Mutex::default(),
+            log,
+            shared,
+            replication,
+        });
+        let (checking, placing) = (Arc::clone(&consensus), Arc::clone(&consensus));
+        tasks.spawn(stop().run_until_cancelled_owned(async move { checking.check_quorum().await }));
+        tasks.spawn(stop().run_until_cancelled_owned(async move { placing.probe_and_place().await }));
+        tasks.spawn(stop().run_until_cancelled_owned(consensus.heartbeats_beside_the_disk()));
+        Ok(consensus)
+    }
+
+    /// Bootstraps a cluster with this node as its only member.
+    pub async fn initialise(&self, peer: Peer) -> Result<(), Error> {
+        match self.raft.initialize(BTreeMap::from([(self.node_id, peer)])).await {
+            Ok(()) => Ok(()),
+            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
+                Err(Error::Refused { message: "the database is already initialised".to_owned() })
+            }
+            Err(error) => Err(Error::Fatal(error.to_string())),
+        }
+    }
+
+    pub async fn shutdown(&self) {
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::error!(%error, "the Raft task panicked");
+        }
+    }
+
+    /// Why Raft has stopped.
+    pub fn stop_reason(&self) -> String {
+        let metrics = self.raft.metrics();
+        let state = &metrics.borrow().running_state;
+        state.as_ref().err().map_or_else(|| "Raft has stopped".to_owned(), ToString::to_string)
+    }
+
+    /// The task that sends heartbeats while openraft waits for the disk of this member.
+    fn heartbeats_beside_the_disk(&self) -> impl Future<Output = ()> + use<> {
+        let (replication, log, leadership) = (self.replication.clone(), self.log.clone(), self.leadership.clone());
+        let (metrics, heartbeat) = (self.raft.server_metrics(), self.timings.heartbeat);
+        let may_replace = move |members: &BTreeSet<NodeId>| {
+            leadership.transferring.load(Ordering::Acquire)
+                || is_majority(metrics.borrow().membership_config.membership().get_joint_config(), members)
+        };
+        async move { replication.send_heartbeats(heartbeat, &log, may_replace).await }
+    }
+}
+
+/// Local operations.
+impl Consensus {
+    pub fn status(&self) -> Status {
+        Status::from_metrics(
+            &self.raft.metrics().borrow(),
+            self.timeouts.quorum(),
+            &self.peers,
+            &self.leadership.contact,
+        )
+    }
+
+    pub fn term(&self) -> u64 {
+        self.raft.metrics().borrow().current_term
+    }
+
+    /// The index of the last durable entry on each follower, while this member is the leader.
+    pub fn stored_by_followers(&self) -> BTreeMap<NodeId, u64> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        let followers = metrics.replication.iter().flatten().filter(|(id, _)| **id != self.node_id);
+        followers.map(|(id, stored)| (*id, stored.map_or(0, |log_id| log_id.index))).collect()
+    }
+
+    /// This member's vote and the last committed log id. Waits for the Raft task; `None` if it has stopped.
+    pub async fn vote_and_committed(&self) -> Option<(Vote, Option<LogId>)> {
+        self.raft.with_raft_state(|state| (*state.vote_ref(), state.committed)).await.ok()
+    }
+
+    /// The term and the last log index, after all earlier proposals and before any later one. `None` if no leader is
+    /// elected.
+    pub async fn term_and_last_index(&self) -> Option<(u64, u64)> {
+        let log = self.log.clone();
+        let position = self.raft.with_raft_state(move |state| (*state.vote_ref(), log.stats().last_index));
+        let (vote, last_index) = position.await.ok()?;
+        vote.is_committed().then(|| (vote.leader_id.term, last_index.unwrap_or(0)))
+    }
+
+    /// Appends an entry to the leader's log; `None` if Raft has stopped.
+    ///
+    /// The returned future resolves to the entry's index once it is applied, or to `None` if the outcome is unknown:
+    /// another leader may have overwritten the entry here, but it may survive in other logs and still be committed.
+    pub async fn propose(&self, command: Command) -> Option<impl Future<Output = Option<u64>> + use<>> {
+        let applied = self.raft.client_write_ff(command).await.ok()?;
+        Some(async move { Some(applied.await.ok()?.ok()?.log_id.index) })
+    }
+
+    /// Sets whether this member prefers other voters to become the leader.
+    pub fn stand_back(&self, stands_back: bool) {
+        self.elections.stand_back(stands_back);
+    }
+
+    /// The names of the running members that do not know the version floor.
+    pub async fn earlier_members(&self) -> Vec<String> {
+        self.elections.floor.survey().await.earlier
+    }
+
+    /// Sets the members that should lead if they can.
+    pub fn prefer_leaders(&self, members: BTreeSet<NodeId>) {
+        *self.leadership.preferred.lock() = members;
+    }
+
+    /// Purges the first log entries, so that a node with an empty log gets a snapshot instead of replaying the log.
+    pub async fn purge_start_of_log(&self) -> Result<(), Error> {
+        if self.raft.metrics().borrow().purged.is_some() {
+            return Ok(());
+        }
+        let failed = |error: &dyn std::fmt::Display| {
+            tracing::warn!(%error, "cannot purge the start of the log");
+            Error::Busy { detail: "the start of the log cannot be purged yet" }
+        };
+        log_compaction::purge(&self.raft, 1).await.map_err(|error| failed(&error))?;
+        let wait = self.raft.wait(Some(self.timings.request));
+        let purged = wait.metrics(|metrics| metrics.purged.is_some(), "the start of the log is purged").await;
+        purged.map(drop).map_err(|error| failed(&error))
+    }
+
+    /// For tests that force openraft to do something that it would otherwise do later, or never.
+    #[cfg(test)]
+    pub fn openraft(&self) -> &Raft {
+        &self.raft
+    }
+}
+
+/// Handlers for RPCs from other members.
+impl Consensus {
+    /// Records contact from the leader with `vote` before Raft handles the message, as Raft may be waiting for the
+    /// disk.
+    pub fn note_leader(&self, vote: Vote) {
+        if self.log.vote().is_none_or(|stored| vote >= stored) {
+            self.leadership.contact.note(vote);
+        }
+    }
+
+    /// Handles an AppendEntries RPC. `has_next` says that the next one has already arrived.
+    pub async fn append(&self, mut request: AppendRequest, has_next: bool) -> Reply {
+        self.group_apply.thin_out(&mut request, has_next, Instant::now());
+        let vote = request.vote;
+        let reply = match self.backlog.append(&self.raft, &self.shared, request).await {
+            Ok(response) => Reply::Append(response),
+            Err(error) => Reply::Failed(error.to_string()),
+        };
+        if reply.accepts_leader() {
+            self.leadership.contact.note(vote);
+        }
+        reply
+    }
+
+    /// Installs a fully received snapshot from the leader with `vote`.
+    pub async fn install_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Reply {
+        match self.raft.install_full_snapshot(vote, snapshot).await {
+            Ok(response) => Reply::Snapshot(response.vote),
+            Err(error) => Reply::Failed(error.to_string()),
+        }
+    }
+
+    /// Handles a RequestVote RPC.
+    pub async fn vote(&self, request: VoteRequest<NodeId>) -> Reply {
+        self.elections.vote(request).await.map_or_else(|error| Reply::Failed(error.to_string()), Reply::Vote)
+    }
+
+    /// PreVote: whether this member would vote for a candidate whose last log id is `last`.
+    pub fn would_vote(&self, last: Option<LogId>) -> bool {
+        self.elections.would_vote(last)
+    }
+
+    /// Starts an election because the leader is transferring leadership to this member.
+    pub async fn campaign(&self) {
+        self.elections.campaign().await;
+    }
+
+    /// Starts an election in this member's turn, because the connection from the leader with `vote` has closed.
+    pub async fn succeed(&self, vote: Vote) {
+        self.elections.succeed(vote).await;
+    }
+
+    /// While the guard lives, another member is waiting for a response, so followers get the commit index immediately.
+    pub fn open_call(&self) -> OpenCall {
+        self.replication.open_call()
+    }
+}
+
+/// Lets the state machine fetch another member's state if it lacks a restore file.
+fn fetch_from_others(state_machine: &StateMachine, node_id: NodeId, peers: Arc<Peers>, cancelled: CancellationToken) {
+    state_machine.fetch_with(Box::new(move |mut nodes, least, dir| {
+        nodes.remove(&node_id);
+        let peers = Arc::clone(&peers);
+        let fetch = async move { fetch_state(&peers, &nodes, least, dir).await };
+        Box::pin(cancelled.clone().run_until_cancelled_owned(fetch))
+    }));
+}
+
+fn raft_config(timings: &Timings) -> Result<Config, String> {
+    let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    Config {
+        cluster_name: "microcluster".to_owned(),
+        heartbeat_interval: millis(timings.heartbeat),
+        // The lease on a LAN, and how long openraft waits for votes that `Elections` has not collected.
+        election_timeout_min: millis(timings.election.1).saturating_sub(1),
+        election_timeout_max: millis(timings.election.1),
+        // `Elections` starts the elections.
+        enable_elect: false,
+        max_payload_entries: APPEND_ENTRIES_MAX,
+        // `log_compaction` shortens the log by its bytes, not by its entries.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        ..Config::default()
+    }
+    .validate()
+    .map_err(|error| error.to_string())
+}

@@ -1,0 +1,29 @@
+//! The options for opening a database.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::network::PeerConnector;
+use crate::entry::NodeId;
+use crate::state::Budgets;
+use crate::timeouts::Timings;
+
+/// The options for opening a database.
+#[derive(Clone)]
+#[allow(missing_docs)]
+pub struct Options {
+    /// The directory of the Raft log and the state file. Created if it does not exist.
+    pub dir: PathBuf,
+    /// This member's Raft node id. It must never change for this directory, or have been used by another member.
+    pub node_id: NodeId,
+    /// Whether the node is already a cluster member. If so, the directory must contain its complete log and state.
+    pub is_member: bool,
+    /// Opens connections to other members.
+    pub connector: Arc<dyn PeerConnector>,
+    /// The migrations of the cluster's internal tables: an append-only list of SQL scripts, applied at bootstrap.
+    pub internal_schema: Vec<&'static str>,
+    pub timings: Timings,
+    pub budgets: Budgets,
+    /// The runtime for Raft and its connections.
+    pub runtime: tokio::runtime::Handle,
+}

@@ -1,0 +1,257 @@
+//! The RPC server for other members: reads calls from a connection, runs them concurrently and writes the replies.
+
+mod log_divergence;
+mod receive_snapshot;
+mod restore;
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use tokio::io::AsyncWriteExt;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tokio_util::codec::FramedRead;
+use tokio_util::sync::CancellationToken;
+
+use super::entry::{NodeId, Submission, Terms, Vote, now_ms};
+use super::log::LogStore;
+use super::raft::network::connection::{batch_delay, next_frame};
+use super::raft::network::message::{self, Call, Frame, Hello, Pong, Reply, VERSION, Welcome, kind};
+use super::raft::{Consensus, PeerStream, Route};
+use super::state::{DiskSpace, Shared, corruption};
+use super::write::{IN_FLIGHT_MAX, Sequencer};
+
+/// How many calls of one connection run at once. Further ones wait unread. A member seldom has more in flight,
+/// including calls that it has given up, so its pings are still read and answered.
+const CALLS_MAX: usize = 3 * IN_FLIGHT_MAX;
+/// How many bytes these calls may have. Further ones wait unread.
+const CALL_BYTES_MAX: usize = 64 << 20;
+/// How many writes of one connection the sequencer gets at once. The others wait here, because it rejects what exceeds
+/// its queue.
+const SUBMITS_MAX: usize = 1_024;
+/// About how many bytes go into one write to the socket.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// The parts of the database that answer the calls.
+pub(crate) struct Service {
+    pub node_id: NodeId,
+    /// The folder of the database.
+    pub dir: PathBuf,
+    pub consensus: Arc<Consensus>,
+    pub log: LogStore,
+    pub sequencer: Sequencer,
+    pub shared: Arc<Shared>,
+}
+
+impl Service {
+    /// Records that this member's state must no longer be used, and has the daemon rebuild it.
+    pub fn condemn(&self, reason: &str) {
+        if let Err(error) = corruption::condemn(&self.dir, self.node_id, reason) {
+            // The member is rebuilt anyway, unless the daemon stops before.
+            tracing::error!(%error, "cannot record that the database is corrupt");
+        }
+        self.shared.corruption.send_replace(Some(reason.to_owned()));
+    }
+}
+
+/// Serves one connection until it closes. If it was the leader's, this member may start an election.
+pub(crate) async fn serve(service: &Service, stream: PeerStream) -> io::Result<()> {
+    let followed = Mutex::new(None);
+    let ended = converse(service, stream, &followed).await;
+    if let Some(vote) = followed.into_inner() {
+        service.consensus.succeed(vote).await;
+    }
+    ended
+}
+
+/// Sets `followed` to the vote of the leader that has used this connection.
+async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option<Vote>>) -> io::Result<()> {
+    let (reader, mut writer) = tokio::io::split(stream);
+    let mut frames = FramedRead::new(reader, message::frames());
+    let mut buffer = Vec::new();
+
+    let hello: Hello = next_frame(&mut frames).await?.decode().map_err(io::Error::other)?;
+    let recovery = service.consensus.generation.own();
+    let welcome = if hello.version != VERSION {
+        Welcome::WrongVersion { version: VERSION }
+    } else if hello.to != service.node_id {
+        Welcome::WrongNode { node_id: service.node_id }
+    } else if let Err(reason) = service.consensus.generation.check(hello.recovery) {
+        tracing::debug!(reason, "rejected a member of a different recovery generation");
+        Welcome::WrongRecovery { recovery }
+    } else {
+        Welcome::Accepted { version: VERSION }
+    };
+    message::put_frame(&mut buffer, kind::HELLO, 0, &welcome).map_err(io::Error::other)?;
+    writer.write_all(&buffer).await?;
+    writer.flush().await?;
+    buffer.clear();
+    if !matches!(welcome, Welcome::Accepted { .. }) {
+        return Ok(());
+    }
+
+    let caller = Caller { submits: Semaphore::new(SUBMITS_MAX), closed: CancellationToken::new() };
+    let _closes = caller.closed.drop_guard_ref();
+    let mut running = FuturesUnordered::new();
+    let mut bytes = 0;
+    // Whether the buffer has an urgent reply. If not, since when replies have been waiting in it.
+    let (mut is_urgent, mut since) = (false, None);
+    loop {
+        tokio::select! {
+            biased;
+            Some(answered) = running.next(), if !running.is_empty() => {
+                is_urgent |= put_reply(&mut buffer, &answered)?;
+                bytes -= answered.bytes;
+            }
+            () = batch_delay(since), if since.is_some() => is_urgent = true,
+            frame = next_frame(&mut frames), if running.len() < CALLS_MAX && bytes < CALL_BYTES_MAX => {
+                let frame = frame?;
+                if frame.kind == kind::SNAPSHOT {
+                    let number = frame.number;
+                    let reply = receive_snapshot::receive(service, frame, &mut frames).await?;
+                    is_urgent |= put_reply(&mut buffer, &CompletedCall { number, reply, is_urgent: true, bytes: 0 })?;
+                } else if frame.kind == kind::RESTORE_FILE {
+                    let number = frame.number;
+                    let reply = restore::receive_file(service, frame, &mut frames).await?;
+                    is_urgent |= put_reply(&mut buffer, &CompletedCall { number, reply, is_urgent: true, bytes: 0 })?;
+                } else if frame.kind == kind::STATE {
+                    restore::send_state(service, &frame, &mut writer).await?;
+                } else {
+                    bytes += frame.body.len();
+                    let has_next = message::next_kind(frames.read_buffer()) == Some(kind::APPEND);
+                    running.push(answer(service, &caller, followed, frame, has_next));
+                }
+            }
+        }
+        // Send the replies together that are ready together.
+        while buffer.len() < WRITE_BYTES
+            && let Some(Some(answered)) = futures_util::FutureExt::now_or_never(running.next())
+        {
+            is_urgent |= put_reply(&mut buffer, &answered)?;
+            bytes -= answered.bytes;
+        }
+        if !buffer.is_empty() && !is_urgent && !running.is_empty() {
+            since.get_or_insert_with(Instant::now);
+        } else if !buffer.is_empty() {
+            (is_urgent, since) = (false, None);
+            writer.write_all(&buffer).await?;
+            writer.flush().await?;
+            buffer.clear();
+            buffer.shrink_to(WRITE_BYTES);
+        }
+    }
+}
+
+/// The member at the other end of a connection.
+struct Caller {
+    submits: Semaphore,
+    /// Cancelled when the connection closes, which releases the write lock if the member holds it.
+    closed: CancellationToken,
+}
+
+/// A finished call.
+struct CompletedCall {
+    number: u64,
+    reply: Reply,
+    /// Whether the caller waits for the reply.
+    is_urgent: bool,
+    /// The bytes of the call.
+    bytes: usize,
+}
+
+/// Adds a reply to the buffer, and returns whether it is urgent.
+fn put_reply(buffer: &mut Vec<u8>, answered: &CompletedCall) -> io::Result<bool> {
+    message::put_frame(buffer, kind::REPLY, answered.number, &answered.reply).map_err(io::Error::other)?;
+    Ok(answered.is_urgent)
+}
+
+/// `has_next` says that an AppendEntries call has arrived behind this call.
+async fn answer(
+    service: &Service,
+    caller: &Caller,
+    followed: &Mutex<Option<Vote>>,
+    frame: Frame,
+    has_next: bool,
+) -> CompletedCall {
+    let (number, is_urgent, bytes) = (frame.number, frame.kind != kind::COMMIT_INDEX, frame.body.len());
+    // The connection for large calls also ends when it is idle, so its end says nothing about the leader.
+    let followed = Some(followed).filter(|_| Route::of(frame.body.len()) == Route::Prompt);
+    let reply = match frame.call() {
+        Ok(call) => run(service, caller, followed, call, has_next).await,
+        Err(error) => Reply::Failed(error.to_string()),
+    };
+    CompletedCall { number, reply, is_urgent, bytes }
+}
+
+async fn run(
+    service: &Service,
+    caller: &Caller,
+    followed: Option<&Mutex<Option<Vote>>>,
+    call: Call,
+    has_next: bool,
+) -> Reply {
+    match call {
+        Call::Append(request) | Call::CommitIndex(request) => {
+            let vote = request.vote;
+            service.consensus.note_leader(vote);
+            if let Err(differs) = service.agree_on_entries(&request).await {
+                return Reply::Failed(differs.to_string());
+            }
+            let reply = service.consensus.append(request, has_next).await;
+            if let Some(followed) = followed.filter(|_| reply.accepts_leader()) {
+                *followed.lock() = Some(vote);
+            }
+            reply
+        }
+        Call::Vote(request) => service.consensus.vote(request).await,
+        Call::PreVote(last) => Reply::WouldVote(service.consensus.would_vote(last)),
+        Call::Confirm(vote) => {
+            Reply::Confirmed(service.log.vote().is_some_and(|stored| stored.leader_id() == vote.leader_id()))
+        }
+        Call::Submit(submission) => submit(service, caller, submission.reject_unlocked(), None).await,
+        Call::Write(submission, terms) => submit(service, caller, submission, Some(terms)).await,
+        Call::Lock(call) => {
+            let _open_call = service.consensus.open_call();
+            Reply::Lock(service.sequencer.lock(call, Some(&caller.closed)).await)
+        }
+        Call::Activity => Reply::Activity(service.shared.activity.list()),
+        Call::Cancel(id) => {
+            service.sequencer.withdraw(id);
+            Reply::Cancelled(service.shared.activity.cancel(id))
+        }
+        Call::ReadIndex(follower) => {
+            let _open_call = service.consensus.open_call();
+            Reply::ReadIndex(service.consensus.read_index.for_follower(follower).await)
+        }
+        Call::Ping => Reply::Pong(Pong { node_id: service.node_id, applied_index: *service.shared.applied.borrow() }),
+        Call::Probe => Reply::Probe(service.consensus.link_report()),
+        Call::Space => {
+            Reply::HasRoom(*service.shared.space.borrow() == DiskSpace::Enough && !service.shared.has_shortage())
+        }
+        Call::Floor => Reply::Floor,
+        Call::Clock => Reply::Clock(now_ms()),
+        Call::Digest(index) => Reply::Digest(service.shared.digest(index)),
+        Call::Condemn(reason) => {
+            service.condemn(&reason);
+            Reply::Condemned
+        }
+        Call::Campaign if service.shared.corruption.borrow().is_some() => {
+            Reply::Failed("the state of this member is corrupt".to_owned())
+        }
+        Call::Campaign => {
+            service.consensus.campaign().await;
+            Reply::Campaigning
+        }
+    }
+}
+
+async fn submit(service: &Service, caller: &Caller, submission: Submission, terms: Option<Terms>) -> Reply {
+    let _open_call = service.consensus.open_call();
+    // The semaphore is never closed.
+    let _place = caller.submits.acquire().await;
+    Reply::Submit(service.sequencer.submit(submission, terms).await)
+}

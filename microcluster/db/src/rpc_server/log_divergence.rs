@@ -1,0 +1,185 @@
+//! Detects log divergence by comparing this member's log with that of each new leader.
+//!
+//! Raft guarantees that the leader's log contains every entry that any member has applied. The guarantee breaks if
+//! machines are restored from snapshots taken at different times, or if disks lose synced data. A majority then
+//! continues from an older state, while the member with the newest copy has applied entries that the others lack.
+//! openraft would append the leader's later entries after these, and the replicas would diverge.
+//!
+//! A leader's entries therefore reach openraft only after the comparison. One common log id is enough, because it
+//! implies that all earlier entries match. A member whose log has diverged is treated as corrupt: it is rebuilt from
+//! its peers, and its database is preserved in `database.damaged`. Until the comparison, the replica serves only
+//! `Consistency::Local` reads.
+
+use std::time::Duration;
+
+use super::Service;
+use crate::entry::{LogId, Vote};
+use crate::raft::AppendRequest;
+use crate::state::corruption;
+
+/// How long to delay the answer that the logs differ, because the leader asks again at once.
+const HOLD: Duration = Duration::from_millis(50);
+
+/// This member has applied an entry that the leader's log does not have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this member has applied log entry {} of term {}, and the leader's log has entry {} of term {}: one of them was \
+     restored from an older copy, such as a machine snapshot; data that only this member has is preserved in \
+     database.damaged",
+    .local.index, .local.leader_id.term, .leaders.index, .leaders.leader_id.term
+)]
+pub(crate) struct Divergence {
+    local: LogId,
+    leaders: LogId,
+}
+
+/// The result of comparing one log id of the leader.
+#[derive(Debug, PartialEq, Eq)]
+enum Compared {
+    /// The leader's log has all entries that are committed here.
+    Same,
+    Different(Divergence),
+    /// This log id does not show it. A later message of the leader will.
+    Unknown,
+}
+
+impl Service {
+    /// Compares this member's log with the entries of a leader, until both are known to agree.
+    ///
+    /// # Errors
+    /// If the logs differ. Then Raft must not get the entries, and this member is rebuilt.
+    pub(super) async fn agree_on_entries(&self, request: &AppendRequest) -> Result<(), Divergence> {
+        self.agree(request.vote, |committed| telling(request, committed.index)).await
+    }
+
+    /// The same for a snapshot up to `last`. A snapshot beyond the committed entries replaces them all.
+    ///
+    /// # Errors
+    /// As [`Service::agree_on_entries`].
+    pub(super) async fn agree_on_snapshot(&self, vote: Vote, last: Option<LogId>) -> Result<(), Divergence> {
+        self.agree(vote, |_| last).await
+    }
+
+    /// `leaders` gets the last committed log id here, and returns the log id of the leader to compare.
+    async fn agree(&self, vote: Vote, leaders: impl FnOnce(LogId) -> Option<LogId>) -> Result<(), Divergence> {
+        if *self.consensus.leadership.agreed.borrow() == Some(vote) {
+            return Ok(());
+        }
+        // Raft itself rejects the messages of an earlier leader, and all messages once it has stopped.
+        let position = self.consensus.vote_and_committed().await;
+        let Some((_, committed)) = position.filter(|(stored, _)| vote >= *stored) else { return Ok(()) };
+        let compared = match committed {
+            None => Compared::Same,
+            Some(committed) => match leaders(committed) {
+                Some(leaders) => compare(committed, leaders, self.log.id_at(leaders.index).await),
+                None => Compared::Unknown,
+            },
+        };
+        match compared {
+            Compared::Same => _ = self.consensus.leadership.agreed.send_replace(Some(vote)),
+            Compared::Unknown => {}
+            Compared::Different(differs) => {
+                if self.shared.corruption.borrow().is_none() {
+                    let last = committed.unwrap_or(differs.local);
+                    let detail = format!("up to log entry {} of term {}", last.index, last.leader_id.term);
+                    if let Err(error) = corruption::note_divergence(&self.dir, &detail) {
+                        tracing::error!(%error, "cannot record that this member's log has diverged");
+                    }
+                    self.condemn(&differs.to_string());
+                }
+                tokio::time::sleep(HOLD).await;
+                return Err(differs);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The log id in a leader's message that shows most about the log up to `committed`.
+fn telling(request: &AppendRequest, committed: u64) -> Option<LogId> {
+    let previous = request.prev_log_id;
+    let ids = request.entries.iter().map(|entry| entry.log_id);
+    previous.filter(|id| id.index >= committed).or(ids.take_while(|id| id.index <= committed).last()).or(previous)
+}
+
+/// `local` is this member's log id at the index of `leaders`; `None` if its log does not have that entry.
+fn compare(committed: LogId, leaders: LogId, local: Option<LogId>) -> Compared {
+    let is_committed = leaders.index <= committed.index;
+    match local {
+        Some(local) if local == leaders && leaders.index >= committed.index => Compared::Same,
+        // Both logs agree up to here, but the later committed entries are still to be compared.
+        Some(local) if local == leaders => Compared::Unknown,
+        Some(local) if is_committed => Compared::Different(Divergence { local, leaders }),
+        // Log ids grow within a log, so the leader's cannot come before the last committed one here.
+        None if is_committed && leaders > committed => Compared::Different(Divergence { local: committed, leaders }),
+        // Raft replaces uncommitted entries, and asks for missing ones.
+        _ => Compared::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::{CommittedLeaderId, EntryPayload};
+
+    use super::*;
+    use crate::entry::Entry;
+
+    fn id((term, index): (u64, u64)) -> LogId {
+        LogId::new(CommittedLeaderId::new(term, 1), index)
+    }
+
+    /// Compares a message with a member that has entries 5 to 30: term 1 up to entry 9, then term 2. Entries up to 20
+    /// are committed.
+    fn compared(previous: Option<(u64, u64)>, sent: &[(u64, u64)]) -> Compared {
+        let entries = sent.iter().map(|at| Entry { log_id: id(*at), payload: EntryPayload::Blank }).collect();
+        let vote = Vote::new_committed(3, 2);
+        let request = AppendRequest { vote, prev_log_id: previous.map(id), entries, leader_commit: None };
+        let Some(leaders) = telling(&request, 20) else { return Compared::Unknown };
+        let term = if leaders.index < 10 { 1 } else { 2 };
+        let local = (5..=30).contains(&leaders.index).then(|| id((term, leaders.index)));
+        compare(id((2, 20)), leaders, local)
+    }
+
+    #[test]
+    fn one_log_id_shows_that_the_logs_agree() {
+        for (previous, sent) in [
+            (Some((2, 20)), &[][..]),
+            (Some((2, 25)), &[(3, 26)]),
+            (Some((2, 18)), &[(2, 19), (2, 20), (3, 21)]),
+            (Some((2, 19)), &[(2, 20)]),
+        ] {
+            assert_eq!(compared(previous, sent), Compared::Same, "{previous:?}, {sent:?}");
+        }
+    }
+
+    #[test]
+    fn different_uncommitted_entries_are_no_difference() {
+        for (previous, sent) in [
+            (None, &[][..]),
+            (Some((3, 25)), &[]),
+            (Some((2, 40)), &[(2, 41)]),
+            (Some((2, 12)), &[(2, 13)]),
+            // The log no longer has these entries.
+            (Some((1, 2)), &[(1, 3)]),
+            (None, &[(1, 0), (1, 1)]),
+        ] {
+            assert_eq!(compared(previous, sent), Compared::Unknown, "{previous:?}, {sent:?}");
+        }
+    }
+
+    #[test]
+    fn a_different_committed_entry_is_a_difference() {
+        for (previous, sent, local, leaders) in [
+            (Some((3, 20)), &[][..], (2, 20), (3, 20)),
+            (Some((3, 15)), &[], (2, 15), (3, 15)),
+            (Some((1, 9)), &[(1, 10), (3, 11)], (2, 11), (3, 11)),
+            (Some((1, 4)), &[(3, 5)], (1, 5), (3, 5)),
+            (Some((2, 18)), &[(2, 19), (3, 20), (3, 21)], (2, 20), (3, 20)),
+            // The log no longer has this entry.
+            (Some((3, 2)), &[], (2, 20), (3, 2)),
+        ] {
+            let differs = Divergence { local: id(local), leaders: id(leaders) };
+            assert_eq!(compared(previous, sent), Compared::Different(differs), "{previous:?}, {sent:?}");
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! Receives a snapshot from the leader, verifies it and passes it to Raft for installation.
+
+use std::io;
+use std::sync::Arc;
+
+use super::Service;
+use crate::entry::{IncomingSnapshot, Snapshot, SnapshotData};
+use crate::raft::network::connection::Frames;
+use crate::raft::network::message::{Frame, Reply, SnapshotStart};
+use crate::raft::network::receive_file::receive_file;
+use crate::state::check_space;
+
+/// Receives the snapshot that `start` announces and installs it.
+pub(crate) async fn receive(service: &Service, start: Frame, frames: &mut Frames) -> io::Result<Reply> {
+    let start: SnapshotStart = start.decode().map_err(io::Error::other)?;
+    tracing::info!(size = start.size, snapshot = %start.meta.snapshot_id, "receiving a snapshot");
+    // The installation would wait behind the entry that cannot be applied.
+    if let Some(shortage) = &*service.shared.shortage.borrow() {
+        return Ok(Reply::Failed(shortage.rejection().to_string()));
+    }
+    if let Err(error) = check_space(&service.dir, start.size) {
+        return Ok(Reply::Failed(error.to_string()));
+    }
+    if let Err(differs) = service.agree_on_snapshot(start.vote, start.meta.last_log_id).await {
+        return Ok(Reply::Failed(differs.to_string()));
+    }
+    let incoming = Arc::new(IncomingSnapshot::create(&service.dir.join("state"))?);
+    let mut checksum = 0;
+    let received = receive_file(frames, incoming.path(), start.size, |chunk| {
+        service.consensus.note_leader(start.vote);
+        checksum = crc32c::crc32c_append(checksum, chunk);
+    });
+    let received = received.await?;
+    if received != start.size || checksum != start.checksum {
+        return Ok(Reply::Failed(format!("the received snapshot is corrupt: {received} of {} bytes", start.size)));
+    }
+    let snapshot = Snapshot { meta: start.meta, snapshot: Box::new(SnapshotData::Incoming(incoming)) };
+    Ok(service.consensus.install_snapshot(start.vote, snapshot).await)
+}

@@ -1,0 +1,20 @@
+//! Lexical analysis of SQL: verbs, names and directives. The tokenizer and the splitter are in the client crate.
+
+mod control;
+mod directives;
+mod names;
+mod no_effect;
+mod script;
+mod verb;
+
+pub use control::TransactionControl;
+pub use directives::Pragma;
+pub(crate) use directives::{Directive, UNCHECKED};
+pub use microcluster_client::sql::tokens::identifier;
+pub use microcluster_client::sql::tokens::tokens;
+pub(crate) use microcluster_client::sql::tokens::{Tokens, begins_with};
+pub use names::created_tables;
+pub(crate) use names::{Word, contains, implicitly_joined, names_last_write, virtual_table_sources, words};
+pub(crate) use no_effect::{unused_setting, unused_temporary};
+pub(crate) use script::{Script, expect_one, lacks_statement, prepare_one};
+pub use verb::Verb;

@@ -1,0 +1,415 @@
+//! Applies committed log entries to the state file. All pending entries share one SQLite transaction, which also
+//! records the last applied log id. Each request runs in a savepoint, or in its own transaction (`isolated`). The
+//! leader has usually executed the requests already, and only commits them (`execute_first`).
+
+mod execute_first;
+mod isolated;
+mod position;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+
+use openraft::EntryPayload;
+use rusqlite::Connection;
+
+use super::deduplication::{self, Sessions};
+use super::determinism::mend_checks;
+use super::executor::Executor;
+use super::idempotency;
+use super::operation::{self, without_depth_limit};
+use super::replay::Rules;
+use super::written_tables::Written;
+use crate::entry::{
+    Batch, CompletedWrite, DecodeError, Entry, Execution, Failure, LogId, Outcome, QueryResult, Request, RequestId,
+    StoredMembership,
+};
+use crate::support::errors::chain;
+use execute_first::Pending;
+use isolated::catch_panic;
+use position::{FORMAT, TABLE as POSITION_TABLE, write_position};
+
+pub(crate) use execute_first::Candidate;
+pub(crate) use isolated::is_sound;
+pub(crate) use position::{Position, put_position, read_applied_index, read_position};
+
+/// Replacing a row of this table sets the results of `last_insert_rowid()` and `changes()` to known values.
+const RESET_TABLE: &str = "CREATE TABLE IF NOT EXISTS microcluster_reset(id INTEGER PRIMARY KEY) STRICT";
+pub(crate) const RESET: &str = "REPLACE INTO microcluster_reset(id) VALUES (0)";
+
+/// Why entries could not be applied. The daemon stops after this error.
+#[derive(Debug, thiserror::Error)]
+pub enum ApplyError {
+    #[error("the state file failed")]
+    Sqlite(#[from] rusqlite::Error),
+    #[error("cannot apply log entry {index}")]
+    Entry { index: u64, source: DecodeError },
+    #[error("cannot decode the log position in the state file")]
+    Bookkeeping(#[from] postcard::Error),
+    #[error("this member does not have the restore file for log entry {index}")]
+    LacksFile { index: u64 },
+    #[error("cannot copy the restore file")]
+    Copy(#[source] std::io::Error),
+    #[error("the daemon panicked over a request: {message}")]
+    Panicked { message: String },
+    #[error("the state file has format {found}, this version knows {FORMAT}: upgrade this member")]
+    Format { found: i64 },
+}
+
+/// The requests of a log entry.
+struct Decoded<'a> {
+    entry: &'a Entry,
+    requests: Vec<Request>,
+    /// `None` if the requests were logged without being executed, and so have step limits.
+    execution: Option<Execution>,
+}
+
+/// A request's position in the log.
+#[derive(Clone, Copy)]
+struct Place {
+    log_id: LogId,
+    execution: Option<Execution>,
+    /// An earlier transaction of the request's group has failed.
+    follows_failure: bool,
+}
+
+/// The state file and its position in the log.
+pub(crate) struct Applier {
+    path: PathBuf,
+    executor: Executor,
+    sessions: Sessions,
+    position: Position,
+    has_deferred_keys: bool,
+    /// The request that rolled back its group's transaction, and its failure.
+    group_ended_by: Option<(RequestId, Failure)>,
+    is_reopened: bool,
+    /// The last request switched to rules that require a new connection.
+    needs_reopening: bool,
+    /// The open transaction with the entry that this member has proposed.
+    pending: Option<Pending>,
+    /// The failure of the restricted request that is being executed, if it has run and failed.
+    restricted_failure: Option<Failure>,
+}
+
+impl Applier {
+    /// Opens the state file, creating it if it is absent.
+    pub fn open(path: &Path) -> Result<Applier, ApplyError> {
+        operation::attempt(|| Applier::try_open(path))
+    }
+
+    fn try_open(path: &Path) -> Result<Applier, ApplyError> {
+        let executor = Executor::open(path)?;
+        let connection = executor.engine();
+        connection.execute_batch(&format!(
+            "BEGIN IMMEDIATE; {POSITION_TABLE}; {RESET_TABLE}; {RESET}; {}; COMMIT",
+            deduplication::TABLE
+        ))?;
+        let position = read_position(connection)?;
+        let sessions = Sessions::load(connection)?;
+        let has_deferred_keys = has_deferred_keys(connection)?;
+        executor.set_rules(Rules::of(connection)?)?;
+        let path = path.to_owned();
+        Ok(Applier {
+            path,
+            executor,
+            sessions,
+            position,
+            has_deferred_keys,
+            group_ended_by: None,
+            is_reopened: false,
+            needs_reopening: false,
+            pending: None,
+            restricted_failure: None,
+        })
+    }
+
+    pub fn position(&self) -> &Position {
+        &self.position
+    }
+
+    /// The connection for the database's own statements.
+    pub fn connection(&self) -> &Connection {
+        self.executor.engine()
+    }
+
+    /// Like [`Applier::connection`], for installing hooks.
+    pub fn connection_mut(&mut self) -> &mut Connection {
+        self.executor.engine_mut()
+    }
+
+    /// Whether the connection was reopened since the last call, which drops its hooks.
+    pub fn take_reopened(&mut self) -> bool {
+        std::mem::take(&mut self.is_reopened)
+    }
+
+    /// The tables that were written since the last call.
+    pub fn take_written(&self) -> Written {
+        self.executor.take_written()
+    }
+
+    /// The outcome of an earlier attempt of a request, if there was one.
+    pub fn earlier_outcome(&self, id: RequestId) -> Option<Outcome> {
+        self.sessions.earlier_outcome(id)
+    }
+
+    /// Like [`Applier::earlier_outcome`], and also for an attempt with the same idempotency key.
+    fn outcome_of_retry(&self, request: &Request) -> rusqlite::Result<Option<Outcome>> {
+        let outcome = self.sessions.earlier_outcome(request.id);
+        let Some(key) = request.body.key().filter(|_| outcome.is_none()) else { return Ok(outcome) };
+        let shared = || self.sessions.recent_outcome(key.shared_id?, request.time_ms);
+        Ok(idempotency::earlier_outcome(&self.executor, key)?.or_else(shared))
+    }
+
+    /// Keeps the outcome of a request for its retries, in the open transaction.
+    fn remember(&mut self, request: &Request, index: u64, outcome: &Outcome) -> rusqlite::Result<()> {
+        self.sessions.remember(request, index, outcome);
+        request.body.key().map_or(Ok(()), |key| idempotency::remember(&self.executor, key, request.time_ms, outcome))
+    }
+
+    /// Applies the entries in order, and returns the outcome of each request. After an error, call
+    /// [`Applier::reset_connection`].
+    pub fn apply(&mut self, entries: &[Entry]) -> Result<Vec<CompletedWrite>, ApplyError> {
+        operation::attempt(|| self.try_apply(entries))
+    }
+
+    fn try_apply(&mut self, entries: &[Entry]) -> Result<Vec<CompletedWrite>, ApplyError> {
+        let mut answers = Vec::new();
+        let mut rest = entries;
+        if let Some(committed) = self.commit_pending(entries.first())? {
+            (answers, rest) = (committed, &entries[1..]);
+        }
+        if !rest.is_empty() {
+            answers.extend(without_depth_limit(|| self.run_entries(rest))?);
+        }
+        Ok(answers)
+    }
+
+    fn run_entries(&mut self, entries: &[Entry]) -> Result<Vec<CompletedWrite>, ApplyError> {
+        let decoded = entries.iter().map(Decoded::of).collect::<Result<Vec<_>, _>>()?;
+        // SQLite checks deferred foreign keys at the end of a transaction. Then each request needs its own transaction,
+        // or its outcome would depend on other requests.
+        if !self.has_deferred_keys && !decoded.iter().any(|decoded| decoded.start().is_isolated()) {
+            match catch_panic(|| self.apply_together(&decoded)) {
+                Ok(Some(answers)) => return Ok(answers),
+                Ok(None) => self.roll_back()?,
+                Err(error) if operation::is_stopped() => return Err(error),
+                // `apply_alone` finds out which request is to blame, if any.
+                Err(error) => {
+                    tracing::debug!(error = %chain(&error), "log entries cannot share a transaction");
+                    self.reopen()?;
+                }
+            }
+        }
+        let mut answers = Vec::new();
+        for decoded in &decoded {
+            let mut place = decoded.start();
+            // After a crash in between, the entry is applied again, and the sessions know which of its requests were
+            // done.
+            for request in &decoded.requests {
+                if place.is_isolated() {
+                    self.reopen()?;
+                }
+                let outcome = self.apply_alone(request, place)?;
+                answers.push(place.pass(request, outcome));
+                if self.needs_reopening {
+                    self.reopen()?;
+                }
+            }
+            self.advance(decoded.entry)?;
+        }
+        Ok(answers)
+    }
+
+    /// Applies all entries in one transaction. `None` if a request needs a transaction of its own.
+    fn apply_together(&mut self, decoded: &[Decoded<'_>]) -> Result<Option<Vec<CompletedWrite>>, ApplyError> {
+        let mut answers = Vec::with_capacity(decoded.len());
+        self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
+        for decoded in decoded {
+            let mut place = decoded.start();
+            for request in &decoded.requests {
+                let outcome = self.apply_in_savepoint(request, place)?;
+                let Some(outcome) = outcome.filter(|_| !self.has_deferred_keys && !self.needs_reopening) else {
+                    return Ok(None);
+                };
+                answers.push(place.pass(request, outcome));
+            }
+        }
+        self.sessions.save(&self.executor)?;
+        let position = self.position_after(decoded.iter().map(|decoded| decoded.entry));
+        write_position(&self.executor, &self.position, &position)?;
+        self.executor.commit()?;
+        self.position = position;
+        Ok(Some(answers))
+    }
+
+    /// Applies one request in a savepoint. `None` if it needs a transaction of its own.
+    fn apply_in_savepoint(&mut self, request: &Request, place: Place) -> Result<Option<Outcome>, ApplyError> {
+        if let Some(outcome) = self.outcome_of_retry(request)? {
+            return Ok(Some(outcome));
+        }
+        let outcome = if place.conflicts(request) {
+            Outcome::Failed(Failure::Conflict)
+        } else {
+            let is_reset = self.executor.asks_for_connection_state();
+            if is_reset {
+                self.executor.engine_execute(RESET, [])?;
+            }
+            self.executor.engine_execute("SAVEPOINT request", [])?;
+            let ran = self.run(request, place, false)?;
+            let needs_reset = !is_reset && self.executor.asks_for_connection_state();
+            if !self.executor.is_in_transaction() {
+                // Without a reset, the failure can depend on earlier requests of this connection.
+                if !needs_reset {
+                    self.group_ended_by = Some((request.id, ran.err().unwrap_or_else(rolled_back)));
+                }
+                return Ok(None);
+            }
+            // SQLite does not roll back every change of the schema to a savepoint: after that of a virtual table, the
+            // COMMIT fails.
+            let needs_rollback = ran
+                .as_ref()
+                .is_err_and(|failure| self.executor.has_changed_schema() || self.executor.may_be_in_any_order(failure));
+            if needs_reset || needs_rollback || self.executor.needs_own_transaction() {
+                return Ok(None);
+            }
+            if ran.is_err() {
+                self.executor.engine_execute("ROLLBACK TO request", [])?;
+            }
+            self.executor.engine_execute("RELEASE request", [])?;
+            ran.map_or_else(Outcome::Failed, Outcome::Done)
+        };
+        self.remember(request, place.log_id.index, &outcome)?;
+        self.reload_changed_schema()?;
+        Ok(Some(outcome))
+    }
+
+    /// Executes a request's statements in the open transaction.
+    fn run(
+        &mut self,
+        request: &Request,
+        place: Place,
+        in_any_order: bool,
+    ) -> rusqlite::Result<Result<Vec<QueryResult>, Failure>> {
+        self.executor.limit_steps(place.execution.is_none());
+        let ran = self.executor.run(request, in_any_order)?;
+        // If the attempt with rows in any order fails too, the client gets the first failure.
+        if request.body.permissions().is_some() && (ran.is_ok() || !in_any_order) {
+            self.restricted_failure = ran.as_ref().err().cloned();
+        }
+        // The transactions of a group have had their results already.
+        Ok(ran.map(|results| if place.is_in_group() { Vec::new() } else { results }))
+    }
+
+    /// Records the log position after all requests of an entry are applied.
+    fn advance(&mut self, entry: &Entry) -> Result<(), ApplyError> {
+        let position = self.position_after(std::iter::once(entry));
+        self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
+        write_position(&self.executor, &self.position, &position)?;
+        self.executor.commit()?;
+        self.position = position;
+        Ok(())
+    }
+
+    /// Called after each request, in its transaction. If the request changed the schema or the planner statistics, or
+    /// tried to, all connections reload them. Otherwise SQLite would keep stale details, even from changes that were
+    /// rolled back, and members that started at different times could choose different query plans and return rows in
+    /// different orders.
+    fn reload_changed_schema(&mut self) -> Result<(), ApplyError> {
+        if self.executor.take_schema_changed() {
+            self.executor.make_all_reload_schema()?;
+            self.has_deferred_keys = has_deferred_keys(self.executor.engine())?;
+            // An upgrade of the cluster changes the schema, too.
+            self.needs_reopening = !self.executor.set_rules(Rules::of(self.executor.engine())?)?;
+            if self.needs_reopening && mend_checks(self.executor.engine())? {
+                self.executor.make_all_reload_schema()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Rolls back the transaction, and reloads everything in memory that the transaction may have changed.
+    fn roll_back(&mut self) -> Result<(), ApplyError> {
+        if self.executor.is_in_transaction() {
+            self.executor.engine_execute("ROLLBACK", [])?;
+        }
+        if self.executor.take_schema_changed() {
+            self.executor.forget_schema()?;
+        }
+        self.executor.forget_reserved();
+        self.needs_reopening = false;
+        self.executor.set_rules(Rules::of(self.executor.engine())?)?;
+        self.has_deferred_keys = has_deferred_keys(self.executor.engine())?;
+        self.sessions = Sessions::load(self.executor.engine())?;
+        Ok(())
+    }
+
+    /// Rolls back the transaction, and reopens the file with a new connection that shares no state with the old one.
+    fn reopen(&mut self) -> Result<(), ApplyError> {
+        if self.executor.is_in_transaction() {
+            // Before, because the new connection waits for the lock. An error may be the very reason for this call.
+            drop(self.executor.engine_execute("ROLLBACK", []));
+        }
+        let opened = Applier::open(&self.path)?;
+        // Also those that requests before this one have written.
+        opened.executor.note_everything_written();
+        *self = Applier { group_ended_by: self.group_ended_by.take(), is_reopened: true, ..opened };
+        Ok(())
+    }
+
+    fn position_after<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> Position {
+        let mut position = self.position.clone();
+        for entry in entries {
+            position.last_applied = Some(entry.log_id);
+            if let EntryPayload::Membership(membership) = &entry.payload {
+                position.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+            }
+        }
+        position
+    }
+}
+
+/// Whether the schema may have deferred foreign keys, which SQLite checks at the end of a transaction.
+fn has_deferred_keys(connection: &Connection) -> rusqlite::Result<bool> {
+    connection.query_row("SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE sql LIKE '%DEFERR%')", [], |row| row.get(0))
+}
+
+impl Place {
+    /// Whether the request was executed on a state other than the one that precedes it in the log: in another term, or
+    /// after a transaction that failed.
+    fn conflicts(self, request: &Request) -> bool {
+        self.follows_failure || request.only_in_term.is_some_and(|only| only != self.log_id.leader_id.term)
+    }
+
+    /// Moves on to the next request of the entry.
+    fn pass(&mut self, request: &Request, outcome: Outcome) -> CompletedWrite {
+        self.follows_failure |= self.is_in_group() && !outcome.is_applied();
+        (request.id, self.log_id.index, outcome)
+    }
+
+    fn is_in_group(self) -> bool {
+        self.execution.is_some_and(|execution| execution.is_group)
+    }
+
+    fn is_isolated(self) -> bool {
+        self.execution.is_some_and(|execution| execution.is_isolated)
+    }
+}
+
+fn rolled_back() -> Failure {
+    Failure::Sql { message: "the request rolled the whole transaction back".to_owned() }
+}
+
+impl Decoded<'_> {
+    fn of(entry: &Entry) -> Result<Decoded<'_>, ApplyError> {
+        let EntryPayload::Normal(command) = &entry.payload else {
+            return Ok(Decoded { entry, requests: Vec::new(), execution: None });
+        };
+        let batch = Batch::decode(command).map_err(|source| ApplyError::Entry { index: entry.log_id.index, source })?;
+        Ok(Decoded { entry, requests: batch.requests, execution: Execution::of(command) })
+    }
+
+    /// The position of the first request.
+    fn start(&self) -> Place {
+        Place { log_id: self.entry.log_id, execution: self.execution, follows_failure: false }
+    }
+}

@@ -1,0 +1,272 @@
+//! Executes plain writes on the leader's latest state, under their deadlines, before they are proposed to Raft.
+//!
+//! Only a complete run is logged: one that succeeds, or fails with an SQL error that every member would report. Any
+//! other request is replaced by its rejection, so its SQL never reaches the log.
+//!
+//! Only this run enforces a restricted client's permissions. Its SQL is therefore logged only if all of it has run
+//! without an error, and any failure is logged as a rejection.
+//!
+//! Normally the SQLite transaction stays open while the entry replicates, and is committed when exactly that entry
+//! arrives. If a request cannot share a transaction, it ends the batch: the transaction is rolled back, and the leader
+//! applies the entry as its followers do.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::{CommittedLeaderId, EntryPayload};
+use tokio::time::Instant;
+
+use super::isolated::catch_panic;
+use super::position::write_position;
+use super::{Applier, ApplyError, Place, Position, RESET};
+use crate::entry::{
+    Batch, Body, Command, CompletedWrite, Entry, Execution, Failure, LogId, NodeId, Outcome, Request, Scope,
+};
+use crate::state::activity::{Activity, Kind, Listing};
+use crate::state::corruption::means_corruption;
+use crate::state::determinism::Hazard;
+use crate::state::executor::cut;
+use crate::state::operation::{self, Operation, Quotas, Stopped};
+use crate::support::client_key::ClientKey;
+
+/// No further request joins a batch that has run for this long, so that waiting transactions get their turn.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(50);
+
+/// A request that waits to be executed.
+pub(crate) struct Candidate {
+    pub request: Request,
+    pub client: String,
+    pub timeout: Duration,
+}
+
+/// A proposed entry whose changes are in the open transaction.
+pub(super) struct Pending {
+    command: Command,
+    /// The position after the entry.
+    position: Position,
+    answers: Vec<CompletedWrite>,
+}
+
+/// How the run of a request ended.
+enum Ran {
+    /// Its changes are in the open transaction, and more requests may follow.
+    Kept(Outcome),
+    /// It may be logged, as the last request of its entry.
+    Last,
+    /// It has to be the first request of a batch.
+    NotFirst,
+    /// It must not be logged.
+    Rejected(Failure),
+}
+
+impl Applier {
+    /// Executes a prefix of the `candidates` as the next entry of this leader, and passes that entry and the remaining
+    /// candidates to `propose`.
+    pub fn execute_first(
+        &mut self,
+        candidates: VecDeque<Candidate>,
+        leader: (u64, NodeId),
+        (activity, quotas): (&Arc<Activity>, &Arc<Quotas>),
+        propose: impl FnOnce(Command, VecDeque<Candidate>),
+    ) -> Result<(), ApplyError> {
+        let start = |candidate: &mut Candidate| {
+            // One write runs at a time, so all clients can share one account.
+            let account = (candidate.request.scope == Scope::User).then(|| ClientKey::of("plain writes"));
+            let operation = Operation::new(candidate.timeout).charged_to(quotas, account);
+            activity.start(Kind::Write, std::mem::take(&mut candidate.client), operation)
+        };
+        let batch = Operation::unlimited().charged_to(quotas, None);
+        batch.enter(|| operation::attempt(|| self.execute_batch(candidates, leader, start, propose)))
+    }
+
+    fn execute_batch(
+        &mut self,
+        mut candidates: VecDeque<Candidate>,
+        (term, node_id): (u64, NodeId),
+        start: impl Fn(&mut Candidate) -> Listing,
+        propose: impl FnOnce(Command, VecDeque<Candidate>),
+    ) -> Result<(), ApplyError> {
+        self.discard_pending()?;
+        let index = self.position.last_applied.map_or(0, |log_id| log_id.index) + 1;
+        let log_id = LogId::new(CommittedLeaderId::new(term, node_id), index);
+        let mut execution = Execution::default();
+        let place = Place { log_id, execution: Some(execution), follows_failure: false };
+        let (mut requests, mut answers, started) = (Vec::new(), Vec::new(), Instant::now());
+        let mut is_kept = true;
+        self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
+        operation::check_running()?;
+        while let Some(mut candidate) = candidates.pop_front() {
+            let listing = start(&mut candidate);
+            let Candidate { mut request, timeout, .. } = candidate;
+            let (ran, is_isolated) = self.try_request(&request, place, requests.is_empty(), &listing.operation)?;
+            execution.is_isolated = is_isolated;
+            match ran {
+                Ran::Kept(outcome) => answers.push((request.id, index, outcome)),
+                Ran::Last => is_kept = false,
+                Ran::NotFirst => {
+                    is_kept = false;
+                    candidates.push_front(Candidate { request, client: listing.client(), timeout });
+                    break;
+                }
+                Ran::Rejected(failure) => (is_kept, *request.body.sql_mut()) = (false, Body::Rejected(failure)),
+            }
+            if listing.operation.stopped().is_some_and(Stopped::is_shortage) {
+                self.free_key(&mut request, &requests)?;
+            }
+            if request.body.permissions().is_some() {
+                if let Some(failure) = self.restricted_failure.take() {
+                    *request.body.sql_mut() = Body::Rejected(failure);
+                }
+                // In another term, the entry could follow a schema against which it was not checked.
+                request.only_in_term = Some(term);
+                request.body = request.body.without_permissions();
+            }
+            requests.push(request);
+            if !is_kept || started.elapsed() > BATCH_TIME_MAX {
+                break;
+            }
+        }
+        operation::check_running()?;
+        let command = Batch { requests }.encode_executed(execution)?;
+        propose(command.clone(), candidates);
+
+        // The rest overlaps with the replication.
+        self.group_ended_by = None;
+        // With deferred foreign keys, members apply each request in a transaction of its own.
+        if !is_kept || self.has_deferred_keys {
+            return self.roll_back();
+        }
+        let position = Position { last_applied: Some(log_id), ..self.position.clone() };
+        self.sessions.save(&self.executor)?;
+        write_position(&self.executor, &self.position, &position)?;
+        self.pending = Some(Pending { command, position, answers });
+        Ok(())
+    }
+
+    /// Commits the open transaction if `entry` is the proposed one, directly after the state that it ran on. Otherwise
+    /// rolls it back.
+    pub(super) fn commit_pending(&mut self, entry: Option<&Entry>) -> Result<Option<Vec<CompletedWrite>>, ApplyError> {
+        let is_proposed = |pending: &mut Pending| {
+            entry.is_some_and(|entry| {
+                Some(entry.log_id) == pending.position.last_applied
+                    && matches!(&entry.payload, EntryPayload::Normal(command) if *command == pending.command)
+            })
+        };
+        let Some(Pending { position, answers, .. }) = self.pending.take_if(is_proposed) else {
+            return self.discard_pending().map(|()| None);
+        };
+        if let Err(error) = self.executor.commit() {
+            // Applying the entry again finds out whether a request or this machine is at fault.
+            tracing::debug!(%error, "cannot commit the executed entry");
+            operation::check_running()?;
+            return self.reopen().map(|()| None);
+        }
+        self.position = position;
+        Ok(Some(answers))
+    }
+
+    /// Rolls back the open transaction of a proposed entry, if there is one.
+    pub fn discard_pending(&mut self) -> Result<(), ApplyError> {
+        if self.pending.take().is_some() { self.roll_back() } else { Ok(()) }
+    }
+
+    /// Restores a usable connection after an error.
+    pub fn reset_connection(&mut self) -> Result<(), ApplyError> {
+        self.group_ended_by = None;
+        self.reopen()
+    }
+
+    /// Runs a request under `operation`. Also returns whether members have to apply it on a new connection.
+    fn try_request(
+        &mut self,
+        request: &Request,
+        place: Place,
+        is_first: bool,
+        operation: &Operation,
+    ) -> Result<(Ran, bool), ApplyError> {
+        self.executor.clear_hazard();
+        self.restricted_failure = None;
+        let mut ran = self.run_under(operation, |applier| applier.run_request(request, place, is_first));
+        if let Ok(Err(error)) = &ran
+            && error.is_index_corrupt()
+        {
+            // Each member repairs its indexes when it applies the request, and then runs it again.
+            self.reopen()?;
+            if !is_first {
+                return Ok((Ran::NotFirst, false));
+            }
+            ran = self.run_under(operation, |applier| {
+                applier.executor.engine_execute("BEGIN IMMEDIATE", [])?;
+                applier.repair_indexes(error)?;
+                applier.run_request(request, place, true).map(|_| Ran::Last)
+            });
+        }
+        let failure = match ran {
+            Ok(Ok((ran, None))) => return Ok((ran, false)),
+            Ok(Ok((_, Some(Hazard::Random(message))))) => {
+                return Ok((Ran::Rejected(Failure::Refused { message: cut(message) }), false));
+            }
+            Ok(Ok((_, Some(Hazard::Unknown(message))))) => {
+                return Ok((Ran::Rejected(Failure::Sql { message: cut(message) }), false));
+            }
+            Ok(Ok((_, Some(Hazard::ConnectionState)))) => {
+                return Ok(if is_first { (Ran::Last, true) } else { (Ran::NotFirst, false) });
+            }
+            Err(reason) => operation.failure(reason),
+            // Fails if this member's file is corrupt. The check reads the whole file, so a restricted client skips it.
+            Ok(Err(error)) if means_corruption(&error) && request.body.permissions().is_none() => {
+                self.failure_for(request, error)?
+            }
+            Ok(Err(error)) => Failure::Sql { message: cut(error.into_cause()) },
+        };
+        self.reopen()?;
+        Ok((Ran::Rejected(failure), false))
+    }
+
+    /// Also returns the worst hazard of the statements.
+    fn run_under(
+        &mut self,
+        operation: &Operation,
+        run: impl FnOnce(&mut Applier) -> Result<Ran, ApplyError>,
+    ) -> Result<Result<(Ran, Option<Hazard>), ApplyError>, Stopped> {
+        operation.run(|| catch_panic(|| Ok((run(self)?, self.executor.take_hazard()))))
+    }
+
+    /// Removes the idempotency key from a request that was rejected for a shortage, so that a retry runs again. A key
+    /// that was used before stays, because the caller must get that outcome.
+    fn free_key(&self, request: &mut Request, earlier: &[Request]) -> Result<(), ApplyError> {
+        let Some(key) = request.body.key() else { return Ok(()) };
+        let is_in_batch = earlier.iter().filter_map(|other| other.body.key()).any(|other| other.name == key.name);
+        if !is_in_batch && self.outcome_of_retry(request)?.is_none() {
+            request.body = request.body.sql().clone();
+        }
+        Ok(())
+    }
+
+    /// Runs every attempt that applying the request would make.
+    fn run_request(&mut self, request: &Request, place: Place, is_first: bool) -> Result<Ran, ApplyError> {
+        let was_reset = self.executor.asks_for_connection_state();
+        if let Some(outcome) = self.apply_in_savepoint(request, place)? {
+            let is_last = self.needs_reopening || self.has_deferred_keys && self.executor.violates_deferred_keys();
+            return Ok(if is_last { Ran::Last } else { Ran::Kept(outcome) });
+        }
+        let needs_reset = !was_reset && self.executor.asks_for_connection_state();
+        if !needs_reset && !self.executor.has_unrun_statements() {
+            return Ok(Ran::Last);
+        }
+        if !is_first {
+            return Ok(Ran::NotFirst);
+        }
+        for in_any_order in [false, true] {
+            self.roll_back()?;
+            self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
+            self.executor.engine_execute(RESET, [])?;
+            let ran = self.run(request, place, in_any_order)?;
+            if !ran.is_err_and(|failure| self.executor.may_be_in_any_order(&failure)) {
+                break;
+            }
+        }
+        Ok(Ran::Last)
+    }
+}

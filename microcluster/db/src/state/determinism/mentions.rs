@@ -1,0 +1,116 @@
+//! Finds functions, collations and tokenizers in SQL text. SQLite's authorizer reports no collation and no
+//! tokenizer, nothing in a new view or trigger, and not whether a function comes from the statement or the schema.
+
+use crate::sql::{Word, words};
+
+/// Keywords that call the function of the same name.
+const OPERATORS: &[&str] = &["current_date", "current_time", "current_timestamp", "glob", "like", "match", "regexp"];
+/// The keywords that an expression can follow. After other words, a name with parentheses is a table or a type.
+#[rustfmt::skip]
+const BEFORE_EXPRESSION: &[&str] = &[
+    "all", "and", "between", "by", "case", "distinct", "else", "escape", "from", "glob", "groups", "having", "is",
+    "like", "limit", "match", "not", "offset", "on", "or", "range", "regexp", "returning", "rows", "select", "then",
+    "when", "where",
+];
+
+/// Whether the words may call `function`.
+pub(super) fn calls(words: &[Word], function: &str) -> bool {
+    if function.starts_with("->") {
+        return words.windows(2).any(|pair| pair[0].is("-") && pair[1].is(">"));
+    }
+    if OPERATORS.contains(&function) && words.iter().any(|word| word.is(function)) {
+        return true;
+    }
+    let is_index = words.iter().take(3).any(|word| word.is("index"));
+    words.windows(3).any(|window| {
+        let [before, name, after] = window else { return false };
+        let follows_mark = before.text.len() == 1 && "(,=<>+-*/%|&~".contains(&before.text);
+        let is_expression = follows_mark || BEFORE_EXPRESSION.iter().any(|word| before.is(word));
+        name.text == function && after.is("(") && is_expression && !(is_index && before.is("on"))
+    })
+}
+
+/// The names after `COLLATE`.
+pub(super) fn collations(words: &[Word]) -> impl Iterator<Item = &str> {
+    words.windows(2).filter(|pair| pair[0].is("collate")).map(|pair| &*pair[1].text)
+}
+
+/// The CHECK constraints of a table, each from its opening parenthesis on.
+pub(super) fn checks(words: &[Word]) -> impl Iterator<Item = &[Word]> {
+    (1..words.len()).filter(|at| words[at - 1].is("check")).map(|at| in_parentheses(&words[at..]))
+}
+
+/// Whether a join compares `column` through `USING`, which SQLite does not report as a read.
+pub(super) fn joins_using(words: &[Word], column: &str) -> bool {
+    let lists = (1..words.len()).filter(|at| words[at - 1].is("using") && words[*at].is("("));
+    lists.flat_map(|at| in_parentheses(&words[at..])).any(|word| word.text == column)
+}
+
+/// The module of a new virtual table, and the tokenizers that it names. Empty for other statements.
+pub(super) fn virtual_table(definition: &[Word]) -> (Option<&str>, Vec<String>) {
+    let is_virtual = definition.iter().filter(|word| !word.is(";")).nth(1).is_some_and(|word| word.is("virtual"));
+    let using = definition.iter().position(|word| word.is("using")).filter(|_| is_virtual);
+    let Some([module, arguments @ ..]) = using.map(|at| &definition[at + 1..]) else { return (None, Vec::new()) };
+    // FTS5 accepts any prefix of an option's name.
+    let is_option = |option: &&[Word]| "tokenize".starts_with(&option[0].text) && option[1].is("=");
+    let mut tokenizers = Vec::new();
+    for option in arguments.windows(3).filter(is_option) {
+        // `porter` wraps the tokenizer after it.
+        let mut names = words(&option[2].text).into_iter().map(|word| word.text);
+        loop {
+            tokenizers.push(names.next().unwrap_or_else(|| "unicode61".to_owned()));
+            if tokenizers.last().is_some_and(|name| name != "porter") {
+                break;
+            }
+        }
+    }
+    (Some(&module.text), tokenizers)
+}
+
+/// The words up to the parenthesis that closes the first one.
+fn in_parentheses(words: &[Word]) -> &[Word] {
+    let mut depth = 0;
+    let end = words.iter().position(|word| {
+        depth += i32::from(word.is("(")) - i32::from(word.is(")"));
+        depth <= 0
+    });
+    &words[..end.unwrap_or(words.len())]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_are_told_from_tables_and_types() {
+        for (sql, expected) in [
+            ("SELECT \"F\" /**/ (1)", true),
+            ("SELECT 1 + [f](1)", true),
+            ("SELECT * FROM a JOIN b ON f(1)", true),
+            ("CREATE INDEX i ON t(a) WHERE f(a)", true),
+            ("ALTER TABLE t ADD b AS (f(a))", true),
+            ("SELECT f, 'f(' FROM f", false),
+            ("INSERT INTO f(a) VALUES (1)", false),
+            ("CREATE UNIQUE INDEX i ON f(a)", false),
+            ("CREATE TABLE IF NOT EXISTS f(a f(10, 2) REFERENCES f(a))", false),
+            ("SELECT CAST(a AS f(10))", false),
+        ] {
+            assert_eq!(calls(&words(sql), "f"), expected, "{sql}");
+        }
+        assert!(calls(&words("SELECT a NOT LIKE b"), "like") && calls(&words("SELECT a->>1"), "->>"));
+    }
+
+    #[test]
+    fn tokenizers_are_found_behind_porter_and_abbreviations() {
+        for (options, expected) in [
+            ("a", ""),
+            ("a, tokenize = \"unicode61 separators 'x'\"", "unicode61"),
+            ("a, t = porter", "porter unicode61"),
+            ("a, TOK = 'porter ''porter'' Mine 1'", "porter porter mine"),
+        ] {
+            let definition = words(&format!("CREATE VIRTUAL TABLE f USING FTS5({options})"));
+            let (module, tokenizers) = virtual_table(&definition);
+            assert_eq!((module, &*tokenizers.join(" ")), (Some("fts5"), expected));
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The application's own SQL functions, collations and table-valued functions, and its declarations about them.
+//!
+//! Both hold for the whole process, like SQLite's auto-extensions, because offline commands and restores also open the
+//! database, without a daemon.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use rusqlite::Connection;
+
+use super::{allow_list, inventory, known_answers};
+use crate::entry::Error;
+
+type Define = dyn Fn(&Connection) -> rusqlite::Result<()> + Send + Sync;
+
+struct Registration {
+    define: Arc<Define>,
+    /// The names that it defines, in lower case.
+    names: BTreeSet<String>,
+}
+
+static REGISTRATIONS: RwLock<Vec<Registration>> = RwLock::new(Vec::new());
+static DECLARED: RwLock<BTreeSet<String>> = RwLock::new(BTreeSet::new());
+
+/// Registers SQL functions, collations or table-valued functions for reads. Call it before the daemon starts.
+///
+/// `define` runs on each connection that reads, in all databases of this process. The queries of a transaction can use
+/// its names too. A write can use a name only after [`declare_deterministic`].
+///
+/// ```
+/// # mod microcluster { pub use microcluster_db as db; }
+/// use microcluster::db::{self, rusqlite::functions::FunctionFlags};
+///
+/// db::register_functions(|connection| {
+///     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DETERMINISTIC;
+///     connection.create_scalar_function("words", 1, flags, |call| {
+///         Ok(call.get::<String>(0)?.split_whitespace().count() as i64)
+///     })
+/// })?;
+/// # Ok::<(), db::Error>(())
+/// ```
+///
+/// # Errors
+/// The error of `define` on an empty database, or [`Error::Refused`] if it replaces one of SQLite's own names, such as
+/// `lower` or `NOCASE`: reads would then disagree with the stored indexes.
+#[doc(alias = "create_scalar_function", alias = "create_collation", alias = "udf")]
+pub fn register_functions(
+    define: impl Fn(&Connection) -> rusqlite::Result<()> + Send + Sync + 'static,
+) -> Result<(), Error> {
+    register(Arc::new(define))
+}
+
+/// Allows writes to use the function, collation, table-valued function or full-text tokenizer `name`, which
+/// [`register_functions`] or an SQLite auto-extension defines. Call it before the daemon starts.
+///
+/// Every member repeats each write. So you declare that the result depends only on the arguments, and is the same on
+/// all members and in all later versions of the application. Otherwise the replicas diverge. All members must run a
+/// version with the definition and this call before the first write uses the name.
+pub fn declare_deterministic(name: &str) {
+    DECLARED.write().insert(name.to_ascii_lowercase());
+}
+
+fn register(define: Arc<Define>) -> Result<(), Error> {
+    let (before, after) = (Connection::open_in_memory()?, Connection::open_in_memory()?);
+    define(&after)?;
+    let existing = inventory::signatures(&before)?;
+    let added = inventory::signatures(&after)?.into_iter().filter(|signature| !existing.contains(signature));
+    let mut names: BTreeSet<String> = added.map(|signature| signature.name).collect();
+    for name in known_answers::names() {
+        if known_answers::are_given(&before, name)? && !known_answers::are_given(&after, name)? {
+            names.insert(name.to_owned());
+        }
+    }
+    let is_own = |name: &str| {
+        [allow_list::FUNCTIONS, allow_list::FUNCTION_MODULES].iter().any(|list| list.contains(&name))
+            || known_answers::names().any(|known| known == name)
+    };
+    if let Some(name) = names.iter().find(|name| is_own(name)) {
+        let message = format!(
+            "{name} is built into SQLite and cannot be replaced, because indexes and writes use it: choose another name"
+        );
+        return Err(Error::Refused { message });
+    }
+    REGISTRATIONS.write().push(Registration { define, names });
+    Ok(())
+}
+
+/// Runs the registrations that have a declared name. Every connection needs them, because the schema may use them.
+pub(crate) fn install_declared(connection: &Connection) -> rusqlite::Result<()> {
+    install(connection, true)
+}
+
+/// Runs the other registrations. A connection that applies the log must not have them, because members may differ in
+/// them.
+pub(crate) fn install_for_reads(connection: &Connection) -> rusqlite::Result<()> {
+    install(connection, false)
+}
+
+fn install(connection: &Connection, declared: bool) -> rusqlite::Result<()> {
+    let all = REGISTRATIONS.read();
+    let chosen = all.iter().filter(|registration| registration.has_declared_name() == declared);
+    let chosen: Vec<_> = chosen.map(|registration| Arc::clone(&registration.define)).collect();
+    // The application's code runs without the lock.
+    drop(all);
+    chosen.iter().try_for_each(|define| define(connection))
+}
+
+impl Registration {
+    fn has_declared_name(&self) -> bool {
+        self.names.iter().any(|name| is_declared(name))
+    }
+}
+
+/// `name` is in lower case.
+pub(super) fn is_declared(name: &str) -> bool {
+    DECLARED.read().contains(name)
+}
+
+/// Whether connections that apply the log lack `name`, while those that read have it.
+pub(super) fn is_only_for_reads(name: &str) -> bool {
+    let all = REGISTRATIONS.read();
+    all.iter().any(|registration| registration.names.contains(name) && !registration.has_declared_name())
+}

@@ -1,0 +1,263 @@
+//! A running read, write or transaction, and the one place that decides whether its result counts.
+//!
+//! SQLite's callbacks find the operation of their thread. The progress handler interrupts a running statement. The
+//! `allocator` stops the compiler, which calls no handler for most of its work, and enforces the memory budget. The
+//! `vfs` enforces the limits on disk space. Both also report real failures, because SQLite and rusqlite ignore some.
+
+mod account;
+mod allocator;
+#[cfg(test)]
+pub(crate) mod faults;
+mod hook_check;
+mod overcommit;
+mod stack;
+mod stopped;
+pub(super) mod vfs;
+
+use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::support::client_key::ClientKey;
+use account::Account;
+
+pub(crate) use account::{Quotas, has_spilled, require_disk_space, reserve};
+pub(crate) use allocator::allocated_bytes;
+pub use hook_check::check_hooks;
+pub use stack::without_depth_limit;
+pub(crate) use stopped::{Stopped, explain};
+
+/// How much of a statement is kept for the list of running statements.
+const STATEMENT_BYTES_MAX: usize = 400;
+/// Timeouts are cut to this length, so that adding them to an `Instant` cannot overflow.
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+
+thread_local! {
+    /// The operation of the innermost [`Operation::run`] on this thread, or null.
+    static CURRENT: Cell<*const Operation> = const { Cell::new(std::ptr::null()) };
+    /// Set inside an [`attempt`], with its first fault.
+    static ATTEMPT: Cell<Option<Option<Stopped>>> = const { Cell::new(None) };
+}
+
+/// A running read, write or transaction.
+#[derive(Debug)]
+pub struct Operation {
+    started: Instant,
+    /// `None` for committed entries, which no limit may stop.
+    timeout: Option<Duration>,
+    /// The first reason to stop, and when it arose.
+    stopped: OnceLock<(Stopped, Instant)>,
+    /// An allocation or a file access has failed, or the work has panicked.
+    has_fault: AtomicBool,
+    /// The start of the current statement.
+    statement: Mutex<String>,
+    account: Option<Account>,
+}
+
+/// Cancels an operation when it is dropped, so that the operation does not outlive its caller.
+pub(crate) struct CancelOnDrop(Option<Arc<Operation>>);
+
+/// Restores a thread-local value when it is dropped.
+struct Restore<T: Copy + 'static>(&'static std::thread::LocalKey<Cell<T>>, T);
+
+impl Operation {
+    /// Starts an operation that may take `timeout`.
+    pub fn new(timeout: Duration) -> Operation {
+        Operation { timeout: Some(timeout), ..Operation::unlimited() }
+    }
+
+    /// Starts an operation that only [`Operation::stop`] interrupts.
+    pub fn unlimited() -> Operation {
+        let (stopped, has_fault, statement) = Default::default();
+        Operation { started: Instant::now(), timeout: None, stopped, has_fault, statement, account: None }
+    }
+
+    /// Counts the operation's memory and files against the share of `client`.
+    #[must_use]
+    pub fn charged_to(self, quotas: &Arc<Quotas>, client: Option<ClientKey>) -> Operation {
+        Operation { account: Some(Account::new(Arc::clone(quotas), client)), ..self }
+    }
+
+    /// Runs `work`, in which SQLite obeys this operation.
+    ///
+    /// # Errors
+    /// If the operation was stopped, whatever `work` has returned, and also if it has panicked: after a refused
+    /// allocation, SQLite and rusqlite may skip a statement, return an empty value, or panic. The caller must then
+    /// close the connection, unless [`Operation::is_only_late`].
+    pub fn run<T>(&self, work: impl FnOnce() -> T) -> Result<T, Stopped> {
+        if let Some(reason) = self.stopped() {
+            return Err(reason);
+        }
+        match (catch_unwind(AssertUnwindSafe(|| self.enter(work))), self.stopped()) {
+            (Ok(value), None) => Ok(value),
+            (Err(panic), None) => resume_unwind(panic),
+            (outcome, Some(reason)) => {
+                self.has_fault.fetch_or(outcome.is_err(), Ordering::Relaxed);
+                Err(reason)
+            }
+        }
+    }
+
+    /// Makes this the operation of the thread, for `work` that consists of [attempts](attempt).
+    pub fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _restore = (Restore::set(&CURRENT, self), Restore::set(&ATTEMPT, None));
+        let _counting = account::count(self.account.as_ref());
+        if self.timeout.is_some() { stack::with_depth_limit(work) } else { work() }
+    }
+
+    /// Interrupts the current statement and all later ones. The first reason wins.
+    pub fn stop(&self, reason: Stopped) {
+        self.stopped.get_or_init(|| (reason, Instant::now()));
+    }
+
+    /// Why the operation was stopped. Does not look at the clock, so work that finished is not reported as late.
+    pub fn stopped(&self) -> Option<Stopped> {
+        self.stopped.get().map(|(reason, _)| *reason)
+    }
+
+    /// Like [`Operation::stopped`], but first stops the operation if its deadline has passed.
+    pub fn check(&self) -> Option<Stopped> {
+        #[cfg(test)]
+        faults::stop_now(self);
+        if let Some(timeout) = self.timeout.filter(|timeout| self.elapsed() > *timeout) {
+            self.stopped.get_or_init(|| (Stopped::Deadline, self.started + timeout));
+        }
+        self.stopped()
+    }
+
+    /// Whether the progress handler alone has stopped the operation, at its deadline. SQLite recovers from that fully.
+    pub fn is_only_late(&self) -> bool {
+        self.stopped() == Some(Stopped::Deadline) && !self.has_fault.load(Ordering::Relaxed)
+    }
+
+    pub fn timeout(&self) -> Duration {
+        self.timeout.unwrap_or(TIMEOUT_MAX)
+    }
+
+    pub fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// The start of the current or last statement.
+    pub fn statement(&self) -> String {
+        self.statement.lock().clone()
+    }
+
+    /// Records the statement that runs next.
+    pub fn note_statement(&self, sql: &str) {
+        let end = (0..=STATEMENT_BYTES_MAX.min(sql.len())).rfind(|end| sql.is_char_boundary(*end));
+        let mut statement = self.statement.lock();
+        statement.clear();
+        statement.push_str(&sql[..end.unwrap_or_default()]);
+    }
+}
+
+impl CancelOnDrop {
+    pub fn new(operation: &Arc<Operation>) -> CancelOnDrop {
+        CancelOnDrop(Some(Arc::clone(operation)))
+    }
+
+    pub fn disarm(&mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        if let Some(operation) = &self.0 {
+            operation.stop(Stopped::Abandoned);
+        }
+    }
+}
+
+impl<T: Copy> Restore<T> {
+    fn set(key: &'static std::thread::LocalKey<Cell<T>>, value: T) -> Restore<T> {
+        Restore(key, key.replace(value))
+    }
+}
+
+impl<T: Copy> Drop for Restore<T> {
+    fn drop(&mut self) {
+        self.0.set(self.1);
+    }
+}
+
+/// Like [`Operation::run`], for work that has to be repeated until it succeeds, such as applying committed entries. A
+/// failed allocation or file access fails only this attempt, with SQLite's error for it.
+pub(crate) fn attempt<T, E: From<rusqlite::Error>>(work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+    let _restore = Restore::set(&ATTEMPT, Some(None));
+    match (catch_unwind(AssertUnwindSafe(work)), ATTEMPT.get().flatten()) {
+        (_, Some(fault)) => Err(fault.into_sqlite().into()),
+        (Ok(result), None) => result,
+        (Err(panic), None) => resume_unwind(panic),
+    }
+}
+
+/// Whether the work on this thread is a first run, which may still be rejected.
+pub(crate) fn is_first_run() -> bool {
+    ATTEMPT.get().is_none() && with_current(|operation| operation.timeout.is_some()).unwrap_or(false)
+}
+
+/// Whether a failed allocation or file access stops the work on this thread.
+pub(crate) fn is_watched() -> bool {
+    ATTEMPT.get().is_some() || !CURRENT.get().is_null()
+}
+
+/// Whether the work on this thread has to stop.
+pub(crate) fn should_stop() -> bool {
+    with_current(Operation::check);
+    is_stopped()
+}
+
+/// Whether the work on this thread was stopped.
+pub(crate) fn is_stopped() -> bool {
+    ATTEMPT.get().flatten().is_some() || with_current(Operation::stopped).flatten().is_some()
+}
+
+/// Fails if the work on this thread was stopped.
+pub(crate) fn check_running() -> rusqlite::Result<()> {
+    if is_stopped() { Err(interrupted()) } else { Ok(()) }
+}
+
+/// The error of a statement whose operation was stopped.
+pub(crate) fn interrupted() -> rusqlite::Error {
+    Stopped::Cancelled.into_sqlite()
+}
+
+/// Whether the operation of this thread has time for a function call that cannot be interrupted. If not, it is stopped.
+pub(crate) fn has_time_for(call: Duration) -> bool {
+    let has_time = |operation: &Operation| {
+        if operation.timeout.is_some_and(|timeout| operation.elapsed().saturating_add(call) > timeout) {
+            operation.stop(Stopped::Deadline);
+        }
+        operation.stopped().is_none()
+    };
+    with_current(has_time).unwrap_or(true)
+}
+
+/// Records the statement that the operation of this thread runs next.
+pub(crate) fn note_statement(sql: &str) {
+    with_current(|operation| operation.note_statement(sql));
+}
+
+/// Stops the work on this thread, because an allocation or a file access has failed or was refused.
+pub(crate) fn note_fault(reason: Stopped) {
+    match ATTEMPT.get() {
+        Some(first) => ATTEMPT.set(Some(first.or(Some(reason)))),
+        None => drop(with_current(|operation| {
+            operation.has_fault.store(true, Ordering::Relaxed);
+            operation.stop(reason);
+        })),
+    }
+}
+
+fn with_current<T>(look: impl FnOnce(&Operation) -> T) -> Option<T> {
+    // SAFETY: the pointer is set only while `Operation::enter` borrows the operation on this thread.
+    #[allow(unsafe_code)]
+    unsafe { CURRENT.get().as_ref() }.map(look)
+}

@@ -1,0 +1,220 @@
+//! Prepares any SQLite file for a restore: validates it, and removes everything but the application's tables.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rusqlite::Connection;
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+
+use super::connection::{self, Kind, Table, outcome};
+use super::kept_cluster_tables::{drop_reserved, is_reserved};
+use super::{go_daemon, integrity, warnings};
+use crate::entry::{Statement, Value, is_corruption};
+use crate::sql::identifier;
+use crate::state::Rules;
+use crate::state::determinism::allow_list::TABLE_MODULES;
+use crate::state::determinism::mend_checks;
+use crate::state::dump::{columns, rowid_name};
+use crate::state::executor::rejected_key;
+use crate::state::feature_level::{Level, level};
+
+/// The size limit of the rows that a restore takes from the cluster's own tables, because they go through the log.
+const KEPT_BYTES_MAX: usize = 8 << 20;
+
+/// Why the tables of a file cannot replace the application's.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)]
+pub enum ApplicationFileError {
+    #[error("its database is corrupt: {reason}")]
+    Corrupt { reason: String },
+    #[error("its database is encoded in {encoding}: convert it with `sqlite3 FILE .dump`, and restore the result")]
+    Encoding { encoding: String },
+    #[error(
+        "the virtual table {table} uses the module {module}, and members can replicate only {}: drop it from the file",
+        TABLE_MODULES.join(" and ")
+    )]
+    Virtual { table: String, module: String },
+    #[error("{}", largest_rowid(table))]
+    LargestRowid { table: String },
+    #[error("the name of its {kind} {name} is reserved for the cluster: rename it")]
+    ReservedName { kind: String, name: String },
+    #[error("{reason}")]
+    ForeignKey { reason: String },
+    #[error("its database has no tables")]
+    Empty,
+    #[error("its users and certificates exceed {KEPT_BYTES_MAX} bytes; restore it without them")]
+    TooManyRows,
+    #[error("cannot read its database")]
+    Sqlite(#[from] rusqlite::Error),
+}
+
+/// What the preparation has learned about a file.
+#[derive(Debug, Default)]
+pub struct PreparedFile {
+    /// The versions of the cluster; `None` if the file does not come from a cluster.
+    pub level: Option<Level>,
+    /// Statements that write the rows of the requested cluster tables.
+    pub rows: Vec<Statement>,
+    /// Problems that do not prevent the restore, but will cause trouble after it.
+    pub warnings: Vec<String>,
+}
+
+/// Validates the SQLite file, and drops all tables but the application's. The rows of the cluster tables in `kept` are
+/// returned as statements. `cluster_schema` creates the cluster tables that the restore will add. Blocks while it
+/// reads the whole file.
+pub fn keep_application_tables(
+    path: &Path,
+    kept: &[&str],
+    cluster_schema: &[&str],
+) -> Result<PreparedFile, ApplicationFileError> {
+    prepare(path, kept, cluster_schema).map_err(|error| match error {
+        ApplicationFileError::Sqlite(error) if is_corruption(&error) => {
+            ApplicationFileError::Corrupt { reason: error.to_string() }
+        }
+        error => error,
+    })
+}
+
+fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<PreparedFile, ApplicationFileError> {
+    let connection = connection::open(path)?;
+    // The dropped tables contain the private keys of the cluster that wrote the file.
+    connection.execute_batch("PRAGMA journal_mode = DELETE; PRAGMA secure_delete = ON")?;
+    let encoding: String = connection.query_row("PRAGMA encoding", [], |row| row.get(0))?;
+    if encoding != "UTF-8" {
+        return Err(ApplicationFileError::Encoding { encoding });
+    }
+    go_daemon::drop_tables(&connection)?;
+    let tables = connection::tables(&connection)?;
+    if tables.is_empty() {
+        return Err(ApplicationFileError::Empty);
+    }
+    tables.iter().filter(|table| table.kind == Kind::Virtual).try_for_each(check_module)?;
+    let has_table = |name: &str| tables.iter().any(|table| table.name == name);
+    // Whatever a cluster has held must remain restorable, so some errors are only warnings for its files.
+    let is_from_cluster = has_table("core_schema");
+    let mut prepared =
+        PreparedFile { warnings: integrity::check(&connection, &tables, is_from_cluster)?, ..PreparedFile::default() };
+    for table in tables.iter().filter(|table| table.stores_rows()) {
+        if outcome(has_largest_rowid(&connection, &table.name))? == Ok(true) {
+            if !is_from_cluster {
+                return Err(ApplicationFileError::LargestRowid { table: table.name.clone() });
+            }
+            prepared.warnings.push(largest_rowid(&table.name));
+        }
+    }
+    if is_from_cluster {
+        prepared.level = Some(level(&connection)?);
+    }
+    for table in kept.iter().filter(|table| has_table(table)) {
+        prepared.rows.extend(rows(&connection, table)?);
+    }
+    if prepared.rows.iter().map(Statement::size).sum::<usize>() > KEPT_BYTES_MAX {
+        return Err(ApplicationFileError::TooManyRows);
+    }
+    connection.execute_batch("BEGIN IMMEDIATE")?;
+    drop_reserved(&connection)?;
+    connection.execute_batch("COMMIT")?;
+    if let Err(error) = outcome(normalise_definitions(&connection))? {
+        prepared.warnings.push(format!("the schema cannot be normalised ({error}), so ALTER TABLE can fail"));
+    }
+    drop(connection);
+
+    // Only a new connection sees the normalised definitions.
+    let connection = connection::open(path)?;
+    check_names(&connection)?;
+    let tables = connection::tables(&connection)?;
+    prepared.warnings.extend(warnings::find(connection, &tables, cluster_schema)?);
+    Ok(prepared)
+}
+
+/// Rejects a virtual table that members cannot replicate. SQLite tells the authorizer the module when it compiles the
+/// definition.
+fn check_module(table: &Table) -> Result<(), ApplicationFileError> {
+    let mut scratch = Connection::open_in_memory()?;
+    let module = Arc::new(Mutex::new(String::new()));
+    let reported = Arc::clone(&module);
+    scratch.authorizer(Some(move |context: AuthContext<'_>| {
+        if let AuthAction::CreateVtable { module_name, .. } = context.action {
+            *reported.lock() = module_name.to_ascii_lowercase();
+        }
+        Authorization::Allow
+    }))?;
+    scratch.prepare(&table.sql)?;
+    let module = module.lock().clone();
+    if TABLE_MODULES.contains(&module.as_str()) {
+        return Ok(());
+    }
+    Err(ApplicationFileError::Virtual { table: table.name.clone(), module })
+}
+
+/// Whether the table has the largest rowid, which the cluster does not let any statement write.
+fn has_largest_rowid(connection: &Connection, table: &str) -> rusqlite::Result<bool> {
+    let without_rowid = "SELECT wr FROM pragma_table_list(?1) WHERE schema = 'main'";
+    if connection.query_row(without_rowid, [table], |row| row.get(0))? {
+        return Ok(false);
+    }
+    let columns = columns(connection, table)?;
+    let alias = || columns.iter().find(|column| column.is_key).map(|column| identifier(&column.name));
+    let Some(rowid) = rowid_name(connection, table, &columns)?.map(str::to_owned).or_else(alias) else {
+        return Ok(false);
+    };
+    let sql = format!("SELECT EXISTS (SELECT 1 FROM {} WHERE {rowid} = ?1)", identifier(table));
+    connection.query_row(&sql, [i64::MAX], |row| row.get(0))
+}
+
+fn largest_rowid(table: &str) -> String {
+    format!(
+        "table {table} has a row with the rowid {}, after which SQLite picks rowids at random and members could \
+         diverge: delete or renumber that row",
+        i64::MAX
+    )
+}
+
+/// Rewrites tables and indexes as the cluster would have stored them: CHECK constraints read the request's time, and
+/// string literals have single quotes. The cluster does not read a double-quoted name as a string there, so no table
+/// could be renamed otherwise.
+fn normalise_definitions(connection: &Connection) -> rusqlite::Result<()> {
+    let transaction = connection.unchecked_transaction()?;
+    mend_checks(&transaction)?;
+    // Renaming any column makes SQLite fix the quotes in the whole schema. With a writable schema, it skips the
+    // definitions that it cannot resolve. Views and triggers may keep their double quotes.
+    let others = "SELECT rowid, sql FROM sqlite_schema WHERE type IN ('view', 'trigger')";
+    let others: Vec<(i64, String)> =
+        transaction.prepare(others)?.query_map([], |row| row.try_into())?.collect::<Result<_, _>>()?;
+    transaction.execute_batch(
+        "PRAGMA writable_schema = ON; CREATE TABLE microcluster_quotes (a);
+         ALTER TABLE microcluster_quotes RENAME COLUMN a TO b; DROP TABLE microcluster_quotes",
+    )?;
+    for definition in others {
+        transaction.execute("UPDATE sqlite_schema SET sql = ?2 WHERE rowid = ?1", definition)?;
+    }
+    transaction.commit()
+}
+
+/// Rejects objects that would collide with the cluster's own tables, which the restore adds to the file.
+fn check_names(connection: &Connection) -> Result<(), ApplicationFileError> {
+    let mut objects = connection.prepare("SELECT type, name FROM sqlite_schema")?;
+    for object in objects.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))? {
+        let (kind, name): (String, String) = object?;
+        if is_reserved(&name) {
+            return Err(ApplicationFileError::ReservedName { kind, name });
+        }
+    }
+    rejected_key(connection, Rules::Bounded)?.map_or(Ok(()), |reason| Err(ApplicationFileError::ForeignKey { reason }))
+}
+
+/// Statements that write the rows of a table. They name the columns, because a later version may have more.
+fn rows(connection: &Connection, table: &str) -> Result<Vec<Statement>, ApplicationFileError> {
+    let table = identifier(table);
+    let mut select = connection.prepare(&format!("SELECT * FROM {table}"))?;
+    let columns: Vec<String> = select.column_names().map(identifier).collect();
+    let places: Vec<String> = (1..=columns.len()).map(|number| format!("?{number}")).collect();
+    let sql = format!("INSERT OR REPLACE INTO {table} ({}) VALUES ({})", columns.join(", "), places.join(", "));
+    let rows = select.query_map([], |row| {
+        let value = |index| -> rusqlite::Result<Value> { Ok(Value::from(row.get_ref(index)?)) };
+        let parameters = (0..columns.len()).map(value).collect::<rusqlite::Result<_>>()?;
+        Ok(Statement { sql: sql.clone(), parameters })
+    })?;
+    Ok(rows.collect::<rusqlite::Result<_>>()?)
+}

@@ -1,0 +1,145 @@
+//! What a restore rejects, and what it accepts with a warning.
+
+use rusqlite::functions::FunctionFlags;
+
+use super::*;
+use crate::state::determinism::math;
+
+/// The table by which a file counts as the state of a cluster.
+const CLUSTER: &str = "CREATE TABLE core_schema(kind TEXT PRIMARY KEY, version INTEGER);";
+
+/// Prepares a file that another application wrote, which has its own function and collation. Returns the warnings.
+fn prepare(script: &str) -> Result<Vec<String>, String> {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("file");
+    let application = Connection::open(&path).unwrap();
+    math::install(&application).unwrap();
+    let flags = FunctionFlags::SQLITE_DETERMINISTIC;
+    application.create_scalar_function("slug", 1, flags, |context| context.get::<String>(0)).unwrap();
+    application.execute_batch("PRAGMA foreign_keys = OFF; PRAGMA synchronous = OFF").unwrap();
+    application.execute_batch(script).unwrap();
+    drop(application);
+    let prepared = keep_application_tables(&path, &[], &["CREATE TABLE core_cluster_members(name)"]);
+    let prepared = prepared.map_err(|error| error.to_string())?;
+    assert!(!content(&path).contains("CREATE TABLE core_"));
+    Ok(prepared.warnings)
+}
+
+/// Replaces a string in the stored definitions, to get a schema that this build of SQLite cannot create.
+fn rewrite(from: &str, to: &str) -> String {
+    format!("PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = replace(sql, '{from}', '{to}')")
+}
+
+#[test]
+fn sqlite_names_the_module_of_a_virtual_table() {
+    for definition in
+        ["docs\nUSING fts5(a)", "docs USING\t\"FTS5\"(a)", "\"a using b\" USING fts5(a)", "d/**/USING/**/fts5(a)"]
+    {
+        assert_eq!(prepare(&format!("CREATE VIRTUAL TABLE {definition}")), Ok(vec![]), "{definition}");
+    }
+    let disguised = prepare("CREATE VIRTUAL TABLE \"x using fts5\" USING rtree(id, low, high)").unwrap_err();
+    assert!(disguised.contains("the module rtree"), "{disguised}");
+    let unknown = prepare(&format!("CREATE VIRTUAL TABLE f USING fts5(a); {}", rewrite("fts5", "fts5x"))).unwrap_err();
+    assert!(unknown.contains("the module fts5x"), "{unknown}");
+}
+
+#[test]
+fn the_largest_rowid_is_rejected_unless_a_cluster_held_it() {
+    for script in [
+        "CREATE TABLE t(id INTEGER PRIMARY KEY); INSERT INTO t VALUES (9223372036854775807)",
+        "CREATE TABLE t(rowid); INSERT INTO t(oid) VALUES (9223372036854775807)",
+        "CREATE TABLE t(rowid, oid, _rowid_, id INTEGER PRIMARY KEY); INSERT INTO t(id) VALUES (9223372036854775807)",
+        "CREATE VIRTUAL TABLE t USING fts5(a); INSERT INTO t(rowid, a) VALUES (9223372036854775807, 'a')",
+    ] {
+        assert!(prepare(script).unwrap_err().contains("rowid 9223372036854775807"), "{script}");
+        assert!(prepare(&format!("{CLUSTER}{script}")).unwrap()[0].contains("rowid 9223372036854775807"), "{script}");
+    }
+    for definition in ["(id INTEGER PRIMARY KEY) WITHOUT ROWID", "(id INT PRIMARY KEY)", "(rowid)"] {
+        let script = format!("CREATE TABLE t{definition}; INSERT INTO t VALUES (9223372036854775807)");
+        assert_eq!(prepare(&script), Ok(vec![]), "{script}");
+    }
+}
+
+#[test]
+fn later_trouble_is_reported() {
+    let collation = format!("CREATE TABLE t(a COLLATE nocase UNIQUE); {}", rewrite("nocase", "german"));
+    for (script, expected) in [
+        (
+            "CREATE TABLE p(id INTEGER PRIMARY KEY); CREATE TABLE c(p REFERENCES p); INSERT INTO c VALUES (7), (8)",
+            "table c has 2 orphan rows",
+        ),
+        ("CREATE TABLE c(p REFERENCES missing)", "INSERT on table c will fail: no such table"),
+        ("CREATE TABLE t(a); CREATE INDEX i ON t(slug(a))", "slug"),
+        ("CREATE TABLE t(a, b AS (slug(a)))", "slug"),
+        ("CREATE TABLE t(a DEFAULT (slug('a')))", "slug"),
+        ("CREATE TABLE t(a); CREATE TRIGGER r AFTER DELETE ON t BEGIN SELECT slug(1); END", "DELETE on table t"),
+        ("CREATE TABLE t(a); CREATE TRIGGER r AFTER UPDATE OF a ON t BEGIN SELECT total_changes(); END", "UPDATE on"),
+        ("CREATE VIEW v AS SELECT * FROM missing", "SELECT on view v will fail"),
+        (&collation, "german"),
+        ("CREATE TABLE t(at DEFAULT (datetime('now', 'localtime')))", "table t uses 'localtime'"),
+        ("CREATE TABLE t(a CHECK (a > 0)); PRAGMA ignore_check_constraints = ON; INSERT INTO t VALUES (0)", "CHECK"),
+        (
+            "CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES ('one'); UPDATE f_content SET c0 = 'two'",
+            "full-text table f",
+        ),
+    ] {
+        let warnings = prepare(script).unwrap();
+        assert!(matches!(&warnings[..], [warning] if warning.contains(expected)), "{script}: {warnings:?}");
+    }
+}
+
+#[test]
+fn a_healthy_schema_has_no_warnings() {
+    let script = "CREATE TABLE p(id INTEGER PRIMARY KEY, born CHECK (born <= date('now')), root AS (sqrt(id)));
+        CREATE TABLE c(p REFERENCES p ON DELETE CASCADE); CREATE VIRTUAL TABLE f USING fts5(a);
+        CREATE VIRTUAL TABLE words USING fts5vocab(f, row);
+        CREATE VIEW members AS SELECT name FROM core_cluster_members;
+        CREATE TRIGGER r AFTER INSERT ON c BEGIN INSERT INTO f SELECT name FROM members; END";
+    assert_eq!(prepare(script), Ok(vec![]));
+}
+
+#[test]
+fn an_index_that_does_not_match_is_corruption_unless_a_cluster_held_it() {
+    let stale = format!(
+        "CREATE TABLE t(a); INSERT INTO t VALUES (1); CREATE INDEX i ON t(a) WHERE a > 5; {}",
+        rewrite("a > 5", "a > 0")
+    );
+    assert!(prepare(&stale).unwrap_err().contains("corrupt"));
+    // A table that SQLite cannot check does not hide it.
+    let hidden = prepare(&format!("CREATE TABLE u(a); CREATE INDEX j ON u(slug(a)); {stale}"));
+    assert!(hidden.unwrap_err().contains("corrupt"));
+    assert!(prepare(&format!("{CLUSTER}{stale}")).unwrap()[0].contains("indexes were rebuilt"));
+}
+
+#[test]
+fn scripts_load_whatever_their_database_could_hold() {
+    let dir = tempfile::tempdir().unwrap();
+    for (number, script) in [
+        // Version 0.1.2 dumped counters of tables that no longer have AUTOINCREMENT.
+        "CREATE TABLE t(a); INSERT INTO t VALUES (1); DELETE FROM sqlite_sequence;
+         INSERT INTO sqlite_sequence VALUES('t',1)",
+        "CREATE TABLE t(a CHECK (a <= date(julianday()))); INSERT INTO t VALUES ('2000-01-01')",
+        "CREATE TABLE t(a CHECK (a > date('now'))); INSERT INTO t VALUES ('2000-01-01')",
+        "CREATE TABLE t(a REFERENCES p); INSERT INTO t VALUES (1); CREATE TABLE p(id INTEGER PRIMARY KEY)",
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let path = dir.path().join(number.to_string());
+        load_sql(script.as_bytes(), &path).unwrap_or_else(|error| panic!("{script}: {error}"));
+        assert!(content(&path).contains("INSERT INTO \"t\""), "{script}");
+    }
+}
+
+#[test]
+fn the_keys_of_the_source_cluster_are_erased_from_the_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("file");
+    let script =
+        "CREATE TABLE t(a); CREATE TABLE core_certificates(key); INSERT INTO core_certificates VALUES ('s3cret')";
+    Connection::open(&path).unwrap().execute_batch(script).unwrap();
+    let has_key = || std::fs::read(&path).unwrap().windows(6).any(|bytes| bytes == b"s3cret");
+    assert!(has_key());
+    keep_application_tables(&path, &[], &[]).unwrap();
+    assert!(!has_key());
+}

@@ -1,0 +1,238 @@
+//! Implements openraft's state machine traits: applies entries, and builds and installs snapshots.
+
+mod consistent_snapshot;
+mod disk_space;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use futures_util::future::BoxFuture;
+use openraft::storage::RaftStateMachine;
+use openraft::{AnyError, ErrorSubject, ErrorVerb, OptionalSend, RaftSnapshotBuilder};
+use tokio_util::sync::CancellationToken;
+
+use super::budgets::Budgets;
+use super::shortage::Retry;
+use super::writer::{Shared, Writer, WriterError};
+use crate::entry::{
+    Applied, Entry, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, SnapshotMeta, StorageError,
+    StorageIOError, StoredMembership, TypeConfig,
+};
+use crate::support::tasks;
+
+pub use consistent_snapshot::SnapshotError;
+pub(crate) use consistent_snapshot::{OwnState, PinnedSnapshot};
+pub use disk_space::DiskSpace;
+pub use disk_space::check_space;
+pub(crate) use disk_space::{ENOUGH_BYTES, HEADROOM_BYTES, free_bytes, watch_space};
+
+/// Gets the state of another member that has applied the log up to an index at least, as a file in a folder with its
+/// index. `None` when the database is closed.
+pub(crate) type FetchState =
+    dyn Fn(BTreeMap<NodeId, Peer>, u64, PathBuf) -> BoxFuture<'static, Option<(u64, IncomingSnapshot)>> + Send + Sync;
+
+/// The SQLite state behind openraft's trait.
+#[derive(Clone)]
+pub(crate) struct StateMachine {
+    writer: Arc<Writer>,
+    shared: Arc<Shared>,
+    dir: PathBuf,
+    applied_at_start: Option<LogId>,
+    fetch: Arc<OnceLock<Box<FetchState>>>,
+    retry_until: Arc<OnceLock<CancellationToken>>,
+    failed: CancellationToken,
+}
+
+impl StateMachine {
+    /// Opens the state in `dir` and starts its writer thread. Blocks.
+    pub fn open(dir: &Path, budgets: Budgets) -> Result<StateMachine, WriterError> {
+        let (writer, shared, position) = Writer::start(dir, budgets)?;
+        let applied_at_start = position.last_applied;
+        Ok(StateMachine {
+            writer: Arc::new(writer),
+            shared,
+            dir: dir.to_owned(),
+            applied_at_start,
+            fetch: Arc::default(),
+            retry_until: Arc::default(),
+            failed: CancellationToken::new(),
+        })
+    }
+
+    /// The data that the writer thread shares.
+    pub fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    /// The last log id that was applied when the state was opened.
+    pub fn applied_at_start(&self) -> Option<LogId> {
+        self.applied_at_start
+    }
+
+    /// Sets how this member gets the state of another one, if it lacks the file of a restore.
+    pub fn fetch_with(&self, fetch: Box<FetchState>) {
+        // Set once, when the database is opened.
+        drop(self.fetch.set(fetch));
+    }
+
+    /// From now on, and until `cancelled` fires, waits out a shortage of disk space or memory instead of failing.
+    pub fn retry_until(&self, cancelled: CancellationToken) {
+        // Set once, when Raft has started.
+        drop(self.retry_until.set(cancelled));
+    }
+
+    /// Fires when a step has failed for good. Nothing is applied afterwards.
+    pub fn failed(&self) -> CancellationToken {
+        self.failed.clone()
+    }
+
+    /// Reports that a step has failed for good.
+    fn fail(&self, error: StorageIOError) -> StorageIOError {
+        self.failed.cancel();
+        error
+    }
+
+    async fn retry<T, E, F>(&self, mut step: impl FnMut() -> F) -> Result<T, E>
+    where
+        E: std::error::Error + 'static,
+        F: Future<Output = Result<T, E>>,
+    {
+        match self.retry_until.get() {
+            Some(cancelled) => Retry { dir: &self.dir, shortage: &self.shared.shortage, cancelled }.run(step).await,
+            None => step().await,
+        }
+    }
+
+    /// Replaces the state with that of another member, which is at one of these entries or later. Returns the entries
+    /// after it.
+    async fn replace_state(&self, mut entries: Vec<Entry>) -> Result<Vec<Entry>, WriterError> {
+        let least = entries.first().map_or(0, |entry| entry.log_id.index);
+        tracing::warn!(least, "this member lacks a restore file; fetching the state from another member");
+        let position = self.writer.position().await?;
+        let nodes = position.membership.nodes().map(|(id, peer)| (*id, peer.clone())).collect();
+        let fetch = self.fetch.get().ok_or(WriterError::Ended)?;
+        let (index, file) = fetch(nodes, least, self.dir.clone()).await.ok_or(WriterError::Ended)?;
+        let position = self.retry(|| self.writer.install(file.path().to_owned(), index)).await?;
+        let applied = position.last_applied.map_or(0, |log_id| log_id.index);
+        entries.retain(|entry| entry.log_id.index > applied);
+        Ok(entries)
+    }
+
+    /// The writer thread.
+    pub fn writer(&self) -> &Arc<Writer> {
+        &self.writer
+    }
+
+    /// The folder of the state.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    async fn own(&self) -> Result<Snapshot, StorageError> {
+        let source = OwnState::new(Arc::clone(&self.shared));
+        let meta = || {
+            let state = source.clone();
+            async { tasks::blocking("snapshot position", move || state.meta()).await.map_err(io::Error::other)? }
+        };
+        let meta =
+            self.retry(meta).await.map_err(|error| StorageIOError::read_snapshot(None, AnyError::new(&error)))?;
+        Ok(Snapshot { meta, snapshot: Box::new(SnapshotData::Own(Arc::new(source))) })
+    }
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+        let position =
+            self.writer.position().await.map_err(|error| StorageIOError::read_state_machine(AnyError::new(&error)))?;
+        Ok((position.last_applied, position.membership))
+    }
+
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Applied>, StorageError>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let mut entries: Arc<[Entry]> = entries.into_iter().collect();
+        let count = entries.len();
+        // Only once Raft runs, because openraft's test suite applies entries with gaps.
+        debug_assert!(
+            self.retry_until.get().is_none() || are_in_order(*self.shared.applied.borrow(), &entries),
+            "entries are applied in the order of the log"
+        );
+        let failed = |error| self.fail(StorageIOError::write_state_machine(AnyError::new(&error)));
+        loop {
+            match self.retry(|| self.writer.apply(Arc::clone(&entries))).await {
+                Err(WriterError::LacksFile { rest }) => {
+                    entries = self.replace_state(rest).await.map_err(failed)?.into()
+                }
+                applied => return applied.map(|()| vec![Applied; count]).map_err(|error| failed(error).into()),
+            }
+        }
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotData>, StorageError> {
+        let incoming = IncomingSnapshot::create(&self.dir)
+            .map_err(|error| StorageError::from_io_error(ErrorSubject::Snapshot(None), ErrorVerb::Write, error))?;
+        Ok(Box::new(SnapshotData::Incoming(Arc::new(incoming))))
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Box<SnapshotData>) -> Result<(), StorageError> {
+        let failed = |error: AnyError| self.fail(StorageIOError::write_snapshot(Some(meta.signature()), error));
+        let incoming = match *snapshot {
+            SnapshotData::Incoming(incoming) => incoming,
+            SnapshotData::Own(own) => {
+                let dir = self.dir.clone();
+                let copied = tasks::io(move || own.copy_to(&dir)).await;
+                Arc::new(copied.map_err(|error| failed(AnyError::new(&error)))?.1)
+            }
+        };
+        let index = meta.last_log_id.map_or(0, |log_id| log_id.index);
+        let position = self
+            .retry(|| self.writer.install(incoming.path().to_owned(), index))
+            .await
+            .map_err(|error| failed(AnyError::new(&error)))?;
+        if position.last_applied != meta.last_log_id {
+            let installed_at = position.last_applied;
+            return Err(failed(AnyError::error(format!(
+                "the snapshot's file is at the log id {installed_at:?}, not at the announced one"
+            )))
+            .into());
+        }
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
+        let snapshot = self.own().await?;
+        // Before the first entry, there is no state to send.
+        Ok(snapshot.meta.last_log_id.is_some().then_some(snapshot))
+    }
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
+    /// The state file itself is the snapshot, so it only needs a sync. openraft then purges the log up to the snapshot.
+    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
+        let synced =
+            self.writer.sync().await.map_err(|error| StorageIOError::write_snapshot(None, AnyError::new(&error)))?;
+        let mut snapshot = self.own().await?;
+        // The state may have moved on since the sync, but the log may be purged only up to the synced index.
+        snapshot.meta.last_log_id = synced.last_applied;
+        snapshot.meta.last_membership = synced.membership;
+        snapshot.meta.snapshot_id = consistent_snapshot::snapshot_id(snapshot.meta.last_log_id);
+        Ok(snapshot)
+    }
+}
+
+/// Whether the entries leave no gap after `applied` or between them, and never go back to an earlier leader.
+fn are_in_order(applied: u64, entries: &[Entry]) -> bool {
+    let follows = |one: LogId, next: LogId| next.index == one.index + 1 && next.leader_id >= one.leader_id;
+    entries.first().is_none_or(|first| first.log_id.index <= applied + 1)
+        && entries.windows(2).all(|pair| follows(pair[0].log_id, pair[1].log_id))
+}

@@ -1,0 +1,150 @@
+//! Builds the snapshots for Raft and for online backups: a read transaction pins a view of the state, which is copied
+//! page by page while writes continue.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use rusqlite::Connection;
+use rusqlite::backup::{Backup, StepResult};
+
+use super::disk_space::{HEADROOM_BYTES, check_space};
+use crate::entry::{IncomingSnapshot, LogId, SnapshotMeta, SnapshotSource};
+use crate::state::apply::{ApplyError, Position, read_position};
+use crate::state::reader_pool::{Readers, open_read_only};
+use crate::state::wal_limit::Holder;
+use crate::state::writer::Shared;
+
+/// The number of pages in one step of the copy: 1 MiB.
+const PAGES_PER_STEP: i32 = 256;
+/// The copy is synced after this many steps. One large sync at the end would delay the syncs of the log.
+const STEPS_PER_SYNC: usize = 8;
+
+/// Why a snapshot could not be taken or copied.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)]
+pub enum SnapshotError {
+    #[error("cannot read the state")]
+    Sqlite(#[from] rusqlite::Error),
+    #[error("cannot read the log position of the state")]
+    Position(#[from] ApplyError),
+    #[error("cannot write the snapshot file")]
+    Io(#[from] io::Error),
+    #[error(
+        "not enough disk space for a copy of the state: it needs {needed} bytes plus a reserve of 64 MiB, and the \
+         disk has {free} free"
+    )]
+    DiskFull { needed: u64, free: u64 },
+}
+
+/// The state of this member as a source of snapshots. Pins a view only during the copy, because a view stops SQLite's
+/// write-ahead log from starting again.
+#[derive(Clone)]
+pub(crate) struct OwnState(Arc<Shared>);
+
+impl OwnState {
+    pub(crate) fn new(shared: Arc<Shared>) -> OwnState {
+        OwnState(shared)
+    }
+
+    /// The description of a snapshot of the present state.
+    pub(crate) fn meta(&self) -> Result<SnapshotMeta, SnapshotError> {
+        Ok(PinnedSnapshot::take(&self.0.readers)?.meta())
+    }
+
+    /// Copies the present state into a new file in `dir`, and reads from the same view. A client decides how long such
+    /// a copy lives, so it leaves the headroom free, unless the member cannot apply writes anyway.
+    pub(crate) fn copy<T>(
+        &self,
+        dir: &Path,
+        read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+    ) -> Result<(SnapshotMeta, IncomingSnapshot, T), SnapshotError> {
+        self.copy_leaving(dir, if self.0.has_shortage() { 0 } else { HEADROOM_BYTES }, read)
+    }
+
+    fn copy_leaving<T>(
+        &self,
+        dir: &Path,
+        spare_bytes: u64,
+        read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+    ) -> Result<(SnapshotMeta, IncomingSnapshot, T), SnapshotError> {
+        let _hold = self.0.wal.hold(Holder::Copy);
+        let pinned = PinnedSnapshot::take(&self.0.readers)?;
+        let size = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size";
+        let size: i64 = pinned.read(|connection| connection.query_row(size, [], |row| row.get(0)))?;
+        check_space(dir, size.cast_unsigned().saturating_add(spare_bytes))?;
+        let read_value = pinned.read(read)?;
+        Ok((pinned.meta(), pinned.copy_to(dir)?, read_value))
+    }
+}
+
+impl SnapshotSource for OwnState {
+    fn copy_to(&self, dir: &Path) -> io::Result<(SnapshotMeta, IncomingSnapshot)> {
+        let (meta, file, ()) = self.copy_leaving(dir, 0, |_| Ok(())).map_err(io::Error::other)?;
+        Ok((meta, file))
+    }
+}
+
+impl fmt::Debug for OwnState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("OwnState")
+    }
+}
+
+/// A view of the state at one log index, held by an open read transaction.
+#[derive(Debug)]
+pub(crate) struct PinnedSnapshot {
+    connection: Connection,
+    position: Position,
+}
+
+impl PinnedSnapshot {
+    /// Pins the present state.
+    pub fn take(readers: &Readers) -> Result<PinnedSnapshot, SnapshotError> {
+        readers.connect(|path| -> Result<PinnedSnapshot, SnapshotError> {
+            let connection = open_read_only(path)?;
+            connection.execute_batch("BEGIN")?;
+            let position = read_position(&connection)?;
+            Ok(PinnedSnapshot { connection, position })
+        })
+    }
+
+    /// openraft's description of the snapshot.
+    pub fn meta(&self) -> SnapshotMeta {
+        SnapshotMeta {
+            last_log_id: self.position.last_applied,
+            last_membership: self.position.membership.clone(),
+            snapshot_id: snapshot_id(self.position.last_applied),
+        }
+    }
+
+    /// Reads from the view.
+    pub fn read<T>(&self, read: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, SnapshotError> {
+        Ok(read(&self.connection)?)
+    }
+
+    /// Copies the view into a new file in `dir`. Writes go on meanwhile.
+    pub fn copy_to(&self, dir: &Path) -> Result<IncomingSnapshot, SnapshotError> {
+        let copy = IncomingSnapshot::create(dir)?;
+        let mut target = Connection::open(copy.path())?;
+        target.execute_batch("PRAGMA synchronous = OFF; PRAGMA journal_mode = OFF")?;
+        let backup = Backup::new(&self.connection, &mut target)?;
+        let file = std::fs::File::open(copy.path())?;
+        for step in 1.. {
+            if backup.step(PAGES_PER_STEP)? != StepResult::More {
+                break;
+            }
+            if step % STEPS_PER_SYNC == 0 {
+                file.sync_data()?;
+            }
+        }
+        drop(backup);
+        target.close().map_err(|(_, error)| error)?;
+        Ok(copy)
+    }
+}
+
+/// The id of a snapshot is its log id, so the same state has the same id.
+pub(crate) fn snapshot_id(last_applied: Option<LogId>) -> String {
+    last_applied.map_or_else(|| "0".to_owned(), |log_id| format!("{}-{}", log_id.leader_id, log_id.index))
+}

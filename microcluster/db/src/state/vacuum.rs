@@ -1,0 +1,57 @@
+//! Shrinks the state file after large deletions: a vacuumed copy catches up with the log and replaces it.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+
+use rusqlite::{Connection, OpenFlags};
+
+use super::apply::{Applier, ApplyError};
+use super::determinism::install_for_schema;
+use super::operation::without_depth_limit;
+use crate::entry::{Entry, IncomingSnapshot, is_restore};
+
+/// Reads entries of the log.
+pub(crate) type ReadEntries = dyn FnMut(Range<u64>) -> io::Result<Vec<Entry>> + Send;
+
+/// How many entries are applied to the copy at once.
+const ENTRIES_MAX: u64 = 64;
+
+/// Why the copy did not take the place of the state.
+#[derive(Debug, thiserror::Error)]
+pub enum CopyLost {
+    #[error("the log no longer has all entries since the copy was made")]
+    Purged,
+    #[error("the tables were restored in the meantime")]
+    Restored,
+    #[error(transparent)]
+    Apply(#[from] ApplyError),
+    #[error("cannot read the log")]
+    Log(#[from] io::Error),
+}
+
+/// Writes a compact copy of the state to an empty file. The rows keep their rowids.
+pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot) -> rusqlite::Result<()> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let connection = Connection::open_with_flags(state, flags)?;
+    install_for_schema(&connection)?;
+    without_depth_limit(|| connection.execute("VACUUM INTO ?1", [to.path().to_string_lossy()])).map(drop)
+}
+
+/// Applies the log to the copy until it is at the entry `until`.
+pub(crate) fn catch_up(copy: &mut Applier, until: u64, read: &mut ReadEntries) -> Result<(), CopyLost> {
+    loop {
+        let next = copy.position().last_applied.map_or(0, |log_id| log_id.index) + 1;
+        if next > until {
+            return Ok(());
+        }
+        let entries = read(next..(next + ENTRIES_MAX).min(until + 1))?;
+        if entries.first().is_none_or(|entry| entry.log_id.index != next) {
+            return Err(CopyLost::Purged);
+        }
+        if entries.iter().any(is_restore) {
+            return Err(CopyLost::Restored);
+        }
+        copy.apply(&entries)?;
+    }
+}

@@ -1,0 +1,291 @@
+//! The writer thread, the only thread that applies entries to the state file.
+
+mod thread;
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::activity::Activity;
+use super::apply::{Applier, ApplyError, Candidate, Position};
+use super::budgets::Budgets;
+use super::digest::{Digest, Digests};
+use super::file_lock::FileLock;
+use super::operation::Quotas;
+use super::reader_pool::Readers;
+use super::recovery_history::recoveries;
+use super::shortage::{Panicked, Shortage};
+use super::state_file;
+use super::state_machine::DiskSpace;
+use super::table_watch::TableClock;
+use super::vacuum::{CopyLost, ReadEntries};
+use super::waiters::Waiters;
+use super::wal_checkpoint::Checkpointer;
+use super::wal_limit::Wal;
+use crate::entry::{ClusterClock, Command, Entry, NodeId, RecoveryId};
+use crate::support::worker::Worker;
+use thread::State;
+
+/// How many jobs may wait. openraft sends one at a time; snapshots use the others.
+const JOBS_MAX: usize = 16;
+/// How often an oversized write-ahead log is checked, in addition to the checks after commits.
+const WAL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the read of the version of the cluster's own tables may take.
+const VERSION_READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What the writer thread shares with the rest of the database.
+pub struct Shared {
+    pub budgets: Budgets,
+    pub quotas: Arc<Quotas>,
+    pub waiters: Waiters,
+    pub readers: Readers,
+    pub gate: Arc<FileLock>,
+    pub activity: Arc<Activity>,
+    pub digests: Digests,
+    /// When each table was written last.
+    pub tables: Arc<TableClock>,
+    /// The index of the last applied entry, sent after its commit.
+    pub applied: watch::Sender<u64>,
+    /// The highest index that a reader may have seen on any member: this member applies it, or has told other members
+    /// that it is committed. Never lower than `applied`. Once a leader has applied an entry of its own term, this
+    /// includes what earlier leaders have told other members.
+    pub visible: Arc<AtomicU64>,
+    /// The reason why this member's files must not be used any more; `None` if they may be used.
+    pub corruption: watch::Sender<Option<String>>,
+    /// The last recovery from a lost quorum in the history of the state; all zeros if there was none.
+    pub recovery: watch::Sender<RecoveryId>,
+    /// The room on the disk of the state.
+    pub space: watch::Sender<DiskSpace>,
+    /// What this member lacks in order to apply the next committed entry; `None` while it applies entries.
+    pub shortage: watch::Sender<Option<Shortage>>,
+    pub wal: Wal,
+    /// The time of new entries.
+    pub clock: ClusterClock,
+    /// The highest version of the cluster's own tables that this member has seen in its replica.
+    known_version: AtomicU64,
+}
+
+impl Shared {
+    /// Whether this member waits for disk space or memory, and applies no entries meanwhile.
+    pub fn has_shortage(&self) -> bool {
+        self.shortage.borrow().is_some()
+    }
+
+    /// Whether the cluster's own tables have this version, so that all members know what came with it.
+    pub fn has_version(&self, version: u64) -> bool {
+        if self.known_version.load(Ordering::Relaxed) >= version {
+            return true;
+        }
+        match self.readers.with(VERSION_READ_TIMEOUT, |reader| Ok(super::level(reader.connection())?.internal)) {
+            Ok(stored) => self.known_version.fetch_max(stored, Ordering::Relaxed).max(stored) >= version,
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the internal schema version at the moment");
+                false
+            }
+        }
+    }
+
+    /// The digest of this member's state at `index`. [`Digest::Pending`] also if the member has not applied `index`
+    /// yet.
+    pub fn digest(&self, index: u64) -> Digest {
+        match self.digests.get(index) {
+            Digest::Unknown if *self.applied.borrow() < index => Digest::Pending,
+            digest => digest,
+        }
+    }
+}
+
+/// Why the writer thread could not do a job.
+#[derive(Debug, thiserror::Error)]
+pub enum WriterError {
+    #[error(transparent)]
+    Apply(#[from] ApplyError),
+    #[error("the state file failed")]
+    Sqlite(#[from] rusqlite::Error),
+    #[error("cannot replace or sync the state file")]
+    Io(#[from] io::Error),
+    #[error("the state file cannot grow")]
+    Checkpoint(#[source] io::Error),
+    /// The state is at the entry before these.
+    #[error("this member does not have the restore file")]
+    LacksFile { rest: Vec<Entry> },
+    #[error(transparent)]
+    CopyLost(#[from] CopyLost),
+    #[error("the job was aborted")]
+    Panicked(#[from] Panicked),
+    #[error("the writer thread has stopped")]
+    Ended,
+}
+
+/// The entry to propose, and the candidates that it does not contain.
+type Executed = (Command, VecDeque<Candidate>);
+
+enum Job {
+    Execute {
+        candidates: VecDeque<Candidate>,
+        leader: (u64, NodeId),
+        done: oneshot::Sender<Result<Executed, WriterError>>,
+    },
+    Apply {
+        entries: Arc<[Entry]>,
+        done: oneshot::Sender<Result<(), WriterError>>,
+    },
+    Install {
+        file: PathBuf,
+        snapshot: u64,
+        done: oneshot::Sender<Result<Position, WriterError>>,
+    },
+    Exchange {
+        copy: PathBuf,
+        read: Box<ReadEntries>,
+        done: oneshot::Sender<Result<(), WriterError>>,
+    },
+    CheckWal {
+        done: oneshot::Sender<Result<(), WriterError>>,
+    },
+    FreeSpace {
+        done: oneshot::Sender<Result<(), WriterError>>,
+    },
+    Position {
+        done: oneshot::Sender<Result<(Position, PathBuf), WriterError>>,
+    },
+    Close {
+        done: oneshot::Sender<Result<(), WriterError>>,
+    },
+}
+
+/// The handle of the writer thread. Dropping it ends and joins the thread.
+pub(crate) struct Writer {
+    jobs: mpsc::Sender<Job>,
+    // Dropped after the queue, whose end stops the thread.
+    _thread: Worker,
+    /// Must end before the writer thread, which closes the file last.
+    checkpointer: Arc<Checkpointer>,
+}
+
+impl Writer {
+    /// Opens the state in `dir` and starts the thread.
+    pub fn start(dir: &Path, budgets: Budgets) -> Result<(Writer, Arc<Shared>, Position), WriterError> {
+        let path = state_file::current(dir)?;
+        state_file::remove_others(dir)?;
+        super::determinism::check_build().map_err(ApplyError::from)?;
+        let mut applier = Applier::open(&path)?;
+        // A killed process may have left its last transactions only in the page cache. openraft counts the present
+        // state as a snapshot, and could purge the log up to it.
+        state_file::sync(&path)?;
+        let position = applier.position().clone();
+        let applied = position.last_applied.map_or(0, |log_id| log_id.index);
+        let corruption = watch::Sender::new(None);
+        let shared = Arc::new(Shared {
+            quotas: Arc::new(Quotas::new(&budgets, dir)),
+            budgets,
+            waiters: Waiters::default(),
+            readers: Readers::new(path.clone(), corruption.clone()),
+            gate: Arc::default(),
+            activity: Arc::default(),
+            digests: Digests::default(),
+            tables: Arc::default(),
+            applied: watch::Sender::new(applied),
+            visible: Arc::new(AtomicU64::new(applied)),
+            corruption,
+            recovery: watch::Sender::new(last_recovery(&applier)?),
+            space: watch::Sender::new(DiskSpace::Enough),
+            shortage: watch::Sender::new(None),
+            wal: Wal::default(),
+            clock: ClusterClock::default(),
+            known_version: AtomicU64::default(),
+        });
+        let (jobs, receiver) = mpsc::channel(JOBS_MAX);
+        let checkpointer = Arc::new(Checkpointer::start(shared.corruption.clone())?);
+        checkpointer.follow(applier.connection_mut())?;
+        let state = State::new(dir, path, applier, &shared, &checkpointer);
+        // A crash may have left a write-ahead log that fills the disk.
+        drop(jobs.try_send(Job::CheckWal { done: oneshot::channel().0 }));
+        Ok((Writer { jobs, _thread: Worker::spawn(state, receiver)?, checkpointer }, shared, position))
+    }
+
+    /// Executes a prefix of the candidates for the `leader` with this term and node id, which has applied its whole
+    /// log. Nothing is committed until the returned entry is applied.
+    pub async fn execute(
+        &self,
+        candidates: VecDeque<Candidate>,
+        leader: (u64, NodeId),
+    ) -> Result<Executed, WriterError> {
+        self.ask(|done| Job::Execute { candidates, leader, done }).await
+    }
+
+    /// Applies committed entries, and answers the callers that wait for them. After an error, the call can be repeated.
+    pub async fn apply(&self, entries: Arc<[Entry]>) -> Result<(), WriterError> {
+        self.ask(|done| Job::Apply { entries, done }).await
+    }
+
+    /// Brings the state onto stable storage, and returns a position that it includes.
+    pub async fn sync(&self) -> Result<Position, WriterError> {
+        loop {
+            let (position, path) = self.ask(|done| Job::Position { done }).await?;
+            match self.checkpointer.sync(path.clone()).await {
+                Ok(()) => return Ok(position),
+                // A snapshot has replaced the file meanwhile.
+                Err(_) if self.ask(|done| Job::Position { done }).await?.1 != path => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Replaces the state with the snapshot in `file`, taken at the log index `snapshot`. After an error, the call can
+    /// be repeated.
+    pub async fn install(&self, file: PathBuf, snapshot: u64) -> Result<Position, WriterError> {
+        self.ask(|done| Job::Install { file, snapshot, done }).await
+    }
+
+    /// Replaces the state file with a copy that lacks only the last entries.
+    pub async fn exchange(&self, copy: PathBuf, read: Box<ReadEntries>) -> Result<(), WriterError> {
+        self.ask(|done| Job::Exchange { copy, read, done }).await
+    }
+
+    /// Shrinks the write-ahead log of `shared` also while no entries are applied, until the thread ends.
+    pub async fn keep_wal_small(&self, shared: &Shared) {
+        loop {
+            shared.wal.oversized().await;
+            tokio::time::sleep(WAL_INTERVAL).await;
+            if self.ask(|done| Job::CheckWal { done }).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Gives up the disk space of an executed entry and of the write-ahead log.
+    pub async fn free_space(&self) {
+        if let Err(error) = self.ask(|done| Job::FreeSpace { done }).await {
+            tracing::debug!(%error, "cannot free disk space");
+        }
+    }
+
+    /// The position of the state in the log.
+    pub async fn position(&self) -> Result<Position, WriterError> {
+        Ok(self.ask(|done| Job::Position { done }).await?.0)
+    }
+
+    /// Ends the thread and closes the state file. Then all of the state is in the file, and its write-ahead log is
+    /// empty.
+    pub async fn close(&self) {
+        if let Err(error) = self.ask(|done| Job::Close { done }).await {
+            tracing::debug!(%error, "the state file is already closed");
+        }
+    }
+
+    async fn ask<T>(&self, job: impl FnOnce(oneshot::Sender<Result<T, WriterError>>) -> Job) -> Result<T, WriterError> {
+        let (done, result) = oneshot::channel();
+        self.jobs.send(job(done)).await.map_err(|_| WriterError::Ended)?;
+        result.await.map_err(|_| WriterError::Ended)?
+    }
+}
+
+fn last_recovery(applier: &Applier) -> rusqlite::Result<RecoveryId> {
+    Ok(recoveries(applier.connection())?.first().copied().unwrap_or_default())
+}

@@ -1,0 +1,114 @@
+//! Records which tables the applied statements modify.
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, HashMap};
+use std::hash::BuildHasher;
+use std::sync::Arc;
+
+use crate::entry::AccessedTables;
+
+/// The limit of remembered statements. Above it all are dropped, and count as writes to every table until SQLite
+/// compiles them again.
+const STATEMENTS_MAX: usize = 4096;
+
+/// The tables that applied statements may have written.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct Written {
+    /// The names in lower case.
+    pub tables: BTreeSet<Arc<str>>,
+    /// The tables are unknown, or the schema was changed.
+    pub everything: bool,
+}
+
+/// Collects the tables that statements write. SQLite reports the tables only when it compiles a statement, so they are
+/// remembered for the statements in its cache.
+#[derive(Debug, Default)]
+pub(crate) struct WriteNotes {
+    /// By a hash of the text, which may have megabytes.
+    statements: RefCell<HashMap<u64, Arc<[Arc<str>]>>>,
+    written: RefCell<Written>,
+}
+
+impl WriteNotes {
+    /// Notes a statement that ran and writes. `touched` is empty if the statement came from the cache.
+    pub fn note(&self, sql: &str, touched: AccessedTables) {
+        let mut written = self.written.borrow_mut();
+        let mut statements = self.statements.borrow_mut();
+        let hash = statements.hasher().hash_one(sql);
+        if touched.schema {
+            // Statements may have other triggers and foreign keys from now on.
+            statements.clear();
+            written.everything = true;
+            return;
+        }
+        if !touched.writes.is_empty() {
+            if statements.len() >= STATEMENTS_MAX {
+                statements.clear();
+            }
+            // Adds to the known tables, because a full-text table compiles each of its own statements when it first
+            // needs it.
+            let known = statements.get(&hash).into_iter().flat_map(|tables| tables.iter().cloned());
+            let tables: BTreeSet<Arc<str>> =
+                known.chain(touched.writes.iter().map(|table| table.to_lowercase().into())).collect();
+            statements.insert(hash, tables.into_iter().collect());
+        }
+        match statements.get(&hash) {
+            Some(tables) => written.tables.extend(tables.iter().cloned()),
+            None => written.everything = true,
+        }
+    }
+
+    /// Notes a statement that does not go into the cache.
+    pub fn note_once(&self, touched: AccessedTables) {
+        let mut written = self.written.borrow_mut();
+        written.everything |= touched.schema;
+        written.tables.extend(touched.writes.iter().map(|table| Arc::from(table.to_lowercase())));
+    }
+
+    /// Notes that any table may have been written.
+    pub fn note_everything(&self) {
+        self.written.borrow_mut().everything = true;
+    }
+
+    /// The tables written since the last call.
+    pub fn take(&self) -> Written {
+        self.written.take()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn touched(writes: &[&str], schema: bool) -> AccessedTables {
+        AccessedTables {
+            writes: writes.iter().map(|table| (*table).to_owned()).collect(),
+            schema,
+            ..AccessedTables::default()
+        }
+    }
+
+    fn tables(written: &Written) -> Vec<&str> {
+        written.tables.iter().map(|table| &**table).collect()
+    }
+
+    #[test]
+    fn a_cached_statement_keeps_its_tables() {
+        let notes = WriteNotes::default();
+        notes.note("a", touched(&["T", "log"], false));
+        assert_eq!(tables(&notes.take()), ["log", "t"]);
+        notes.note("a", AccessedTables::default());
+        assert_eq!(tables(&notes.take()), ["log", "t"]);
+        notes.note("a", touched(&["t_docsize"], false));
+        assert_eq!(tables(&notes.take()), ["log", "t", "t_docsize"], "its own tables are added");
+        assert_eq!(notes.take(), Written::default());
+        notes.note("never seen", AccessedTables::default());
+        assert!(notes.take().everything);
+        notes.note("b", touched(&["sqlite_master"], true));
+        assert!(notes.take().everything);
+        notes.note("a", AccessedTables::default());
+        assert!(notes.take().everything, "after a change of the schema, the tables are unknown");
+        notes.note_once(touched(&["T"], false));
+        assert_eq!(tables(&notes.take()), ["t"]);
+    }
+}

@@ -1,0 +1,14 @@
+//! Utilities that the database and the rest of the SDK share.
+#![allow(missing_docs)]
+
+pub mod aligned_timers;
+pub mod backoff;
+pub mod client_key;
+pub mod errors;
+#[cfg(any(test, feature = "harness"))]
+pub mod fuzz;
+pub mod latencies;
+pub mod memory_budget;
+pub mod tasks;
+pub mod test_breakpoints;
+pub(crate) mod worker;

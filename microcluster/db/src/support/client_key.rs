@@ -1,0 +1,57 @@
+//! The client on whose behalf a task works.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::IpAddr;
+
+tokio::task_local! {
+    static CLIENT: Option<ClientKey>;
+}
+
+/// Identifies the client that a limit applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClientKey(u64);
+
+impl ClientKey {
+    pub fn of(identity: impl Hash) -> ClientKey {
+        let mut hasher = DefaultHasher::new();
+        identity.hash(&mut hasher);
+        ClientKey(hasher.finish())
+    }
+
+    /// One IPv6 client usually has a whole /64 network.
+    pub fn of_address(address: IpAddr) -> ClientKey {
+        match address.to_canonical() {
+            IpAddr::V4(address) => ClientKey::of(("IPv4", address)),
+            IpAddr::V6(address) => ClientKey::of(("IPv6", address.to_bits() >> 64)),
+        }
+    }
+
+    /// Runs `work` on behalf of a client.
+    pub fn scope<F: Future>(client: Option<ClientKey>, work: F) -> impl Future<Output = F::Output> {
+        CLIENT.scope(client, work)
+    }
+
+    pub fn sync_scope<T>(client: Option<ClientKey>, work: impl FnOnce() -> T) -> T {
+        CLIENT.sync_scope(client, work)
+    }
+
+    /// The client from [`ClientKey::scope`].
+    pub fn current() -> Option<ClientKey> {
+        CLIENT.try_with(|client| *client).ok().flatten()
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ipv6_network_is_one_client() {
+        let key = |address: &str| ClientKey::of_address(address.parse().unwrap());
+        assert_eq!(key("2001:db8::1"), key("2001:db8::2"));
+        assert_ne!(key("2001:db8::1"), key("2001:db8:0:1::1"));
+        assert_eq!(key("::ffff:192.0.2.1"), key("192.0.2.1"));
+        assert_ne!(key("::ffff:192.0.2.1"), key("::ffff:192.0.2.2"));
+    }
+}

@@ -1,0 +1,131 @@
+//! The simulator: a cluster with real Raft, log and SQLite on [virtual time](super::virtual_time), under random faults
+//! and clients. One seed decides everything.
+//!
+//! Each seed runs in a process of its own, because tokio mixes a counter of the process into its random numbers. There,
+//! a panic in any task fails the run.
+
+mod clients;
+mod faults;
+mod history;
+mod operator;
+mod schedule;
+mod world;
+
+use std::collections::BTreeMap;
+use std::io::{Read, Seek};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::prelude::*;
+
+use super::seeds::seeds;
+use super::virtual_time;
+
+/// How long a run injects faults.
+const RUN: Duration = Duration::from_secs(150);
+/// A run that takes longer in real time is stuck in a loop.
+const REAL_TIME_MAX: Duration = Duration::from_secs(900);
+const SEED_OF_CHILD: &str = "SIMULATOR_RUN";
+const RESULT: &str = "result: ";
+
+/// How often each event happened. `longest` and `digest` entries are not counts.
+type Tally = BTreeMap<String, u64>;
+
+/// `SIMULATOR_MINUTES` sets how long to simulate.
+#[test]
+fn a_faulty_cluster_stays_serializable_and_makes_progress() {
+    let minutes = std::env::var("SIMULATOR_MINUTES").map_or(10, |text| text.parse::<u64>().unwrap());
+    let seeds = seeds((minutes * 60).div_ceil(RUN.as_secs()) as usize);
+    let (queue, total, failures) = (Mutex::new(seeds.iter()), Mutex::new(Tally::new()), Mutex::new(Vec::new()));
+    let work = || {
+        let next = || queue.lock().next().filter(|_| failures.lock().is_empty());
+        while let Some(seed) = next() {
+            match run_in_process(*seed) {
+                Ok(tally) => add(&mut total.lock(), tally),
+                Err(failure) => {
+                    println!("{failure}");
+                    failures.lock().push(*seed);
+                }
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        (0..std::thread::available_parallelism().unwrap().get()).for_each(|_| drop(scope.spawn(work)));
+    });
+    let (total, failures) = (total.into_inner(), failures.into_inner());
+    total.iter().for_each(|(event, count)| println!("{count:>10} {event}"));
+    assert!(failures.is_empty(), "these seeds have failed: {failures:?}");
+    if seeds.len() as u64 * RUN.as_secs() >= 3_600 {
+        let events = ["unknown outcomes", "snapshots installed", "changes of the voters", "members replaced"];
+        events.iter().for_each(|event| assert!(total.contains_key(*event), "the runs have tested no {event}"));
+    }
+}
+
+#[test]
+fn a_seed_replays_exactly() {
+    let seed = seeds(1)[0];
+    let [first, second] = [(); 2].map(|()| run_in_process(seed).unwrap_or_else(|failure| panic!("{failure}")));
+    assert_eq!(first, second);
+}
+
+#[test]
+#[ignore = "the other tests start it, with a seed"]
+fn one_run() {
+    let Ok(seed) = std::env::var(SEED_OF_CHILD) else { return };
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        std::process::exit(1);
+    }));
+    if let Ok(targets) = std::env::var("SIMULATOR_LOG") {
+        let time: fn(&mut Writer<'_>) -> std::fmt::Result =
+            |line| write!(line, "{:9.3}", virtual_time::started().map_or(0.0, |at| at.elapsed().as_secs_f64()));
+        let targets: tracing_subscriber::filter::Targets = targets.parse().unwrap();
+        tracing_subscriber::registry()
+            .with(tracing_subscriber::fmt::layer().with_timer(time).with_ansi(false))
+            .with(targets)
+            .init();
+    }
+    let tally = virtual_time::run_seeded(seed.parse().unwrap(), async || schedule::run(RUN).await);
+    println!("\n{RESULT}{}", serde_json::to_string(&tally).unwrap());
+}
+
+fn run_in_process(seed: u64) -> Result<Tally, String> {
+    // The parent owns the directory, so that a failed run leaves nothing behind.
+    let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    let mut output = tempfile::tempfile().unwrap();
+    let mut child = Command::new(std::env::current_exe().unwrap());
+    child.args(["--exact", "tests::simulator::one_run", "--ignored", "--nocapture", "--quiet"]);
+    child.env(SEED_OF_CHILD, seed.to_string()).env("TMPDIR", dir.path());
+    let mut child = child.stdout(output.try_clone().unwrap()).stderr(output.try_clone().unwrap()).spawn().unwrap();
+    let deadline = Instant::now() + REAL_TIME_MAX;
+    while child.try_wait().unwrap().is_none() && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    child.kill().unwrap();
+    let (status, mut text) = (child.wait().unwrap(), String::new());
+    output.rewind().and_then(|()| output.read_to_string(&mut text)).unwrap();
+    match text.lines().find_map(|line| line.strip_prefix(RESULT)) {
+        Some(tally) if status.success() => {
+            if std::env::var_os("SIMULATOR_LOG").is_some() {
+                println!("{text}");
+            }
+            Ok(serde_json::from_str(tally).unwrap())
+        }
+        _ => Err(format!(
+            "seed {seed} has failed with {status}:\n{}\nShow it again with\n  \
+             TEST_SEED={seed} SIMULATOR_LOG=microcluster_db=info cargo test -p microcluster-db a_faulty_cluster\n",
+            text.trim()
+        )),
+    }
+}
+
+fn add(total: &mut Tally, tally: Tally) {
+    for (event, count) in tally.into_iter().filter(|(event, _)| event != "digest") {
+        let is_maximum = event.starts_with("longest");
+        let sum = total.entry(event).or_default();
+        *sum = if is_maximum { count.max(*sum) } else { *sum + count };
+    }
+}

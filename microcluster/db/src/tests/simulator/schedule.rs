@@ -1,0 +1,159 @@
+//! One run: storms of faults, each followed by a check of progress, and at the end the checks of safety.
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rand::seq::{IndexedRandom, IteratorRandom};
+use rand::{random_range, random_ratio};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Tally;
+use super::clients::{Client, KINDS};
+use super::faults::{EVENTS, Fault, SICKNESSES};
+use super::history::Effect;
+use super::world::World;
+use crate::harness::{number, until};
+use crate::state::state_file;
+use crate::{Consistency, NodeId};
+
+/// Within this time, a client of a healthy majority completes one call of each kind.
+const PROGRESS_BOUND: Duration = Duration::from_secs(32);
+
+/// How long a sick leader with a quorum may hold up the healthy members before it is stopped.
+const SICK_LEADER_TIMEOUT: Duration = Duration::from_secs(8);
+
+pub(super) async fn run(duration: Duration) -> Tally {
+    let (mut world, started) = (World::start().await, Instant::now());
+    while started.elapsed() < duration {
+        if random_ratio(2, 3) {
+            world.storm().await;
+        } else {
+            world.heal_all().await;
+            world.check_progress(world.operator.members()).await;
+        }
+        // The others stay as they are, or get worse. The leader is often among them.
+        let leader = world.cluster.running().leader().map(|leader| leader.status().node_id);
+        let majority = world.operator.majority(leader.filter(|_| random_ratio(2, 3)));
+        for id in Vec::from_iter(world.members.keys().copied()) {
+            if majority.contains(&id) {
+                world.heal(id).await;
+            } else if world.is_up(id) && random_ratio(3, 4) {
+                world.inject(*SICKNESSES.choose(&mut rand::rng()).unwrap(), id).await;
+            }
+        }
+        world.mend_links(|from, to| majority.contains(&from) && majority.contains(&to));
+        world.check_progress(majority).await;
+        if random_ratio(2, 3) {
+            world.heal_all().await;
+        }
+    }
+    world.check_safety().await;
+    world.count("simulated seconds", started.elapsed().as_secs());
+    std::mem::take(&mut world.tally)
+}
+
+impl World {
+    async fn storm(&mut self) {
+        for _ in 0..random_range(2..16) {
+            self.supervise();
+            let pause_max_ms = *[5, 300, 3_000].choose(&mut rand::rng()).unwrap();
+            sleep(Duration::from_millis(random_range(0..pause_max_ms))).await;
+            let leader = self.cluster.running().leader().map(|leader| leader.status().node_id);
+            let id = leader.filter(|_| random_ratio(1, 3)).or(self.members.keys().copied().choose(&mut rand::rng()));
+            let fault = *SICKNESSES.iter().chain(EVENTS).choose(&mut rand::rng()).unwrap();
+            self.inject(fault, id.unwrap()).await;
+        }
+    }
+
+    async fn heal_all(&mut self) {
+        tracing::info!("all faults end");
+        self.mend_links(|_, _| true);
+        for id in Vec::from_iter(self.members.keys().copied()) {
+            self.heal(id).await;
+        }
+    }
+
+    /// Checks twice, so that one lucky moment does not count.
+    async fn check_progress(&mut self, healthy: BTreeSet<NodeId>) {
+        tracing::info!(?healthy, "these members must make progress");
+        self.count("checks of progress", 1);
+        for _ in 0..2 {
+            self.supervise();
+            let clients: Vec<Client> = healthy.iter().map(|id| self.client(*id, false)).collect();
+            let mut calls = std::pin::pin!(join_all(clients.into_iter().map(call_each_kind)));
+            let mut started = Instant::now();
+            while timeout(SICK_LEADER_TIMEOUT, &mut calls).await.is_err() {
+                if self.stop_sick_leader(&healthy).await {
+                    started = Instant::now();
+                }
+                let has_time = started.elapsed() < PROGRESS_BOUND;
+                assert!(has_time, "no progress in {healthy:?}\n{}", self.describe());
+            }
+            let longest = self.tally.entry("longest wait for progress, in ms".to_owned()).or_default();
+            *longest = (started.elapsed().as_millis() as u64).max(*longest);
+            sleep(Duration::from_millis(random_range(0..2_000))).await;
+        }
+    }
+
+    /// A known gap: a leader that has a quorum stays, also if it is slow, its disk is full, or it reaches only some of
+    /// the healthy members. The run then crashes it, as an operator would, unless `SIMULATOR_STRICT` is set.
+    async fn stop_sick_leader(&mut self, healthy: &BTreeSet<NodeId>) -> bool {
+        let Some(leader) = self.cluster.running().leader().map(|leader| leader.status()) else { return false };
+        let is_gap = leader.has_quorum && !healthy.contains(&leader.node_id);
+        if !is_gap || std::env::var_os("SIMULATOR_STRICT").is_some() {
+            return false;
+        }
+        tracing::info!(id = leader.node_id, "the operator stops a sick leader");
+        self.count("sick leaders that had to be stopped", 1);
+        self.stop(leader.node_id, Fault::Crash).await;
+        true
+    }
+
+    async fn check_safety(&mut self) {
+        self.heal_all().await;
+        until("the last membership change ends", async || self.operator.is_idle()).await;
+        self.check_progress(self.operator.members()).await;
+        self.members.values_mut().for_each(|member| member.clients.clear());
+        // The calls that were just dropped may still commit.
+        sleep(Duration::from_secs(5)).await;
+        let mut contents = Vec::new();
+        for id in self.operator.members() {
+            let (db, sql) = (self.cluster.db(id), "SELECT call FROM journal ORDER BY position");
+            let journal: Vec<i64> = db.query(Consistency::Linearizable, sql, (), |row| row.get(0)).await.unwrap();
+            contents.push((journal, number(&db, "SELECT value FROM register").await));
+            let snapshot = state_file::snapshot_index(&self.cluster.dir(id).join("state")).unwrap();
+            self.count("snapshots installed", u64::from(snapshot > 0));
+        }
+        for (journal, register) in &contents {
+            self.history.check(journal, *register).unwrap_or_else(|violation| panic!("{violation}"));
+        }
+        assert!(contents.windows(2).all(|pair| pair[0] == pair[1]), "the replicas differ");
+        self.cluster.assert_verified().await;
+
+        let (calls, mut digest) = (self.history.calls(), DefaultHasher::new());
+        for call in &calls {
+            let event = match call.effect {
+                Effect::Committed => "committed writes",
+                Effect::Unknown => "unknown outcomes",
+                Effect::None if call.seen.is_some() => "reads and rollbacks",
+                Effect::None => "rejected calls",
+            };
+            self.count(event, 1);
+        }
+        self.count("terms", self.cluster.db(self.cluster.leader().await).status().term);
+        (calls, contents).hash(&mut digest);
+        self.count("digest", digest.finish());
+    }
+}
+
+/// Repeats each call until it succeeds.
+async fn call_each_kind(client: Client) {
+    for kind in KINDS {
+        while let Err(error) = client.call(kind).await {
+            tracing::info!(member = client.member, ?kind, %error, "a call fails on a healthy member");
+            sleep(Duration::from_millis(random_range(20..200))).await;
+        }
+    }
+}

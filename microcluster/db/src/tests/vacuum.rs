@@ -1,0 +1,85 @@
+//! The state file after large deletions, and a full disk.
+
+use std::fs;
+
+use crate::harness::{Cluster, until};
+use crate::{Consistency, Error};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_state_file_shrinks_while_writes_go_on() {
+    let mut cluster = Cluster::new(3).await;
+    let db = cluster.db(2);
+    let schema = "CREATE TABLE t(a); CREATE TABLE small(a); INSERT INTO small VALUES ('x'), ('y'), ('z');
+        DELETE FROM small WHERE a = 'x'";
+    db.script(schema.to_owned()).await.unwrap();
+    for _ in 0..20 {
+        db.execute("INSERT INTO t VALUES (zeroblob(400000))", ()).await.unwrap();
+    }
+    db.execute("DELETE FROM t WHERE rowid > 1", ()).await.unwrap();
+    until("this member has deleted the rows", || async { db.state_size().await.unwrap().unused > 6 << 20 }).await;
+    let before = db.state_size().await.unwrap();
+    let write = async {
+        for number in 0..200 {
+            db.execute("INSERT INTO small VALUES (?1)", [number]).await.unwrap();
+        }
+    };
+    let (shrunk, ()) = tokio::join!(db.shrink(), write);
+    shrunk.unwrap();
+    let after = db.state_size().await.unwrap();
+    assert!(after.bytes < before.bytes / 4, "{before:?} {after:?}");
+    cluster.wait_same().await;
+    let rowids = "SELECT group_concat(rowid) FROM (SELECT rowid FROM small ORDER BY rowid LIMIT 2)";
+    let rowids = db.query_row(Consistency::Local, rowids, (), |row| row.get::<_, String>(0)).await.unwrap();
+    assert_eq!(rowids.as_deref(), Some("2,3"), "the rows keep their rowids");
+    cluster.restart(2).await;
+    cluster.db(2).execute("INSERT INTO small VALUES ('after')", ()).await.unwrap();
+    cluster.wait_same().await;
+    assert_eq!(cluster.state_files(2, |name| name.starts_with("snapshot-")).len(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_without_room_takes_deletions_alone() {
+    let cluster = Cluster::new(1).await;
+    let db = cluster.db(1);
+    db.script("CREATE TABLE t(a); INSERT INTO t VALUES (1), (2)".to_owned()).await.unwrap();
+    let free = cluster.dir(1).join("free-bytes");
+    fs::write(&free, (63 << 20).to_string()).unwrap();
+    until("the member refuses writes", || async {
+        matches!(db.execute("INSERT INTO t VALUES (3)", ()).await, Err(Error::NoRoom { .. }))
+    })
+    .await;
+    assert_eq!(db.execute("DELETE FROM t WHERE a = 1", ()).await.unwrap(), 1);
+    db.core().execute("INSERT INTO core_cluster_example VALUES (1)", ()).await.unwrap();
+    fs::write(&free, "1").unwrap();
+    until("the log has no room for a deletion either", || async {
+        matches!(db.execute("DELETE FROM t WHERE a = 9", ()).await, Err(Error::NoRoom { .. }))
+    })
+    .await;
+    fs::write(&free, (100 << 20).to_string()).unwrap();
+    until("the member takes writes again", || async { db.execute("UPDATE t SET a = 4", ()).await.is_ok() }).await;
+}
+
+/// The others go on, and the member catches up.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_without_any_room_waits() {
+    let cluster = Cluster::new(3).await;
+    let leader = cluster.leader().await;
+    let (db, follower) = (cluster.db(leader), leader % 3 + 1);
+    db.execute("CREATE TABLE t(a)", ()).await.unwrap();
+    cluster.wait_same().await;
+    let free = cluster.dir(follower).join("free-bytes");
+    fs::write(&free, "1").unwrap();
+    let space = cluster.db(follower).space();
+    until("the follower has seen it", || async {
+        db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
+        *space.borrow() == crate::DiskSpace::None
+    })
+    .await;
+    let before = cluster.db(follower).status().last_log_index;
+    for _ in 0..20 {
+        db.execute("INSERT INTO t VALUES (2)", ()).await.unwrap();
+    }
+    assert!(cluster.db(follower).status().last_log_index <= before + 1);
+    fs::remove_file(&free).unwrap();
+    cluster.wait_same().await;
+}

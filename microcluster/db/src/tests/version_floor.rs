@@ -1,0 +1,166 @@
+//! Clusters below the version floor: members of this version among themselves, and next to an earlier version.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::entry::{AccessedTables, Batch, Body, Failure, Outcome, Request, RequestId, Scope, Submission, Vote};
+use crate::harness::{Cluster, address, number, script, until};
+use crate::raft::network::message::{Frame, kind};
+use crate::raft::network::testing;
+use crate::raft::{Call, Reply};
+use crate::{
+    Budgets, Consistency, Database, Error, Level, ModuleSchemas, Options, PeerConnector, PeerStream, Timings, Upgrade,
+    level,
+};
+
+pub(super) const LEVEL_OF_0_1_2: u64 = 12;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transactions_lose_no_update_before_during_and_after_the_conversion() {
+    for released in [3, 10, LEVEL_OF_0_1_2, 16] {
+        let cluster = Cluster::at_level(3, released).await;
+        let db = cluster.db(1);
+        script(&db, "CREATE TABLE c(n INTEGER, at); INSERT INTO c VALUES (0, NULL)").await.unwrap();
+        let increment = |db: Database| async move {
+            for _ in 0..20 {
+                let increment = db.transaction(|tx| {
+                    let n: i64 = tx.query_row("SELECT n FROM c", (), |row| row.get(0))?;
+                    tx.execute("UPDATE c SET n = ?1, at = datetime('now')", [n + 1])
+                });
+                increment.await.unwrap();
+            }
+        };
+        let tasks = [1, 2, 3].map(|id| tokio::spawn(increment(cluster.db(id))));
+        until("some transactions have committed", async || number(&db, "SELECT n FROM c").await >= 10).await;
+        let from = db.read(Consistency::Local, level).await.unwrap();
+        let (to, modules) = (Level { internal: Level::FLOOR, ..from.clone() }, &ModuleSchemas::new());
+        let internal = &["CREATE TABLE IF NOT EXISTS core_cluster_converted(a)"; Level::FLOOR as usize];
+        let upgrade = Upgrade { from, to, internal, external: &[], modules, unless: "false", first: "", finally: "" };
+        assert!(db.upgrade(upgrade).await.unwrap());
+        join_all(tasks).await.into_iter().for_each(Result::unwrap);
+        script(&db, "SAVEPOINT s; UPDATE c SET n = n + 1; RELEASE s").await.unwrap();
+        assert_eq!(number(&db, "SELECT n FROM c").await, 61, "from level {released}");
+        cluster.assert_verified().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_campaigns_below_the_floor_only_once_no_earlier_version_responds() {
+    let (_cluster, db, peers) = among_mocks(Level::FLOOR - 1).await;
+    until("the member has tried twice", async || peers.count(kind::FLOOR) > 4).await;
+    db.inner.consensus.campaign().await;
+    assert_eq!(db.earlier_members().await, ["c3"]);
+    assert_eq!(peers.count(kind::PRE_VOTE) + peers.count(kind::VOTE), 0, "although c1 and c2 are a majority");
+
+    peers.0.lock().is_c3_stopped = true;
+    until("the member asks for votes", async || peers.count(kind::PRE_VOTE) > 0).await;
+    db.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_of_an_earlier_version_gets_writes_only_from_the_floor_on() {
+    for (level, calls) in [(Level::FLOOR - 1, 0), (Level::FLOOR, 1)] {
+        let (_cluster, db, peers) = among_mocks(level).await;
+        let heartbeat = AppendEntriesRequest {
+            vote: Vote::new_committed(99, 3),
+            prev_log_id: None,
+            leader_commit: None,
+            entries: vec![],
+        };
+        db.inner.consensus.append(heartbeat, false).await;
+        until("c3 leads", async || db.status().leader == Some(3)).await;
+        let written = db.execute("CREATE TABLE t(a)", ()).await;
+        assert_eq!(peers.count(kind::WRITE).min(1), calls, "{written:?}");
+        assert_eq!(matches!(written, Err(Error::NoQuorum { .. })), calls == 0, "{written:?}");
+        db.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_that_0_1_6_ran_without_the_lock_is_a_conflict() {
+    let cluster = Cluster::with_schema(2, "CREATE TABLE t(a)").await;
+    let leader = cluster.leader().await;
+    let unlocked = Some((*cluster.db(leader).changes().borrow(), AccessedTables::default()));
+    let call = Call::Submit(Submission { unlocked, ..Submission::new(request("INSERT INTO t VALUES (1)".to_owned())) });
+    let reply = cluster.db(3 - leader).inner.consensus.peers.call(leader, &address(leader), call).await;
+    let Ok(Reply::Submit(Ok(response))) = reply else { panic!("{reply:?}") };
+    assert_eq!(response.outcome, Outcome::Failed(Failure::Conflict));
+    assert_eq!(number(&cluster.db(1), "SELECT count(*) FROM t").await, 0);
+}
+
+/// Logs a script without running it first, as versions up to 0.1.2 did.
+pub(super) async fn log_unexecuted(leader: &Database, script: String) -> Outcome {
+    let (request, (sender, response)) = (request(script), oneshot::channel());
+    leader.inner.shared.waiters.register([(request.id, sender)]);
+    let command = Batch { requests: vec![request] }.encode().unwrap();
+    leader.inner.consensus.openraft().client_write(command).await.unwrap();
+    response.await.unwrap().unwrap().outcome
+}
+
+fn request(script: String) -> Request {
+    let (id, body) = (RequestId { origin: rand::random(), sequence: 1 }, Body::Script(script));
+    Request { id, answered_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body }
+}
+
+/// Opens c1 of a stopped cluster of three at `level`, whose other members are [`Mocks`].
+async fn among_mocks(level: u64) -> (Cluster, Database, Mocks) {
+    let mut cluster = Cluster::at_level(3, level).await;
+    cluster.wait_same().await;
+    for id in [3, 2, 1] {
+        cluster.kill(id).await;
+    }
+    let mocks = Mocks::default();
+    let options = Options {
+        dir: cluster.dir(1).to_owned(),
+        node_id: 1,
+        is_member: true,
+        connector: Arc::new(mocks.clone()),
+        internal_schema: Vec::new(),
+        timings: Timings { request: Duration::from_secs(2), ..Timings::default() },
+        budgets: Budgets::default(),
+        runtime: tokio::runtime::Handle::current(),
+    };
+    let db = Database::open(options).await.unwrap();
+    (cluster, db, mocks)
+}
+
+/// c2 knows the floor, and c3 does not. Both reject all other calls.
+#[derive(Clone, Default)]
+struct Mocks(Arc<Mutex<MockState>>);
+
+#[derive(Default)]
+struct MockState {
+    /// The kinds of the calls so far.
+    calls: Vec<u8>,
+    is_c3_stopped: bool,
+}
+
+impl Mocks {
+    fn count(&self, kind: u8) -> usize {
+        self.0.lock().calls.iter().filter(|call| **call == kind).count()
+    }
+}
+
+impl PeerConnector for Mocks {
+    fn connect(&self, to: String) -> Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send>> {
+        let (state, is_c3) = (Arc::clone(&self.0), to == address(3));
+        let reply = move |frame: &Bytes| {
+            let (mut state, call) = (state.lock(), Frame::parse(frame.clone()).unwrap().kind);
+            state.calls.push(call);
+            match call {
+                _ if is_c3 && state.is_c3_stopped => None,
+                kind::FLOOR if !is_c3 => Some(Reply::Floor),
+                _ => Some(Reply::Failed("unknown call".to_owned())),
+            }
+        };
+        Box::pin(async move { Ok(testing::member(reply)) })
+    }
+}

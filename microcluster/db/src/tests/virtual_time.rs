@@ -1,0 +1,164 @@
+//! Runs a test on one thread and on tokio's paused clock, which jumps to the next timer whenever all tasks wait.
+//!
+//! The jobs of the database's threads become tasks of that thread. A job runs in one step, after the latency that the
+//! test has set for its machine. So the load of the real machine changes nothing.
+
+mod entropy;
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::NodeId;
+use crate::support::worker::{Serve, step};
+
+/// The thread that writes and syncs the Raft log.
+pub(crate) const LOG: &str = "raft-log";
+/// The thread that executes and applies entries.
+pub(crate) const WRITER: &str = "sqlite-writer";
+/// The wall clock at the start, in milliseconds since 1970.
+const START_MS: i64 = 1_800_000_000_000;
+
+type Latencies = BTreeMap<(NodeId, &'static str), RangeInclusive<Duration>>;
+
+struct Simulation {
+    started: Instant,
+    latencies: watch::Sender<Latencies>,
+}
+
+thread_local! {
+    static SIMULATION: OnceCell<Simulation> = const { OnceCell::new() };
+}
+
+tokio::task_local! {
+    static MACHINE: NodeId;
+}
+
+/// Runs a test with the first of the [seeds](super::seeds).
+pub(crate) fn run<T: Send>(test: impl AsyncFnOnce() -> T + Send) -> T {
+    run_seeded(super::seeds::seeds(1)[0], test)
+}
+
+pub(crate) fn run_seeded<T: Send>(seed: u64, test: impl AsyncFnOnce() -> T + Send) -> T {
+    // A new thread has drawn no random numbers yet.
+    let run = move || {
+        entropy::seed_this_thread(seed);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        runtime.block_on(async {
+            let simulation = Simulation { started: Instant::now(), latencies: watch::Sender::default() };
+            SIMULATION.with(|cell| drop(cell.set(simulation)));
+            Box::pin(test()).await
+        })
+    };
+    std::thread::scope(|scope| scope.spawn(run).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// When the test began. `None` on real time.
+pub(crate) fn started() -> Option<Instant> {
+    SIMULATION.try_with(|cell| Some(cell.get()?.started)).ok().flatten()
+}
+
+/// The wall clock. `None` on real time.
+pub(crate) fn now_ms() -> Option<i64> {
+    Some(START_MS + started()?.elapsed().as_millis() as i64)
+}
+
+/// The threads that `opening` starts belong to this machine.
+pub(crate) async fn on_machine<T>(id: NodeId, opening: impl Future<Output = T>) -> T {
+    MACHINE.scope(id, opening).await
+}
+
+/// Sets how long each job of a machine's thread takes, also the current one.
+pub(crate) fn set_latency(id: NodeId, thread: &'static str, latency: RangeInclusive<Duration>) {
+    latencies().send_modify(|latencies| _ = latencies.insert((id, thread), latency));
+}
+
+/// Makes each sync of a machine's log take this long.
+pub(crate) fn slow_down_log(id: NodeId, latency: Duration) {
+    set_latency(id, LOG, latency..=latency);
+}
+
+/// In place of a blocking thread.
+pub(crate) fn spawn_blocking(work: Box<dyn FnOnce() + Send>) {
+    tokio::spawn(MACHINE.scope(machine(), async {
+        if rand::random_ratio(1, 4) {
+            sleep(Duration::from_millis(1)).await;
+        }
+        work();
+    }));
+}
+
+/// In place of a worker's thread. Returns the function that joins it.
+pub(crate) fn spawn_worker<S: Serve>(server: S, jobs: mpsc::Receiver<S::Job>) -> Box<dyn FnOnce() + Send + Sync> {
+    let queue = Arc::new(Mutex::new(Queue { server: Some(Box::new(server)), current: None, jobs }));
+    let (serving, key) = (Arc::clone(&queue), (machine(), S::NAME));
+    let task = tokio::spawn(async move {
+        while std::future::poll_fn(|context| serving.lock().poll_next(context)).await {
+            wait_for_latency(key).await;
+            serving.lock().run_current();
+        }
+        serving.lock().server = None;
+    });
+    Box::new(move || {
+        task.abort();
+        let mut queue = queue.lock();
+        queue.run_current();
+        while let Ok(job) = queue.jobs.try_recv() {
+            queue.current = Some(job);
+            queue.run_current();
+        }
+        queue.server = None;
+    })
+}
+
+struct Queue<S: Serve> {
+    server: Option<Box<S>>,
+    /// The job that waits for its latency.
+    current: Option<S::Job>,
+    jobs: mpsc::Receiver<S::Job>,
+}
+
+impl<S: Serve> Queue<S> {
+    /// `false` once the queue is closed.
+    fn poll_next(&mut self, context: &mut std::task::Context<'_>) -> Poll<bool> {
+        self.current = std::task::ready!(self.jobs.poll_recv(context));
+        Poll::Ready(self.current.is_some())
+    }
+
+    fn run_current(&mut self) {
+        if let Some(job) = self.current.take() {
+            step(&mut self.server, job, &mut self.jobs);
+        }
+    }
+}
+
+async fn wait_for_latency(key: (NodeId, &'static str)) {
+    let (begun, share, mut latencies) = (Instant::now(), rand::random(), latencies().subscribe());
+    loop {
+        let Some(range) = latencies.borrow_and_update().get(&key).cloned() else { return };
+        let latency = *range.start() + (*range.end() - *range.start()).mul_f64(share);
+        // A timer waits for at least a millisecond.
+        if latency < Duration::from_millis(1) {
+            return;
+        }
+        tokio::select! {
+            () = sleep_until(begun + latency) => return,
+            _ = latencies.changed() => {}
+        }
+    }
+}
+
+fn machine() -> NodeId {
+    MACHINE.try_with(|id| *id).unwrap_or_default()
+}
+
+fn latencies() -> watch::Sender<Latencies> {
+    SIMULATION.with(|cell| cell.get().expect("the test runs on virtual time").latencies.clone())
+}

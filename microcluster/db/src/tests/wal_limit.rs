@@ -1,0 +1,159 @@
+//! The limit of the write-ahead log.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crate::harness::{Cluster, number, until};
+use crate::state::PinnedSnapshot;
+use crate::{Budgets, Consistency, Contents, Database, Error};
+
+const LIMIT: u64 = 4 << 20;
+const ROW_BYTES: u64 = 250_000;
+const ENDLESS: &str = "WITH RECURSIVE n(x) AS (SELECT count(*) FROM t UNION ALL SELECT x + 1 FROM n) \
+    SELECT count(*) FROM n";
+
+async fn cluster_with_limit<const BYTES: u64>() -> Cluster {
+    let schema = "CREATE TABLE t(a); INSERT INTO t VALUES (1);
+        CREATE TABLE big AS WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 4000)
+        SELECT hex(zeroblob(500)) FROM n";
+    let mut cluster = Cluster::with_budgets(1, || Budgets { wal_bytes: BYTES, ..Budgets::default() }).await;
+    cluster.db(1).script(schema.to_owned()).await.unwrap();
+    // Empties the WAL.
+    cluster.restart(1).await;
+    cluster
+}
+
+/// Adds to the WAL, but not to the database. Returns the size of the WAL.
+async fn write(cluster: &Cluster) -> u64 {
+    cluster.db(1).execute("UPDATE t SET a = randomblob(?1)", [ROW_BYTES.cast_signed()]).await.unwrap();
+    cluster.state_bytes(1, ".db-wal")
+}
+
+/// Writes until the WAL has been reset, and returns its largest size.
+async fn write_until_reset(cluster: &Cluster) -> u64 {
+    let mut largest = 0;
+    loop {
+        match write(cluster).await {
+            bytes if bytes < largest => return largest,
+            bytes => largest = bytes,
+        }
+        assert!(largest < 32 * LIMIT, "the WAL is not bounded");
+    }
+}
+
+async fn until_running(db: &Database, statement: &str) {
+    let is_listed = || db.inner.shared.activity.list().iter().any(|running| running.statement.contains(statement));
+    until("the read is listed", || async { is_listed() }).await;
+    let is_slow = || db.inner.shared.activity.oldest_read(Duration::from_millis(200)).is_some();
+    until("the read is slow", || async { is_slow() }).await;
+}
+
+fn assert_gave_way(error: &Error, limit: &str) {
+    let message = error.to_string();
+    assert!(matches!(error, Error::Cancelled { .. }), "{message}");
+    assert!(message.contains(limit) && message.contains("--wal-limit"), "{message}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stalled_dump_is_named_and_then_stopped() {
+    let cluster = cluster_with_limit::<LIMIT>().await;
+    let db = cluster.db(1);
+    let mut chunks = db.dump_stream(Contents::default()).await.unwrap();
+    chunks.recv().await.unwrap().unwrap();
+    until_running(&db, "dump").await;
+    while write(&cluster).await < LIMIT + (1 << 20) {}
+    until("the holder is named", || async { db.wal_report().is_some_and(|report| report.contains("a dump")) }).await;
+    write_until_reset(&cluster).await;
+    let mut rest = Vec::new();
+    while let Some(chunk) = chunks.recv().await {
+        rest.push(chunk);
+    }
+    assert_gave_way(&rest.pop().unwrap().unwrap_err(), "4 MiB");
+    assert!(rest.pop().unwrap().unwrap().starts_with(b"\n-- The dump is incomplete: "));
+    until("nothing is reported", || async { db.wal_report().is_none() }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_read_survives_one_large_write_but_not_a_small_disk() {
+    let cluster = cluster_with_limit::<{ 16 << 20 }>().await;
+    let db = cluster.db(1);
+    let read = db.query_row(Consistency::Local, ENDLESS, (), |row| row.get::<_, i64>(0));
+    let write = async {
+        until_running(&db, "RECURSIVE").await;
+        db.execute("INSERT INTO big VALUES (zeroblob(20000000))", ()).await.unwrap();
+        write(&cluster).await;
+        until("the holder is named", || async { db.wal_report().is_some_and(|it| it.contains("a read")) }).await;
+        // Just enough for writes.
+        std::fs::write(cluster.dir(1).join("free-bytes"), (80 << 20).to_string()).unwrap();
+    };
+    let (read, ()) = tokio::join!(read, write);
+    assert_gave_way(&read.unwrap_err(), "9 MiB");
+    until("the WAL shrinks without a write", || async { cluster.state_bytes(1, ".db-wal") == 0 }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn overlapping_reads_and_an_idle_transaction_let_the_wal_reset_without_a_failure() {
+    let cluster = cluster_with_limit::<LIMIT>().await;
+    let db = cluster.db(1);
+    let mut session = db.session();
+    session.execute("BEGIN", ()).await.unwrap();
+    session.execute("SELECT count(*) FROM big", ()).await.unwrap();
+    let is_done = AtomicBool::new(false);
+    let read = async |delay_ms| {
+        tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+        // The steps between two rows let SQLite notice a deadline.
+        let sql =
+            "SELECT (SELECT count(*) FROM (SELECT 1 FROM big WHERE rowid > b.rowid LIMIT 500)) FROM big b LIMIT 40";
+        while !is_done.load(Ordering::Relaxed) {
+            let slowly = |_: &rusqlite::Row<'_>| {
+                std::thread::sleep(Duration::from_millis(10));
+                Ok(())
+            };
+            assert_eq!(db.query(Consistency::Local, sql, (), slowly).await.unwrap().len(), 40);
+        }
+    };
+    let write = async {
+        until_running(&db, "FROM big").await;
+        while write(&cluster).await < LIMIT * 7 / 8 && !db.inner.shared.wal.holds_reads() {}
+        until("the WAL is reset", || async { cluster.state_bytes(1, ".db-wal") < LIMIT / 2 }).await;
+        is_done.store(true, Ordering::Relaxed);
+    };
+    tokio::join!(write, read(0), read(130), read(260));
+    session.execute("SELECT count(*) FROM big", ()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_the_database_may_exceed_the_limit() {
+    let cluster = cluster_with_limit::<LIMIT>().await;
+    let db = cluster.db(1);
+    let ((started, has_started), (resume, resumed)) = (tokio::sync::oneshot::channel(), std::sync::mpsc::channel());
+    let copy = db.copy(move |_| {
+        started.send(()).unwrap();
+        resumed.recv().unwrap();
+        Ok(())
+    });
+    let write = async {
+        has_started.await.unwrap();
+        while write(&cluster).await < 3 * LIMIT {}
+        until("the holder is named", || async { db.wal_report().is_some_and(|it| it.contains("a backup")) }).await;
+        resume.send(()).unwrap();
+    };
+    let (copy, ()) = tokio::join!(copy, write);
+    copy.unwrap();
+    until("the WAL shrinks", || async { cluster.state_bytes(1, ".db-wal") == 0 }).await;
+    assert_eq!(number(&db, "SELECT length(a) FROM t").await, ROW_BYTES.cast_signed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolled_back_write_frees_its_space_while_the_wal_is_held() {
+    let cluster = cluster_with_limit::<LIMIT>().await;
+    let db = cluster.db(1);
+    let pinned = PinnedSnapshot::take(&db.inner.shared.readers).unwrap();
+    let committed = write(&cluster).await;
+    let rejected = "INSERT INTO big VALUES (zeroblob(20000000)); INSERT INTO missing VALUES (1)";
+    db.script(rejected.to_owned()).await.unwrap_err();
+    until("the WAL shrinks", || async { cluster.state_bytes(1, ".db-wal") < committed + LIMIT }).await;
+    drop(pinned);
+    assert_eq!(number(&db, "SELECT length(a) FROM t").await, ROW_BYTES.cast_signed());
+    cluster.assert_verified().await;
+}

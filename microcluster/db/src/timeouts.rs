@@ -1,0 +1,94 @@
+//! The timeouts of elections, reads and writes, and their defaults.
+
+use std::time::Duration;
+
+use crate::state::operation::TIMEOUT_MAX;
+
+/// Raft timings for a LAN. `Timeouts` extends them by the measured round-trip time.
+#[derive(Debug, Clone)]
+#[allow(missing_docs)]
+pub struct Timings {
+    /// How often a leader sends heartbeats. Also how long a follower may take to store the entries of one call.
+    pub heartbeat: Duration,
+    /// The bounds of the random time that a follower waits before an election. That time begins after the leader's
+    /// lease, which is as long as the upper bound.
+    pub election: (Duration, Duration),
+    /// How long a write or a linearizable read waits for a leader with a quorum.
+    pub request: Duration,
+    /// How long a read may run.
+    pub read: Duration,
+    pub writes: WriteTimeouts,
+}
+
+/// The timeouts of writes that start on a member, for `Builder::write_timeouts`.
+///
+/// The cluster executes one write at a time, so these timeouts also limit how long a write can block others.
+/// [`Database::with_timeout`](crate::Database::with_timeout) gives a single write more time.
+///
+/// ```
+/// # mod microcluster { pub use microcluster_db as db; }
+/// use std::time::Duration;
+/// use microcluster::db::WriteTimeouts;
+///
+/// let timeouts = WriteTimeouts::default().execution(Duration::from_secs(20));
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub struct WriteTimeouts {
+    pub(crate) execution: Duration,
+    pub(crate) queue: Duration,
+    pub(crate) idle: Duration,
+    pub(crate) migration: Duration,
+}
+
+impl Default for WriteTimeouts {
+    fn default() -> Self {
+        WriteTimeouts {
+            execution: Duration::from_secs(5),
+            queue: Duration::from_secs(30),
+            idle: Duration::from_secs(1),
+            migration: Duration::from_secs(600),
+        }
+    }
+}
+
+impl WriteTimeouts {
+    /// How long a write or a transaction may run before it fails with [`Error::TooLong`](crate::Error::TooLong).
+    /// The default is 5 s.
+    #[doc(hidden)]
+    pub fn execution(self, timeout: Duration) -> Self {
+        WriteTimeouts { execution: timeout.min(TIMEOUT_MAX), ..self }
+    }
+
+    /// How long a write may wait for the write lock before it fails with [`Error::Busy`](crate::Error::Busy). The
+    /// default is 30 s.
+    #[doc(hidden)]
+    pub fn queue(self, timeout: Duration) -> Self {
+        WriteTimeouts { queue: timeout.min(TIMEOUT_MAX), ..self }
+    }
+
+    /// How long a transaction from [`Database::begin`](crate::Database::begin) may be idle between two statements
+    /// before it is rolled back. The default is 1 s.
+    #[doc(hidden)]
+    pub fn idle(self, timeout: Duration) -> Self {
+        WriteTimeouts { idle: timeout.min(TIMEOUT_MAX), ..self }
+    }
+
+    /// How long the schema migrations of one upgrade may run. The default is 10 minutes.
+    #[doc(hidden)]
+    pub fn migration(self, timeout: Duration) -> Self {
+        WriteTimeouts { migration: timeout.min(TIMEOUT_MAX), ..self }
+    }
+}
+
+impl Default for Timings {
+    fn default() -> Self {
+        Timings {
+            heartbeat: Duration::from_millis(100),
+            election: (Duration::from_millis(200), Duration::from_millis(400)),
+            request: Duration::from_secs(10),
+            read: Duration::from_secs(30),
+            writes: WriteTimeouts::default(),
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! Takes a write to the leader and into a log entry, and returns its outcome. `doc/write-path.md` has the design.
+
+mod caller;
+mod disk_reserve;
+mod fencing;
+mod forwarder;
+mod revocation;
+mod sequencer;
+mod transaction;
+
+pub use caller::with_client;
+pub(crate) use caller::{Caller, client};
+pub use fencing::Fence;
+pub(crate) use forwarder::{Forwarder, IN_FLIGHT_MAX};
+pub use revocation::RevocableWrites;
+pub(crate) use sequencer::Sequencer;
+pub use transaction::{
+    AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, Transaction,
+};
+pub(crate) use transaction::{Start, Transactions};

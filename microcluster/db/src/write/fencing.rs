@@ -1,0 +1,111 @@
+//! Fences: a condition on writes, which every member checks where it applies them.
+//!
+//! A job writes only as long as its member runs the jobs of the cluster. The member cannot check that itself, because a
+//! write may wait while another member takes over. So the condition goes with the write, as its last statement.
+
+use std::sync::Arc;
+
+use crate::entry::{Body, Error, Statement, Value};
+
+/// What the last statement complains about if the condition is false.
+const CLOSED: &str = "microcluster: closed fence";
+
+/// A condition that has to be true where a write is applied.
+#[derive(Clone, Debug)]
+pub struct Fence {
+    guard: Arc<Statement>,
+    /// The error of a rejected write.
+    rejection: Arc<str>,
+}
+
+impl Fence {
+    /// `condition` is an SQL expression about replicated tables. A rejected write fails with `rejection`.
+    pub fn new(condition: &str, parameters: Vec<Value>, rejection: &str) -> Fence {
+        // Outside of triggers SQL has no RAISE. A wrong JSON path fails too, in a query that writes nothing, and every
+        // released member can apply it.
+        let sql = format!("SELECT json_type('{{}}', CASE WHEN {condition} THEN '$' ELSE '{CLOSED}' END)");
+        Fence { guard: Arc::new(Statement { sql, parameters }), rejection: rejection.into() }
+    }
+
+    /// The same request with the condition. It comes last, because the place of a statement decides its random numbers.
+    pub(super) fn guard(&self, body: Body) -> Body {
+        let guard = Statement::clone(&self.guard);
+        let with = |mut statements: Vec<Statement>| {
+            statements.push(guard.clone());
+            statements
+        };
+        match body {
+            Body::Statements(statements) => Body::Statements(with(statements)),
+            Body::Settled(statements) => Body::Settled(with(statements)),
+            Body::Script(text) => Body::Parts { parts: with(vec![Statement::new(text)]), is_piece: false },
+            Body::Parts { parts, is_piece } => Body::Parts { parts: with(parts), is_piece },
+            Body::Client(mut write) => {
+                write.body = self.guard(write.body);
+                Body::Client(write)
+            }
+            other @ (Body::Mark | Body::Restore(_) | Body::Rejected(_)) => other,
+        }
+    }
+
+    pub(super) fn refused(&self, error: Error) -> Error {
+        match error {
+            Error::Sql { message } if message.contains(CLOSED) => Error::Fenced { message: self.rejection.to_string() },
+            other => other,
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::harness::Cluster;
+    use crate::{Consistency, Database};
+
+    fn is_rejected<T: std::fmt::Debug>(result: Result<T, Error>) {
+        match result.unwrap_err() {
+            Error::Fenced { message } => assert_eq!(message, "it is closed"),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Writes in every way that a database has, and returns the results.
+    async fn write(db: &Database) -> Vec<Result<u64, Error>> {
+        let insert = || Statement::new("INSERT INTO t (a) VALUES (random())");
+        let twice = db.batch(vec![insert(), insert()]).await.map(|results| results.len() as u64);
+        let closure = db.transaction(|tx| {
+            tx.execute("INSERT INTO t (a) VALUES (1)", ())?;
+            // The next statement depends on the one before it.
+            tx.execute("INSERT INTO t (a) VALUES (last_insert_rowid())", ())
+        });
+        let text = "INSERT INTO t (a) VALUES (2); INSERT INTO t (a) VALUES (3) -- a comment";
+        vec![
+            db.execute("INSERT INTO t (a) VALUES (0)", ()).await,
+            twice,
+            closure.await,
+            db.sql(text, vec![], Consistency::Linearizable).await.map(|results| results.len() as u64),
+        ]
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_closed_fence_refuses_every_kind_of_write() {
+        let cluster = Cluster::new(1).await;
+        let db = cluster.db(1);
+        let schema =
+            "CREATE TABLE t(id INTEGER PRIMARY KEY, a); CREATE TABLE part(generation); INSERT INTO part VALUES (1)";
+        db.script(schema.to_owned()).await.unwrap();
+        let fence = Fence::new("(SELECT generation FROM part) = ?1", vec![1.into()], "it is closed");
+        let fenced = db.fenced(fence);
+        let written: Vec<u64> = write(&fenced).await.into_iter().map(Result::unwrap).collect();
+        assert_eq!(written, [1, 2, 1, 2], "the results are those of the caller's statements");
+        let count = async || {
+            let sql = "SELECT count(*) FROM t";
+            db.query_row(Consistency::Linearizable, sql, (), |row| row.get::<_, i64>(0)).await.unwrap().unwrap()
+        };
+        assert_eq!(count().await, 7);
+        db.execute("UPDATE part SET generation = 2", ()).await.unwrap();
+        write(&fenced).await.into_iter().for_each(is_rejected);
+        assert_eq!(count().await, 7, "nothing of a refused write stays");
+        assert!(write(&db).await.iter().all(Result::is_ok), "other writes have no fence");
+    }
+}

@@ -1,0 +1,324 @@
+//! The calls that a member makes to its leader: writes, the write lock and the read index. Each write gets an id that
+//! it keeps when it is sent again.
+
+mod forward_to_leader;
+mod read_index_batch;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::caller::Caller;
+use super::disk_reserve::{NO_SPACE, may_use_reserve};
+use super::sequencer::Sequencer;
+use crate::entry::{
+    Body, Error, Grant, LockCall, LockReply, Outcome, QueryResult, REQUEST_BYTES_MAX, Request, RequestId, Scope,
+    Submission, TransactionGroup,
+};
+use crate::raft::{Peers, ReadIndex, Status};
+use crate::state::{DiskSpace, Shared};
+pub(super) use forward_to_leader::BUSY;
+use forward_to_leader::{Leader, Locking, ReadingIndex, Submitting};
+use read_index_batch::ReadIndexBatch;
+
+/// How many requests of this member may be in flight. The sessions of the replicated state remember as many.
+pub(crate) const IN_FLIGHT_MAX: usize = 4_096;
+
+/// Brings requests to the leader.
+pub(crate) struct Forwarder {
+    origin: u64,
+    sequence: AtomicU64,
+    in_flight: Mutex<BTreeSet<u64>>,
+    /// The highest log index of a request that this member has answered.
+    answered: AtomicU64,
+    sequencer: Sequencer,
+    read_index: ReadIndex,
+    peers: Arc<Peers>,
+    read_index_batch: ReadIndexBatch,
+    status: watch::Receiver<Status>,
+    shared: Arc<Shared>,
+    timeout: Duration,
+}
+
+/// The number of a request in flight, until it is dropped.
+struct Ticket<'a> {
+    forwarder: &'a Forwarder,
+    sequence: u64,
+}
+
+/// The writes of a transaction that has run on this member.
+pub(crate) struct Recorded {
+    pub scope: Scope,
+    pub time_ms: i64,
+    pub seed: u64,
+    pub body: Body,
+}
+
+/// The write lock, and the leader that has granted it.
+pub(crate) struct Lock {
+    pub grant: Grant,
+    leader: Leader,
+}
+
+impl Forwarder {
+    /// A forwarder with a new origin, and its task for the database to spawn.
+    pub fn new(
+        sequencer: Sequencer,
+        read_index: ReadIndex,
+        peers: Arc<Peers>,
+        status: watch::Receiver<Status>,
+        shared: Arc<Shared>,
+        timeout: Duration,
+        cancelled: CancellationToken,
+    ) -> (Forwarder, impl Future<Output = ()> + Send) {
+        let asking = read_index.clone();
+        let (read_index_batch, task) = ReadIndexBatch::new(Arc::clone(&peers), move || asking.follower(), cancelled);
+        let forwarder = Forwarder {
+            origin: rand::random(),
+            sequence: AtomicU64::new(0),
+            in_flight: Mutex::new(BTreeSet::new()),
+            answered: AtomicU64::new(0),
+            sequencer,
+            read_index,
+            peers,
+            read_index_batch,
+            status,
+            shared,
+            timeout,
+        };
+        (forwarder, task)
+    }
+
+    /// Has a plain write applied once, and returns its log index and its results.
+    pub async fn submit(&self, caller: &Caller, body: Body) -> Result<(u64, Vec<QueryResult>), Error> {
+        caller.check_access()?;
+        let is_guarded = caller.fence.is_some() && !body.is_alone();
+        // The leader sets the time and the seed.
+        let (_ticket, request) =
+            self.number(Recorded { scope: caller.scope, time_ms: 0, seed: 0, body: caller.guard(body) })?;
+        self.check(request.scope, &request.body)?;
+        let write = Submitting { submission: Submission::new(request), terms: caller.terms() };
+        let response = self.ask_leader(write, Instant::now() + self.timeout).await?;
+        self.answered.fetch_max(response.index, Ordering::AcqRel);
+        let mut results = match response.outcome {
+            Outcome::Done(results) => results,
+            Outcome::Failed(failure) => return Err(caller.explain(failure.into())),
+        };
+        if is_guarded {
+            results.pop();
+        }
+        Ok((response.index, results))
+    }
+
+    /// Rejects a write that is too large, or for which this member's disk is too full.
+    pub fn check(&self, scope: Scope, body: &Body) -> Result<(), Error> {
+        let size = body.size();
+        if size > REQUEST_BYTES_MAX {
+            return Err(Error::TooLarge { what: "the request", size, limit: REQUEST_BYTES_MAX });
+        }
+        // The cluster's own writes pass, so that an operator can remove this member.
+        if let Some(shortage) = self.shared.shortage.borrow().as_ref().filter(|_| scope == Scope::User) {
+            return Err(shortage.rejection());
+        }
+        // Whether the log has room is for the leader to say.
+        if *self.shared.space.borrow() < DiskSpace::Enough && !may_use_reserve(scope, body, DiskSpace::Reserve) {
+            return Err(Error::NoRoom { message: NO_SPACE.to_owned() });
+        }
+        Ok(())
+    }
+
+    /// Waits for the write lock: until `deadline` for a leader with a quorum, and for `queue` in its queue.
+    pub async fn lock(&self, deadline: Instant, queue: Duration) -> Result<Lock, Error> {
+        match self.ask_leader(Locking { call: LockCall::Acquire { queue }, patience: queue }, deadline).await? {
+            (leader, LockReply::Granted(grant)) => Ok(Lock { grant, leader }),
+            _ => Err(forward_to_leader::wrong_reply()),
+        }
+    }
+
+    /// Renews the lease. Returns whether the leader has confirmed that this member still holds the lock.
+    pub async fn renew(&self, lock: &Lock) -> bool {
+        self.tell(&lock.leader, LockCall::Renew { lease: lock.grant.lease }).await
+    }
+
+    /// Releases the lock without a write.
+    pub async fn release(&self, lock: &Lock) {
+        self.tell(&lock.leader, LockCall::Release { lease: lock.grant.lease }).await;
+    }
+
+    /// Logs the writes of the transactions that ran under `lock`, and releases it. Returns the outcome of each.
+    /// `patience` is how long they took, since the leader needs about as long to apply them.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if the lease had expired.
+    pub async fn commit(
+        &self,
+        lock: &Lock,
+        writes: Vec<Recorded>,
+        is_isolated: bool,
+        patience: Duration,
+    ) -> Result<Vec<Outcome>, Error> {
+        let numbered = writes.into_iter().map(|writes| self.number(writes));
+        let (_tickets, requests): (Vec<_>, _) = match numbered.collect() {
+            Ok(numbered) => numbered,
+            Err(error) => {
+                self.release(lock).await;
+                return Err(error);
+            }
+        };
+        let call = LockCall::Commit(TransactionGroup { lease: lock.grant.lease, requests, is_isolated, resent: false });
+        let (_, reply) = self.ask_leader(Locking { call, patience }, Instant::now() + self.timeout).await?;
+        let LockReply::Committed(committed) = reply else { return Err(forward_to_leader::wrong_reply()) };
+        self.answered.fetch_max(committed.index, Ordering::AcqRel);
+        Ok(committed.outcomes)
+    }
+
+    /// The highest log index of a request that this member has answered.
+    pub fn answered_index(&self) -> u64 {
+        self.answered.load(Ordering::Acquire)
+    }
+
+    /// The log index that a linearizable read must have seen, confirmed by a quorum after this call began.
+    pub async fn read_index(&self) -> Result<u64, Error> {
+        loop {
+            self.compared().await?;
+            let index = self.ask_leader(ReadingIndex, Instant::now() + self.timeout).await?;
+            // The answer may come from a leader whose log has not been compared yet.
+            if self.is_compared() {
+                return Ok(index);
+            }
+        }
+    }
+
+    /// Waits until this member has compared its log with its leader's: before that, the same index can mean different
+    /// entries. [`Error::NoQuorum`] after the request timeout.
+    pub async fn compared(&self) -> Result<(), Error> {
+        if self.is_compared() {
+            return Ok(());
+        }
+        let mut status = self.status.clone();
+        let compared = async {
+            while !self.is_compared() {
+                if status.borrow_and_update().is_shut_down() {
+                    return Err(Error::ShuttingDown);
+                }
+                tokio::select! {
+                    corruption = self.read_index.compared() => if let Some(reason) = corruption {
+                        return Err(Error::NoQuorum { detail: format!("this member is being rebuilt: {reason}") });
+                    },
+                    changed = status.changed() => if changed.is_err() { return Err(Error::ShuttingDown) },
+                }
+            }
+            Ok(())
+        };
+        let late = |_| Err(Error::NoQuorum { detail: "this member follows no leader".to_owned() });
+        tokio::time::timeout(self.timeout, compared).await.unwrap_or_else(late)
+    }
+
+    /// How long a call waits for a leader with a quorum.
+    pub fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    pub fn lease_time(&self) -> Duration {
+        self.sequencer.lease_time()
+    }
+
+    /// Extends a timeout for a LAN by the distance to the leader and its quorum.
+    pub fn extend(&self, timeout: Duration) -> Duration {
+        self.sequencer.extend(timeout)
+    }
+
+    pub fn is_compared(&self) -> bool {
+        self.read_index.is_compared() || self.status.borrow().is_leader()
+    }
+
+    /// Gives a write the next request id of this member.
+    fn number(&self, writes: Recorded) -> Result<(Ticket<'_>, Request), Error> {
+        let mut in_flight = self.in_flight.lock();
+        let sequence = self.sequence.load(Ordering::Relaxed) + 1;
+        let oldest = in_flight.first().copied().unwrap_or(sequence);
+        if sequence - oldest >= IN_FLIGHT_MAX as u64 {
+            return Err(Error::Busy { detail: "too many writes of this member wait for their answers" });
+        }
+        self.sequence.store(sequence, Ordering::Relaxed);
+        in_flight.insert(sequence);
+        let (Recorded { scope, time_ms, seed, body }, id) = (writes, RequestId { origin: self.origin, sequence });
+        let request = Request { id, answered_below: oldest, time_ms, seed, only_in_term: None, scope, body };
+        Ok((Ticket { forwarder: self, sequence }, request))
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        self.forwarder.in_flight.lock().remove(&self.sequence);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::io;
+    use std::pin::Pin;
+
+    use futures_util::StreamExt;
+    use tokio::io::AsyncWriteExt;
+    use tokio_util::codec::FramedRead;
+
+    use super::*;
+    use crate::entry::Vote;
+    use crate::harness::{Cluster, peer};
+    use crate::raft::network::testing;
+    use crate::raft::{Call, PeerConnector, PeerStream};
+    use crate::timeouts::WriteTimeouts;
+
+    /// A leader that accepts a connection and then reads nothing.
+    struct Stuck;
+
+    impl PeerConnector for Stuck {
+        fn connect(&self, _: String) -> Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send>> {
+            let (ours, mut theirs) = tokio::io::duplex(64);
+            tokio::spawn(async move {
+                FramedRead::new(&mut theirs, testing::frames()).next().await.unwrap().unwrap();
+                theirs.write_all(&testing::welcome()).await.unwrap();
+                std::future::pending::<()>().await;
+            });
+            Box::pin(async move { Ok(Box::new(ours) as PeerStream) })
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_full_queue_to_the_leader_is_an_error_before_anything_is_sent() {
+        let cluster = Cluster::new(1).await;
+        let inner = &cluster.db(1).inner;
+        let peers = Arc::new(Peers::new(Arc::new(Stuck), Arc::default()));
+        let mut status = cluster.db(1).status();
+        status.leader = Some(2);
+        status.nodes.insert(2, peer(2));
+        let (_sender, status) = watch::channel(status);
+        let (sequencer, read_index) = (inner.service.sequencer.clone(), inner.consensus.read_index.clone());
+        let (timeout, cancelled) = (Duration::from_millis(300), CancellationToken::new());
+        let shared = Arc::clone(&inner.shared);
+        let (forwarder, task) =
+            Forwarder::new(sequencer, read_index, Arc::clone(&peers), status, shared, timeout, cancelled);
+        tokio::spawn(task);
+        inner.consensus.leadership.agreed.send_replace(Some(Vote::new_committed(1, 2)));
+        // More than fits into the connection.
+        let timeouts = WriteTimeouts::default().queue(Duration::ZERO).execution(Duration::ZERO);
+        let caller = Caller { scope: Scope::User, permissions: None, fence: None, timeouts };
+        let write = || forwarder.submit(&caller, Body::Script("SELECT 1 ".repeat(100)));
+        let error = write().await.unwrap_err();
+        assert!(matches!(error, Error::OutcomeUnknown { .. }), "it was sent: {error:?}");
+        let full = || peers.start(2, &peer(2).address, Call::Ping);
+        let waiting: Vec<_> = std::iter::from_fn(|| full().ok()).collect();
+        assert!(waiting.len() > 100, "{} calls wait", waiting.len());
+        for error in [write().await.map(drop), forwarder.read_index().await.map(drop)].map(Result::unwrap_err) {
+            assert!(matches!(error, Error::Busy { .. }), "{error:?}");
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The leader's sequencer, which owns the cluster's write lock and makes all log entries.
+//!
+//! Members that want to run transactions, and the plain writes as a whole, take turns in FIFO order. A turn starts once
+//! the leader has applied its whole log, and makes at most one entry.
+
+mod commit_conflicts;
+mod lock_queue;
+mod task;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::disk_reserve::may_use_reserve;
+use crate::entry::{Body, LockCall, LockReply, Scope, Submission, SubmitError, Terms, WriteResponse};
+use crate::raft::Consensus;
+use crate::state::operation::TIMEOUT_MAX;
+use crate::state::{DiskSpace, Shared, Writer};
+use lock_queue::Queue;
+use task::SequencerTask;
+
+/// How many bytes of plain writes may wait or be in flight.
+const BYTES_MAX: usize = 64 << 20;
+const NOT_LEADER: SubmitError = SubmitError::NotLeader { leader: None };
+
+/// A handle on the sequencer's task.
+#[derive(Clone)]
+pub(crate) struct Sequencer {
+    queue: Arc<Queue>,
+    consensus: Arc<Consensus>,
+    shared: Arc<Shared>,
+    /// How many more bytes of plain writes may wait or be in flight.
+    bytes: Arc<Semaphore>,
+}
+
+impl Sequencer {
+    /// The handle, and its task for the database to spawn.
+    pub fn new(
+        consensus: Arc<Consensus>,
+        shared: Arc<Shared>,
+        writer: Arc<Writer>,
+        cancelled: CancellationToken,
+    ) -> (Sequencer, impl Future<Output = ()> + Send) {
+        let sequencer =
+            Sequencer { queue: Arc::default(), consensus, shared, bytes: Arc::new(Semaphore::new(BYTES_MAX)) };
+        let handle = sequencer.clone();
+        let task = async move {
+            cancelled.run_until_cancelled(SequencerTask::new(handle.clone(), writer).run()).await;
+            handle.queue.close();
+            handle.shared.waiters.close();
+        };
+        (sequencer, task)
+    }
+
+    /// Queues a plain write and waits until this member has applied it. Without `terms`, this member's own
+    /// timeouts apply.
+    pub async fn submit(&self, submission: Submission, terms: Option<Terms>) -> Result<WriteResponse, SubmitError> {
+        self.check_leader()?;
+        self.check_space(submission.request.scope, &submission.request.body)?;
+        let bytes = u32::try_from(submission.request.size()).unwrap_or(u32::MAX);
+        // Held until the request is applied, even if the caller stops waiting.
+        let permit = Arc::clone(&self.bytes).try_acquire_many_owned(bytes).map_err(|_| SubmitError::Busy)?;
+        let terms = terms.unwrap_or_else(|| {
+            let timings = &self.consensus.timings;
+            let is_core = submission.request.scope == Scope::Core;
+            let execution = if is_core { timings.writes.migration } else { timings.writes.execution };
+            Terms { client: String::new(), execution, queue: timings.request }
+        });
+        let response = self.queue.push_write(submission, terms, permit)?;
+        response.await.unwrap_or(Err(SubmitError::Lost))
+    }
+
+    /// Serves a call about the write lock. A lease expires when the caller's connection is `closed`.
+    pub async fn lock(&self, call: LockCall, closed: Option<&CancellationToken>) -> Result<LockReply, SubmitError> {
+        match call {
+            LockCall::Acquire { queue } => self.acquire(queue, closed).await,
+            LockCall::Renew { lease } => self.queue.renew(lease).map(|()| LockReply::Done),
+            LockCall::Release { lease } => {
+                self.queue.take_lease(lease).map(|_| LockReply::Done).ok_or(SubmitError::Conflict)
+            }
+            LockCall::Commit(group) => self.commit(group).await.map(LockReply::Committed),
+        }
+    }
+
+    /// Rejects the waiting plain writes with this tag.
+    pub fn withdraw(&self, tag: u32) {
+        self.queue.withdraw(tag);
+    }
+
+    /// How long a lease lasts without a renewal.
+    pub fn lease_time(&self) -> Duration {
+        self.consensus.timeouts.write_lock()
+    }
+
+    /// Has this member apply entries without delay for a while, because it calls the leader.
+    pub fn note_call(&self) {
+        self.consensus.group_apply.note_call(Instant::now());
+    }
+
+    /// Extends a timeout for a LAN by the distance to the leader and its quorum.
+    pub fn extend(&self, timeout: Duration) -> Duration {
+        self.consensus.timeouts.extend(timeout)
+    }
+
+    async fn acquire(&self, timeout: Duration, closed: Option<&CancellationToken>) -> Result<LockReply, SubmitError> {
+        self.check_leader()?;
+        let grant = self.queue.push_member(timeout.min(TIMEOUT_MAX), closed.cloned())?;
+        grant.await.unwrap_or(Err(NOT_LEADER)).map(LockReply::Granted)
+    }
+
+    fn check_leader(&self) -> Result<(), SubmitError> {
+        let status = self.consensus.status_watch.borrow();
+        if !status.is_leader() || self.consensus.leadership.transferring.load(Ordering::Acquire) {
+            return Err(NOT_LEADER);
+        }
+        if status.has_quorum { Ok(()) } else { Err(SubmitError::NoQuorum) }
+    }
+
+    fn check_space(&self, scope: Scope, body: &Body) -> Result<(), SubmitError> {
+        let space = *self.shared.space.borrow();
+        if space == DiskSpace::Enough || may_use_reserve(scope, body, space) {
+            Ok(())
+        } else {
+            Err(SubmitError::NoRoom)
+        }
+    }
+}

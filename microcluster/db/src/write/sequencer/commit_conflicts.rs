@@ -1,0 +1,54 @@
+//! Commits a member's transactions, or rejects them as a conflict if it has lost the write lock.
+//!
+//! Safety does not depend on a clock. The sequencer proposes nothing while a lease is current, and accepts a member's
+//! transactions only under the current lease. So they directly follow the state that they ran on. They also carry the
+//! term of the lease, and every member rejects them in any other.
+
+use tokio::sync::oneshot;
+
+use super::lock_queue::Group;
+use super::{NOT_LEADER, Sequencer};
+use crate::entry::{Body, Failure, Outcomes, Request, Submission, SubmitError, TransactionGroup, WriteResponse};
+
+impl Sequencer {
+    pub(super) async fn commit(&self, group: TransactionGroup) -> Result<Outcomes, SubmitError> {
+        let TransactionGroup { lease, mut requests, is_isolated, resent } = group;
+        // From here on, dropping the lease releases the lock.
+        let Some(lease) = self.queue.take_lease(lease) else {
+            return if resent && !requests.is_empty() {
+                self.decide(requests).await
+            } else {
+                Err(SubmitError::Conflict)
+            };
+        };
+        if requests.is_empty() {
+            let term = lease.term;
+            drop(lease);
+            self.consensus.read_index.on_leader().await?;
+            return if self.consensus.term() == term { Ok(Outcomes::default()) } else { Err(SubmitError::Conflict) };
+        }
+        requests.iter().try_for_each(|request| self.check_space(request.scope, &request.body))?;
+        requests.iter_mut().for_each(|request| request.only_in_term = Some(lease.term));
+        let (answers, receivers): (Vec<_>, Vec<_>) = requests.iter().map(|_| oneshot::channel()).unzip();
+        lease.group.send(Group { requests, answers, is_isolated }).map_err(|_| NOT_LEADER)?;
+        outcomes(receivers.into_iter().map(|response| async { response.await.unwrap_or(Err(SubmitError::Lost)) })).await
+    }
+
+    /// Decides the outcome of a resent group through the log. Each request gets its first outcome if it has one.
+    /// Otherwise a conflict is recorded, which also stops a copy that arrives later.
+    async fn decide(&self, requests: Vec<Request>) -> Result<Outcomes, SubmitError> {
+        let decide = |request| {
+            let request = Request { body: Body::Rejected(Failure::Conflict), ..request };
+            self.submit(Submission { resent: true, ..Submission::new(request) }, None)
+        };
+        outcomes(requests.into_iter().map(decide)).await
+    }
+}
+
+async fn outcomes(
+    answers: impl Iterator<Item = impl Future<Output = Result<WriteResponse, SubmitError>>>,
+) -> Result<Outcomes, SubmitError> {
+    let answers = futures_util::future::try_join_all(answers).await?;
+    let index = answers.iter().map(|response| response.index).max().unwrap_or_default();
+    Ok(Outcomes { index, outcomes: answers.into_iter().map(|response| response.outcome).collect() })
+}

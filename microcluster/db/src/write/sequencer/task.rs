@@ -1,0 +1,228 @@
+//! The sequencer's task: serves one turn after the other, with one log entry in flight at a time.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, Interval, MissedTickBehavior};
+
+use super::lock_queue::{BATCH_REQUESTS_MAX, Group, Lease, Member, Turn, Write};
+use super::{NOT_LEADER, Sequencer};
+use crate::entry::{Batch, Body, Command, Execution, Failure, Grant, Request, RequestId, SubmitError};
+use crate::raft::{GroupCommit, Status};
+use crate::state::{Candidate, ResponseSender, Writer};
+use crate::support::errors::chain;
+
+/// How often the deadlines of the queue and the lease are checked during a turn.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) struct SequencerTask {
+    sequencer: Sequencer,
+    writer: Arc<Writer>,
+    status: watch::Receiver<Status>,
+    checks: Interval,
+    group_commit: GroupCommit,
+    /// The term in which this member is known to have applied every request in its log.
+    settled_term: Option<u64>,
+}
+
+/// What the sequencer waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Awaiting {
+    /// A statement or a transaction, which has a deadline of its own.
+    Sql,
+    /// Raft. If that takes long, the cluster cannot commit.
+    Raft,
+}
+
+impl SequencerTask {
+    pub fn new(sequencer: Sequencer, writer: Arc<Writer>) -> SequencerTask {
+        let mut checks = tokio::time::interval(CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let status = sequencer.consensus.status_watch.clone();
+        let group_commit = GroupCommit::new();
+        SequencerTask { sequencer, writer, status, checks, group_commit, settled_term: None }
+    }
+
+    pub async fn run(mut self) {
+        let queue = Arc::clone(&self.sequencer.queue);
+        loop {
+            queue.wait().await;
+            let term = self.settle().await;
+            let served = match (term, queue.next_turn()) {
+                (_, None) => Some(()),
+                (term, Some(Turn::Writes)) => {
+                    let served = match term {
+                        Some(term) => self.serve_writes(term).await,
+                        None => None,
+                    };
+                    queue.end_writes_turn();
+                    served
+                }
+                (Some(term), Some(Turn::Member(member))) => self.serve_member(term, member).await,
+                (None, Some(Turn::Member(_))) => None,
+            };
+            if served.is_none() {
+                // The callers send the same requests to the next leader.
+                self.settled_term = None;
+                self.sequencer.shared.waiters.close();
+                queue.expire_lease(Duration::ZERO);
+                queue.reject(|_, _| Some(NOT_LEADER));
+            }
+        }
+    }
+
+    /// Waits until this leader has applied the entries of earlier terms, and returns its term.
+    ///
+    /// This and the following methods return `None` if this member is no longer the leader.
+    async fn settle(&mut self) -> Option<u64> {
+        if self.settled_term != Some(self.sequencer.consensus.term()) {
+            let (consensus, mut applied) =
+                (self.sequencer.consensus.clone(), self.sequencer.shared.applied.subscribe());
+            let (term, last_index) = self.wait(Awaiting::Raft, consensus.term_and_last_index()).await??;
+            let caught_up = async { applied.wait_for(|applied| *applied >= last_index).await.is_ok() };
+            self.wait(Awaiting::Raft, caught_up).await?.then_some(())?;
+            self.settled_term = Some(term);
+        }
+        self.settled_term
+    }
+
+    /// Grants the lock to a member, and logs its transactions.
+    async fn serve_member(&mut self, term: u64, member: Member) -> Option<()> {
+        let Sequencer { consensus, queue, shared, .. } = self.sequencer.clone();
+        let _turn = self.wait(Awaiting::Raft, consensus.turn.lock()).await?;
+        let (id, (group, mut committed)) = (rand::random(), oneshot::channel());
+        queue.grant(Lease { id, term, renewed_at: Instant::now(), group });
+        let index = *shared.applied.borrow();
+        if member.grant.send(Ok(Grant { lease: id, index })).is_err() {
+            queue.take_lease(id);
+        }
+        let ended = async {
+            if let Some(closed) = &member.closed {
+                if let Some(group) = closed.run_until_cancelled(&mut committed).await {
+                    return group;
+                }
+                queue.take_lease(id);
+            }
+            committed.await
+        };
+        let Ok(Group { requests, answers, is_isolated }) = self.wait(Awaiting::Sql, ended).await? else {
+            return Some(());
+        };
+        debug_assert!(
+            *shared.applied.borrow() == index || consensus.term() != term,
+            "a group directly follows the state that it ran on"
+        );
+        let callers = ids(&requests).into_iter().zip(answers);
+        let command = Batch { requests }.encode_executed(Execution { is_group: true, is_isolated });
+        self.replicate(encoded(command)?, callers).await
+    }
+
+    /// Makes one entry of the waiting plain writes.
+    async fn serve_writes(&mut self, term: u64) -> Option<()> {
+        let queue = Arc::clone(&self.sequencer.queue);
+        self.group_commit.wait(|| queue.waiting_writes()).await;
+        let mut writes = queue.take_writes();
+        let Some(first) = writes.front() else { return Some(()) };
+        let (count, is_sql) = (writes.len(), !first.submission.request.body.is_alone());
+        for Write { submission, .. } in &mut writes {
+            (submission.request.time_ms, submission.request.seed) =
+                (self.sequencer.shared.clock.now_ms(), rand::random());
+        }
+        self.group_commit.sent();
+        if is_sql {
+            self.execute_and_log(term, writes).await?;
+        } else {
+            self.log_alone(writes).await?;
+        }
+        // After a full batch, more requests are ready, so the next one need not wait.
+        let expected = if count < BATCH_REQUESTS_MAX { count + queue.waiting_writes() } else { 0 };
+        self.group_commit.done(expected.min(BATCH_REQUESTS_MAX), Instant::now());
+        Some(())
+    }
+
+    async fn execute_and_log(&mut self, term: u64, mut writes: VecDeque<Write>) -> Option<()> {
+        let candidates = writes.iter_mut().map(|Write { submission, terms, .. }| {
+            let body = std::mem::replace(&mut submission.request.body, Body::Rejected(Failure::Conflict));
+            let request = Request { body, ..submission.request };
+            Candidate { request, client: std::mem::take(&mut terms.client), timeout: terms.execution }
+        });
+        let (writer, leader) = (Arc::clone(&self.writer), (term, self.sequencer.consensus.node_id));
+        let (command, unexecuted) = match self.wait(Awaiting::Sql, writer.execute(candidates.collect(), leader)).await {
+            Some(Ok(executed)) => executed,
+            failed => {
+                if let Some(Err(error)) = failed {
+                    tracing::warn!(error = %chain(&error), "the leader cannot execute writes");
+                }
+                writes.into_iter().for_each(|write| write.fail(NOT_LEADER));
+                return None;
+            }
+        };
+        let mut later = writes.split_off(writes.len() - unexecuted.len());
+        for (write, Candidate { request, client, .. }) in later.iter_mut().zip(unexecuted) {
+            (write.submission.request, write.terms.client) = (request, client);
+        }
+        self.sequencer.queue.put_back(later);
+        // The permits stay in `writes` until the entry is applied.
+        self.replicate(command, writes.iter_mut().filter_map(Write::take_caller)).await
+    }
+
+    /// Logs a mark or a restore. It has no SQL that could run first.
+    async fn log_alone(&mut self, mut writes: VecDeque<Write>) -> Option<()> {
+        let requests = writes.iter().map(|write| write.submission.request.clone()).collect();
+        self.replicate(encoded(Batch { requests }.encode())?, writes.iter_mut().filter_map(Write::take_caller)).await
+    }
+
+    /// Proposes an entry, and returns once it is applied. The writer thread answers the callers.
+    async fn replicate(
+        &mut self,
+        command: Command,
+        callers: impl IntoIterator<Item = (RequestId, ResponseSender)>,
+    ) -> Option<()> {
+        self.sequencer.shared.waiters.register(callers);
+        let applied = self.sequencer.consensus.propose(command).await?;
+        self.wait(Awaiting::Raft, applied).await?.map(drop)
+    }
+
+    /// Waits for `work`, and meanwhile enforces the deadlines of the lease and the queue.
+    async fn wait<T>(&mut self, awaiting: Awaiting, work: impl Future<Output = T>) -> Option<T> {
+        let SequencerTask { sequencer: Sequencer { queue, consensus, shared, .. }, status, checks, .. } = self;
+        let (mut work, mut progress_at) = (pin!(work), Instant::now());
+        loop {
+            tokio::select! {
+                biased;
+                done = &mut work => return Some(done),
+                // openraft does not answer for entries that another leader's snapshot has replaced.
+                _ = status.wait_for(|status| !status.is_leader()) => return None,
+                _ = checks.tick() => {}
+            }
+            if queue.expire_lease(consensus.timeouts.write_lock()) {
+                tracing::warn!(
+                    "the member that holds the write lock has not renewed it; its transactions are rolled back"
+                );
+            }
+            if awaiting == Awaiting::Sql || shared.activity.is_applying() && !shared.has_shortage() {
+                progress_at = Instant::now();
+            }
+            let (stalled, limit) = (progress_at.elapsed(), consensus.timings.request);
+            if stalled >= limit {
+                shared.waiters.close();
+            }
+            let has_quorum = status.borrow().has_quorum;
+            queue.reject(|waited, timeout| match !has_quorum || waited.min(stalled) >= limit {
+                true => Some(SubmitError::NoQuorum),
+                false => (waited >= timeout).then_some(SubmitError::Busy),
+            });
+        }
+    }
+}
+
+fn ids(requests: &[Request]) -> Vec<RequestId> {
+    requests.iter().map(|request| request.id).collect()
+}
+
+fn encoded(command: Result<Command, postcard::Error>) -> Option<Command> {
+    command.inspect_err(|error| tracing::error!(%error, "cannot encode a log entry")).ok()
+}

@@ -1,0 +1,268 @@
+//! Transactions. They run on the local replica while this member holds the cluster's write lock. Their statements are
+//! recorded and rolled back, and then all members apply them from the log.
+//!
+//! A closure starts without the lock, so that one that only reads delays no other write. At its first write that run
+//! is abandoned, and the closure joins this member's `queue`. Whenever the member gets the lock (`task`), it runs the
+//! queued transactions as one `group`, which becomes one log entry.
+
+mod connection;
+mod group;
+mod handle;
+mod interactive;
+mod prepared;
+mod queue;
+mod rows;
+mod run;
+mod savepoint;
+mod task;
+mod thread_pool;
+
+use std::any::Any;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use super::caller::Caller;
+use super::forwarder::Forwarder;
+use crate::entry::{Error, Scope};
+use crate::state::Shared;
+use crate::state::activity::Kind;
+use crate::state::operation::{CancelOnDrop, Operation, Stopped};
+use crate::write::client;
+use connection::{Connections, Session};
+use queue::{Queue, Work};
+use run::{Access, Run};
+use thread_pool::Attempts;
+
+pub use handle::Transaction;
+pub use interactive::{AsyncPrepared, AsyncSavepoint, AsyncTransaction};
+pub use prepared::Prepared;
+pub use rows::OptionalExtension;
+pub use savepoint::Savepoint;
+
+/// How many closures run without the lock at the same time, for the application and for the cluster itself. They do not
+/// share slots, because a closure that never returns keeps its slot.
+const CLOSURES_MAX: usize = 16;
+/// How long a closure waits until this member has applied the writes that it has already acknowledged.
+const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a closure waits for a slot, and for this member to catch up with the leader.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How a closure starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Start {
+    /// On the local replica. If it succeeds without a write, it may have read stale data.
+    Local,
+    /// On the local replica. If it does not write, its result is confirmed to be up to date.
+    Confirmed,
+    /// With the write lock.
+    Locked,
+}
+
+/// A closure, without its types.
+type Body = Arc<dyn Fn(&Transaction<'_>) -> Returned + Send + Sync>;
+
+/// What a closure has returned.
+struct Returned {
+    /// Its `Result`, or its panic.
+    value: std::thread::Result<Box<dyn Any + Send>>,
+    /// Whether its writes are to be committed.
+    is_ok: bool,
+    /// Whether the result could be different on a later state.
+    depends_on_data: bool,
+}
+
+/// The transactions of one member.
+pub(crate) struct Transactions {
+    shared: Arc<Shared>,
+    forwarder: Arc<Forwarder>,
+    connections: Connections,
+    attempts: Arc<Attempts>,
+    queue: Queue,
+    running: Arc<Semaphore>,
+    running_core: Arc<Semaphore>,
+    /// The threads of groups, including those that are stuck in a closure past its deadline.
+    group_threads: AtomicUsize,
+    /// The applied index at which a wait for this member's own writes has timed out.
+    stuck_at: AtomicU64,
+}
+
+impl Transactions {
+    /// The handle, and its task for the database to spawn.
+    pub fn new(
+        shared: Arc<Shared>,
+        forwarder: Arc<Forwarder>,
+        cancelled: CancellationToken,
+    ) -> (Arc<Transactions>, impl Future<Output = ()> + Send) {
+        let [running, running_core] = [(); 2].map(|()| Arc::new(Semaphore::new(CLOSURES_MAX)));
+        let transactions = Arc::new(Transactions {
+            shared,
+            forwarder,
+            connections: Connections::default(),
+            attempts: Attempts::new(),
+            queue: Queue::default(),
+            running,
+            running_core,
+            group_threads: AtomicUsize::new(0),
+            stuck_at: AtomicU64::new(u64::MAX),
+        });
+        let handle = Arc::clone(&transactions);
+        let task = async move {
+            cancelled.run_until_cancelled(handle.take_turns()).await;
+            handle.queue.close();
+        };
+        (transactions, task)
+    }
+
+    /// Runs a closure as one transaction, and returns the result of its last run.
+    pub async fn run<T, E, F>(self: &Arc<Self>, caller: &Caller, start: Start, body: F) -> Result<T, E>
+    where
+        T: Send + 'static,
+        E: From<Error> + Send + 'static,
+        F: Fn(&Transaction<'_>) -> Result<T, E> + Send + Sync + 'static,
+    {
+        let body: Body = Arc::new(move |transaction| match catch_unwind(AssertUnwindSafe(|| body(transaction))) {
+            Ok(result) => {
+                let error = result.as_ref().err().and_then(|error| (error as &dyn Any).downcast_ref());
+                let depends_on_data = error.is_none_or(depends_on_data);
+                Returned { is_ok: result.is_ok(), depends_on_data, value: Ok(Box::new(result)) }
+            }
+            Err(panic) => Returned { value: Err(panic), is_ok: false, depends_on_data: false },
+        });
+        let value = self.run_body(caller, start, body).await?.value.unwrap_or_else(|panic| resume_unwind(panic));
+        value
+            .downcast()
+            .map_or_else(|_| Err(Error::Fatal("a closure changed its type".to_owned()).into()), |result| *result)
+    }
+
+    fn run_body<'a>(
+        self: &'a Arc<Self>,
+        caller: &'a Caller,
+        start: Start,
+        body: Body,
+    ) -> BoxFuture<'a, Result<Returned, Error>> {
+        Box::pin(async move {
+            if start != Start::Locked {
+                self.see_own_writes().await;
+                let mut is_confirmed = false;
+                while let Some((returned, index)) = self.run_without_lock(caller, &body).await? {
+                    // The closure may have failed, or found nothing to do, only because this member is behind.
+                    let needs_proof = returned.depends_on_data && (start == Start::Confirmed || !returned.is_ok);
+                    if is_confirmed || !needs_proof || self.catch_up().await? <= index {
+                        return Ok(returned);
+                    }
+                    is_confirmed = true;
+                }
+            }
+            self.enqueue(caller, Work::Closure(body))?.outcome().await
+        })
+    }
+
+    /// Runs a closure on the local replica. Returns its result and the log index that it saw, or `None` if it writes.
+    async fn run_without_lock(
+        self: &Arc<Self>,
+        caller: &Caller,
+        body: &Body,
+    ) -> Result<Option<(Returned, u64)>, Error> {
+        let running = match caller.scope {
+            Scope::User => &self.running,
+            Scope::Core => &self.running_core,
+        };
+        let permit = match tokio::time::timeout(START_TIMEOUT, Arc::clone(running).acquire_owned()).await {
+            Ok(Ok(permit)) => permit,
+            Ok(Err(_)) => return Err(Error::ShuttingDown),
+            Err(_) => return Err(Error::Busy { detail: "too many transactions are running on this member" }),
+        };
+        let operation = Operation::new(caller.timeouts.execution).charged_to(&self.shared.quotas, caller.account());
+        let listing = self.shared.activity.start(Kind::Read, client(), operation);
+        let operation = Arc::clone(&listing.operation);
+        let _cancel = CancelOnDrop::new(&operation);
+        let (this, body, running) = (Arc::clone(self), Arc::clone(body), Arc::clone(&operation));
+        let (scope, permissions) = (caller.scope, caller.permissions.clone());
+        let running = self.attempts.run(move || {
+            let (_permit, _listing, session) = (permit, listing, Arc::new(Session::default()));
+            let ran = session.open(&this.connections, &this.shared, "BEGIN").and_then(|index| {
+                let run = Run::start(&session, &this.shared, &running, scope, permissions, Access::ReadOnly)?;
+                Ok((body(&Transaction::new(&run)), index))
+            });
+            session.close(&this.connections);
+            ran
+        });
+        let ran = match tokio::time::timeout(caller.timeouts.execution, running).await {
+            Ok(ran) => Some(ran.unwrap_or_else(|panic| resume_unwind(panic))),
+            // The closure may never return. Its next statement fails.
+            Err(_) => {
+                operation.stop(Stopped::Deadline);
+                None
+            }
+        };
+        // The run decides, whatever the closure has made of the error that it got.
+        match (operation.stopped(), ran) {
+            (Some(Stopped::NeedsLock), _) => Ok(None),
+            (None, Some(ran)) => ran.map(Some),
+            (reason, _) => Err(run::error(&operation, reason.unwrap_or(Stopped::Deadline))),
+        }
+    }
+
+    /// Fails if the caller is a closure that holds the write lock.
+    pub fn check_not_inside(&self) -> Result<(), Error> {
+        group::check_not_inside(self)
+    }
+
+    /// Starts a transaction that the caller drives statement by statement.
+    pub fn begin<'a>(self: &'a Arc<Self>, caller: &'a Caller) -> BoxFuture<'a, Result<AsyncTransaction, Error>> {
+        Box::pin(async move {
+            // The transaction returns rows before it commits, so they must not come from a deposed leader's state.
+            self.catch_up().await?;
+            AsyncTransaction::begin(self, caller).await
+        })
+    }
+
+    /// Waits until this member has applied all acknowledged writes, and returns the log index that covers them.
+    async fn catch_up(&self) -> Result<u64, Error> {
+        let index = self.forwarder.read_index().await?;
+        match self.has_applied(index, START_TIMEOUT).await {
+            true => Ok(index),
+            false => Err(Error::Busy { detail: "this member is still applying earlier writes" }),
+        }
+    }
+
+    /// Waits until this member has applied the writes that it has acknowledged: a follower learns of a commit a moment
+    /// after the response. After a timeout, this waits again only once another entry has been applied.
+    async fn see_own_writes(&self) {
+        let answered = self.forwarder.answered_index();
+        let applied = *self.shared.applied.borrow();
+        let is_stuck = applied == self.stuck_at.load(Ordering::Relaxed);
+        if !is_stuck
+            && !self.has_applied(answered, self.forwarder.extend(OWN_WRITES_TIMEOUT)).await
+            && *self.shared.applied.borrow() == applied
+        {
+            self.stuck_at.store(applied, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether this member applies the log up to `index` within `limit`.
+    async fn has_applied(&self, index: u64, limit: Duration) -> bool {
+        let mut applied = self.shared.applied.subscribe();
+        let reached = applied.wait_for(|applied| *applied >= index);
+        matches!(tokio::time::timeout(limit, reached).await, Ok(Ok(_)))
+    }
+}
+
+/// Whether another state of the data can spare a closure this error. The other errors come from this member itself.
+fn depends_on_data(error: &Error) -> bool {
+    !matches!(
+        error,
+        Error::NoQuorum { .. }
+            | Error::Busy { .. }
+            | Error::TooLong { .. }
+            | Error::ShuttingDown
+            | Error::Fatal(_)
+            | Error::Damaged { .. }
+    )
+}

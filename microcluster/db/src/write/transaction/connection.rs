@@ -1,0 +1,147 @@
+//! The connections of transactions. Their writes are always rolled back.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::entry::{Error, Permissions, Scope};
+use crate::state::operation::{Operation, attempt, explain};
+use crate::state::{Analysis, Executor, Rules, Shared, read_applied_index};
+
+/// How many idle connections are kept.
+const IDLE_MAX: usize = 8;
+/// For how many statements a connection keeps the analysis.
+const ANALYSES_MAX: usize = 512;
+/// The analysis of a longer statement is not kept.
+const ANALYSED_BYTES_MAX: usize = 8 << 10;
+
+/// The idle connections.
+#[derive(Default)]
+pub(super) struct Connections(Mutex<Vec<Connection>>);
+
+/// One SQLite transaction, in which one or more closures run.
+///
+/// The connection is locked for each statement, and never while application code runs under the write lock. So another
+/// thread can roll the transaction back.
+#[derive(Default)]
+pub(super) struct Session(pub Mutex<Option<Connection>>);
+
+pub(super) struct Connection {
+    pub executor: Executor,
+    path: PathBuf,
+    /// The scope that the analyses are valid for.
+    scope: Scope,
+    /// SQLite reports what a statement does only when it compiles it, and compiled statements are cached.
+    analyses: HashMap<String, Arc<Analysis>>,
+    /// The version of the schema that the analyses are valid for.
+    schema: Option<i64>,
+    /// The connection has changed the schema or was interrupted. No other transaction may use it.
+    pub is_spent: bool,
+}
+
+impl Session {
+    /// Takes a connection and runs `begin` on it. Returns the log index of the state that it sees.
+    pub fn open(&self, connections: &Connections, shared: &Shared, begin: &str) -> Result<u64, Error> {
+        let mut slot = self.0.lock();
+        let operation = Operation::unlimited().charged_to(&shared.quotas, None);
+        let opened = operation.enter(|| {
+            let mut connection: Connection = shared.readers.connect(|path| attempt(|| connections.take(path)))?;
+            let index = attempt(|| connection.begin(begin))?;
+            *slot = Some(connection);
+            rusqlite::Result::Ok(index)
+        });
+        opened.map_err(|error| note_corruption(shared, explain(error)))
+    }
+
+    /// Rolls the transaction back, and keeps the connection if it can be used again.
+    pub fn close(&self, connections: &Connections) {
+        let Some(connection) = self.0.lock().take() else { return };
+        let executor = &connection.executor;
+        // Closing the connection rolls back too.
+        if !connection.is_spent && (!executor.is_in_transaction() || executor.engine_execute("ROLLBACK", ()).is_ok()) {
+            let mut idle = connections.0.lock();
+            if idle.len() < IDLE_MAX {
+                idle.push(connection);
+            }
+        }
+    }
+}
+
+impl Connections {
+    fn take(&self, path: &Path) -> rusqlite::Result<Connection> {
+        let mut idle = self.0.lock();
+        // After a snapshot, the state is another file. After an upgrade, some rules need another connection.
+        idle.retain(|connection| connection.path == path && connection.executor.has_present_rules());
+        if let Some(connection) = idle.pop() {
+            return Ok(connection);
+        }
+        drop(idle);
+        let executor = Executor::open_for_transactions(path)?;
+        executor.limit_steps(false);
+        let path = path.to_owned();
+        Ok(Connection { executor, path, scope: Scope::User, analyses: HashMap::new(), schema: None, is_spent: false })
+    }
+}
+
+impl Connection {
+    fn begin(&mut self, begin: &str) -> rusqlite::Result<u64> {
+        self.executor.engine_execute(begin, ())?;
+        let engine = self.executor.engine();
+        let index = read_applied_index(engine)?;
+        let schema = self.executor.engine_query_row("PRAGMA schema_version", (), |row| row.get(0))?;
+        if self.schema.replace(schema) != Some(schema) {
+            // The rules change only with the schema.
+            self.executor.set_rules(Rules::of(engine)?)?;
+            self.analyses.clear();
+        }
+        Ok(index)
+    }
+
+    /// Prepares the connection for a closure.
+    pub fn begin_closure(
+        &mut self,
+        time_ms: i64,
+        seed: u64,
+        scope: Scope,
+        permissions: Option<Arc<Permissions>>,
+    ) -> rusqlite::Result<()> {
+        if std::mem::replace(&mut self.scope, scope) != scope {
+            self.analyses.clear();
+        }
+        self.executor.begin_closure(time_ms, seed, scope, permissions)
+    }
+
+    /// What `sql` would do. Compiles the statement if it is new.
+    pub fn analyze(&mut self, sql: &str) -> Result<Arc<Analysis>, Error> {
+        if let Some(analysis) = self.analyses.get(sql) {
+            return Ok(Arc::clone(analysis));
+        }
+        let analysis = Arc::new(self.executor.analyze(sql)?);
+        // After a change of the schema, the connection may plan with statistics that were rolled back.
+        self.is_spent |= analysis.touched.schema;
+        if analysis.touched.schema || self.analyses.len() >= ANALYSES_MAX {
+            self.analyses.clear();
+        }
+        if !analysis.touched.schema && sql.len() <= ANALYSED_BYTES_MAX {
+            self.analyses.insert(sql.to_owned(), Arc::clone(&analysis));
+        }
+        Ok(analysis)
+    }
+
+    /// Forgets what statements do, because a rollback may have changed the schema.
+    pub fn forget_changed_schema(&mut self) {
+        if self.is_spent {
+            self.analyses.clear();
+        }
+    }
+}
+
+/// If a transaction finds the state file corrupt, the file is checked and the member rebuilt, as after such a read.
+pub(super) fn note_corruption(shared: &Shared, error: Error) -> Error {
+    if let Error::Damaged { .. } = error {
+        shared.readers.suspect();
+    }
+    error
+}

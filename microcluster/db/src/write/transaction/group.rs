@@ -1,0 +1,273 @@
+//! Runs the waiting transactions of a member one after the other, in one SQLite transaction.
+//!
+//! Each has a savepoint and sees the writes of the earlier ones. So no result leaves the group before the group is
+//! committed. Only the recorded writes matter afterwards: a transaction that spoils the connection closes the group,
+//! but does not affect the earlier ones.
+
+mod rollback_on_error;
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::connection::Session;
+use super::interactive::Commands;
+use super::queue::{Job, Work};
+use super::run::{self, Run};
+use super::{Returned, Transaction, Transactions};
+use crate::entry::Error;
+use crate::state::activity::{Kind, Listing};
+use crate::state::operation::{Operation, Stopped};
+use crate::state::{Entered, Preemptible};
+use crate::support::tasks;
+use crate::write::Caller;
+use crate::write::forwarder::Recorded;
+
+/// No further transaction joins a group that has run for this long, so that other members get their turn.
+const TIME_MAX: Duration = Duration::from_millis(50);
+const TRANSACTIONS_MAX: usize = 512;
+const BYTES_MAX: usize = 1 << 20;
+/// How long a group waits for the writer thread to release the state file.
+const FILE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How often the deadline and the cancellation of the running transaction are checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(25);
+
+thread_local! {
+    /// The address of the [`Transactions`] whose group runs on this thread, or 0.
+    static INSIDE: Cell<usize> = const { Cell::new(0) };
+}
+
+pub(super) struct Group {
+    transactions: Arc<Transactions>,
+    session: Arc<Session>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    current: Option<(Job, Listing)>,
+    finished: Vec<Finished>,
+    /// The job that was running when the lock was lost.
+    interrupted: Option<Job>,
+    /// No further transaction may start.
+    is_closed: bool,
+}
+
+/// A transaction that has run, and waits for the commit of its group.
+pub(super) struct Finished {
+    pub job: Job,
+    pub ran: Ran,
+}
+
+pub(super) struct Ran {
+    pub result: Result<Returned, Error>,
+    /// `None` if the transaction only read, or failed.
+    pub writes: Option<Recorded>,
+    pub is_isolated: bool,
+}
+
+/// The SQLite transaction of a group. Dropping it rolls back, and then releases the state file.
+struct Open {
+    group: Arc<Group>,
+    _entered: Entered,
+}
+
+/// An interactive transaction that has started, and waits for its commands.
+struct Interactive {
+    open: Open,
+    run: Run,
+    commands: Commands,
+    caller: Caller,
+}
+
+impl Group {
+    pub fn new(transactions: &Arc<Transactions>) -> Arc<Group> {
+        let transactions = Arc::clone(transactions);
+        Arc::new(Group { transactions, session: Arc::default(), state: Mutex::default() })
+    }
+
+    /// Runs the waiting jobs. Returns those that finished, and one that has to run again.
+    ///
+    /// A closure that is stopped may never return. Its thread is then abandoned, and the next user of the state file
+    /// rolls its transaction back.
+    pub async fn run(self: &Arc<Self>) -> (Vec<Finished>, Option<Job>) {
+        struct Close<'a>(&'a Group);
+        impl Drop for Close<'_> {
+            fn drop(&mut self) {
+                self.0.close(Stopped::Shutdown);
+            }
+        }
+        let mut jobs = std::pin::pin!(async {
+            let group = Arc::clone(self);
+            if let Ok(Some(interactive)) = tasks::caught(move || group.run_jobs()).await {
+                interactive.serve().await;
+            }
+        });
+        // Dropped first, so that a caller finds the reason when its transaction ends.
+        let _close = Close(self);
+        while tokio::time::timeout(CHECK_INTERVAL, &mut jobs).await.is_err() {
+            let state = self.state.lock();
+            let Some((job, listing)) = &state.current else { continue };
+            if job.is_abandoned() {
+                listing.operation.stop(Stopped::Abandoned);
+            }
+            if listing.operation.check().is_some() {
+                break;
+            }
+        }
+        let mut state = self.state.lock();
+        state.is_closed = true;
+        if let Some((job, listing)) = state.current.take() {
+            // Without a reason to stop, the thread has panicked outside the closure.
+            listing.operation.stop(Stopped::Cancelled);
+            state.stop(job, &listing.operation);
+        }
+        (std::mem::take(&mut state.finished), state.interrupted.take())
+    }
+
+    /// Stops the running transaction, and lets no other start.
+    pub fn close(&self, reason: Stopped) {
+        let mut state = self.state.lock();
+        state.is_closed = true;
+        if let Some((_, listing)) = &state.current {
+            listing.operation.stop(reason);
+        }
+    }
+
+    /// Runs closures until the group is full. Returns the first job instead if that is interactive.
+    fn run_jobs(self: &Arc<Self>) -> Option<Interactive> {
+        let Transactions { shared, connections, queue, .. } = &*self.transactions;
+        let entered = shared.gate.enter_as_transaction(Arc::clone(self) as _, FILE_TIMEOUT)?;
+        let (open, _thread) = (Open { group: Arc::clone(self), _entered: entered }, Thread::enter(self));
+        if let Err(error) = self.session.open(connections, shared, "BEGIN IMMEDIATE") {
+            queue.pop(|_| true)?.finish(Err(error));
+            return None;
+        }
+        let (started, mut bytes) = (Instant::now(), 0);
+        loop {
+            let (work, caller, operation) = self.start_next()?;
+            let (ran, is_reusable) = match (self.begin_job(&caller, &operation), work) {
+                (Err(error), _) => (Ran::failed(error), false),
+                (Ok(run), Work::Closure(body)) => self.end_job(&run, &caller, body(&Transaction::new(&run))),
+                (Ok(run), Work::Interactive(commands)) => {
+                    return Some(Interactive { open, run, commands: commands?, caller });
+                }
+            };
+            bytes += ran.writes.as_ref().map_or(0, |writes| writes.body.size());
+            if !self.finish_current(ran) || !is_reusable || bytes >= BYTES_MAX || started.elapsed() > TIME_MAX {
+                return None;
+            }
+        }
+    }
+
+    /// Makes the next job that may join this group the current one.
+    fn start_next(&self) -> Option<(Work, Caller, Arc<Operation>)> {
+        let Transactions { shared, queue, .. } = &*self.transactions;
+        let mut state = self.state.lock();
+        let is_first = state.finished.is_empty();
+        if state.is_closed || state.finished.len() >= TRANSACTIONS_MAX {
+            return None;
+        }
+        let mut job = queue.pop(|job| is_first || !job.is_interactive())?;
+        let work = match &mut job.work {
+            Work::Closure(body) => Work::Closure(Arc::clone(body)),
+            Work::Interactive(commands) => Work::Interactive(commands.take()),
+        };
+        let operation = Operation::new(job.caller.timeouts.execution).charged_to(&shared.quotas, job.account);
+        let listing = shared.activity.start(Kind::Transaction, job.client.clone(), operation);
+        let started = (work, job.caller.clone(), Arc::clone(&listing.operation));
+        state.current = Some((job, listing));
+        Some(started)
+    }
+
+    /// Records the result of the current job. Returns `false` if the job was stopped.
+    fn finish_current(&self, ran: Ran) -> bool {
+        let mut state = self.state.lock();
+        // The job is gone if this thread was abandoned.
+        let Some((job, listing)) = state.current.take() else { return false };
+        if listing.operation.stopped().is_some() {
+            state.stop(job, &listing.operation);
+            return false;
+        }
+        state.finished.push(Finished { job, ran });
+        true
+    }
+}
+
+impl Interactive {
+    async fn serve(self) {
+        /// A rollback may wait for a running statement, so it must not run on the runtime's thread.
+        struct RollBackElsewhere(Option<Open>);
+        impl Drop for RollBackElsewhere {
+            fn drop(&mut self) {
+                if let Some(open) = self.0.take() {
+                    tasks::spawn_blocking(Box::new(move || drop(open)));
+                }
+            }
+        }
+        let Interactive { open, run, commands, caller } = self;
+        let mut guard = RollBackElsewhere(Some(open));
+        let Some((run, is_ok)) = commands.serve(run, caller.timeouts.idle).await else { return };
+        let Some(open) = guard.0.take() else { return };
+        let end = move || {
+            let returned = Returned { value: Ok(Box::new(())), is_ok, depends_on_data: true };
+            open.group.finish_current(open.group.end_job(&run, &caller, returned).0);
+        };
+        // After a panic, the job is still the current one, and the group cancels it.
+        drop(tasks::caught(end).await);
+    }
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.group.session.close(&self.group.transactions.connections);
+    }
+}
+
+impl State {
+    /// Settles a job whose operation was stopped, whatever its closure has returned.
+    fn stop(&mut self, job: Job, operation: &Operation) {
+        match operation.stopped() {
+            Some(Stopped::LockLost) | None => self.interrupted = Some(job),
+            Some(reason) => job.finish(Err(run::error(operation, reason))),
+        }
+    }
+}
+
+impl Preemptible for Group {
+    fn preempt(&self) {
+        self.close(Stopped::LockLost);
+        self.session.close(&self.transactions.connections);
+    }
+}
+
+/// Marks the current thread as that of a group.
+struct Thread<'a>(&'a Group);
+
+impl Thread<'_> {
+    fn enter(group: &Group) -> Thread<'_> {
+        INSIDE.set(Arc::as_ptr(&group.transactions).addr());
+        group.transactions.group_threads.fetch_add(1, Ordering::Relaxed);
+        Thread(group)
+    }
+}
+
+impl Drop for Thread<'_> {
+    fn drop(&mut self) {
+        self.0.transactions.group_threads.fetch_sub(1, Ordering::Relaxed);
+        INSIDE.set(0);
+    }
+}
+
+/// Fails inside a closure that holds the write lock: a second write would wait for the closure that waits for it.
+pub(super) fn check_not_inside(transactions: &Transactions) -> Result<(), Error> {
+    if INSIDE.get() != std::ptr::from_ref(transactions).addr() {
+        return Ok(());
+    }
+    let message = "a closure that holds the write lock cannot wait for another write; use its transaction instead";
+    Err(Error::Refused { message: message.to_owned() })
+}

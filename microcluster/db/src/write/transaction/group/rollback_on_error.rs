@@ -1,0 +1,56 @@
+//! Keeps the writes of a closure that succeeds, and rolls back those of one that fails.
+
+use std::sync::Arc;
+
+use super::{Group, Ran};
+use crate::entry::Error;
+use crate::state::operation::Operation;
+use crate::write::Caller;
+use crate::write::forwarder::Recorded;
+use crate::write::transaction::Returned;
+use crate::write::transaction::run::{Access, Run};
+
+impl Group {
+    /// Starts a transaction in a savepoint.
+    pub(super) fn begin_job(&self, caller: &Caller, operation: &Arc<Operation>) -> Result<Run, Error> {
+        let (shared, permissions) = (&self.transactions.shared, caller.permissions.clone());
+        let run = Run::start(&self.session, shared, operation, caller.scope, permissions, Access::Locked)?;
+        run.with(|connection| Ok(connection.executor.engine_execute("SAVEPOINT job", ())?))?;
+        Ok(run)
+    }
+
+    /// Ends a transaction. Also returns whether another may follow on the same connection.
+    pub(super) fn end_job(&self, run: &Run, caller: &Caller, returned: Returned) -> (Ran, bool) {
+        let forwarder = &self.transactions.forwarder;
+        let mut ran = if returned.is_ok {
+            // Also fails if a statement has rolled the transaction back and the closure has ignored the error.
+            let checked = run.with(|connection| {
+                connection.executor.finish_closure()?;
+                let writes = run.take_writes().map(|writes| Recorded { body: caller.guard(writes.body), ..writes });
+                writes.as_ref().map(|writes| forwarder.check(writes.scope, &writes.body)).transpose()?;
+                Ok(writes)
+            });
+            checked.map_or_else(Ran::failed, |writes| Ran { result: Ok(returned), writes, is_isolated: false })
+        } else {
+            Ran { result: Ok(returned), writes: None, is_isolated: false }
+        };
+        ran.is_isolated = ran.writes.is_some() && run.is_isolated.get();
+        let is_reusable = run.with(|connection| {
+            if connection.is_spent || connection.executor.has_deferred_effects() {
+                return Ok(false);
+            }
+            if ran.writes.is_none() {
+                connection.executor.engine_execute("ROLLBACK TO job", ())?;
+            }
+            connection.executor.engine_execute("RELEASE job", ())?;
+            Ok(true)
+        });
+        (ran, is_reusable.unwrap_or(false))
+    }
+}
+
+impl Ran {
+    pub(super) fn failed(error: Error) -> Ran {
+        Ran { result: Err(error), writes: None, is_isolated: false }
+    }
+}

@@ -1,0 +1,154 @@
+//! The handle through which a closure uses its transaction.
+
+use rusqlite::{OptionalExtension, Row, params_from_iter};
+
+use super::prepared::Prepared;
+use super::rows::required;
+use super::run::{Access, Run, affected};
+use super::savepoint::Savepoint;
+use crate::entry::{Error, Parameters};
+use crate::state::reserve_row;
+
+/// A closure's handle on its transaction: see [`Database::try_transaction`](crate::Database::try_transaction).
+///
+/// ```
+/// # mod microcluster { pub use microcluster_db as db; }
+/// use microcluster::db::{Database, Error};
+///
+/// async fn add_order(database: &Database, item: String) -> Result<i64, Error> {
+///     database.try_transaction(move |tx| {
+///         tx.execute("UPDATE stock SET count = count - 1 WHERE item = ?1", [&item])?;
+///         tx.query_row("INSERT INTO orders (item) VALUES (?1) RETURNING id", [&item], |row| row.get(0))
+///     })
+///     .await
+/// }
+/// ```
+///
+/// The transaction reads its own writes. They take effect on all members when the closure returns `Ok`.
+///
+/// # Errors
+/// After [`Error::Sql`], [`Error::Constraint`], [`Error::Refused`] or [`Error::Forbidden`], the statement has changed
+/// nothing and the closure may continue. Any other error means that this run is over. Return it; whatever the closure
+/// returns instead is ignored.
+pub struct Transaction<'a> {
+    pub(super) run: &'a Run,
+}
+
+impl<'a> Transaction<'a> {
+    pub(super) fn new(run: &'a Run) -> Transaction<'a> {
+        Transaction { run }
+    }
+}
+
+impl Transaction<'_> {
+    /// Runs one statement, and returns how many rows it inserted, updated or deleted. `SAVEPOINT`, `RELEASE` and
+    /// `ROLLBACK TO` work as in SQLite.
+    ///
+    /// # Errors
+    /// See [`Transaction`].
+    pub fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
+        Ok(affected(&self.run.execute(sql, parameters.into_values(sql)?)?))
+    }
+
+    /// Runs a script of statements without parameters. If one fails, the earlier ones stay in the transaction.
+    ///
+    /// # Errors
+    /// See [`Transaction`].
+    pub fn execute_batch(&self, sql: &str) -> Result<(), Error> {
+        self.run.execute_batch(sql)
+    }
+
+    /// Maps the first row of a query, or of a write with `RETURNING`.
+    ///
+    /// # Errors
+    /// See [`Transaction`]. Without a row: [`Error::Sql`] with "Query returned no rows", which
+    /// [`optional`](crate::OptionalExtension::optional) turns into `None`.
+    pub fn query_row<T>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+        map: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<T, Error> {
+        required(self.query_optional(sql, parameters, map)?)
+    }
+
+    /// Like [`Transaction::query_row`], but returns `None` if there is no row.
+    ///
+    /// # Errors
+    /// See [`Transaction`].
+    pub fn query_optional<T>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+        map: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<Option<T>, Error> {
+        let values = parameters.into_values(sql)?;
+        if self.run.access != Access::ReadOnly {
+            return self.run.copy_rows(sql, values, 1)?.map_first(map);
+        }
+        let map = |row: &Row<'_>| reserve_row(row).and_then(|()| map(row));
+        self.read_in_place(sql, |statement| statement.query_row(params_from_iter(values), map).optional())
+    }
+
+    /// Maps all rows of a query, or of a write with `RETURNING`.
+    ///
+    /// # Errors
+    /// See [`Transaction`].
+    #[doc(alias = "query_map")]
+    pub fn query<T>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+        mut map: impl FnMut(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<Vec<T>, Error> {
+        let values = parameters.into_values(sql)?;
+        if self.run.access != Access::ReadOnly {
+            return self.run.copy_rows(sql, values, usize::MAX)?.map(map);
+        }
+        let map = |row: &Row<'_>| reserve_row(row).and_then(|()| map(row));
+        self.read_in_place(sql, |statement| statement.query_map(params_from_iter(values), map)?.collect())
+    }
+
+    /// Compiles a statement for repeated use.
+    ///
+    /// # Errors
+    /// See [`Transaction`].
+    pub fn prepare(&self, sql: &str) -> Result<Prepared<'_>, Error> {
+        self.run.analyze(sql)?;
+        Ok(Prepared::new(self, sql))
+    }
+
+    /// The same as [`Transaction::prepare`]: all statements are cached.
+    ///
+    /// # Errors
+    /// See [`Transaction`].
+    pub fn prepare_cached(&self, sql: &str) -> Result<Prepared<'_>, Error> {
+        self.prepare(sql)
+    }
+
+    /// Starts a savepoint, which is rolled back unless it is committed.
+    ///
+    /// # Errors
+    /// See [`Transaction`].
+    pub fn savepoint(&self) -> Result<Savepoint<'_>, Error> {
+        Savepoint::new(self)
+    }
+
+    /// The rowid of the row that this transaction inserted last, or 0.
+    pub fn last_insert_rowid(&self) -> i64 {
+        self.run.last_insert_rowid.get()
+    }
+
+    /// Without the write lock, rows need no copy.
+    fn read_in_place<T>(
+        &self,
+        sql: &str,
+        query: impl FnOnce(&mut rusqlite::Statement<'_>) -> rusqlite::Result<T>,
+    ) -> Result<T, Error> {
+        let analysis = self.run.analyze(sql)?;
+        if !analysis.is_reading {
+            self.run.require_lock()?;
+        }
+        self.run.read(sql, &analysis, query)
+    }
+}

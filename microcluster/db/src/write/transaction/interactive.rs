@@ -1,0 +1,319 @@
+//! Transactions that the caller drives statement by statement, from `begin()`.
+//!
+//! The caller sends commands to the transaction's group. Each runs on a blocking thread, and no thread waits for the
+//! next one.
+
+mod session;
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rusqlite::Row;
+use tokio::sync::{mpsc, oneshot};
+
+use super::Transactions;
+use super::prepared::{as_results, expect_one_row};
+use super::queue::{Queued, Work};
+use super::rows::{Rows, required};
+use super::run::{self, Run, affected, lock_lost};
+use crate::entry::{Error, Parameters};
+use crate::state::operation::{CancelOnDrop, Operation, Stopped};
+use crate::support::tasks;
+use crate::write::Caller;
+
+/// An open transaction that holds the cluster's write lock, from [`Database::begin`](crate::Database::begin).
+/// Dropping it stops its running statement and rolls it back.
+///
+/// ```
+/// # mod microcluster { pub use microcluster_db as db; }
+/// use microcluster::db::{Database, Error, params};
+///
+/// async fn transfer(database: &Database, from: i64, to: i64, amount: i64) -> Result<bool, Error> {
+///     let tx = database.begin().await?;
+///     let balance: i64 = tx.query_row("SELECT balance FROM account WHERE id = ?1", [from], |row| row.get(0)).await?;
+///     if balance < amount {
+///         return Ok(false);
+///     }
+///     let add = "UPDATE account SET balance = balance + ?2 WHERE id = ?1";
+///     tx.execute(add, params![from, -amount]).await?;
+///     tx.execute(add, params![to, amount]).await?;
+///     tx.commit().await?;
+///     Ok(true)
+/// }
+/// ```
+///
+/// # Errors
+/// After [`Error::Sql`], [`Error::Constraint`] or [`Error::Refused`], the statement has changed nothing and the
+/// transaction may continue. After [`Error::RolledBack`], [`Error::TooLong`], [`Error::Cancelled`], [`Error::NoRoom`]
+/// or [`Error::Busy`], and once its writes exceed 16 MiB, the transaction is over, and all further calls fail the same
+/// way.
+#[must_use = "a transaction is rolled back when it is dropped"]
+pub struct AsyncTransaction {
+    commands: mpsc::UnboundedSender<Command>,
+    operation: Arc<Operation>,
+    queued: Queued,
+    last_insert_rowid: AtomicI64,
+    /// Set once a call was dropped before its result, so that its statement may still be running.
+    unfinished: Mutex<Option<CancelOnDrop>>,
+}
+
+/// A nested transaction, from [`AsyncTransaction::savepoint`]. Dropping it rolls back the statements since it started.
+#[must_use = "a savepoint is rolled back when it is dropped"]
+pub struct AsyncSavepoint<'a> {
+    transaction: &'a AsyncTransaction,
+    id: u64,
+}
+
+/// A compiled statement, from [`AsyncTransaction::prepare`]. Its methods are those of [`Prepared`](super::Prepared).
+pub struct AsyncPrepared<'a> {
+    transaction: &'a AsyncTransaction,
+    sql: String,
+}
+
+/// The group's end of a transaction.
+pub(super) struct Commands {
+    /// Unbounded, because a caller waits for each result before it sends the next command.
+    receiver: mpsc::UnboundedReceiver<Command>,
+    started: oneshot::Sender<Arc<Operation>>,
+}
+
+enum Command {
+    Run(Box<dyn FnOnce(&Run) + Send>),
+    Commit,
+}
+
+impl AsyncTransaction {
+    pub(super) async fn begin(transactions: &Arc<Transactions>, caller: &Caller) -> Result<AsyncTransaction, Error> {
+        let ((commands, receiver), (started, has_started)) = (mpsc::unbounded_channel(), oneshot::channel());
+        let mut queued = transactions.enqueue(caller, Work::Interactive(Some(Commands { receiver, started })))?;
+        tokio::select! {
+            biased;
+            Ok(operation) = has_started => {
+                let (last_insert_rowid, unfinished) = Default::default();
+                Ok(AsyncTransaction { commands, operation, queued, last_insert_rowid, unfinished })
+            }
+            outcome = queued.outcome() => Err(outcome.err().unwrap_or_else(lock_lost)),
+        }
+    }
+
+    /// Commits the transaction. If it only read, this confirms that it saw the latest state.
+    ///
+    /// # Errors
+    /// See [`AsyncTransaction`]; [`Error::Constraint`] for a deferred foreign key. Only [`Error::OutcomeUnknown`]
+    /// leaves it open whether the transaction was committed.
+    pub async fn commit(mut self) -> Result<(), Error> {
+        self.unfinished.get_mut().iter_mut().for_each(CancelOnDrop::disarm);
+        // If the transaction is already over, the outcome says why.
+        drop(self.commands.send(Command::Commit));
+        if self.queued.outcome().await?.is_ok { Ok(()) } else { Err(lock_lost()) }
+    }
+
+    /// Rolls the transaction back, like dropping it, and waits until that is done.
+    ///
+    /// # Errors
+    /// None at present: a transaction that is already over has been rolled back too.
+    pub async fn rollback(self) -> Result<(), Error> {
+        let AsyncTransaction { commands, mut queued, unfinished, .. } = self;
+        drop((unfinished, commands));
+        drop(queued.outcome().await);
+        Ok(())
+    }
+
+    /// See [`Transaction::execute`](super::Transaction::execute).
+    pub async fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
+        let (values, sql) = (parameters.into_values(sql)?, sql.to_owned());
+        self.call(move |run| Ok(affected(&run.execute(&sql, values)?))).await
+    }
+
+    /// See [`Transaction::execute_batch`](super::Transaction::execute_batch).
+    pub async fn execute_batch(&self, sql: &str) -> Result<(), Error> {
+        let sql = sql.to_owned();
+        self.call(move |run| run.execute_batch(&sql)).await
+    }
+
+    /// See [`Transaction::query_row`](super::Transaction::query_row).
+    pub async fn query_row<T>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+        map: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<T, Error> {
+        required(self.query_optional(sql, parameters, map).await?)
+    }
+
+    /// See [`Transaction::query_optional`](super::Transaction::query_optional).
+    pub async fn query_optional<T>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+        map: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<Option<T>, Error> {
+        self.rows(sql, parameters, 1).await?.map_first(map)
+    }
+
+    /// See [`Transaction::query`](super::Transaction::query).
+    pub async fn query<T>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+        map: impl FnMut(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<Vec<T>, Error> {
+        self.rows(sql, parameters, usize::MAX).await?.map(map)
+    }
+
+    /// Compiles a statement for repeated use.
+    pub async fn prepare(&self, sql: &str) -> Result<AsyncPrepared<'_>, Error> {
+        let sql = sql.to_owned();
+        let sql = self.call(move |run| run.analyze(&sql).map(|_| sql)).await?;
+        Ok(AsyncPrepared { transaction: self, sql })
+    }
+
+    /// Starts a savepoint, which is rolled back unless it is committed.
+    pub async fn savepoint(&self) -> Result<AsyncSavepoint<'_>, Error> {
+        Ok(AsyncSavepoint { transaction: self, id: self.call(|run| run.start_savepoint(None)).await? })
+    }
+
+    /// The rowid of the row that this transaction inserted last, or 0.
+    pub fn last_insert_rowid(&self) -> i64 {
+        self.last_insert_rowid.load(Ordering::Relaxed)
+    }
+
+    async fn rows(&self, sql: &str, parameters: impl Parameters, rows_max: usize) -> Result<Rows, Error> {
+        let (values, sql) = (parameters.into_values(sql)?, sql.to_owned());
+        self.call(move |run| run.copy_rows(&sql, values, rows_max)).await
+    }
+
+    /// Runs `work` inside the transaction, on a blocking thread.
+    async fn call<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Run) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (sender, result) = oneshot::channel();
+        // If the transaction is over, the command is dropped with its sender.
+        drop(
+            self.commands
+                .send(Command::Run(Box::new(|run| drop(sender.send((work(run), run.last_insert_rowid.get())))))),
+        );
+        let waiting = Waiting(self);
+        let result = result.await;
+        std::mem::forget(waiting);
+        let Ok((result, rowid)) = result else {
+            return Err(run::error(&self.operation, self.operation.stopped().unwrap_or(Stopped::LockLost)));
+        };
+        self.last_insert_rowid.store(rowid, Ordering::Relaxed);
+        result
+    }
+}
+
+/// Marks the transaction as unfinished if a call is dropped.
+struct Waiting<'a>(&'a AsyncTransaction);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.unfinished.lock().get_or_insert_with(|| CancelOnDrop::new(&self.0.operation));
+    }
+}
+
+impl Commands {
+    /// Runs the commands until the transaction ends, and returns whether it is to be committed. `None` after a panic.
+    pub async fn serve(self, mut run: Run, idle: Duration) -> Option<(Run, bool)> {
+        let Commands { mut receiver, started } = self;
+        if started.send(Arc::clone(&run.operation)).is_err() {
+            return Some((run, false));
+        }
+        while run.operation.stopped().is_none() {
+            match tokio::time::timeout(idle, receiver.recv()).await {
+                Ok(Some(Command::Run(work))) => {
+                    let ran = tasks::caught(move || {
+                        work(&run);
+                        run
+                    });
+                    run = ran.await.ok()?;
+                }
+                Ok(Some(Command::Commit)) => return Some((run, true)),
+                Ok(None) => break,
+                Err(_) => run.operation.stop(Stopped::Idle(idle)),
+            }
+        }
+        Some((run, false))
+    }
+}
+
+impl AsyncSavepoint<'_> {
+    /// Keeps the statements as part of the enclosing transaction.
+    #[doc(alias = "release")]
+    pub async fn commit(self) -> Result<(), Error> {
+        let id = self.id;
+        self.call(move |run| run.end_savepoint(id, true)).await
+    }
+
+    /// Undoes the statements.
+    pub async fn rollback(self) -> Result<(), Error> {
+        let id = self.id;
+        self.call(move |run| run.end_savepoint(id, false)).await
+    }
+}
+
+impl Deref for AsyncSavepoint<'_> {
+    type Target = AsyncTransaction;
+
+    fn deref(&self) -> &AsyncTransaction {
+        self.transaction
+    }
+}
+
+impl Drop for AsyncSavepoint<'_> {
+    fn drop(&mut self) {
+        let id = self.id;
+        // Commands run in order, so this comes before the next statement or the commit.
+        drop(self.transaction.commands.send(Command::Run(Box::new(move |run| run.abandon_savepoint(id)))));
+    }
+}
+
+impl AsyncPrepared<'_> {
+    /// See [`Transaction::execute`](super::Transaction::execute).
+    pub async fn execute(&mut self, parameters: impl Parameters) -> Result<u64, Error> {
+        self.transaction.execute(&self.sql, parameters).await
+    }
+
+    /// See [`Prepared::insert`](super::Prepared::insert).
+    pub async fn insert(&mut self, parameters: impl Parameters) -> Result<i64, Error> {
+        expect_one_row(self.execute(parameters).await?)?;
+        Ok(self.transaction.last_insert_rowid())
+    }
+
+    /// Whether the query returns a row.
+    pub async fn exists(&mut self, parameters: impl Parameters) -> Result<bool, Error> {
+        Ok(self.query_optional(parameters, |_| Ok(())).await?.is_some())
+    }
+
+    /// See [`Transaction::query_row`](super::Transaction::query_row).
+    pub async fn query_row<T>(
+        &mut self,
+        parameters: impl Parameters,
+        map: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<T, Error> {
+        self.transaction.query_row(&self.sql, parameters, map).await
+    }
+
+    /// See [`Transaction::query_optional`](super::Transaction::query_optional).
+    pub async fn query_optional<T>(
+        &mut self,
+        parameters: impl Parameters,
+        map: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<Option<T>, Error> {
+        self.transaction.query_optional(&self.sql, parameters, map).await
+    }
+
+    /// See [`Prepared::query_map`](super::Prepared::query_map).
+    pub async fn query_map<T>(
+        &mut self,
+        parameters: impl Parameters,
+        map: impl FnMut(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<std::vec::IntoIter<Result<T, Error>>, Error> {
+        Ok(as_results(self.transaction.query(&self.sql, parameters, map).await?))
+    }
+}

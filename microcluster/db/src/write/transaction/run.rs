@@ -1,0 +1,246 @@
+//! One run of a transaction: executes its statements on the local replica, and records those that write.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+use super::connection::{Connection, Session, note_corruption};
+use super::rows::Rows;
+use super::savepoint::Mark;
+use crate::entry::{Body, Error, Permissions, QueryResult, REQUEST_BYTES_MAX, Scope, Statement, Value};
+use crate::sql::{Script, TransactionControl, Verb, tokens};
+use crate::state::determinism::Hazard;
+use crate::state::operation::{Operation, Stopped, allocated_bytes};
+use crate::state::{Analysis, Queried, Shared, run_query};
+use crate::write::forwarder::Recorded;
+
+/// The size limit of the rows of one query under the write lock.
+const ROWS_BYTES_MAX: usize = 1 << 30;
+
+/// What a run may do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    /// It stops at its first write.
+    ReadOnly,
+    /// The member holds the write lock.
+    Locked,
+}
+
+pub(super) struct Run {
+    session: Arc<Session>,
+    shared: Arc<Shared>,
+    pub operation: Arc<Operation>,
+    pub access: Access,
+    scope: Scope,
+    time_ms: i64,
+    seed: u64,
+    /// The successful writing statements, each with whether it is a directive.
+    pub writes: RefCell<Vec<(Statement, bool)>>,
+    pub writes_bytes: Cell<usize>,
+    pub savepoints: RefCell<Vec<Mark>>,
+    /// Counts the savepoints, so that each has its own id.
+    pub savepoints_made: Cell<u64>,
+    pub last_insert_rowid: Cell<i64>,
+    /// Whether one of the writes calls `last_insert_rowid()` or `changes()`.
+    asks_for_connection_state: Cell<bool>,
+    pub is_isolated: Cell<bool>,
+}
+
+impl Run {
+    pub fn start(
+        session: &Arc<Session>,
+        shared: &Arc<Shared>,
+        operation: &Arc<Operation>,
+        scope: Scope,
+        permissions: Option<Arc<Permissions>>,
+        access: Access,
+    ) -> Result<Run, Error> {
+        let run = Run {
+            session: Arc::clone(session),
+            shared: Arc::clone(shared),
+            operation: Arc::clone(operation),
+            access,
+            scope,
+            time_ms: shared.clock.now_ms(),
+            seed: rand::random(),
+            writes: RefCell::default(),
+            writes_bytes: Cell::default(),
+            savepoints: RefCell::default(),
+            savepoints_made: Cell::default(),
+            last_insert_rowid: Cell::default(),
+            asks_for_connection_state: Cell::default(),
+            is_isolated: Cell::default(),
+        };
+        run.with(|connection| Ok(connection.begin_closure(run.time_ms, run.seed, scope, permissions)?))?;
+        Ok(run)
+    }
+
+    /// Takes the recorded writes. `None` if there are none.
+    pub fn take_writes(&self) -> Option<Recorded> {
+        let statements: Vec<Statement> = self.writes.take().into_iter().map(|(statement, _)| statement).collect();
+        let body = match self.asks_for_connection_state.get() {
+            _ if statements.is_empty() => return None,
+            true => Body::Settled(statements),
+            false => Body::Statements(statements),
+        };
+        Some(Recorded { scope: self.scope, time_ms: self.time_ms, seed: self.seed, body })
+    }
+
+    /// Runs and records a statement. A failed statement changes nothing.
+    pub fn execute(&self, sql: &str, parameters: Vec<Value>) -> Result<QueryResult, Error> {
+        if let Some(control) = TransactionControl::parse(sql).filter(TransactionControl::is_nested) {
+            return self.control(control).map(|()| QueryResult::Changed { rows_affected: 0 });
+        }
+        if parameters.is_empty() && Verb::of(sql) == Verb::None {
+            return self.check().map(|()| QueryResult::Changed { rows_affected: 0 });
+        }
+        let analysis = self.analyze(sql)?;
+        self.write(sql, parameters, &analysis)
+    }
+
+    /// Runs a script whose statements have no parameters.
+    pub fn execute_batch(&self, script: &str) -> Result<(), Error> {
+        let mut script = Script::new(script);
+        loop {
+            // SQLite's parser would call the authorizer, which rejects savepoints.
+            let statement = match is_about_savepoint(script.rest()) {
+                true => Some(script.next_text().to_owned()),
+                false => self.with(|connection| connection.executor.next_statement(&mut script))?,
+            };
+            let Some(statement) = statement else { return Ok(()) };
+            self.execute(&statement, Vec::new())?;
+        }
+    }
+
+    /// Copies at most `rows_max` rows of a query, or all rows of a write with `RETURNING`.
+    pub fn copy_rows(&self, sql: &str, parameters: Vec<Value>, rows_max: usize) -> Result<Rows, Error> {
+        let analysis = self.analyze(sql)?;
+        if !analysis.is_reading {
+            return Ok(match self.write(sql, parameters, &analysis)? {
+                QueryResult::Rows { columns, rows } => Rows { columns, rows },
+                QueryResult::Changed { .. } => Rows::default(),
+            });
+        }
+        match self.read(sql, &analysis, |statement| run_query(statement, &parameters, ROWS_BYTES_MAX, rows_max))? {
+            Queried::Rows { columns, rows } => Ok(Rows { columns, rows }),
+            Queried::None => Ok(Rows::default()),
+            Queried::TooLarge { size } => Err(Error::TooLarge { what: "the result", size, limit: ROWS_BYTES_MAX }),
+        }
+    }
+
+    /// Compiles a statement.
+    pub fn analyze(&self, sql: &str) -> Result<Arc<Analysis>, Error> {
+        self.operation.note_statement(sql);
+        self.with(|connection| connection.analyze(sql))
+    }
+
+    /// Runs a statement that only reads.
+    pub fn read<T>(
+        &self,
+        sql: &str,
+        analysis: &Analysis,
+        query: impl FnOnce(&mut rusqlite::Statement<'_>) -> rusqlite::Result<T>,
+    ) -> Result<T, Error> {
+        if analysis.asks_for_connection_state {
+            // Setting `last_insert_rowid()` and `changes()` to their values at apply takes a write.
+            self.require_lock()?;
+            self.with(|connection| connection.executor.settle_connection_state())?;
+        }
+        self.with(|connection| connection.executor.read_in_closure(sql, analysis, query))
+    }
+
+    /// Runs and records a statement that does not only read.
+    pub fn write(&self, sql: &str, parameters: Vec<Value>, analysis: &Analysis) -> Result<QueryResult, Error> {
+        self.require_lock()?;
+        let (statement, index) = (Statement { sql: sql.to_owned(), parameters }, self.writes.borrow().len() as u64);
+        let bytes = self.writes_bytes.get() + statement.size();
+        if bytes > REQUEST_BYTES_MAX {
+            self.operation.stop(Stopped::TooLarge(bytes));
+        }
+        let result = self.with(|connection| {
+            let result = connection.executor.run_in_closure(index, &statement, analysis, |hazard| match hazard {
+                Hazard::ConnectionState => {
+                    self.is_isolated.set(true);
+                    Ok(())
+                }
+                Hazard::Random(message) => Err(Error::Refused { message }),
+                Hazard::Unknown(message) => Err(Error::Sql { message }),
+            })?;
+            self.last_insert_rowid.set(connection.executor.last_insert_rowid());
+            Ok(result)
+        })?;
+        self.asks_for_connection_state.set(self.asks_for_connection_state.get() | analysis.asks_for_connection_state);
+        self.writes_bytes.set(bytes);
+        self.operation.keep(statement.size());
+        self.writes.borrow_mut().push((statement, analysis.is_directive));
+        Ok(result)
+    }
+
+    /// Stops a run without the write lock, so that it is repeated with it.
+    pub fn require_lock(&self) -> Result<(), Error> {
+        if self.access == Access::ReadOnly {
+            self.operation.stop(Stopped::NeedsLock);
+        }
+        self.check()
+    }
+
+    /// Works on the connection, inside the transaction and under its deadline.
+    pub fn with<T>(&self, work: impl FnOnce(&mut Connection) -> Result<T, Error>) -> Result<T, Error> {
+        self.operation.check();
+        self.check()?;
+        let Some(mut slot) = self.session.0.try_lock() else {
+            // Otherwise another thread is rolling the transaction back, and has stopped the operation.
+            self.check()?;
+            let message = "a transaction cannot be used inside the function that maps its rows".to_owned();
+            return Err(Error::Refused { message });
+        };
+        let Some(connection) = slot.as_mut() else {
+            self.operation.stop(Stopped::LockLost);
+            return Err(error(&self.operation, Stopped::LockLost));
+        };
+        // After `RAISE(ROLLBACK)`, further writes would be outside any transaction, and stay.
+        if !connection.executor.is_in_transaction() {
+            return Err(Error::Sql { message: "the transaction was rolled back by a statement in it".to_owned() });
+        }
+        let allocated = allocated_bytes();
+        let result = self.operation.run(|| work(connection));
+        connection.is_spent |= result.is_err();
+        connection.executor.limit_cache(allocated);
+        result.map_err(|reason| error(&self.operation, reason))?.map_err(|error| note_corruption(&self.shared, error))
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        self.operation.stopped().map_or(Ok(()), |reason| Err(error(&self.operation, reason)))
+    }
+}
+
+/// Whether the first statement of a script is about a savepoint, or is `ROLLBACK`.
+fn is_about_savepoint(script: &str) -> bool {
+    let first = tokens(script).map(|(_, token)| token).find(|token| *token != ";");
+    first.is_some_and(|first| ["SAVEPOINT", "RELEASE", "ROLLBACK"].iter().any(|word| word.eq_ignore_ascii_case(first)))
+}
+
+/// How many rows a statement has inserted, updated, deleted or returned.
+pub(super) fn affected(result: &QueryResult) -> u64 {
+    match result {
+        QueryResult::Changed { rows_affected } => *rows_affected,
+        QueryResult::Rows { rows, .. } => rows.len() as u64,
+    }
+}
+
+/// The error of a transaction that was stopped for `reason`.
+pub(super) fn error(operation: &Operation, reason: Stopped) -> Error {
+    match reason {
+        Stopped::LockLost => lock_lost(),
+        Stopped::Idle(timeout) => Error::RolledBack {
+            reason: format!(
+                "it was idle for {timeout:?} while it held the write lock; do slow work, and writes through other \
+                 handles, before or after the transaction"
+            ),
+        },
+        reason => operation.error("the transaction", reason),
+    }
+}
+
+pub(super) fn lock_lost() -> Error {
+    Error::RolledBack { reason: "this member lost the write lock, for example in a failover; run it again".to_owned() }
+}

@@ -1,0 +1,187 @@
+//! A member's task for its transactions: gets the write lock, runs a group, commits it, and reports the outcomes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Transactions;
+use super::group::{Finished, Group, Ran};
+use super::queue::Job;
+use crate::entry::{Error, Failure, Outcome, Scope};
+use crate::state::DiskSpace;
+use crate::state::operation::Stopped;
+use crate::write::disk_reserve::may_use_reserve;
+use crate::write::forwarder::{BUSY, Lock};
+
+/// How long a member may hold the lock while it applies the log. After that it catches up without the lock.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
+/// How many renewals fit into the time of a lease.
+const RENEWALS_PER_LEASE: u32 = 5;
+/// How long to wait before the next attempt if the leader's queue was full, or no leader has granted the lock.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+impl Transactions {
+    pub(super) async fn take_turns(self: &Arc<Self>) {
+        let timeout = self.forwarder.timeout();
+        let mut served_at = Instant::now();
+        loop {
+            let (oldest, latest_deadline) = self.queue.wait().await;
+            match self.take_turn(oldest.max(served_at) + timeout, latest_deadline - Instant::now()).await {
+                Ok(()) => served_at = Instant::now(),
+                // Each job gives up at its own deadline.
+                Err(Error::Busy { .. }) => {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                    served_at = Instant::now();
+                }
+                Err(error) => {
+                    let is_final = !matches!(error, Error::NoQuorum { .. });
+                    let has_waited = |job: &Job| is_final || job.queued_at.max(served_at).elapsed() >= timeout;
+                    self.queue.fail(has_waited, || copy(&error));
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+    }
+
+    /// Fails only if the member did not get the lock.
+    async fn take_turn(self: &Arc<Self>, deadline: Instant, queue_timeout: Duration) -> Result<(), Error> {
+        // Until then, the leader's log index may mean another entry here.
+        self.forwarder.compared().await?;
+        let lock = self.forwarder.lock(deadline, queue_timeout).await?;
+        let group = Group::new(self);
+        let is_behind = tokio::select! {
+            biased;
+            is_behind = self.use_lock(&lock, &group) => is_behind,
+            never = self.keep_lease(&lock, &group) => never,
+        };
+        if is_behind {
+            self.has_applied(lock.grant.index, self.forwarder.timeout()).await;
+        }
+        Ok(())
+    }
+
+    /// Returns whether this member was too far behind to use the lock.
+    async fn use_lock(&self, lock: &Lock, group: &Arc<Group>) -> bool {
+        let patience = self.forwarder.extend(CATCH_UP_TIMEOUT);
+        if !self.forwarder.is_compared() || !self.has_applied(lock.grant.index, patience).await {
+            self.forwarder.release(lock).await;
+            return true;
+        }
+        let started = Instant::now();
+        let (mut finished, interrupted) = group.run().await;
+        self.queue.repeat(interrupted.into_iter().collect());
+        // A rollback of `begin()` waits for nothing.
+        let is_rollback =
+            |last: &mut Finished| last.job.is_interactive() && last.ran.writes.is_none() && !last.ran.is_ok();
+        if let Some(rolled_back) = finished.pop_if(is_rollback) {
+            rolled_back.deliver();
+        }
+        if finished.is_empty() {
+            self.forwarder.release(lock).await;
+        } else {
+            self.commit(lock, finished, started.elapsed()).await;
+        }
+        false
+    }
+
+    /// Renews the lease until the future is dropped, and stops the group if the lease is lost.
+    async fn keep_lease(&self, lock: &Lock, group: &Group) -> bool {
+        loop {
+            tokio::time::sleep(self.forwarder.lease_time() / RENEWALS_PER_LEASE).await;
+            if !self.forwarder.renew(lock).await {
+                group.close(Stopped::LockLost);
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    async fn commit(&self, lock: &Lock, mut finished: Vec<Finished>, ran_for: Duration) {
+        let is_isolated = finished.iter().any(|finished| finished.ran.is_isolated);
+        let needs_space = |finished: &Finished| {
+            let writes = finished.ran.writes.as_ref();
+            writes.map(|writes| (writes.scope, may_use_reserve(writes.scope, &writes.body, DiskSpace::Reserve)))
+        };
+        let kinds: Vec<Option<(Scope, bool)>> = finished.iter().map(needs_space).collect();
+        let writes = finished.iter_mut().filter_map(|finished| finished.ran.writes.take()).collect();
+        let mut in_flight = InFlight { jobs: finished, since: Instant::now() };
+        let committed = self.forwarder.commit(lock, writes, is_isolated, ran_for * 2).await;
+        let finished = std::mem::take(&mut in_flight.jobs).into_iter().zip(kinds.iter().copied());
+        let mut repeated = Vec::new();
+        match committed {
+            Ok(outcomes) => {
+                let (mut outcomes, mut is_valid) = (outcomes.into_iter(), true);
+                // The first outcome shows whether the entry directly follows the state that the group ran on.
+                is_valid &= outcomes.as_slice().first() != Some(&Outcome::Failed(Failure::Conflict));
+                for (finished, kind) in finished {
+                    match kind.and_then(|_| outcomes.next()) {
+                        None if is_valid && kind.is_none() => finished.deliver(),
+                        Some(outcome) if outcome.is_applied() => finished.deliver(),
+                        Some(Outcome::Failed(failure)) if failure != Failure::Conflict => {
+                            is_valid = false;
+                            let error = finished.job.caller.explain(failure.into());
+                            finished.job.finish(Err(error));
+                        }
+                        _ => {
+                            is_valid = false;
+                            repeated.push(finished.job);
+                        }
+                    }
+                }
+            }
+            Err(error) => {
+                // A leader with a full disk may still accept deletions, and always accepts the cluster's own writes.
+                let only_deletes = kinds.iter().flatten().all(|(_, may_use_reserve)| *may_use_reserve);
+                for (Finished { job, .. }, kind) in finished {
+                    let is_affected = match (&error, kind) {
+                        (Error::Conflict { .. }, _) => false,
+                        (Error::NoRoom { .. }, kind) => kind.is_some_and(|(scope, may_use_reserve)| {
+                            scope == Scope::User && (only_deletes || !may_use_reserve)
+                        }),
+                        (Error::OutcomeUnknown { .. }, kind) => kind.is_some(),
+                        _ => true,
+                    };
+                    if is_affected { job.finish(Err(copy(&error))) } else { repeated.push(job) }
+                }
+            }
+        }
+        self.queue.repeat(repeated);
+    }
+}
+
+/// Jobs whose writes have been sent. If the database closes before the response, their outcome is unknown.
+struct InFlight {
+    jobs: Vec<Finished>,
+    since: Instant,
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        let waited = self.since.elapsed();
+        self.jobs.drain(..).for_each(|finished| finished.job.finish(Err(Error::OutcomeUnknown { waited })));
+    }
+}
+
+impl Finished {
+    fn deliver(self) {
+        self.job.finish(self.ran.result);
+    }
+}
+
+impl Ran {
+    fn is_ok(&self) -> bool {
+        self.result.as_ref().is_ok_and(|returned| returned.is_ok)
+    }
+}
+
+/// An error of a call to the leader, for each of the jobs that it affects.
+fn copy(error: &Error) -> Error {
+    match error {
+        Error::OutcomeUnknown { waited } => Error::OutcomeUnknown { waited: *waited },
+        Error::NoQuorum { detail } => Error::NoQuorum { detail: detail.clone() },
+        Error::NoRoom { message } => Error::NoRoom { message: message.clone() },
+        Error::Busy { .. } => BUSY,
+        Error::ShuttingDown => Error::ShuttingDown,
+        other => Error::Fatal(other.to_string()),
+    }
+}
