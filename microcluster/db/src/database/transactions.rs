@@ -95,8 +95,8 @@ impl Database {
     /// groups.
     ///
     /// # Errors
-    /// [`Error::NoQuorum`]; [`Error::Busy`] after the [queue timeout](crate::WriteTimeouts::queue); [`Error::Forbidden`]
-    /// for a caller (`Caller::database`) who may only read.
+    /// [`Error::NoQuorum`]; [`Error::Busy`] after the [queue timeout](crate::WriteTimeouts::queue);
+    /// [`Error::Forbidden`] for a caller (`Caller::database`) who may only read.
     pub async fn begin(&self) -> Result<AsyncTransaction, Error> {
         self.check_may_write()?;
         self.inner.transactions.begin(&self.caller).await

@@ -83,12 +83,12 @@ impl StateMachine {
         drop(self.retry_until.set(cancelled));
     }
 
-    /// Fires when a step has failed for good. Nothing is applied afterwards.
+    /// Fires when a step has failed permanently. Nothing is applied afterwards.
     pub fn failed(&self) -> CancellationToken {
         self.failed.clone()
     }
 
-    /// Reports that a step has failed for good.
+    /// Reports that a step has failed permanently.
     fn fail(&self, error: StorageIOError) -> StorageIOError {
         self.failed.cancel();
         error

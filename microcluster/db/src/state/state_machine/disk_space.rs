@@ -14,8 +14,8 @@ use crate::support::aligned_timers::due;
 const RESERVE_BYTES: u64 = 64 << 20;
 /// The member takes writes again from this many free bytes on.
 pub(crate) const ENOUGH_BYTES: u64 = 80 << 20;
-/// Temporary files, large writes and backups leave this much free above the reserve. The logs grow into it meanwhile, so
-/// one large request does not make the member reject all writes.
+/// Temporary files, large writes and backups leave this much free above the reserve. The logs grow into it meanwhile,
+/// so one large request does not make the member reject all writes.
 pub(crate) const HEADROOM_BYTES: u64 = 48 << 20;
 /// With less, the member takes no log entries at all: Raft would hang at the first one without space.
 const LAST_BYTES: u64 = 16 << 20;
