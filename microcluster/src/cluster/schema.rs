@@ -24,6 +24,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     HOSTS,
     PROBES,
     FRAMEWORKS,
+    FAIR_LOCK,
 ];
 
 /// `id` is the Raft node id. AUTOINCREMENT gives no id twice, because a member that lost its log must not vote again
@@ -315,6 +316,11 @@ CREATE TABLE core_cluster_rules (unused);
 DROP TABLE core_cluster_rules;
 ";
 
+/// [`Level::FAIR_LOCK`](crate::db::Level::FAIR_LOCK) changes no table.
+const FAIR_LOCK: &str = "
+-- The fair write lock, and reports of progress.
+";
+
 /// Why a call needs an upgrade first.
 pub(crate) const UPGRADING: &str =
     "this is available once all members have this version; `microctl cluster list` shows those that need the upgrade";
@@ -364,6 +370,11 @@ mod tests {
     #[test]
     fn the_level_of_frameworks_is_its_update() {
         assert_eq!(version_of(FRAMEWORKS), Level::FRAMEWORKS);
+    }
+
+    #[test]
+    fn the_level_of_the_fair_lock_is_its_update() {
+        assert_eq!(version_of(FAIR_LOCK), Level::FAIR_LOCK);
     }
 
     #[test]

@@ -59,6 +59,10 @@ impl Level {
     /// [`Rules::Frameworks`](crate::state::Rules::Frameworks).
     pub const FRAMEWORKS: u64 = 17;
 
+    /// From this value of [`Level::internal`] on, members know the calls of 0.1.8: they name the client for which they
+    /// want the write lock, and report their speed and progress.
+    pub const FAIR_LOCK: u64 = 18;
+
     /// The version of SQLite in the first release, and of all members and clusters that name no version.
     pub const FIRST_SQLITE: u64 = 3_054_001;
 
