@@ -27,9 +27,10 @@ pub(super) const CONTROL_BODY_MAX: usize = 64 << 10;
 pub(super) const CERTIFICATE_BODY_MAX: usize = 256 << 10;
 /// Enough for 16 MiB of SQL, because JSON writes a quote or a line end in two bytes.
 pub(super) const SQL_BODY_MAX: usize = 33 << 20;
-/// Most bytes that are read only to throw them away, and for how long.
+/// Most bytes that are read only to throw them away, for how long, and the longest pause between them.
 const DRAIN_BYTES_MAX: usize = 64 << 20;
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+const DRAIN_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Most bytes that are thrown away for an unknown client, and for a request that succeeded.
 const SHORT_BODY_BYTES: u64 = 64 << 10;
 
@@ -132,15 +133,16 @@ impl Unread {
 }
 
 async fn drain(body: &mut Body, bytes_max: usize) {
-    let mut left = bytes_max;
+    // Unknown clients send only short bodies, and get no more time by sending them slowly.
+    let (mut left, timeout) = (bytes_max, if is_short(body) { DRAIN_PAUSE_MAX } else { DRAIN_TIMEOUT });
     let read = async {
-        while let Some(Ok(frame)) = body.frame().await {
+        while let Ok(Some(Ok(frame))) = tokio::time::timeout(DRAIN_PAUSE_MAX, body.frame()).await {
             let Some(less) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { break };
             left = less;
         }
     };
     // After the timeout the answer is sent anyway.
-    let _ = tokio::time::timeout(DRAIN_TIMEOUT, read).await;
+    let _ = tokio::time::timeout(timeout, read).await;
 }
 
 /// Whether the client sends the body only after `100 Continue`.

@@ -32,6 +32,8 @@ pub(super) struct Metered {
     client: Option<ClientKey>,
     /// Whether the request may change something.
     is_mutating: bool,
+    /// Health checks and `status` count, but are never rejected.
+    is_reserved: bool,
     has_metered_body: bool,
 }
 
@@ -69,14 +71,18 @@ impl Metered {
         client: Option<ClientKey>,
         request: &mut Request,
     ) -> Result<Option<Metered>, Error> {
-        if route.reserved || !(route.bounded || context.user.is_some() || route.access == Access::Open) {
+        if !(route.bounded || context.user.is_some() || route.access == Access::Open) {
             return Ok(None);
         }
         let charge = context.state.budgets().memory.charge(Some(client.unwrap_or_else(|| client_key(context))));
         let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
         let headers: usize = request.headers().values().map(|value| size_of_val(value) + value.len()).sum();
         // An admin must be able to cancel statements and remove users even while they hold their whole share.
-        let bound = if route.bounded { Bound::Share } else { Bound::Budget };
+        let bound = match route.bounded {
+            _ if route.reserved => Bound::None,
+            true => Bound::Share,
+            false => Bound::Budget,
+        };
         let memory = RequestMemory::new(charge, bound, target + headers)?;
         let has_metered_body = !is_small(request.body());
         if has_metered_body {
@@ -84,7 +90,8 @@ impl Metered {
             let body = std::mem::take(request.body_mut());
             *request.body_mut() = Body::new(Incoming { body, memory: memory.clone(), scan, live: Arc::default() });
         }
-        Ok(Some(Metered { memory, client, is_mutating: !request.method().is_safe(), has_metered_body }))
+        let (is_mutating, is_reserved) = (!request.method().is_safe(), route.reserved);
+        Ok(Some(Metered { memory, client, is_mutating, is_reserved, has_metered_body }))
     }
 
     /// Counts the handler's response, or replaces it with an error if it does not fit.
@@ -121,7 +128,7 @@ impl Metered {
 
     fn hold_first(&self, data: Bytes, status: StatusCode) -> Result<Bytes, Error> {
         let bound = match self.is_mutating {
-            _ if data.len() <= ALWAYS_SENT_BYTES => Bound::None,
+            _ if self.is_reserved || data.len() <= ALWAYS_SENT_BYTES => Bound::None,
             true => Bound::Budget,
             false => Bound::Share,
         };

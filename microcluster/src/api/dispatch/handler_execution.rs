@@ -27,11 +27,7 @@ pub(super) async fn run(route: &Route, context: &RequestContext, request: &mut R
     let client = slot.client();
     let metered = match Metered::admit(route, context, client, request) {
         Ok(metered) => metered,
-        Err(e) => {
-            // Returns the body to the pipeline, which drains it.
-            drop(std::mem::take(request.body_mut()));
-            return e.into_response();
-        }
+        Err(e) => return e.into_response(),
     };
     if route.detached {
         // The cluster's own operations run to completion, with their hooks, also if they revoke their caller.

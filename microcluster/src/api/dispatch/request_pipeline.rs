@@ -90,7 +90,7 @@ impl PathRoutes {
             false => match admission_control::on_connection(context).await {
                 Ok(permit) => permit,
                 Err(e) => {
-                    drain_rejected(request, false).await;
+                    drain_rejected(request, context.user.is_some()).await;
                     return e.into_response();
                 }
             },
@@ -148,6 +148,8 @@ impl PathRoutes {
         };
         on_disconnect.into_iter().for_each(CancelOnDisconnect::disarm);
         if !revocation.is_revoked() {
+            // A request that was rejected before its handler still has its body.
+            drop(std::mem::take(request.body_mut()));
             unread.drain(response.status(), route.body_max).await;
         }
         if !is_endless(&response) {
