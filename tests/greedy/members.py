@@ -74,9 +74,9 @@ class Member:
         self.cgroup = Cgroup(name, stack)
         # The daemon has to be in its cgroup when it starts, because its default budget follows the limit.
         enter = ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(self.cgroup.path / "cgroup.procs")]
-        flags = ["--state-dir", str(self.state), "--hrana", "--apiserver", f"127.0.0.1:{self.kubernetes_port}", "-v"]
+        flags = ["--state-dir", str(self.state), "--apiserver", f"127.0.0.1:{self.kubernetes_port}", "-v"]
         with self.log.open("w") as log:
-            command = [*enter, str(binaries / "microclusterd"), *flags]
+            command = [*enter, str(binaries / "all-routes-daemon"), *flags]
             environment = os.environ | {"SQLITE_TMPDIR": str(self.disk)}
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
         stack.callback(self.process.wait)

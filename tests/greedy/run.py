@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Runs greedy clients on every route against three members with 512 MiB of memory and 256 MiB of disk each.
 
-Fails if a member exits, a modest client is not served, or the replicas differ at the end. Needs root.
+Fails if a member exits, a modest client is not served, a request gets no response, or the replicas differ at the end.
+Needs root.
 """
 
 import argparse
@@ -25,6 +26,7 @@ from members import MIB, TIMEOUT_SECONDS, Member
 GREEDY_USERS = 4
 # A greedy client keeps so many connections open, and then closes the oldest.
 KEPT_MAX = 12
+NO_RESPONSE = "no response"
 IN_NAMESPACE = "GREEDY_IN_MOUNT_NAMESPACE"
 
 
@@ -59,7 +61,7 @@ class Run:
                 error = next(result["error"] for result in json.loads(text)["results"] if "error" in result)
                 outcome, text = error["code"], error["message"]
         except (OSError, http.client.HTTPException) as error:
-            outcome, text = type(error).__name__, str(error)
+            outcome, text = f"{NO_RESPONSE} ({type(error).__name__})", str(error)
         with self.lock:
             self.counts[load.name][outcome] += 1
             self.examples[load.name, outcome] = text[:400].strip()
@@ -68,7 +70,9 @@ class Run:
     def be_greedy(self, token: str, load: Load, first: int) -> None:
         kept: collections.deque[http.client.HTTPSConnection] = collections.deque()
         for member in itertools.islice(itertools.cycle(self.members), first, None):
-            self.exchange(member, token, load, kept)
+            outcome, text = self.exchange(member, token, load, kept)
+            if outcome.startswith(NO_RESPONSE):
+                self.failures.append(f"{load.name} on {member.name}: {outcome} {text}")
             if len(kept) > KEPT_MAX:
                 kept.popleft().close()
             if self.is_over.wait(self.pause):
@@ -82,7 +86,7 @@ class Run:
             while True:
                 outcome, text = self.exchange(member, token, load, collections.deque())
                 seconds = time.monotonic() - started_at
-                # Writes wait for the lock in the order of their arrival, and a busy cluster may elect a new leader.
+                # A busy cluster may elect a new leader.
                 may_retry = outcome in ("503", "UNAVAILABLE") and "--memory-budget" not in text
                 if not may_retry or seconds > TIMEOUT_SECONDS:
                     break
@@ -149,7 +153,7 @@ def prepare(members: list[Member]) -> list[str]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("binaries", type=Path, help="the directory with microclusterd and microctl")
+    parser.add_argument("binaries", type=Path, help="the directory with all-routes-daemon and microctl")
     parser.add_argument("--seconds", type=float, default=600, help="how long the clients run (default: 600)")
     parser.add_argument("--clients", type=int, default=2, help="concurrent clients for each load (default: 2)")
     parser.add_argument("--pause", type=float, default=0.2, help="seconds between a client's requests (default: 0.2)")
