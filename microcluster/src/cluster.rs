@@ -32,7 +32,7 @@ pub use hook_calls::RoleStatus;
 pub(crate) use hook_calls::{Confirmation, HookError, HookRejection, NodeHooks, RoleChanges};
 pub(crate) use join::{AdmitError, ConfirmError, JoinerState};
 pub(crate) use leader_preference::{LeaderError, make_leader};
-pub(crate) use liveness::{HeartbeatError, keep_heartbeat, keep_time, transfer_if_disk_full};
+pub(crate) use liveness::{HeartbeatError, keep_heartbeat, keep_time};
 pub(crate) use local::LocalMember;
 pub(crate) use member_config::{ConfigError, keep_own_row};
 pub(crate) use membership::{
@@ -48,6 +48,6 @@ pub(crate) use upgrade::{
 };
 pub use users::User;
 pub(crate) use users::{
-    Credential, GrantError, ModuleTables, Owner, SESSION_TIME, TOKEN_PREFIX, UserError, keep_users,
+    Credential, GrantError, ModuleTables, Owner, Revoked, SESSION_TIME, TOKEN_PREFIX, UserError, includes, keep_users,
 };
 pub(crate) use vacuum::keep_small;

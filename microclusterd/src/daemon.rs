@@ -116,7 +116,7 @@ pub struct Options {
     /// Maximum time that a write or transaction waits for the write lock [default: 30s]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_WRITE_QUEUE_TIMEOUT", value_parser = positive)]
     write_queue_timeout: Option<Duration>,
-    /// Maximum time that an open transaction may be idle between two statements [default: 1s]
+    /// Maximum time that an open transaction may be idle between two statements [default: 1s once another write waits]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_TRANSACTION_IDLE_TIMEOUT", value_parser = positive)]
     transaction_idle_timeout: Option<Duration>,
     /// Maximum time that the schema migrations of an upgrade may run [default: 10m]

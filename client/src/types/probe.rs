@@ -28,6 +28,9 @@ pub struct MemberProbe {
     /// The size of the member's write-ahead log and what holds it, if that needs attention.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub large_wal: Option<String>,
+    /// Why the member does not keep up with the log: it is catching up, applies a long write, or has a slow disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lag: Option<String>,
 }
 
 /// The result of a test write or a ping.

@@ -59,6 +59,9 @@ pub struct DaemonReport {
     /// for users; admins find them under `/core/1.0/database/activity`.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub slow_writes: Vec<RunningStatement>,
+    /// Why the member is too far behind to be ready, such as "is busy applying a long write".
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag: Option<String>,
     /// When each of the `certificates` became valid, by name.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub certificates_valid_from: BTreeMap<String, Timestamp>,
@@ -142,6 +145,7 @@ impl DaemonReport {
             bucket: None,
             failed_issuers: BTreeMap::new(),
             slow_writes: Vec::new(),
+            lag: None,
             certificates_valid_from: BTreeMap::new(),
             divergences: Vec::new(),
         }

@@ -32,7 +32,7 @@ pub(crate) use codec::{CodecError, LOG_ID_BYTES, payload_bytes};
 pub use error::Error;
 pub(crate) use error::is_corruption;
 pub(crate) use execution_header::Execution;
-pub(crate) use lock_messages::{Grant, LockCall, LockReply, Outcomes, Terms, TransactionGroup};
+pub(crate) use lock_messages::{Claimant, Grant, LockCall, LockReply, Outcomes, Shares, Terms, TransactionGroup};
 pub(crate) use monotonic_clock::ClusterClock;
 pub use named_parameters::Named;
 pub(crate) use named_parameters::places;

@@ -66,7 +66,7 @@ pub mod internal {
     pub use crate::entry::{KeyReused, Permissions, RestoreParameters};
     pub use crate::point_in_time_replay::{Replay, ReplayError};
     pub use crate::raft::{
-        Attempt, LeaderCall, LogHold, NoResponse, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
+        Attempt, Lag, LeaderCall, LogHold, NoResponse, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
         RecoveryGeneration, ResponseTimeout, Unfit, call_leader,
     };
     pub use crate::sql::{created_tables, identifier, tokens};
@@ -82,5 +82,5 @@ pub mod internal {
         Budgets, Contents, DiskSpace, Level, ModuleVersions, Need, Shortage, SnapshotError, check_space, level,
     };
     pub use crate::timeouts::Timings;
-    pub use crate::write::{Fence, RevocableWrites, with_client};
+    pub use crate::write::{Fence, RevocableWrites, periodic, with_client};
 }

@@ -66,9 +66,8 @@ mod writer;
 
 use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
-#[cfg(test)]
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -83,6 +82,7 @@ pub(crate) use tests::{Disk, open as open_on_disk};
 
 use super::entry::{Entry, LogId, Vote};
 use crate::support::latencies::RawHistogram;
+use crate::support::pace::Pace;
 use crate::support::tasks;
 use files::Directory;
 use format::Mark;
@@ -269,7 +269,7 @@ impl LogStore {
         &self.reader.shared
     }
 
-    fn reader(&self) -> LogReader {
+    pub(crate) fn reader(&self) -> LogReader {
         self.reader.clone()
     }
 
@@ -358,14 +358,31 @@ impl LogStore {
         Ok(entries.first().map(|entry| entry.log_id))
     }
 
-    /// Adds a delay to each sync.
-    #[cfg(test)]
-    pub(crate) fn slow_down(&self, delay: Duration) {
-        *self.shared().delay.lock() = delay;
+    /// The index up to which Raft has sent, or is about to send, the entries to the state machine. Not stored.
+    pub(crate) fn committed(&self) -> u64 {
+        self.shared().committed.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn note_committed(&self, index: u64) {
+        self.shared().committed.store(index, Ordering::Release);
+    }
+
+    pub(crate) fn pace(&self) -> &Pace {
+        &self.shared().pace
     }
 }
 
 impl LogReader {
+    /// The [committed](LogStore::committed) entries directly after `index`, up to `bytes_max` in total.
+    pub(crate) async fn committed_after(&self, index: u64, bytes_max: u64) -> Result<Vec<Entry>, LogError> {
+        let committed = self.shared.committed.load(Ordering::Acquire);
+        if committed <= index {
+            return Ok(Vec::new());
+        }
+        let entries = self.entries(index + 1..committed + 1, bytes_max).await?;
+        Ok(if entries.first().is_some_and(|first| first.log_id.index == index + 1) { entries } else { Vec::new() })
+    }
+
     /// The entries in `range`, up to `bytes_max` in total, but at least one.
     async fn entries(&self, range: Range<u64>, bytes_max: u64) -> Result<Vec<Entry>, LogError> {
         let located = self.shared.lock().find(self.shared.storage(), range, bytes_max);

@@ -21,7 +21,9 @@ pub(crate) mod network;
 mod openraft_facade;
 mod options;
 mod read_index;
+mod speed;
 mod status;
+mod turn;
 pub(crate) mod version_floor;
 
 #[cfg(test)]
@@ -52,6 +54,7 @@ pub(crate) use openraft_facade::APPEND_ENTRIES_MAX;
 pub(crate) use openraft_facade::{Consensus, Start};
 pub use options::Options;
 pub(crate) use read_index::{ReadIndex, is_majority};
+pub use speed::{Lag, Speed};
 pub use status::{RaftState, Status};
 
 use crate::entry::TypeConfig;

@@ -229,6 +229,7 @@ async fn run(
         }
         Call::Ping => Reply::Pong(Pong { node_id: service.node_id, applied_index: *service.shared.applied.borrow() }),
         Call::Probe => Reply::Probe(service.consensus.link_report()),
+        Call::Speed => Reply::Speed(service.consensus.link_report(), service.consensus.speed()),
         Call::Space => {
             Reply::HasRoom(*service.shared.space.borrow() == DiskSpace::Enough && !service.shared.has_shortage())
         }

@@ -34,7 +34,9 @@ mod wal_limit;
 mod writer;
 mod written_tables;
 
-pub(crate) use apply::{Applier, ApplyError, Candidate, Position, put_position, read_applied_index, read_position};
+pub(crate) use apply::{
+    Applier, ApplyError, BATCH_TIME_MAX, Candidate, Position, put_position, read_applied_index, read_position,
+};
 pub use budgets::Budgets;
 pub(crate) use corruption::{Standing, means_corruption};
 pub(crate) use digest::Digest;

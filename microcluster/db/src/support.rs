@@ -9,6 +9,7 @@ pub mod errors;
 pub mod fuzz;
 pub mod latencies;
 pub mod memory_budget;
+pub(crate) mod pace;
 pub mod tasks;
 pub mod test_breakpoints;
 pub(crate) mod worker;

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use crate::state::operation::TIMEOUT_MAX;
 
+/// How long an interactive transaction may run, or be idle, while no other write waits.
+pub(crate) const UNCONTENDED_MAX: Duration = Duration::from_secs(60);
+
 /// Raft timings for a LAN. `Timeouts` extends them by the measured round-trip time.
 #[derive(Debug, Clone)]
 #[allow(missing_docs)]
@@ -25,6 +28,9 @@ pub struct Timings {
 /// The cluster executes one write at a time, so these timeouts also limit how long a write can block others.
 /// [`Database::with_timeout`](crate::Database::with_timeout) gives a single write more time.
 ///
+/// For an interactive transaction, the default execution and idle timeouts count from the moment that another write
+/// waits, and an absolute limit of 60 s applies. A timeout that you set counts whether or not another write waits.
+///
 /// ```
 /// # mod microcluster { pub use microcluster_db as db; }
 /// use std::time::Duration;
@@ -39,6 +45,8 @@ pub struct WriteTimeouts {
     pub(crate) queue: Duration,
     pub(crate) idle: Duration,
     pub(crate) migration: Duration,
+    pub(crate) is_execution_set: bool,
+    pub(crate) is_idle_set: bool,
 }
 
 impl Default for WriteTimeouts {
@@ -48,6 +56,8 @@ impl Default for WriteTimeouts {
             queue: Duration::from_secs(30),
             idle: Duration::from_secs(1),
             migration: Duration::from_secs(600),
+            is_execution_set: false,
+            is_idle_set: false,
         }
     }
 }
@@ -55,27 +65,23 @@ impl Default for WriteTimeouts {
 impl WriteTimeouts {
     /// How long a write or a transaction may run before it fails with [`Error::TooLong`](crate::Error::TooLong).
     /// The default is 5 s.
-    #[doc(hidden)]
     pub fn execution(self, timeout: Duration) -> Self {
-        WriteTimeouts { execution: timeout.min(TIMEOUT_MAX), ..self }
+        WriteTimeouts { execution: timeout.min(TIMEOUT_MAX), is_execution_set: true, ..self }
     }
 
     /// How long a write may wait for the write lock before it fails with [`Error::Busy`](crate::Error::Busy). The
     /// default is 30 s.
-    #[doc(hidden)]
     pub fn queue(self, timeout: Duration) -> Self {
         WriteTimeouts { queue: timeout.min(TIMEOUT_MAX), ..self }
     }
 
     /// How long a transaction from [`Database::begin`](crate::Database::begin) may be idle between two statements
     /// before it is rolled back. The default is 1 s.
-    #[doc(hidden)]
     pub fn idle(self, timeout: Duration) -> Self {
-        WriteTimeouts { idle: timeout.min(TIMEOUT_MAX), ..self }
+        WriteTimeouts { idle: timeout.min(TIMEOUT_MAX), is_idle_set: true, ..self }
     }
 
     /// How long the schema migrations of one upgrade may run. The default is 10 minutes.
-    #[doc(hidden)]
     pub fn migration(self, timeout: Duration) -> Self {
         WriteTimeouts { migration: timeout.min(TIMEOUT_MAX), ..self }
     }

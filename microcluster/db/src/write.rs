@@ -2,14 +2,15 @@
 
 mod caller;
 mod disk_reserve;
+mod fairness;
 mod fencing;
 mod forwarder;
 mod revocation;
 mod sequencer;
 mod transaction;
 
-pub use caller::with_client;
 pub(crate) use caller::{Caller, client};
+pub use caller::{periodic, with_client};
 pub use fencing::Fence;
 pub(crate) use forwarder::{Forwarder, IN_FLIGHT_MAX};
 pub use revocation::RevocableWrites;

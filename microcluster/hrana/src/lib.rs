@@ -66,7 +66,7 @@ impl Hrana {
     }
 
     /// Sets how long a member keeps an idle stream that has a transaction, stored SQL or changed pragmas. Default:
-    /// 30 s. A transaction with the write lock also has the daemon's much shorter
+    /// 30 s. A transaction with the write lock also has the daemon's
     /// [write timeouts](microcluster::db::WriteTimeouts).
     pub fn stream_timeout(mut self, timeout: Duration) -> Hrana {
         self.stream_timeout = timeout;

@@ -192,6 +192,7 @@ impl Revocation {
             Some(()) = credential => End::Revoked,
             Some(()) = OptionFuture::from(admitted.expires_at.map(tokio::time::sleep_until)) => End::Revoked,
             Some(()) = admitted.member_removed() => End::Removed,
+            Some(never) = admitted.yield_to_revocations() => match never {},
         };
         admitted.revoke(end)
     }
@@ -213,6 +214,18 @@ impl Admitted {
         // The watch closes when this daemon leaves the cluster.
         trust.wait_for(|trusted| self.members.iter().flatten().any(|member| trusted.get(member).is_none())).await.ok();
         Some(())
+    }
+
+    /// Cancels the request's writes whenever a revocation of its access waits for the write lock. The request stays
+    /// valid, because the revocation may fail. `None` for a caller that is no user.
+    async fn yield_to_revocations(&self) -> Option<std::convert::Infallible> {
+        let (credential, node) = (self.credential.as_ref()?, self.state.joined_node().ok()?);
+        loop {
+            node.users.revocation_announced(credential).await;
+            if let Some(tag) = self.writes().tag() {
+                Box::pin(node.system_db.cancel_tagged(tag)).await;
+            }
+        }
     }
 
     /// Returns the first cause.

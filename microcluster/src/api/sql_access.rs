@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use http::request::Parts;
-use microcluster_client::{SqlPermissions, TablePattern};
+use microcluster_client::SqlPermissions;
 
 use super::caller::Caller;
 use super::context::RequestContext;
 use super::openapi::Describe;
 use super::revocation::{RECHECK_INTERVAL, Revocation};
-use crate::cluster::{ModuleTables, User};
+use crate::cluster::{ModuleTables, User, includes};
 use crate::db::Database;
 use crate::error::Error;
 use crate::state::State;
@@ -78,18 +78,6 @@ async fn narrowed(state: State, user: User, admitted: SqlPermissions) {
             return;
         }
     }
-}
-
-/// Whether `wide` allows everything that `narrow` does.
-fn includes(wide: &SqlPermissions, narrow: &SqlPermissions) -> bool {
-    let covers = |held: &TablePattern, needed: &TablePattern| {
-        held == needed || held.as_str().strip_suffix('*').is_some_and(|prefix| needed.as_str().starts_with(prefix))
-    };
-    // Each level includes those after it.
-    let held = [&wide.schema, &wide.write, &wide.read];
-    [&narrow.schema, &narrow.write, &narrow.read].into_iter().enumerate().all(|(level, needed)| {
-        needed.iter().all(|needed| held[..=level].iter().copied().flatten().any(|held| covers(held, needed)))
-    })
 }
 
 /// The SQL permissions of a user who is not an admin; an error if there are none.

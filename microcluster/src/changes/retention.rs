@@ -80,7 +80,7 @@ async fn shorten_now<T>(history: &Inner<T>, database: &Database, chunks: &mut Ch
         let is_all = changes.len() < CHUNK_CHANGES_MAX as usize;
         changes.into_iter().for_each(|change| chunks.add(change));
         while let Some(last) = chunks.take_due(database.now_ms()) {
-            database.execute(&history.removal_sql, (last,)).await?;
+            crate::db::periodic(database.execute(&history.removal_sql, (last,))).await?;
         }
         if is_all {
             return Ok(());

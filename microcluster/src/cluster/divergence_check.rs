@@ -25,7 +25,7 @@ pub(crate) async fn keep_verified(local: Arc<LocalMember>, upgrades: Arc<Upgrade
         if !local.system_db.status().is_leader() {
             continue;
         }
-        match verify(&local, &upgrades).await {
+        match db::periodic(verify(&local, &upgrades)).await {
             Ok(found) if found.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same) => {
                 tracing::info!(index = found.index, "all members hold the same data");
             }

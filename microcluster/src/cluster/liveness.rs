@@ -3,7 +3,6 @@
 
 mod clock_skew;
 mod failure_detector;
-mod full_disk;
 mod heartbeat;
 mod member_status;
 mod probe;
@@ -19,7 +18,6 @@ use tokio::sync::Notify;
 
 pub(crate) use self::clock_skew::{ClockDifference, keep_time};
 use self::failure_detector::FailureDetector;
-pub(crate) use self::full_disk::transfer_if_disk_full;
 pub(crate) use self::heartbeat::{HeartbeatError, keep_heartbeat};
 pub(crate) use self::probe::HealthProbe;
 use self::stalled_disk::{Progress, StalledDisks};
@@ -44,6 +42,8 @@ pub(crate) struct Liveness {
     unresponsive: Mutex<FailureDetector>,
     /// Which of them store nothing.
     stalled: Mutex<StalledDisks>,
+    /// Which of them do not keep up with the log.
+    lagging: Mutex<BTreeSet<NodeId>>,
     /// When members have asked this one whether they are members: they reach it.
     heard_from: Mutex<HashMap<NodeId, Instant>>,
     /// The members that answer this one, and do not reach it.
@@ -63,6 +63,7 @@ impl Liveness {
             local,
             unresponsive: Mutex::default(),
             stalled: Mutex::default(),
+            lagging: Mutex::default(),
             heard_from: Mutex::default(),
             not_reached_by: Mutex::default(),
             wrong_clocks: Mutex::default(),
@@ -105,6 +106,11 @@ impl Liveness {
     /// Members that answer, and store nothing.
     pub fn stalled(&self) -> BTreeSet<NodeId> {
         self.stalled.lock().members(self.system_db.status().term)
+    }
+
+    /// Members that were slow or behind at this leader's last heartbeat.
+    pub fn lagging(&self) -> BTreeSet<NodeId> {
+        self.lagging.lock().clone()
     }
 
     /// Members that cannot do the work of a voter.

@@ -65,11 +65,28 @@ impl LocalMember {
     /// quorum.
     pub async fn has_quorum(&self) -> bool {
         let status = self.system_db.status();
-        // A member that cannot apply an entry cannot complete the read that would prove its quorum.
-        if !status.has_quorum || status.is_leader() || self.shortage().is_some() {
+        if !status.has_quorum || status.is_leader() {
             return status.has_quorum;
         }
-        matches!(self.linearize_within(LINEARIZE_TIMEOUT).await, Ok(Ok(())))
+        let timeout = self.system_db.extend_timeout(LINEARIZE_TIMEOUT);
+        matches!(tokio::time::timeout(timeout, self.system_db.read_index()).await, Ok(Ok(_)))
+    }
+
+    /// Whether the cluster has a quorum, and if so, why this member is too far behind to serve linearizable reads.
+    pub async fn quorum_and_lag(&self) -> (bool, Option<String>) {
+        let status = self.system_db.status();
+        // A member that cannot apply an entry reports that instead.
+        if !status.has_quorum || status.is_leader() || self.shortage().is_some() {
+            return (status.has_quorum, None);
+        }
+        match tokio::join!(self.has_quorum(), self.linearize_within(LINEARIZE_TIMEOUT)) {
+            (_, Ok(Ok(()))) => (true, None),
+            (false, _) => (false, None),
+            (true, _) => {
+                let lag = self.system_db.lag().map_or_else(|| "is catching up".to_owned(), |lag| lag.to_string());
+                (true, Some(lag))
+            }
+        }
     }
 
     /// What this member needs, if it cannot apply a committed write.

@@ -80,12 +80,14 @@ impl MembershipChanges {
     pub async fn make_member(&self, row: &MemberRow) -> Result<(), db::Error> {
         let rows = self.local.member_rows().await?;
         let raft = self.system_db.status();
-        let unreachable = self.liveness.unfit();
+        let (unreachable, lagging) = (self.liveness.unfit(), self.liveness.lagging());
         let full = rows.iter().filter(|row| row.role.is_full());
-        let mut members: Candidates = full.map(|row| (row.id, row.candidate(&raft.voters, &unreachable))).collect();
+        let mut members: Candidates =
+            full.map(|row| (row.id, row.candidate(&raft.voters, &unreachable, &lagging))).collect();
         let is_voter = raft.voters.contains(&row.id);
         // The joiner has just caught up, so it is reachable.
-        let joiner = Candidate { is_reachable: true, ..row.candidate(&raft.voters, &unreachable) };
+        let joiner =
+            Candidate { is_reachable: true, is_lagging: false, ..row.candidate(&raft.voters, &unreachable, &lagging) };
         members.insert(row.id, Candidate { role: is_voter.then_some(FullRole::Voter), ..joiner });
         let assigned = role_assignment::assign(self.settings.role_counts().await, self.local.id, &members);
         let role = assigned.get(&row.id).copied().unwrap_or(FullRole::Spare);

@@ -7,6 +7,7 @@ mod credential_cache;
 mod credential_expiry;
 mod first_admin;
 mod limits;
+mod pending_revocation;
 mod sql_grants;
 mod table;
 mod token_hashing;
@@ -32,7 +33,8 @@ pub use credential_cache::User;
 pub(crate) use credential_expiry::SESSION_TIME;
 use credential_expiry::{CERTIFICATE_TIME, INVITATION_TIME, TOKEN_TIME, until};
 pub(crate) use first_admin::Owner;
-pub(crate) use sql_grants::{GrantError, ModuleTables};
+pub(crate) use pending_revocation::Revoked;
+pub(crate) use sql_grants::{GrantError, ModuleTables, includes};
 use table::{CredentialRow, Grant};
 pub(crate) use token_hashing::TOKEN_PREFIX;
 use token_hashing::hash;
@@ -88,11 +90,13 @@ pub(crate) struct Users {
     local: Arc<LocalMember>,
     system_db: Database,
     pub cache: CredentialCache,
+    pending_revocations: tokio::sync::broadcast::Sender<Revoked>,
 }
 
 impl Users {
     pub fn new(local: Arc<LocalMember>) -> Users {
-        Users { system_db: local.system_db.clone(), local, cache: CredentialCache::default() }
+        let pending_revocations = tokio::sync::broadcast::Sender::new(16);
+        Users { system_db: local.system_db.clone(), local, cache: CredentialCache::default(), pending_revocations }
     }
 
     /// All users with their valid credentials.
@@ -157,7 +161,8 @@ impl Users {
     /// Removes a user with all credentials.
     pub async fn remove(&self, name: Name) -> Result<(), UserError> {
         let user_name = name.clone();
-        self.system_db.transaction(move |tx| table::remove(tx, &user_name)).await?;
+        let write = self.system_db.transaction(move |tx| table::remove(tx, &user_name));
+        self.revoking(Some(Revoked::User(name.clone())), write).await?;
         tracing::info!(user = %name, "a user was removed");
         self.notify_members().await;
         Ok(())
@@ -166,7 +171,8 @@ impl Users {
     /// Revokes one credential of a user.
     pub async fn revoke_credential(&self, name: Name, fingerprint: Fingerprint) -> Result<(), UserError> {
         let user_name = name.clone();
-        self.system_db.transaction(move |tx| table::revoke(tx, &user_name, fingerprint)).await?;
+        let write = self.system_db.transaction(move |tx| table::revoke(tx, &user_name, fingerprint));
+        self.revoking(Some(Revoked::Credential(fingerprint)), write).await?;
         tracing::info!(user = %name, %fingerprint, "a credential was revoked");
         self.notify_members().await;
         Ok(())

@@ -19,7 +19,6 @@ use crate::cluster::{
     LocalMember, Node, NodeParts, Peers, Versions, keep_address, keep_certificates, keep_counters, keep_events,
     keep_feeds, keep_fleet, keep_heartbeat, keep_own_certificate, keep_own_row, keep_reconciled, keep_searching,
     keep_small, keep_time, keep_trust, keep_upgraded, keep_users, removal_found, schema, serves_since,
-    transfer_if_disk_full,
 };
 use crate::config::MemberConfig;
 use crate::db::{Database, Options, RaftState, Timings};
@@ -168,7 +167,6 @@ impl CoreShared {
         }
         tasks.spawn_until_stop("feeds", keep_feeds(node.upgrades.clone()));
         tasks.spawn_until_stop("events", keep_events(node.events.clone()));
-        tasks.spawn_until_stop("disk space", transfer_if_disk_full(node.local.clone()));
         tasks.spawn("size of the database", keep_small(node.system_db.clone(), node.id, tasks.clone()));
         let mut counters = self.state.shared::<Restores>().map_or_else(Vec::new, |restores| restores.counters());
         counters.extend(node.feeds.counters().into_iter().chain([node.events.history.counter()]));

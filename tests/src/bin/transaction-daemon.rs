@@ -29,6 +29,7 @@ fn main() -> ExitCode {
         .endpoint(Endpoint::new("lists").post(lists))
         .endpoint(Endpoint::new("tasks").post(tasks))
         .endpoint(Endpoint::new("operations").post(operations))
+        .endpoint(Endpoint::new("increment/{row}").post(increment))
         .endpoint(Endpoint::new("hold/{ms}").post(hold))
         .endpoint(Endpoint::new("import/{rows}").post(import));
     options.run(state_dir, |builder| builder.server("transactions", Server::core_api().serve_unix().resources(routes)))
@@ -208,6 +209,15 @@ async fn operations(state: State, Json(request): Json<Operations>) -> Result<Jso
     };
     let counts = tasks.into_iter().map(task).collect::<JoinSet<Result<u64>>>().join_all().await;
     Ok(Json(counts.into_iter().sum::<Result<u64>>()?))
+}
+
+/// Reads a row and writes it back, statement by statement.
+async fn increment(state: State, Path(row): Path<i64>) -> Result<Response> {
+    let tx = state.database()?.begin().await?;
+    let n: i64 = tx.query_row("SELECT n FROM microctl_bench WHERE id = ?1", [row], |row| row.get(0)).await?;
+    tx.execute("UPDATE microctl_bench SET n = ?1 WHERE id = ?2", [n + 1, row]).await?;
+    tx.commit().await?;
+    Ok(Response::empty())
 }
 
 /// Counts the rows of `items`, holds the write lock for some time, and inserts the count.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_tests::{Daemon, TestCluster, eventually, microctl, microctl_command};
-use microcluster_client::{RunningStatement, StatementKind};
+use microcluster_client::{Client, RunningStatement, Secret, StatementKind};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
@@ -58,6 +58,25 @@ async fn a_slow_write_is_listed_reported_and_cancelled() {
     assert!(slow.is_some_and(|count| count != "0"), "{metrics}");
     assert_eq!(follower.sql("INSERT INTO t VALUES (1); SELECT count(*) FROM t").await, [[json!(1)]]);
     cluster.all_same(3).await;
+}
+
+#[tokio::test]
+async fn a_revocation_cancels_the_write_that_it_waits_for() {
+    let cluster = TestCluster::start(2).await;
+    let (admin, other) = (&cluster.members[0], &cluster.members[1]);
+    admin.sql("CREATE TABLE t (a)").await;
+    let token = microctl(admin, &["users", "token", "app", "--group", "app"]).await.done();
+    let user = Client::tls(other.address(), None, &other.trust()).unwrap().bearer(Secret::new(token.trim().to_owned()));
+    for revocation in ["users sql grant app --read t", "users sql revoke app", "users remove app"] {
+        microctl(admin, &["users", "sql", "grant", "app", "--write", "t"]).await.done();
+        let (path, body) = ("/core/internal/sql?timeout_ms=60000", json!({"query": ENDLESS}));
+        let revoking = async {
+            running_write(admin).await;
+            microctl(admin, &Vec::from_iter(revocation.split(' '))).await.done();
+        };
+        let (written, ()) = tokio::join!(user.query::<serde_json::Value>(http::Method::POST, path, body), revoking);
+        written.unwrap_err();
+    }
 }
 
 #[tokio::test]

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::Database;
 use crate::entry::NodeId;
-use crate::raft::{AtAddress, Call, CallError, Pong, Reply, ResponseTimeout};
+use crate::raft::{AtAddress, Call, CallError, Lag, Pong, Reply, ResponseTimeout};
+use crate::state::Level;
 
 /// Why a ping to a member failed.
 #[derive(Debug, thiserror::Error)]
@@ -63,11 +64,22 @@ impl Database {
         })
     }
 
-    /// Whether node `id` responds within `timeout` and has disk space for writes.
+    /// Why this member does not keep up with the log.
     #[doc(hidden)]
-    pub async fn has_space(&self, id: NodeId, address: &str, timeout: Duration) -> bool {
-        let reply = tokio::time::timeout(timeout, self.inner.consensus.peers.call(id, address, Call::Space)).await;
-        matches!(reply, Ok(Ok(Reply::HasRoom(true))))
+    pub fn lag(&self) -> Option<Lag> {
+        self.inner.consensus.speed().lag
+    }
+
+    /// Whether another member could lead, and its [lag](Database::lag). `None` if it does not say.
+    #[doc(hidden)]
+    pub async fn lag_of(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Option<(bool, Option<Lag>)> {
+        if id == self.inner.service.node_id || !self.has_version(Level::FAIR_LOCK) {
+            return None;
+        }
+        match self.inner.consensus.peers.ask(id, address, Call::Speed, patience).await {
+            Ok(Reply::Speed(report, speed)) => Some((report.is_fit, speed.lag)),
+            _ => None,
+        }
     }
 
     /// Keeps pinging a member, and returns when it stops responding.

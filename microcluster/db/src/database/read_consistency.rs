@@ -24,9 +24,16 @@ impl Database {
     /// acknowledged before the call.
     ///
     /// # Errors
-    /// [`Error::NoQuorum`] if that takes longer than the request timeout.
+    /// [`Error::NoQuorum`], or [`Error::Busy`] if this member lags, after the request timeout. The time in which the
+    /// member applies a long write does not count.
     pub async fn linearize(&self) -> Result<(), Error> {
         self.reach_index(None).await
+    }
+
+    /// Confirms that the leader has a quorum, and returns the index that a linearizable read would wait for.
+    #[doc(hidden)]
+    pub fn read_index(&self) -> BoxFuture<'_, Result<u64, Error>> {
+        Box::pin(self.inner.forwarder.read_index())
     }
 
     /// Returns a log index that covers every write and read that this member has served. A later read with
@@ -62,18 +69,6 @@ impl Database {
     }
 
     pub(super) async fn applied(&self, index: u64, deadline: Instant) -> Result<(), Error> {
-        let mut applied = self.inner.shared.applied.subscribe();
-        let reached = applied.wait_for(|applied| *applied >= index);
-        match tokio::time::timeout_at(deadline, reached).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(Error::ShuttingDown),
-            Err(_) => {
-                let received = self.status().last_log_index;
-                if received > *self.inner.shared.applied.borrow() {
-                    return Err(Error::Busy { detail: "this member is still applying earlier writes" });
-                }
-                Err(Error::NoQuorum { detail: format!("this member did not receive the log up to {index} in time") })
-            }
-        }
+        self.inner.consensus.applied(index, deadline, self.inner.timings.writes.migration).await
     }
 }

@@ -1,11 +1,25 @@
-//! Messages about the cluster's write lock. Members send them only from
-//! [`Level::WRITE_LOCK`](crate::Level::WRITE_LOCK) on.
+//! Messages about the cluster's write lock. Members name a [`Claimant`] only from
+//! [`Level::FAIR_LOCK`](crate::Level::FAIR_LOCK) on, and only those that do get the responses of that level.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::request::{Outcome, Request};
+use crate::support::client_key::ClientKey;
+
+/// On whose behalf a write waits for the lock.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum Claimant {
+    /// The write is served in the order of its arrival.
+    #[default]
+    Unknown,
+    /// The cluster's own operations, which go first.
+    Cluster,
+    /// The cluster's periodic writes, which start no transaction's timeouts.
+    Periodic,
+    Client(ClientKey),
+}
 
 /// What the leader needs to know about a plain write, apart from its SQL. Not logged.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -16,6 +30,9 @@ pub(crate) struct Terms {
     pub execution: Duration,
     /// How long it may wait for the write lock.
     pub queue: Duration,
+    /// Sent after the other fields, in a frame of another kind.
+    #[serde(skip)]
+    pub claimant: Claimant,
 }
 
 /// A member's call to the leader about the write lock.
@@ -29,6 +46,12 @@ pub(crate) enum LockCall {
     Commit(TransactionGroup),
     /// Releases the lock without a write.
     Release { lease: u64 },
+    /// Like `Acquire`, for the transactions of these claimants. `origin` identifies the member.
+    Claim { origin: u64, waiting: Vec<Claimant>, queue: Duration },
+    /// Replaces the claimants of a `Claim` that is waiting.
+    Amend { origin: u64, waiting: Vec<Claimant> },
+    /// Says how long each claimant has just held the lock.
+    Charge(Vec<(Claimant, Duration)>),
 }
 
 /// The writes of the transactions that a member ran under one lease, in their order.
@@ -51,6 +74,21 @@ pub(crate) enum LockReply {
     Committed(Outcomes),
     /// The lease was renewed or released.
     Done,
+    /// The response to a `Claim`.
+    Claimed(Grant, Shares),
+    /// The lease of a `Claim` was renewed. Another write has `waited` for this long, if there is one.
+    Renewed {
+        waited: Option<Duration>,
+    },
+}
+
+/// What a member needs to know about earlier turns in order to use its own fairly.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Shares {
+    /// For how much longer each of its claimants yields to others.
+    pub yielding: Vec<(Claimant, Duration)>,
+    /// How long any follower may still need for a long write that the leader has just executed.
+    pub catch_up: Duration,
 }
 
 /// The write lock, granted to a member.
@@ -74,7 +112,7 @@ impl LockCall {
     pub fn size(&self) -> usize {
         match self {
             LockCall::Commit(group) => group.requests.iter().map(Request::size).sum(),
-            LockCall::Acquire { .. } | LockCall::Renew { .. } | LockCall::Release { .. } => 0,
+            _ => 0,
         }
     }
 }

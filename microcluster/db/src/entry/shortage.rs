@@ -1,4 +1,4 @@
-//! The rejection of a request for which a member lacks memory or disk space.
+//! The rejection of a request for which a member lacks memory, disk space or the time before its shutdown.
 //!
 //! It is stored and sent as [`Failure::Refused`], which every version can decode, and is recognised by its message.
 
@@ -9,6 +9,7 @@ const LASTING: &str = "insufficient resources: ";
 const MEMORY_BUDGET_IN_USE: &str = "other requests are using this client's share of the member's --memory-budget";
 const TEMP_FILES_IN_USE: &str = "other requests are using this client's share of the member's --temp-file-limit";
 const IO: &str = "a member failed to read or write a database file, and has logged the cause";
+const SHUTDOWN: &str = "the member that ran the write is shutting down";
 
 /// What a request lacks.
 #[derive(Clone, Copy)]
@@ -18,6 +19,7 @@ pub enum Shortage<'a> {
     MemoryBudgetInUse,
     TempFilesInUse,
     Io,
+    Shutdown,
 }
 
 impl From<Shortage<'_>> for Failure {
@@ -27,6 +29,7 @@ impl From<Shortage<'_>> for Failure {
             Shortage::MemoryBudgetInUse => MEMORY_BUDGET_IN_USE.to_owned(),
             Shortage::TempFilesInUse => TEMP_FILES_IN_USE.to_owned(),
             Shortage::Io => IO.to_owned(),
+            Shortage::Shutdown => SHUTDOWN.to_owned(),
         };
         Failure::Refused { message }
     }
@@ -34,7 +37,7 @@ impl From<Shortage<'_>> for Failure {
 
 /// The error for a [`Failure::Refused`].
 pub(super) fn refusal(message: String) -> Error {
-    match [MEMORY_BUDGET_IN_USE, TEMP_FILES_IN_USE, IO].into_iter().find(|detail| *detail == message) {
+    match [MEMORY_BUDGET_IN_USE, TEMP_FILES_IN_USE, IO, SHUTDOWN].into_iter().find(|detail| *detail == message) {
         Some(detail) => Error::Busy { detail },
         None if message.starts_with(LASTING) => Error::NoRoom { message },
         None => Error::Refused { message },

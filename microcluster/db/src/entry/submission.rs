@@ -52,6 +52,9 @@ pub enum SubmitError {
     /// The disk of the leader is full.
     #[error("{NO_SPACE}")]
     NoRoom,
+    /// The write's id is so far behind its member's later ones that it would soon block them. It needs a new one.
+    #[error("many later writes have overtaken the write")]
+    Overtaken,
 }
 
 /// The outcome of a request and the log index that it was applied at.

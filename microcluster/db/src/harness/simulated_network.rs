@@ -90,6 +90,10 @@ impl Links {
         self.blocked.send_if_modified(|(_, silent)| if is_silent { silent.insert(id) } else { silent.remove(&id) });
     }
 
+    pub fn is_silent(&self, id: NodeId) -> bool {
+        self.blocked.borrow().1.contains(&id)
+    }
+
     /// Waits for the handshakes of a new connection.
     pub async fn handshake(&self, from: NodeId, to: NodeId) {
         let connects = |(links, silent): &(Blocked, BTreeSet<_>)| links.connects(from, to) && hear(silent, from, to);

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use openraft::EntryPayload;
 use parking_lot::{Mutex, MutexGuard};
@@ -17,6 +18,7 @@ use super::index::{Discontinuity, Index, Purge, Segment};
 use super::read::Located;
 use crate::entry::{Entry, LogId, Vote};
 use crate::support::latencies::{self, RawHistogram};
+use crate::support::pace::Pace;
 
 /// The memory of a cached entry without its command.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
@@ -31,9 +33,9 @@ pub(super) struct Shared {
     pub(super) closing: CancellationToken,
     /// Notified whenever a write finds the disk full.
     pub(super) needs_space: Notify,
-    /// An additional delay of each sync.
-    #[cfg(test)]
-    pub(super) delay: Mutex<std::time::Duration>,
+    pub(super) pace: Arc<Pace>,
+    /// See [`LogStore::committed`](super::LogStore::committed).
+    pub(super) committed: AtomicU64,
 }
 
 impl Shared {
@@ -57,8 +59,8 @@ impl Shared {
             sync_times: latencies::times(),
             needs_space: Notify::new(),
             closing: CancellationToken::new(),
-            #[cfg(test)]
-            delay: Mutex::default(),
+            pace: Arc::default(),
+            committed: AtomicU64::new(0),
         }
     }
 

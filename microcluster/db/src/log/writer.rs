@@ -18,6 +18,7 @@ use super::index::Discontinuity;
 use super::startup_scan::{FIRST, Tail, remove_segments, segment_name};
 use super::state::Shared;
 use crate::entry::{Entry, TypeConfig};
+use crate::support::pace::Pace;
 use crate::support::worker::{Serve, Worker};
 
 /// How many changes may wait for the writer thread. openraft has one in flight at a time.
@@ -137,6 +138,10 @@ impl Serve for Writer {
     type Job = Request;
     const NAME: &'static str = "raft-log";
 
+    fn pace(&self) -> Arc<Pace> {
+        Arc::clone(&self.shared.pace)
+    }
+
     fn serve(mut self: Box<Self>, first: Request, waiting: &mut mpsc::Receiver<Request>) -> Option<Box<Self>> {
         for request in std::iter::once(first).chain(std::iter::from_fn(|| waiting.try_recv().ok())).take(QUEUE_MAX) {
             let Request::Change(change, ticket, done) = request else {
@@ -251,8 +256,6 @@ impl Writer {
             bytes.resize((tail.allocated - tail.position) as usize, 0);
         }
         with_space(&self.shared, || tail.file.write_at(bytes, tail.position)).map_err(io("write"))?;
-        #[cfg(test)]
-        thread::sleep(*self.shared.delay.lock());
         let begun = Instant::now();
         tail.file.sync().map_err(io("sync"))?;
         self.shared.sync_times.observe(begun.elapsed().as_secs_f64());

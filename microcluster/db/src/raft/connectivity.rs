@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::network::{Call, CallError, LinkReport, Reply};
-use super::{Consensus, Status};
+use super::{Consensus, Speed, Status};
 use crate::entry::NodeId;
-use crate::state::DiskSpace;
+use crate::state::{DiskSpace, Level};
 
 /// The result of the last probe of each peer.
 #[derive(Debug, Default)]
@@ -25,16 +25,26 @@ pub(super) struct Connectivity(Mutex<BTreeMap<NodeId, Probed>>);
 enum Probed {
     Unreachable,
     /// Without a report if the peer has rejected the probe, as a member below the version floor does.
-    Reachable(Option<LinkReport>),
+    Reachable(Option<LinkReport>, Option<Speed>),
 }
 
 impl Connectivity {
     /// The report of a peer, if it has responded to the last probe with one.
     pub fn report_of(&self, id: NodeId) -> Option<LinkReport> {
         match self.0.lock().get(&id)? {
-            Probed::Reachable(report) => report.clone(),
+            Probed::Reachable(report, _) => report.clone(),
             Probed::Unreachable => None,
         }
+    }
+
+    /// The speeds in the responses to the last probes.
+    pub fn speeds(&self) -> Vec<(NodeId, Speed)> {
+        let speed = |probed: &Probed| if let Probed::Reachable(_, speed) = probed { *speed } else { None };
+        self.0.lock().iter().filter_map(|(id, probed)| Some((*id, speed(probed)?))).collect()
+    }
+
+    pub fn speed_of(&self, id: NodeId) -> Option<Speed> {
+        self.speeds().into_iter().find(|(peer, _)| *peer == id).map(|(_, speed)| speed)
     }
 
     /// The peers that have not responded to the last probe.
@@ -45,7 +55,7 @@ impl Connectivity {
     /// The peers that `node_id`, which is this member, can connect to and that can connect to it.
     fn mutual(&self, node_id: NodeId) -> BTreeSet<NodeId> {
         let is_mutual = |probed: &Probed| match probed {
-            Probed::Reachable(report) => report.as_ref().is_none_or(|report| !report.unreachable.contains(&node_id)),
+            Probed::Reachable(report, _) => report.as_ref().is_none_or(|report| !report.unreachable.contains(&node_id)),
             Probed::Unreachable => false,
         };
         self.0.lock().iter().filter(|(_, probed)| is_mutual(probed)).map(|(id, _)| *id).collect()
@@ -69,6 +79,11 @@ impl Consensus {
         }
     }
 
+    /// How many voters, including itself, this voter is connected to in both directions.
+    pub(super) fn connected_voters(&self) -> usize {
+        self.connectivity.mutual(self.node_id).len() + 1
+    }
+
     /// Probes this member's peers concurrently. Yields each peer, with its response time if it is reachable.
     pub(super) fn probe_all(&self) -> FuturesUnordered<impl Future<Output = (NodeId, Option<Duration>)> + use<'_>> {
         let status = self.status_watch.borrow().clone();
@@ -86,11 +101,13 @@ impl Consensus {
     /// Probes one peer, and returns its response time if it is reachable.
     pub(super) async fn probe(&self, id: NodeId, address: &str) -> Option<Duration> {
         let (started, patience) = (Instant::now(), self.timings.election.1);
-        let call = self.peers.call(id, address, Call::Probe);
+        let call = if self.shared.has_version(Level::FAIR_LOCK) { Call::Speed } else { Call::Probe };
+        let call = self.peers.call(id, address, call);
         let reply = tokio::time::timeout(self.peers.extend(id, patience), call).await;
         let probed = match reply {
-            Ok(Ok(Reply::Probe(report))) => Some(Probed::Reachable(Some(report))),
-            Ok(Ok(_)) => Some(Probed::Reachable(None)),
+            Ok(Ok(Reply::Probe(report))) => Some(Probed::Reachable(Some(report), None)),
+            Ok(Ok(Reply::Speed(report, speed))) => Some(Probed::Reachable(Some(report), Some(speed))),
+            Ok(Ok(_)) => Some(Probed::Reachable(None, None)),
             // The peer responds to other calls, behind which the probe is queued.
             Err(_) | Ok(Err(CallError::Full { .. })) if !self.peers.is_unresponsive(id, address, patience) => None,
             _ => Some(Probed::Unreachable),
@@ -98,7 +115,7 @@ impl Consensus {
         let is_reachable = {
             let mut peers = self.connectivity.0.lock();
             peers.extend(probed.map(|probed| (id, probed)));
-            matches!(peers.get(&id), Some(Probed::Reachable(_)))
+            matches!(peers.get(&id), Some(Probed::Reachable(..)))
         };
         self.adapt_timeouts();
         is_reachable.then(|| started.elapsed())

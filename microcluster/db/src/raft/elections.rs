@@ -14,8 +14,8 @@
 //! - **Failed elections.** If openraft still gets no majority, this member reverts to follower once a majority would
 //!   vote for it, and starts over.
 //! - **Poor candidates** delay their elections by [`POOR_CANDIDATE_DELAY`]. A member that is waiting for an upgrade
-//!   would run none of the application's actions, one that cannot apply an entry would serve no writes, and one that
-//!   most voters cannot connect to would get no requests.
+//!   would run none of the application's actions, one that cannot apply an entry would serve no writes, a slow one
+//!   would slow all writes down, and one that most voters cannot connect to would get no requests.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -395,6 +395,7 @@ impl Elections {
     }
 
     fn delay_if(&self, is_poor: bool) -> Duration {
+        let is_poor = is_poor || self.leadership.has_faster_peer.load(Ordering::Relaxed);
         if is_poor { POOR_CANDIDATE_DELAY + self.timeouts.round_trip() * 6 } else { Duration::ZERO }
     }
 

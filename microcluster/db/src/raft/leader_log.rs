@@ -77,6 +77,11 @@ impl RaftLogStorage<TypeConfig> for LeaderLog {
         self.log.save_vote(vote).await
     }
 
+    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+        self.log.note_committed(committed.map_or(0, |log_id| log_id.index));
+        Ok(())
+    }
+
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
         Ok(self.log.vote().map(|vote| match self.is_elected_by(&vote) {
             true => Vote::new(vote.leader_id.term, self.node_id),

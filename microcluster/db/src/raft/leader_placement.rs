@@ -2,7 +2,8 @@
 //!
 //! - **Most voters cannot connect to the leader**, for example because of a firewall. It still commits, so no election
 //!   starts, but the others cannot forward requests to it.
-//! - **The leader cannot apply a committed entry**, for lack of disk space or memory, and another voter is fit to lead.
+//! - **The leader cannot serve writes**, because it lacks disk space or memory or has stalled, and another voter can.
+//! - **Another voter is much faster**, or is connected to more voters, whose clients the leader cannot serve.
 //! - **The leader is not a preferred voter**, and one of those has been fit to lead for some time.
 
 use std::collections::BTreeSet;
@@ -14,8 +15,9 @@ use tokio::time::Instant;
 
 use super::leadership_transfer::Successor;
 use super::network::LinkReport;
-use super::{Consensus, Status};
+use super::{Consensus, Lag, Speed, Status};
 use crate::entry::NodeId;
+use crate::state::DiskSpace;
 use crate::support::aligned_timers;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,6 +27,10 @@ const PROBE_INTERVAL_SHORT: Duration = Duration::from_millis(250);
 const UNREACHABLE_FOR: Duration = Duration::from_millis(500);
 /// How long another voter must have been fit while the leader cannot apply an entry, which may fail there too.
 const SHORT_FOR: Duration = Duration::from_millis(250);
+/// How long another voter must have been faster or better connected. Reports are up to two rounds of probes old.
+const BETTER_FOR: Duration = Duration::from_secs(4);
+/// The least time between two log lines about this member's lag.
+const LAG_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a preferred voter must have been fit to lead, so that one that is stopping or flapping is not chosen.
 const FIT_FOR: Duration = Duration::from_secs(5);
 /// Each attempt pauses writes, so it doubles the wait before the next, at most this often.
@@ -60,18 +66,29 @@ impl Consensus {
     /// Probes the peers and places the leader, until the future is dropped.
     pub(super) async fn probe_and_place(&self) {
         let (mut unreachable, mut misplaced) = (Hysteresis::default(), Hysteresis::default());
-        let mut short = Hysteresis::default();
+        let (mut short, mut worse, mut logged) = (Hysteresis::default(), Hysteresis::default(), None);
         let (mut changes, mut term) = (self.status_watch.clone(), 0);
         loop {
             let (before, voters) = (self.connectivity.unreachable(), changes.borrow_and_update().voters.clone());
             self.probe_all().count().await;
             let status = self.status_watch.borrow().clone();
             if std::mem::replace(&mut term, status.term) != status.term {
-                unreachable = Hysteresis::default();
+                (unreachable, short, worse) = Default::default();
             }
+            let speed = self.speed();
+            log_lag(speed.lag, &mut logged);
+            let is_short = self.shared.has_shortage() || *self.shared.space.borrow() < DiskSpace::Enough;
+            let faster = self.fit_voters(&status, |other| is_short || other.is_some_and(|o| speed.is_slower_than(o)));
+            let has_faster_peer = faster.iter().any(|id| Some(*id) != status.leader);
+            self.leadership.has_faster_peer.store(has_faster_peer, Ordering::Relaxed);
             self.leave_if_unreachable(&status, &mut unreachable).await;
-            self.leave_if_short(&status, &mut short).await;
-            self.leave_if_misplaced(&status, &mut misplaced).await;
+            let is_stuck = is_short || matches!(speed.lag, Some(Lag::Stalled(_)));
+            if short.is_due(status.is_leader() && is_stuck && !faster.is_empty(), SHORT_FOR, Instant::now()) {
+                tracing::warn!(to = ?faster, "transferring leadership, because this member cannot store or apply writes");
+                self.transfer(Successor::OneOf(&faster)).await;
+            }
+            self.leave_if_worse(&status, &speed, &mut worse).await;
+            self.leave_if_misplaced(&status, &speed, &mut misplaced).await;
             if unreachable.since.or(short.since).is_some() || self.connectivity.unreachable() != before {
                 tokio::time::sleep(PROBE_INTERVAL_SHORT).await;
                 continue;
@@ -97,23 +114,21 @@ impl Consensus {
         }
     }
 
-    async fn leave_if_short(&self, status: &Status, hysteresis: &mut Hysteresis) {
-        let is_short = status.is_leader() && self.shared.has_shortage();
-        let fit = self.voters_where(status, |report| is_short && report.is_fit && report.quorum_round_trip.is_some());
-        if hysteresis.is_due(!fit.is_empty(), SHORT_FOR, Instant::now()) {
-            tracing::warn!(to = ?fit, "transferring leadership, because this member cannot apply a committed write");
-            self.transfer(Successor::OneOf(&fit)).await;
+    async fn leave_if_worse(&self, status: &Status, own: &Speed, hysteresis: &mut Hysteresis) {
+        let better = self.fit_voters(status, |other| other.is_some_and(|other| is_better(other, own)));
+        if hysteresis.is_due(status.is_leader() && !better.is_empty(), BETTER_FOR, Instant::now()) {
+            let cause = own.lag.map_or_else(|| "cannot reach all voters".to_owned(), |lag| lag.to_string());
+            tracing::warn!(to = ?better, "transferring leadership, because this member {cause}");
+            self.transfer(Successor::OneOf(&better)).await;
         }
     }
 
-    async fn leave_if_misplaced(&self, status: &Status, hysteresis: &mut Hysteresis) {
+    async fn leave_if_misplaced(&self, status: &Status, own: &Speed, hysteresis: &mut Hysteresis) {
         let preferred = self.leadership.preferred.lock().clone();
         let is_misplaced = status.is_leader() && !preferred.contains(&self.node_id);
-        let fit = self.voters_where(status, |report| {
-            let is_connected = report.quorum_round_trip.is_some() && !report.unreachable.contains(&self.node_id);
-            is_misplaced && report.is_fit && is_connected
-        });
-        let successors = &fit & &preferred;
+        let connected = self.voters_where(status, |report| is_misplaced && !report.unreachable.contains(&self.node_id));
+        let fit = self.fit_voters(status, |other| other.is_none_or(|other| !is_better(own, other)));
+        let successors = &(&fit & &connected) & &preferred;
         if hysteresis.is_due(!successors.is_empty(), FIT_FOR, Instant::now()) && self.catches_up(&successors).await {
             tracing::info!(to = ?successors, "transferring leadership to the preferred failure domain");
             self.transfer(Successor::OneOf(&successors)).await;
@@ -126,10 +141,38 @@ impl Consensus {
         status.voters.iter().copied().filter(satisfies).collect()
     }
 
+    /// The other voters that could lead, and whose speed satisfies `condition`.
+    fn fit_voters(&self, status: &Status, condition: impl Fn(Option<&Speed>) -> bool) -> BTreeSet<NodeId> {
+        let mut fit = self.voters_where(status, |report| report.is_fit && report.quorum_round_trip.is_some());
+        fit.retain(|id| condition(self.connectivity.speed_of(*id).as_ref()));
+        fit
+    }
+
     async fn transfer(&self, successor: Successor<'_>) {
         if let Err(error) = self.transfer_leadership(successor).await {
             tracing::warn!(%error, "cannot transfer leadership");
         }
+    }
+}
+
+/// Whether `one` would make a better leader than `other`.
+fn is_better(one: &Speed, other: &Speed) -> bool {
+    // Every member has to apply a long write.
+    let is_faster = other.is_slower_than(one) && other.lag != Some(Lag::LongWrite);
+    is_faster || one.connected > other.connected && !one.is_slower_than(other)
+}
+
+/// Logs when this member starts to lag, when the cause changes, and when it has recovered.
+fn log_lag(lag: Option<Lag>, logged: &mut Option<(Lag, Instant)>) {
+    let cause = |lag: Lag| std::mem::discriminant(&lag);
+    let is_due = logged.is_none_or(|(_, at)| at.elapsed() >= LAG_LOG_INTERVAL);
+    if is_due && lag.map(cause) != logged.map(|(lag, _)| cause(lag)) {
+        match lag {
+            Some(lag @ (Lag::SlowDisk(_) | Lag::Stalled(_))) => tracing::warn!("this member {lag}"),
+            Some(lag) => tracing::info!("this member {lag}"),
+            None => tracing::info!("this member has caught up"),
+        }
+        *logged = lag.map(|lag| (lag, Instant::now()));
     }
 }
 

@@ -25,6 +25,8 @@ pub(crate) struct Leadership {
     pub preferred: Mutex<BTreeSet<NodeId>>,
     /// Whether another voter is connected to a majority in both directions, and this member is not.
     pub is_poorly_connected: AtomicBool,
+    /// Whether this member lags or lacks disk space, and another follower would make a better leader.
+    pub has_faster_peer: AtomicBool,
     /// How often the quorum was asked for linearizable reads.
     pub read_rounds: AtomicU64,
     /// How often this member became a candidate.
@@ -39,6 +41,7 @@ impl Default for Leadership {
             transferring: AtomicBool::new(false),
             preferred: Mutex::default(),
             is_poorly_connected: AtomicBool::new(false),
+            has_faster_peer: AtomicBool::new(false),
             read_rounds: AtomicU64::new(0),
             candidacies: AtomicU64::new(0),
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Call, Consensus, Raft, Status};
+use super::{Call, Consensus, Lag, Raft, Status};
 use crate::entry::{Error, NodeId};
 
 /// How long one attempt to hand over the lead may take, and how many there are: the successor may lose its election.
@@ -40,6 +40,8 @@ pub enum Unfit {
     Impaired,
     #[error("it is still catching up with the log")]
     Behind,
+    #[error("it {0}")]
+    Slow(Lag),
 }
 
 /// While this guard lives, the leader sends no heartbeats and takes no writes or reads, so that its lease ends. The
@@ -130,6 +132,11 @@ impl Consensus {
             }
             sleep(self.timings.heartbeat).await;
         };
+        if let Some(lag) =
+            self.connectivity.speed_of(id).filter(|it| it.is_slower_than(&self.speed())).and_then(|it| it.lag)
+        {
+            return Err(Unfit::Slow(lag));
+        }
         match report {
             Some(report) if report.quorum_round_trip.is_none() => Err(Unfit::NoMajority),
             Some(report) if !report.is_fit => Err(Unfit::Impaired),
@@ -168,7 +175,7 @@ impl Consensus {
         reachable
     }
 
-    /// The best successor: one that can win the election, is wanted, can serve, and has the fastest quorum.
+    /// The best successor: one that can win the election, is wanted, can serve, keeps up, and has the fastest quorum.
     fn choose(
         &self,
         successor: Successor<'_>,
@@ -188,8 +195,11 @@ impl Consensus {
             let (report, response_time) = (self.connectivity.report_of(*id), reachable.get(id).copied());
             let is_fit = report.as_ref().is_none_or(|report| report.is_fit);
             let quorum = report.map_or(response_time, |report| report.quorum_round_trip);
-            let serves = (quorum.is_some(), is_fit, preferred.contains(id));
-            (can_win(id), wanted.contains(id), serves, quorum.map(steps), response_time.map(steps), stored.get(id))
+            let speed = self.connectivity.speed_of(*id).unwrap_or_default();
+            let lag = Reverse(speed.lag.map(|_| speed.delay));
+            let serves = (quorum.is_some(), is_fit, lag, preferred.contains(id), speed.connected);
+            let progress = (stored.get(id), speed.applied_index);
+            (can_win(id), wanted.contains(id), serves, quorum.map(steps), response_time.map(steps), progress)
         })
     }
 

@@ -25,7 +25,9 @@ use super::network::{
     SnapshotTransfers,
 };
 use super::read_index::{Quorum, ReadIndex, is_majority};
+use super::speed::CommitDelay;
 use super::status::{self, Status};
+use super::turn::Turn;
 use super::{AppendRequest, Raft, log_compaction};
 use crate::entry::{Command, Error, LogId, NodeId, Peer, Snapshot, Vote};
 use crate::log::LogStore;
@@ -51,12 +53,13 @@ pub(crate) struct Consensus {
     pub status_watch: watch::Receiver<Status>,
     /// Held while a member has the write lock. Membership changes and leadership transfers queue for it, because they
     /// would roll that member's transaction back.
-    pub turn: tokio::sync::Mutex<()>,
+    pub turn: Turn,
     pub timings: Timings,
     pub timeouts: Arc<Timeouts>,
     pub(super) raft: Raft,
     pub(super) elections: Arc<Elections>,
     pub(super) connectivity: Connectivity,
+    pub(super) commit_delay: CommitDelay,
     /// Held during a leadership transfer.
     pub(super) transfer: tokio::sync::Mutex<()>,
     pub(super) log: LogStore,
@@ -105,6 +108,7 @@ impl Consensus {
         let raft = raft.await.map_err(|error| error.to_string())?;
         // Only now, because the daemon serves nothing until Raft has started. No entry is applied before an election.
         state_machine.retry_until(cancelled.clone());
+        state_machine.read_ahead_in(log.reader());
 
         let leadership = Arc::new(Leadership::default());
         let (timeouts, stop) = (Arc::new(Timeouts::new(timings.clone())), || cancelled.clone());
@@ -150,7 +154,8 @@ impl Consensus {
             read_index,
             group_apply: GroupApply::default(),
             status_watch,
-            turn: tokio::sync::Mutex::default(),
+            turn: Turn::default(),
+            commit_delay: CommitDelay::default(),
             raft,
             backlog: Backlog::new(timings.heartbeat),
             timings,
@@ -300,7 +305,9 @@ impl Consensus {
 
     /// Handles an AppendEntries RPC. `has_next` says that the next one has already arrived.
     pub async fn append(&self, mut request: AppendRequest, has_next: bool) -> Reply {
-        self.group_apply.thin_out(&mut request, has_next, Instant::now());
+        let (now, applied) = (Instant::now(), *self.shared.applied.borrow());
+        self.commit_delay.note(request.leader_commit.map_or(0, |log_id| log_id.index), applied, now);
+        self.group_apply.thin_out(&mut request, has_next, now);
         let vote = request.vote;
         let reply = match self.backlog.append(&self.raft, &self.shared, request).await {
             Ok(response) => Reply::Append(response),

@@ -29,7 +29,7 @@ use execute_first::Pending;
 use isolated::catch_panic;
 use position::{FORMAT, TABLE as POSITION_TABLE, write_position};
 
-pub(crate) use execute_first::Candidate;
+pub(crate) use execute_first::{BATCH_TIME_MAX, Candidate};
 pub(crate) use isolated::is_sound;
 pub(crate) use position::{Position, put_position, read_applied_index, read_position};
 

@@ -20,6 +20,7 @@ use crate::entry::{
     Applied, Entry, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, SnapshotMeta, StorageError,
     StorageIOError, StoredMembership, TypeConfig,
 };
+use crate::log::LogReader;
 use crate::support::tasks;
 
 pub use consistent_snapshot::SnapshotError;
@@ -27,6 +28,9 @@ pub(crate) use consistent_snapshot::{OwnState, PinnedSnapshot};
 pub use disk_space::DiskSpace;
 pub use disk_space::check_space;
 pub(crate) use disk_space::{ENOUGH_BYTES, HEADROOM_BYTES, free_bytes, watch_space};
+
+/// How many bytes of a backlog join the entries that Raft has sent.
+const BACKLOG_BYTES_MAX: u64 = 4 << 20;
 
 /// Gets the state of another member that has applied the log up to an index at least, as a file in a folder with its
 /// index. `None` when the database is closed.
@@ -42,6 +46,7 @@ pub(crate) struct StateMachine {
     applied_at_start: Option<LogId>,
     fetch: Arc<OnceLock<Box<FetchState>>>,
     retry_until: Arc<OnceLock<CancellationToken>>,
+    log: Arc<OnceLock<LogReader>>,
     failed: CancellationToken,
 }
 
@@ -57,6 +62,7 @@ impl StateMachine {
             applied_at_start,
             fetch: Arc::default(),
             retry_until: Arc::default(),
+            log: Arc::default(),
             failed: CancellationToken::new(),
         })
     }
@@ -81,6 +87,12 @@ impl StateMachine {
     pub fn retry_until(&self, cancelled: CancellationToken) {
         // Set once, when Raft has started.
         drop(self.retry_until.set(cancelled));
+    }
+
+    /// From now on, applies a backlog in large transactions. openraft sends the entries commit by commit, and a slow
+    /// member would never catch up that way.
+    pub fn read_ahead_in(&self, log: LogReader) {
+        self.log.get_or_init(|| log);
     }
 
     /// Fires when a step has failed permanently. Nothing is applied afterwards.
@@ -156,8 +168,16 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut entries: Arc<[Entry]> = entries.into_iter().collect();
+        let mut entries: Vec<Entry> = entries.into_iter().collect();
         let count = entries.len();
+        if let Some((log, last)) = self.log.get().zip(entries.last().map(|entry| entry.log_id.index)) {
+            if last > 0 && last <= *self.shared.applied.borrow() {
+                return Ok(vec![Applied; count]);
+            }
+            let backlog = log.committed_after(last, BACKLOG_BYTES_MAX).await;
+            entries.extend(backlog.map_err(|error| self.fail(StorageIOError::read_logs(AnyError::new(&error))))?);
+        }
+        let mut entries: Arc<[Entry]> = entries.into();
         // Only once Raft runs, because openraft's test suite applies entries with gaps.
         debug_assert!(
             self.retry_until.get().is_none() || are_in_order(*self.shared.applied.borrow(), &entries),

@@ -28,6 +28,7 @@ use super::waiters::Waiters;
 use super::wal_checkpoint::Checkpointer;
 use super::wal_limit::Wal;
 use crate::entry::{ClusterClock, Command, Entry, NodeId, RecoveryId};
+use crate::support::pace::Pace;
 use crate::support::worker::Worker;
 use thread::State;
 
@@ -64,6 +65,8 @@ pub struct Shared {
     /// What this member lacks in order to apply the next committed entry; `None` while it applies entries.
     pub shortage: watch::Sender<Option<Shortage>>,
     pub wal: Wal,
+    /// The jobs of the writer thread.
+    pub pace: Arc<Pace>,
     /// The time of new entries.
     pub clock: ClusterClock,
     /// The highest version of the cluster's own tables that this member has seen in its replica.
@@ -197,6 +200,7 @@ impl Writer {
             space: watch::Sender::new(DiskSpace::Enough),
             shortage: watch::Sender::new(None),
             wal: Wal::default(),
+            pace: Arc::default(),
             clock: ClusterClock::default(),
             known_version: AtomicU64::default(),
         });

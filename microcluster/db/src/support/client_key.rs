@@ -8,10 +8,13 @@ tokio::task_local! {
 }
 
 /// Identifies the client that a limit applies to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub struct ClientKey(u64);
 
 impl ClientKey {
+    /// The application itself, outside of requests.
+    pub(crate) const APPLICATION: ClientKey = ClientKey(0);
+
     pub fn of(identity: impl Hash) -> ClientKey {
         let mut hasher = DefaultHasher::new();
         identity.hash(&mut hasher);

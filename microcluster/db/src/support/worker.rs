@@ -1,8 +1,11 @@
 //! Dedicated threads that run the jobs of a queue in order. Tests on virtual time run the same jobs as tasks.
 
 use std::io;
+use std::sync::Arc;
 
 use tokio::sync::mpsc::Receiver;
+
+use super::pace::{Pace, thread_clock};
 
 /// What a worker's thread owns.
 pub(crate) trait Serve: Send + 'static {
@@ -15,6 +18,11 @@ pub(crate) trait Serve: Send + 'static {
 
     /// Answers a job that came after the end.
     fn reject(_job: Self::Job) {}
+
+    /// Where the jobs are timed.
+    fn pace(&self) -> Arc<Pace> {
+        Arc::default()
+    }
 }
 
 /// The handle of a worker. Dropping it joins the thread, which ends once all senders of its queue are dropped.
@@ -26,10 +34,13 @@ impl Worker {
         if crate::tests::virtual_time::started().is_some() {
             return Ok(Worker(Some(crate::tests::virtual_time::spawn_worker(server, jobs))));
         }
-        let mut server = Some(Box::new(server));
+        let (pace, mut server) = (server.pace(), Some(Box::new(server)));
         let thread = std::thread::Builder::new().name(S::NAME.to_owned()).spawn(move || {
+            pace.set_clock(thread_clock());
             while let Some(job) = jobs.blocking_recv() {
+                pace.start_job();
                 step(&mut server, job, &mut jobs);
+                pace.finish_job();
             }
         })?;
         Ok(Worker(Some(Box::new(move || {

@@ -164,7 +164,7 @@ async fn a_shutdown_cancels_a_slow_write() {
         db.cancel_slow_writes();
     };
     let (slow, ()) = tokio::join!(db.batch(vec![Statement::new(format!("INSERT INTO t {ENDLESS}"))]), stop);
-    assert!(matches!(&slow, Err(Error::Cancelled { reason }) if reason.contains("shutting down")), "{slow:?}");
+    assert!(matches!(&slow, Err(Error::Busy { detail }) if detail.contains("shutting down")), "{slow:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

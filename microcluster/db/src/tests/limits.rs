@@ -39,8 +39,12 @@ async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
     let mut theirs = FuturesUnordered::new();
     let rejected = loop {
         let request = insertion(theirs.len() as u64 + 1, Value::Integer(2));
-        let patient =
-            Terms { client: String::new(), execution: Duration::from_secs(60), queue: Duration::from_secs(600) };
+        let patient = Terms {
+            claimant: Default::default(),
+            client: String::new(),
+            execution: Duration::from_secs(60),
+            queue: Duration::from_secs(600),
+        };
         let mut submitted = Box::pin(sequencer.submit(request, Some(patient)));
         match submitted.as_mut().now_or_never() {
             None => theirs.push(submitted),

@@ -173,9 +173,9 @@ impl Writer {
                 Err(
                     Error::Sql { .. } | Error::Constraint { .. } | Error::Refused { .. }
                     // A member is stopping, or the leader changes.
-                    | Error::OutcomeUnknown { .. } | Error::NoQuorum { .. } | Error::ShuttingDown
-                    | Error::Cancelled { .. },
+                    | Error::OutcomeUnknown { .. } | Error::NoQuorum { .. } | Error::ShuttingDown,
                 ) => {}
+                Err(Error::Busy { detail }) if detail.contains("shutting down") => {}
                 // This member was restarted. Closures of the old handle and the new writer thread do not know each
                 // other.
                 Err(Error::Busy { .. }) if self.db.status().is_shut_down() => break,

@@ -23,6 +23,8 @@ use crate::support::worker::{Serve, step};
 pub(crate) const LOG: &str = "raft-log";
 /// The thread that executes and applies entries.
 pub(crate) const WRITER: &str = "sqlite-writer";
+/// In place of a thread's name: marks a machine whose threads spend their latency computing.
+const COMPUTING: &str = "computing";
 /// The wall clock at the start, in milliseconds since 1970.
 const START_MS: i64 = 1_800_000_000_000;
 
@@ -85,6 +87,11 @@ pub(crate) fn slow_down_log(id: NodeId, latency: Duration) {
     set_latency(id, LOG, latency..=latency);
 }
 
+/// Makes each job of a machine's writer thread compute for this long, as for an index build.
+pub(crate) fn keep_writer_busy(id: NodeId, time: Duration) {
+    [WRITER, COMPUTING].into_iter().for_each(|thread| set_latency(id, thread, time..=time));
+}
+
 /// In place of a blocking thread.
 pub(crate) fn spawn_blocking(work: Box<dyn FnOnce() + Send>) {
     tokio::spawn(MACHINE.scope(machine(), async {
@@ -97,12 +104,17 @@ pub(crate) fn spawn_blocking(work: Box<dyn FnOnce() + Send>) {
 
 /// In place of a worker's thread. Returns the function that joins it.
 pub(crate) fn spawn_worker<S: Serve>(server: S, jobs: mpsc::Receiver<S::Job>) -> Box<dyn FnOnce() + Send + Sync> {
+    let (pace, id, started) = (server.pace(), machine(), Instant::now());
+    let is_computing = move || latencies().borrow().contains_key(&(id, COMPUTING));
+    pace.set_clock(Box::new(move || if is_computing() { started.elapsed() } else { Duration::ZERO }));
     let queue = Arc::new(Mutex::new(Queue { server: Some(Box::new(server)), current: None, jobs }));
     let (serving, key) = (Arc::clone(&queue), (machine(), S::NAME));
     let task = tokio::spawn(async move {
         while std::future::poll_fn(|context| serving.lock().poll_next(context)).await {
+            pace.start_job();
             wait_for_latency(key).await;
             serving.lock().run_current();
+            pace.finish_job();
         }
         serving.lock().server = None;
     });

@@ -4,13 +4,14 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use super::fencing::Fence;
-use crate::entry::{Body, Error, Permissions, Scope, Terms};
+use crate::entry::{Body, Claimant, Error, Permissions, Scope, Terms};
 use crate::state::activity::tagged;
 use crate::support::client_key::ClientKey;
-use crate::timeouts::WriteTimeouts;
+use crate::timeouts::{UNCONTENDED_MAX, WriteTimeouts};
 
 tokio::task_local! {
     static CLIENT: Arc<dyn Display + Send + Sync>;
+    static PERIODIC: ();
 }
 
 /// What a database handle adds to each of its writes.
@@ -54,9 +55,25 @@ impl Caller {
         ClientKey::current().filter(|_| self.scope == Scope::User)
     }
 
-    pub fn terms(&self) -> Terms {
-        Terms { client: self.client(), execution: self.timeouts.execution, queue: self.timeouts.queue }
+    pub fn claimant(&self) -> Claimant {
+        match self.scope {
+            _ if PERIODIC.try_with(|()| ()).is_ok() => Claimant::Periodic,
+            Scope::Core => Claimant::Cluster,
+            Scope::User => Claimant::Client(ClientKey::current().unwrap_or(ClientKey::APPLICATION)),
+        }
     }
+
+    pub fn terms(&self) -> Terms {
+        let WriteTimeouts { execution, queue, .. } = self.timeouts;
+        let claimant = self.claimant();
+        let queue = if claimant == Claimant::Periodic { queue + UNCONTENDED_MAX } else { queue };
+        Terms { client: self.client(), execution, queue, claimant }
+    }
+}
+
+/// Runs `work`, whose writes are housekeeping: they wait for an open transaction without starting its timeouts.
+pub fn periodic<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    PERIODIC.scope((), work)
 }
 
 /// Runs `work`, whose statements are listed under this description of a request or a task.

@@ -18,11 +18,11 @@ use super::caller::Caller;
 use super::disk_reserve::{NO_SPACE, may_use_reserve};
 use super::sequencer::Sequencer;
 use crate::entry::{
-    Body, Error, Grant, LockCall, LockReply, Outcome, QueryResult, REQUEST_BYTES_MAX, Request, RequestId, Scope,
-    Submission, TransactionGroup,
+    Body, Claimant, Error, Grant, LockCall, LockReply, Outcome, QueryResult, REQUEST_BYTES_MAX, Request, RequestId,
+    Scope, Shares, Submission, TransactionGroup,
 };
-use crate::raft::{Peers, ReadIndex, Status};
-use crate::state::{DiskSpace, Shared};
+use crate::raft::{Consensus, Peers, ReadIndex, Status};
+use crate::state::{DiskSpace, Level, Shared};
 pub(super) use forward_to_leader::BUSY;
 use forward_to_leader::{Leader, Locking, ReadingIndex, Submitting};
 use read_index_batch::ReadIndexBatch;
@@ -63,6 +63,7 @@ pub(crate) struct Recorded {
 /// The write lock, and the leader that has granted it.
 pub(crate) struct Lock {
     pub grant: Grant,
+    pub shares: Shares,
     leader: Leader,
 }
 
@@ -99,12 +100,19 @@ impl Forwarder {
     pub async fn submit(&self, caller: &Caller, body: Body) -> Result<(u64, Vec<QueryResult>), Error> {
         caller.check_access()?;
         let is_guarded = caller.fence.is_some() && !body.is_alone();
-        // The leader sets the time and the seed.
-        let (_ticket, request) =
-            self.number(Recorded { scope: caller.scope, time_ms: 0, seed: 0, body: caller.guard(body) })?;
-        self.check(request.scope, &request.body)?;
-        let write = Submitting { submission: Submission::new(request), terms: caller.terms() };
-        let response = self.ask_leader(write, Instant::now() + self.timeout).await?;
+        let (mut body, mut terms, started) = (caller.guard(body), caller.terms(), Instant::now());
+        self.check(caller.scope, &body)?;
+        let response = loop {
+            // The leader sets the time and the seed.
+            let (_ticket, request) = self.number(Recorded { scope: caller.scope, time_ms: 0, seed: 0, body })?;
+            let mut write = Submitting { submission: Submission::new(request), terms };
+            if let Some(response) = self.ask_leader(&mut write, Instant::now() + self.timeout).await? {
+                break response;
+            }
+            caller.check_access()?;
+            (body, terms) = (write.submission.request.body, write.terms);
+            terms.queue = caller.timeouts.queue.checked_sub(started.elapsed()).ok_or(BUSY)?;
+        };
         self.answered.fetch_max(response.index, Ordering::AcqRel);
         let mut results = match response.outcome {
             Outcome::Done(results) => results,
@@ -134,16 +142,57 @@ impl Forwarder {
     }
 
     /// Waits for the write lock: until `deadline` for a leader with a quorum, and for `queue` in its queue.
-    pub async fn lock(&self, deadline: Instant, queue: Duration) -> Result<Lock, Error> {
-        match self.ask_leader(Locking { call: LockCall::Acquire { queue }, patience: queue }, deadline).await? {
-            (leader, LockReply::Granted(grant)) => Ok(Lock { grant, leader }),
+    pub async fn lock(&self, waiting: Vec<Claimant>, deadline: Instant, queue: Duration) -> Result<Lock, Error> {
+        let call = match self.names_claimants() {
+            true => LockCall::Claim { origin: self.origin, waiting, queue },
+            false => LockCall::Acquire { queue },
+        };
+        match self.ask_leader(&mut Locking { call, patience: queue }, deadline).await? {
+            (leader, LockReply::Claimed(grant, shares)) => Ok(Lock { grant, shares, leader }),
+            (leader, LockReply::Granted(grant)) => Ok(Lock { grant, shares: Shares::default(), leader }),
             _ => Err(forward_to_leader::wrong_reply()),
         }
     }
 
-    /// Renews the lease. Returns whether the leader has confirmed that this member still holds the lock.
-    pub async fn renew(&self, lock: &Lock) -> bool {
-        self.tell(&lock.leader, LockCall::Renew { lease: lock.grant.lease }).await
+    /// Tells the leader for whom this member is waiting by now. If that fails, their turn may come later.
+    pub async fn amend(&self, waiting: Vec<Claimant>) {
+        let leader = Leader::of(&self.status.borrow());
+        if let Some(leader) = leader.filter(|_| self.names_claimants()) {
+            self.tell(&leader, LockCall::Amend { origin: self.origin, waiting }).await;
+        }
+    }
+
+    /// Tells the leader how long these claimants have held the lock.
+    pub async fn charge(&self, lock: &Lock, usage: Vec<(Claimant, Duration)>) {
+        if !usage.is_empty() && self.names_claimants() {
+            self.tell(&lock.leader, LockCall::Charge(usage)).await;
+        }
+    }
+
+    /// Renews the lease, and returns how long another write has been waiting, if there is one. `None` unless the
+    /// leader confirms that this member still holds the lock.
+    pub async fn renew(&self, lock: &Lock) -> Option<Option<Duration>> {
+        match self.tell(&lock.leader, LockCall::Renew { lease: lock.grant.lease }).await? {
+            LockReply::Renewed { waited } => Some(waited),
+            // During an upgrade the leader does not say, so the timeouts count from the start.
+            _ => Some(Some(self.lease_time())),
+        }
+    }
+
+    fn names_claimants(&self) -> bool {
+        self.shared.has_version(Level::FAIR_LOCK)
+    }
+
+    /// The error of a write that has waited for the lock in vain.
+    pub fn busy(&self) -> Error {
+        match self.consensus().awaits_long_write() {
+            true => Error::Busy { detail: "other members are applying a long write" },
+            false => BUSY,
+        }
+    }
+
+    pub fn consensus(&self) -> &Consensus {
+        &self.sequencer.consensus
     }
 
     /// Releases the lock without a write.
@@ -172,7 +221,7 @@ impl Forwarder {
             }
         };
         let call = LockCall::Commit(TransactionGroup { lease: lock.grant.lease, requests, is_isolated, resent: false });
-        let (_, reply) = self.ask_leader(Locking { call, patience }, Instant::now() + self.timeout).await?;
+        let (_, reply) = self.ask_leader(&mut Locking { call, patience }, Instant::now() + self.timeout).await?;
         let LockReply::Committed(committed) = reply else { return Err(forward_to_leader::wrong_reply()) };
         self.answered.fetch_max(committed.index, Ordering::AcqRel);
         Ok(committed.outcomes)
@@ -187,7 +236,7 @@ impl Forwarder {
     pub async fn read_index(&self) -> Result<u64, Error> {
         loop {
             self.compared().await?;
-            let index = self.ask_leader(ReadingIndex, Instant::now() + self.timeout).await?;
+            let index = self.ask_leader(&mut ReadingIndex, Instant::now() + self.timeout).await?;
             // The answer may come from a leader whose log has not been compared yet.
             if self.is_compared() {
                 return Ok(index);

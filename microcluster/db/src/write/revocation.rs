@@ -28,6 +28,11 @@ impl RevocableWrites {
     pub fn revoke(&self) -> Option<u32> {
         self.is_revoked.store(true, Ordering::SeqCst);
         std::sync::atomic::fence(Ordering::SeqCst);
+        self.tag()
+    }
+
+    /// The id that cancels the writes in progress, if there have been any.
+    pub fn tag(&self) -> Option<u32> {
         self.tag.get().copied()
     }
 }

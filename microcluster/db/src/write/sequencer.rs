@@ -1,7 +1,7 @@
 //! The leader's sequencer, which owns the cluster's write lock and makes all log entries.
 //!
-//! Members that want to run transactions, and the plain writes as a whole, take turns in FIFO order. A turn starts once
-//! the leader has applied its whole log, and makes at most one entry.
+//! Members that want to run transactions, and the plain writes as a whole, take [fair](super::fairness) turns. A turn
+//! starts once the leader has applied its whole log, and makes at most one entry.
 
 mod commit_conflicts;
 mod lock_queue;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::disk_reserve::may_use_reserve;
-use crate::entry::{Body, LockCall, LockReply, Scope, Submission, SubmitError, Terms, WriteResponse};
+use crate::entry::{Body, Claimant, LockCall, LockReply, Scope, Submission, SubmitError, Terms, WriteResponse};
 use crate::raft::Consensus;
 use crate::state::operation::TIMEOUT_MAX;
 use crate::state::{DiskSpace, Shared, Writer};
@@ -25,13 +25,15 @@ use task::SequencerTask;
 
 /// How many bytes of plain writes may wait or be in flight.
 const BYTES_MAX: usize = 64 << 20;
+/// This much of each write does not count, so that one client's large writes cannot keep small ones out.
+const FREE_BYTES: usize = 4 << 10;
 const NOT_LEADER: SubmitError = SubmitError::NotLeader { leader: None };
 
 /// A handle on the sequencer's task.
 #[derive(Clone)]
 pub(crate) struct Sequencer {
     queue: Arc<Queue>,
-    consensus: Arc<Consensus>,
+    pub(super) consensus: Arc<Consensus>,
     shared: Arc<Shared>,
     /// How many more bytes of plain writes may wait or be in flight.
     bytes: Arc<Semaphore>,
@@ -61,14 +63,14 @@ impl Sequencer {
     pub async fn submit(&self, submission: Submission, terms: Option<Terms>) -> Result<WriteResponse, SubmitError> {
         self.check_leader()?;
         self.check_space(submission.request.scope, &submission.request.body)?;
-        let bytes = u32::try_from(submission.request.size()).unwrap_or(u32::MAX);
+        let bytes = u32::try_from(submission.request.size().saturating_sub(FREE_BYTES)).unwrap_or(u32::MAX);
         // Held until the request is applied, even if the caller stops waiting.
         let permit = Arc::clone(&self.bytes).try_acquire_many_owned(bytes).map_err(|_| SubmitError::Busy)?;
         let terms = terms.unwrap_or_else(|| {
             let timings = &self.consensus.timings;
             let is_core = submission.request.scope == Scope::Core;
             let execution = if is_core { timings.writes.migration } else { timings.writes.execution };
-            Terms { client: String::new(), execution, queue: timings.request }
+            Terms { client: String::new(), execution, queue: timings.request, claimant: Claimant::Unknown }
         });
         let response = self.queue.push_write(submission, terms, permit)?;
         response.await.unwrap_or(Err(SubmitError::Lost))
@@ -77,8 +79,17 @@ impl Sequencer {
     /// Serves a call about the write lock. A lease expires when the caller's connection is `closed`.
     pub async fn lock(&self, call: LockCall, closed: Option<&CancellationToken>) -> Result<LockReply, SubmitError> {
         match call {
-            LockCall::Acquire { queue } => self.acquire(queue, closed).await,
-            LockCall::Renew { lease } => self.queue.renew(lease).map(|()| LockReply::Done),
+            LockCall::Acquire { queue } => self.acquire(None, vec![Claimant::Unknown], queue, closed).await,
+            LockCall::Claim { origin, waiting, queue } => self.acquire(Some(origin), waiting, queue, closed).await,
+            LockCall::Amend { origin, waiting } => {
+                self.queue.amend(origin, &waiting);
+                Ok(LockReply::Done)
+            }
+            LockCall::Charge(usage) => {
+                self.queue.charge(&usage);
+                Ok(LockReply::Done)
+            }
+            LockCall::Renew { lease } => self.queue.renew(lease, self.consensus.turn.is_wanted()),
             LockCall::Release { lease } => {
                 self.queue.take_lease(lease).map(|_| LockReply::Done).ok_or(SubmitError::Conflict)
             }
@@ -106,10 +117,16 @@ impl Sequencer {
         self.consensus.timeouts.extend(timeout)
     }
 
-    async fn acquire(&self, timeout: Duration, closed: Option<&CancellationToken>) -> Result<LockReply, SubmitError> {
+    async fn acquire(
+        &self,
+        origin: Option<u64>,
+        waiting: Vec<Claimant>,
+        timeout: Duration,
+        closed: Option<&CancellationToken>,
+    ) -> Result<LockReply, SubmitError> {
         self.check_leader()?;
-        let grant = self.queue.push_member(timeout.min(TIMEOUT_MAX), closed.cloned())?;
-        grant.await.unwrap_or(Err(NOT_LEADER)).map(LockReply::Granted)
+        let grant = self.queue.push_member(origin, waiting, timeout.min(TIMEOUT_MAX), closed.cloned())?;
+        grant.await.unwrap_or(Err(NOT_LEADER))
     }
 
     fn check_leader(&self) -> Result<(), SubmitError> {

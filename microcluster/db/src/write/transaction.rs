@@ -5,7 +5,9 @@
 //! is abandoned, and the closure joins this member's `queue`. Whenever the member gets the lock (`task`), it runs the
 //! queued transactions as one `group`, which becomes one log entry.
 
+mod catch_up_share;
 mod connection;
+mod contention;
 mod group;
 mod handle;
 mod interactive;
@@ -25,6 +27,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::caller::Caller;
@@ -153,7 +156,7 @@ impl Transactions {
                 while let Some((returned, index)) = self.run_without_lock(caller, &body).await? {
                     // The closure may have failed, or found nothing to do, only because this member is behind.
                     let needs_proof = returned.depends_on_data && (start == Start::Confirmed || !returned.is_ok);
-                    if is_confirmed || !needs_proof || self.catch_up().await? <= index {
+                    if is_confirmed || !needs_proof || self.catch_up(caller).await? <= index {
                         return Ok(returned);
                     }
                     is_confirmed = true;
@@ -218,18 +221,16 @@ impl Transactions {
     pub fn begin<'a>(self: &'a Arc<Self>, caller: &'a Caller) -> BoxFuture<'a, Result<AsyncTransaction, Error>> {
         Box::pin(async move {
             // The transaction returns rows before it commits, so they must not come from a deposed leader's state.
-            self.catch_up().await?;
+            self.catch_up(caller).await?;
             AsyncTransaction::begin(self, caller).await
         })
     }
 
     /// Waits until this member has applied all acknowledged writes, and returns the log index that covers them.
-    async fn catch_up(&self) -> Result<u64, Error> {
+    async fn catch_up(&self, caller: &Caller) -> Result<u64, Error> {
         let index = self.forwarder.read_index().await?;
-        match self.has_applied(index, START_TIMEOUT).await {
-            true => Ok(index),
-            false => Err(Error::Busy { detail: "this member is still applying earlier writes" }),
-        }
+        self.forwarder.consensus().applied(index, Instant::now() + START_TIMEOUT, caller.timeouts.queue).await?;
+        Ok(index)
     }
 
     /// Waits until this member has applied the writes that it has acknowledged: a follower learns of a commit a moment

@@ -42,12 +42,13 @@ pub async fn ready_show(state: State) -> Result<ApiResponse<Empty>> {
         Lifecycle::LeftBehind { .. } => Err(LifecycleError::LeftBehind.into()),
         _ if !state.is_started() => Err(LifecycleError::Starting.into()),
         Lifecycle::Uninitialised => Ok(EMPTY),
-        Lifecycle::Member(node) if node.has_quorum().await => {
-            node.announcer.check_recorded().await.map_err(|reason| Error::unavailable(reason).retry_after(1))?;
-            Ok(EMPTY)
-        }
-        Lifecycle::Member(_) => {
-            Err(Error::unavailable("the cluster has no quorum: too few members can be reached").retry_after(1))
+        Lifecycle::Member(node) => {
+            let ready = match node.quorum_and_lag().await {
+                (false, _) => Err("the cluster has no quorum: too few members can be reached".to_owned()),
+                (true, Some(lag)) => Err(format!("this member {lag}")),
+                (true, None) => node.announcer.check_recorded().await,
+            };
+            ready.map(|()| EMPTY).map_err(|reason| Error::unavailable(reason).retry_after(1))
         }
         other => Err(other.not_now().into()),
     }
@@ -97,7 +98,7 @@ pub async fn servers_replace(
 /// GET `/core/1.0/daemon/status`
 pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<DaemonReport>> {
     let node = state.node()?;
-    let (quorum, mut slow_writes) = tokio::join!(node.has_quorum(), slow_writes(&node.system_db));
+    let ((quorum, lag), mut slow_writes) = tokio::join!(node.quorum_and_lag(), slow_writes(&node.system_db));
     let raft = node.system_db.status();
     let (role, members) = node.own_role().await?;
     let leader = raft
@@ -108,7 +109,7 @@ pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<Dae
         name: node.name.clone(),
         address: node.address,
         version: state.version().into(),
-        ready: quorum && state.is_started() && node.shortage().is_none(),
+        ready: quorum && lag.is_none() && state.is_started() && node.shortage().is_none(),
         role,
         leader,
         quorum,
@@ -139,7 +140,7 @@ pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<Dae
             (write.sql, write.client) = (String::new(), String::new());
         }
     }
-    report.slow_writes = slow_writes;
+    (report.slow_writes, report.lag) = (slow_writes, lag);
     report.not_reached_by = node.liveness.not_reached_by();
     report.cluster_name = node.settings.cluster_name().await?;
     report.backups = state.shared::<Backups>().and_then(|backups| backups.status(&state));

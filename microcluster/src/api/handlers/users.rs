@@ -14,7 +14,7 @@ use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName};
 use crate::api::session_cookies::{COOKIE_BYTES_MAX, with_cookie};
 use crate::api::user_authentication::issued_token;
-use crate::cluster::{SESSION_TIME, UserError};
+use crate::cluster::{Revoked, SESSION_TIME, UserError};
 use crate::error::{Error, Result};
 use crate::oidc::Issuers;
 use crate::state::State;
@@ -120,6 +120,12 @@ pub async fn session_end(state: State, Extension(context): Extension<RequestCont
     let session = session.ok_or_else(|| Error::bad_request("the request has no session cookie"))?;
     state.node()?.users.revoke_credential(session.user.name.clone(), session.fingerprint).await?;
     Ok(with_cookie(EMPTY.into_response(), "", 0))
+}
+
+/// POST `/core/internal/revocation`: another member's revocation is waiting for the write lock.
+pub async fn revocation_announce(state: State, Body(revoked): Body<Revoked>) -> Result<ApiResponse<Empty>> {
+    state.node()?.users.announce(revoked);
+    Ok(EMPTY)
 }
 
 /// POST `/core/internal/users`: another member has changed the users. The tables decide.

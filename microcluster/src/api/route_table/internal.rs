@@ -40,5 +40,6 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::POST, "/core/internal/truststore", internal::trust_nudge),
         Route::new(Method::DELETE, "/core/internal/truststore/{name}", internal::trust_nudge_removed),
         Route::new(Method::POST, "/core/internal/users", users::users_nudge).on(TLS),
+        Route::new(Method::POST, "/core/internal/revocation", users::revocation_announce).on(TLS),
     ]
 }

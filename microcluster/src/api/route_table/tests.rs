@@ -109,6 +109,7 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/internal/truststore", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/truststore/{name}", "DELETE", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/users", "POST", "t", Access::Member, Phase::Member, Done::Here),
+    ("/core/internal/revocation", "POST", "t", Access::Member, Phase::Member, Done::Here),
 ];
 
 #[test]

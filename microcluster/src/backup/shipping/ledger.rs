@@ -47,7 +47,7 @@ impl Ledger {
     /// Returns whether the record was committed. Backups continue without it, for example while the disk is full.
     pub async fn save(&self, node: &Node, bucket: &BackupBucket) -> bool {
         let text = serde_json::to_string(self).unwrap_or_default();
-        let saved = node.system_db.execute(UPSERT, (row_name(bucket), text)).await;
+        let saved = db::periodic(node.system_db.execute(UPSERT, (row_name(bucket), text))).await;
         saved.inspect_err(|error| tracing::debug!(%error, "cannot record the state of the bucket")).is_ok_and(|n| n > 0)
     }
 

@@ -13,8 +13,11 @@ use crate::cluster::hook_calls::{HookCalls, HookError, RoleChanges, RoleStatus};
 use crate::cluster::liveness::stalled_disk::Progress;
 use crate::cluster::liveness::{ALIVE, Liveness};
 use crate::cluster::members::{self, MemberRow};
-use crate::db::{self, Consistency, DiskSpace, Level, NodeId, Statement};
+use crate::db::{self, Consistency, DiskSpace, Lag, Level, NodeId, Statement};
 use crate::tasks::Tasks;
+
+/// How long a periodic round waits for its write. A transaction may hold the write lock for a minute.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a heartbeat round failed.
 #[derive(Debug, thiserror::Error)]
@@ -45,9 +48,10 @@ pub(crate) async fn keep_heartbeat(
             // These findings are outdated when this member leads again.
             liveness.last_roles.lock().clear();
             liveness.wrong_clocks.lock().clear();
+            liveness.lagging.lock().clear();
             continue;
         }
-        let roles = match liveness.heartbeat().await {
+        let roles = match liveness.heartbeat(true).await {
             Ok(roles) => roles,
             Err(e) => {
                 tracing::warn!(error = %e, "cannot record the heartbeats");
@@ -73,13 +77,13 @@ impl Liveness {
         if !self.system_db.status().is_leader() {
             return Err(HeartbeatError::NotLeader);
         }
-        let roles = self.heartbeat().await?;
+        let roles = self.heartbeat(false).await?;
         Ok(hooks.runner.heartbeat(roles).await?)
     }
 
     /// Pings all members at the same time and records the answers in one statement. Returns the roles in the last round
     /// and now.
-    async fn heartbeat(&self) -> Result<RoleChanges, db::Error> {
+    async fn heartbeat(&self, is_periodic: bool) -> Result<RoleChanges, db::Error> {
         let rows = self.system_db.read(Consistency::Local, members::all).await?;
         let (stored, last) = (self.system_db.stored(), self.system_db.status().last_log_index);
         let applied_index = async |row: &MemberRow| {
@@ -90,8 +94,14 @@ impl Liveness {
         self.record_pings(&rows.iter().map(|row| row.id).collect::<Vec<_>>(), &alive);
         let progress =
             |(id, stored): (&NodeId, &u64)| Some((*id, Progress { stored: *stored, applied: *applied.get(id)? }));
-        self.record_progress(last, &stored.iter().flatten().filter_map(progress).collect());
         let answering: Vec<MemberRow> = rows.iter().filter(|row| alive.contains(&row.id)).cloned().collect();
+        let lag = async |row: &MemberRow| self.system_db.lag_of(row.id, &row.identity.address.to_string(), ALIVE).await;
+        let lags = fan_out::each(&answering, lag).await;
+        *self.lagging.lock() = lags.iter().filter_map(|(id, (_, lag))| lag.map(|_| *id)).collect();
+        // A member also stores nothing while it applies a long write or receives a snapshot.
+        let is_suspect = |id| matches!(lags.get(id), None | Some((false, _) | (_, Some(Lag::Stalled(_)))));
+        let suspects = stored.iter().flatten().filter(|(id, _)| is_suspect(*id));
+        self.record_progress(last, &suspects.filter_map(progress).collect());
         self.store_unreachable(&rows, &alive).await?;
         self.store_stalled(&rows).await?;
         self.compare_clocks(&answering, ALIVE).await;
@@ -100,7 +110,14 @@ impl Liveness {
         if has_space && !alive.is_empty() {
             let ids: Vec<String> = alive.iter().map(ToString::to_string).collect();
             let sql = format!("UPDATE core_cluster_members SET last_heartbeat = ?1 WHERE id IN ({})", ids.join(", "));
-            self.system_db.execute(&sql, [self.local.now().to_string()]).await?;
+            let mut write = std::pin::pin!(self.system_db.execute(&sql, [self.local.now().to_string()]));
+            if !is_periodic {
+                write.await?;
+            } else if let Ok(written) = tokio::time::timeout(RECORD_TIMEOUT, db::periodic(&mut write)).await {
+                written?;
+            } else if !self.system_db.status().has_quorum {
+                write.await?;
+            }
         }
         let voters = self.system_db.status().voters;
         let now: BTreeMap<Name, Role> =

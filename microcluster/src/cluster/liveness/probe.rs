@@ -80,7 +80,7 @@ impl HealthProbe {
     /// A batch is logged even if it changes nothing, and every version can apply it. It uses the application's handle,
     /// because the cluster's own writes are exempt from some limits.
     async fn write_and_apply(&self) -> Result<(), db::Error> {
-        self.app_db.batch(vec![Statement::new("SELECT 1")]).await?;
+        db::periodic(self.app_db.batch(vec![Statement::new("SELECT 1")])).await?;
         let (index, mut applied) = (self.app_db.seen_index(), self.app_db.changes());
         applied.wait_for(|applied| *applied >= index).await.map(drop).map_err(|_| db::Error::ShuttingDown)
     }

@@ -60,6 +60,8 @@ struct View<'a> {
     overdue: &'a HashSet<NodeId>,
     /// Members that do not answer, or store nothing.
     unreachable: &'a BTreeSet<NodeId>,
+    /// Members that are slow or behind.
+    lagging: &'a BTreeSet<NodeId>,
     /// This member.
     leader: NodeId,
     role_counts: RoleCounts,
@@ -161,6 +163,7 @@ impl MembershipChanges {
             confirming: &self.confirming.lock(),
             overdue,
             unreachable: &self.liveness.unfit(),
+            lagging: &self.liveness.lagging(),
             leader: self.local.id,
             role_counts,
         })
@@ -263,7 +266,7 @@ fn plan_roles(view: &View<'_>) -> Vec<Action> {
     if is_leaving && !view.is_joint && view.rows.iter().any(takes_over) {
         return vec![Action::TransferLeadership];
     }
-    let candidate = |row: &MemberRow| (row.id, row.candidate(view.voters, view.unreachable));
+    let candidate = |row: &MemberRow| (row.id, row.candidate(view.voters, view.unreachable, view.lagging));
     let members: Candidates = view.rows.iter().filter(is_candidate).map(candidate).collect();
     let assigned = role_assignment::assign(view.role_counts, view.leader, &members);
     let voters = role_assignment::voters(&assigned);
@@ -335,6 +338,7 @@ mod tests {
                 confirming: &self.confirming.iter().copied().collect(),
                 overdue: &self.overdue.iter().copied().collect(),
                 unreachable: &self.unreachable.iter().copied().collect(),
+                lagging: &BTreeSet::new(),
                 leader: 1,
                 role_counts: RoleCounts::default(),
             })

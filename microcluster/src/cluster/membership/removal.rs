@@ -204,10 +204,11 @@ impl MembershipChanges {
     /// The voters after the removal of a member.
     async fn voters_without(&self, id: NodeId, rows: &[MemberRow]) -> BTreeSet<NodeId> {
         let (raft, unreachable) = (self.system_db.status(), self.liveness.unreachable());
+        let lagging = self.liveness.lagging();
         let remaining: Candidates = rows
             .iter()
             .filter(|row| row.role.is_full() && row.id != id && raft.nodes.contains_key(&row.id))
-            .map(|row| (row.id, row.candidate(&raft.voters, &unreachable)))
+            .map(|row| (row.id, row.candidate(&raft.voters, &unreachable, &lagging)))
             .collect();
         role_assignment::voters(&role_assignment::assign(self.settings.role_counts().await, self.local.id, &remaining))
     }
@@ -300,7 +301,12 @@ fn removable<'a>(
 
 impl MemberRow {
     /// The member as a candidate for a role.
-    pub fn candidate(&self, voters: &BTreeSet<NodeId>, unreachable: &BTreeSet<NodeId>) -> Candidate {
+    pub fn candidate(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        unreachable: &BTreeSet<NodeId>,
+        lagging: &BTreeSet<NodeId>,
+    ) -> Candidate {
         let role = match self.role {
             // Only Raft decides which members vote.
             _ if voters.contains(&self.id) => FullRole::Voter,
@@ -309,7 +315,8 @@ impl MemberRow {
         };
         let is_reachable = !unreachable.contains(&self.id);
         let may_vote = !self.marks.never_votes;
-        Candidate { role: Some(role), failure_domain: self.failure_domain, is_reachable, may_vote }
+        let is_lagging = lagging.contains(&self.id);
+        Candidate { role: Some(role), failure_domain: self.failure_domain, is_reachable, is_lagging, may_vote }
     }
 }
 

@@ -25,6 +25,8 @@ pub(crate) struct Candidate {
     pub failure_domain: u64,
     /// Whether it answers.
     pub is_reachable: bool,
+    /// Whether it is slow or behind. It then gets a role last and loses one first, but is not replaced for that.
+    pub is_lagging: bool,
     /// Whether an operator lets it vote.
     pub may_vote: bool,
 }
@@ -123,7 +125,7 @@ impl Choice {
             let before = neighbours(pool, chosen, crowded);
             chosen.remove(&crowded);
             let best = self.best(pool, chosen).filter(|best| pool[best].is_reachable);
-            let better = best.filter(|best| neighbours(pool, chosen, *best) < before);
+            let better = best.filter(|best| !pool[best].is_lagging && neighbours(pool, chosen, *best) < before);
             chosen.insert(better.unwrap_or(crowded));
             if better.is_none() {
                 return;
@@ -131,15 +133,15 @@ impl Choice {
         }
     }
 
-    /// The next member to choose. The order is: members that answer, domains with the fewest chosen members, the
-    /// present role, the lowest id.
+    /// The next member to choose. The order is: members that answer, members that keep up, domains with the fewest
+    /// chosen members, the present role, the lowest id.
     fn best(&self, pool: &Candidates, chosen: &BTreeSet<NodeId>) -> Option<NodeId> {
         // A silent spare stays spare: after a recovery, an operator has given this role to the lost members.
         let may_be_unresponsive = |member: &Candidate| !self.needs_answer && member.role != Some(FullRole::Spare);
         let is_able = |member: &Candidate| member.is_reachable || may_be_unresponsive(member);
         let free = pool.iter().filter(|(id, member)| !chosen.contains(id) && is_able(member));
         let key = |id: NodeId, member: &Candidate| {
-            (!member.is_reachable, neighbours(pool, chosen, id), rank(member.role), id)
+            (!member.is_reachable, member.is_lagging, neighbours(pool, chosen, id), rank(member.role), id)
         };
         free.map(|(id, member)| key(*id, member)).min().map(|(.., id)| id)
     }
@@ -148,7 +150,8 @@ impl Choice {
     /// id.
     fn least_needed(&self, pool: &Candidates, chosen: &BTreeSet<NodeId>) -> Option<NodeId> {
         let free = chosen.iter().filter(|id| Some(**id) != self.fixed);
-        free.max_by_key(|id| (!pool[*id].is_reachable, neighbours(pool, chosen, **id), **id)).copied()
+        free.max_by_key(|id| (!pool[*id].is_reachable, neighbours(pool, chosen, **id), pool[*id].is_lagging, **id))
+            .copied()
     }
 }
 
@@ -184,8 +187,17 @@ mod tests {
         list.iter().map(|(id, role, domain)| (*id, candidate(Some(*role), *domain))).collect()
     }
 
+    #[test]
+    fn a_lagging_member_is_promoted_last() {
+        let mut members: Candidates =
+            (1..).zip([Voter, Voter, StandBy, Spare].map(|role| candidate(Some(role), 0))).collect();
+        assert_eq!(voters(&assign(DEFAULT, 1, &members)), [1, 2, 3].into());
+        members.range_mut(2..=3).for_each(|(_, member)| member.is_lagging = true);
+        assert_eq!(voters(&assign(DEFAULT, 1, &members)), [1, 2, 4].into());
+    }
+
     fn candidate(role: Option<FullRole>, failure_domain: u64) -> Candidate {
-        Candidate { role, failure_domain, is_reachable: true, may_vote: true }
+        Candidate { role, failure_domain, is_reachable: true, may_vote: true, is_lagging: false }
     }
 
     fn unresponsive(mut members: Candidates, ids: &[NodeId]) -> Candidates {
@@ -312,8 +324,13 @@ mod tests {
         let role = prop_oneof![Just(None), Just(Some(Voter)), Just(Some(StandBy)), Just(Some(Spare))];
         let member = (role, 0..4_u64, prop::bool::weighted(0.8));
         prop::collection::vec(member, 1..10).prop_map(|list| {
-            let member =
-                |(role, failure_domain, is_reachable)| Candidate { role, failure_domain, is_reachable, may_vote: true };
+            let member = |(role, failure_domain, is_reachable)| Candidate {
+                role,
+                failure_domain,
+                is_reachable,
+                may_vote: true,
+                is_lagging: false,
+            };
             let mut members: Candidates = (1..).zip(list.into_iter().map(member)).collect();
             // The leader always votes and answers.
             members

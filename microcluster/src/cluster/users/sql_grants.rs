@@ -6,7 +6,7 @@ use std::sync::Arc;
 use microcluster_client::{Name, SqlGrant, SqlPermissions, TablePattern};
 use rusqlite::Connection;
 
-use super::{ADMINS, User, Users};
+use super::{ADMINS, Revoked, User, Users};
 use crate::cluster::members::bad_text;
 use crate::cluster::schema;
 use crate::db::{self, Consistency, ModuleSchemas, Permissions, Transaction, created_tables, is_reserved};
@@ -103,7 +103,8 @@ impl Users {
     pub async fn grant_sql(&self, grant: SqlGrant, modules: &ModuleTables) -> Result<(), GrantError> {
         check(&grant, modules)?;
         let (group, json) = (grant.group.clone(), serde_json::to_string(&grant.permissions).map_err(db::Error::other)?);
-        self.system_db.transaction(move |tx| put(tx, &group, &json)).await?;
+        let revoked = self.narrowed(&group, &grant.permissions);
+        self.revoking(revoked, self.system_db.transaction(move |tx| put(tx, &group, &json))).await?;
         tracing::info!(group = grant.group, "a group was granted SQL permissions");
         self.notify_members().await;
         Ok(())
@@ -113,12 +114,19 @@ impl Users {
     pub async fn revoke_sql(&self, group: String) -> Result<(), GrantError> {
         check_group(&group)?;
         let sql = "DELETE FROM core_cluster_sql_grants WHERE group_name = ?1";
-        if self.system_db.execute(sql, [group.as_str()]).await? == 0 {
+        let revoked = self.narrowed(&group, &SqlPermissions::default());
+        if self.revoking(revoked, self.system_db.execute(sql, [group.as_str()])).await? == 0 {
             return Err(GrantError::NotFound { group });
         }
         tracing::info!(group, "the SQL permissions of a group were revoked");
         self.notify_members().await;
         Ok(())
+    }
+
+    /// What is revoked if `group` is left with `next`.
+    fn narrowed(&self, group: &str, next: &SqlPermissions) -> Option<Revoked> {
+        let grants = self.cache.sql_grants.read().clone()?;
+        (!includes(next, grants.get(group)?)).then(|| Revoked::Grant(group.to_owned()))
     }
 
     /// Whether the cluster has the table of SQL permissions.
@@ -133,6 +141,18 @@ impl Users {
         }
         Ok(())
     }
+}
+
+/// Whether `wide` allows everything that `narrow` does.
+pub(crate) fn includes(wide: &SqlPermissions, narrow: &SqlPermissions) -> bool {
+    let covers = |held: &TablePattern, needed: &TablePattern| {
+        held == needed || held.as_str().strip_suffix('*').is_some_and(|prefix| needed.as_str().starts_with(prefix))
+    };
+    // Each level includes those after it.
+    let held = [&wide.schema, &wide.write, &wide.read];
+    [&narrow.schema, &narrow.write, &narrow.read].into_iter().enumerate().all(|(level, needed)| {
+        needed.iter().all(|needed| held[..=level].iter().copied().flatten().any(|held| covers(held, needed)))
+    })
 }
 
 fn check(SqlGrant { group, permissions, .. }: &SqlGrant, modules: &ModuleTables) -> Result<(), GrantError> {

@@ -83,6 +83,8 @@ pub(in crate::cli) enum Problem {
     FewVoters { voters: usize },
     #[error("This member is {entries} log entries behind. Wait for it to catch up, and check its disk.")]
     Behind { entries: u64 },
+    #[error("{member} {lag}. Its clients may have to wait. If this lasts, check the load on its disk and CPU.")]
+    Lagging { member: String, lag: String },
     #[error("The health check {name} is failing: {reason}")]
     Check { name: String, reason: String },
     #[error("The job {name} is failing: {reason}")]
@@ -208,6 +210,7 @@ mod tests {
             Problem::Upgrade { waits: text() },
             Problem::FewVoters { voters: 1 },
             Problem::Behind { entries: 20_000 },
+            Problem::Lagging { member: text(), lag: text() },
             Problem::Check { name: text(), reason: text() },
             Problem::Job { name: text(), reason: text() },
             Problem::Certificate { name: text(), left: Some(text()) },

@@ -29,6 +29,8 @@ pub enum Workload {
     OwnRow,
     /// The same on one row for all clients.
     SameRow,
+    /// `OwnRow` through `begin()`. Needs `transaction-daemon`.
+    Interactive,
     /// An unconditional put of `kvd`, with a key for each client.
     KvPut,
 }
@@ -47,6 +49,7 @@ impl Workload {
             Workload::ReadLinearizable => return member.sql(&read()).await.map(drop),
             Workload::OwnRow => (Method::POST, format!("/core/control/bench?row={client}"), json!(null)),
             Workload::SameRow => (Method::POST, "/core/control/bench?row=0".to_owned(), json!(null)),
+            Workload::Interactive => (Method::POST, format!("/1.0/increment/{client}"), json!(null)),
             Workload::KvPut => (Method::PUT, format!("/1.0/kv/key{client}"), json!({"value": "x"})),
         };
         member.query::<IgnoredAny>(method, &path, body).await.map(drop)
@@ -91,9 +94,12 @@ pub struct Measured {
 
 impl Load {
     pub fn start(cluster: &TestCluster, workload: Workload, clients: usize) -> Load {
-        let members = cluster.members.len();
-        let client = |number: usize| Sender::Member(cluster.members[number % members].client());
-        Load::of((0..clients).map(client).collect(), members, workload)
+        Load::on(&Vec::from_iter(&cluster.members), workload, clients)
+    }
+
+    pub fn on(members: &[&Daemon], workload: Workload, clients: usize) -> Load {
+        let client = |number: usize| Sender::Member(members[number % members.len()].client());
+        Load::of((0..clients).map(client).collect(), members.len(), workload)
     }
 
     pub async fn on_etcd(etcd: &Etcd, workload: Workload, clients: usize) -> Load {

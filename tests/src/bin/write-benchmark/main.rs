@@ -10,6 +10,7 @@ mod faults;
 mod hrana;
 mod load;
 mod overload;
+mod slow_follower;
 mod sqlx;
 
 use std::collections::BTreeMap;
@@ -74,6 +75,7 @@ enum Part {
     Overload,
     Distance,
     Hrana,
+    SlowFollower,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -117,6 +119,9 @@ async fn main() {
     }
     if runs(Part::Distance) {
         distance::latency_and_failover(arguments.rounds).await;
+    }
+    if runs(Part::SlowFollower) {
+        slow_follower::compare(arguments.rounds, arguments.duration).await;
     }
     if runs(Part::Hrana) {
         hrana::next_to_rest(arguments.rounds, arguments.duration).await;

@@ -202,7 +202,7 @@ impl Session {
         let open = self.state.open()?;
         if let Access::Reading(snapshot) = &open.access {
             let transaction = begin(&self.database, self.settings.directives()).await?;
-            snapshot.confirm(&self.database).await?;
+            transaction.while_busy(snapshot.confirm(&self.database)).await?;
             for name in &open.savepoints {
                 transaction.control(TransactionControl::Savepoint(name.clone())).await?;
             }
@@ -330,7 +330,7 @@ impl Open {
         let Access::Locked(transaction) = &self.access else { return Ok(()) };
         let check = database.inner.schema_check.get().cloned();
         let violation = transaction.prepare_commit(move |connection| check?(connection)).await?;
-        database.reject_if_new(violation).await
+        if violation.is_none() { Ok(()) } else { transaction.while_busy(database.reject_if_new(violation)).await }
     }
 }
 

@@ -12,9 +12,10 @@ use serde::{Deserialize, Serialize};
 use tokio_util::codec::LengthDelimitedCodec;
 
 use crate::entry::{
-    CodecError, LockCall, LockReply, LogId, NodeId, Peer, RecoveryId, Submission, SubmitError, Terms, TypeConfig, Vote,
-    WriteResponse, codec,
+    Claimant, CodecError, LockCall, LockReply, LogId, NodeId, Peer, RecoveryId, Submission, SubmitError, Terms,
+    TypeConfig, Vote, WriteResponse, codec,
 };
+use crate::raft::Speed;
 use crate::state::Digest;
 use crate::state::activity::Running;
 
@@ -71,7 +72,7 @@ pub(crate) enum Call {
     Campaign,
     /// Send your time.
     Clock,
-    /// Say whether your disk has room for writes.
+    /// Say whether your disk has room for writes. Only versions up to 0.1.7 send this.
     Space,
     /// Put this write in order. For the leader.
     Write(Submission, Terms),
@@ -85,6 +86,8 @@ pub(crate) enum Call {
     Probe,
     /// Do you know the [version floor](crate::raft::version_floor)? Versions up to 0.1.6 reply [`Reply::Failed`].
     Floor,
+    /// Like `Probe`, and also send your [`Speed`]. From [`Level::FAIR_LOCK`](crate::state::Level::FAIR_LOCK) on.
+    Speed,
 }
 
 impl Call {
@@ -109,6 +112,7 @@ impl Call {
             | Call::Activity
             | Call::Cancel(_)
             | Call::Probe
+            | Call::Speed
             | Call::Floor => 0,
         }
     }
@@ -200,6 +204,7 @@ pub(crate) enum Reply {
     Cancelled(bool),
     Probe(LinkReport),
     Floor,
+    Speed(LinkReport, Speed),
 }
 
 impl Reply {
@@ -236,6 +241,9 @@ pub(crate) mod kind {
     pub const CANCEL: u8 = 21;
     pub const PROBE: u8 = 22;
     pub const FLOOR: u8 = 23;
+    pub const SPEED: u8 = 24;
+    /// A [`WRITE`] that names its claimant.
+    pub const CLAIMED_WRITE: u8 = 25;
     pub const REPLY: u8 = 128;
 }
 
@@ -302,6 +310,11 @@ impl Frame {
             kind::CLOCK => Call::Clock,
             kind::ROOM => Call::Space,
             kind::WRITE => self.decode().map(|(submission, terms)| Call::Write(submission, terms))?,
+            kind::CLAIMED_WRITE => {
+                let (submission, terms, claimant) = self.decode()?;
+                Call::Write(submission, Terms { claimant, ..terms })
+            }
+            kind::SPEED => Call::Speed,
             kind::LOCK => Call::Lock(self.decode()?),
             kind::ACTIVITY => Call::Activity,
             kind::CANCEL => Call::Cancel(self.decode()?),
@@ -349,6 +362,10 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Campaign => put_frame(buffer, kind::CAMPAIGN, number, &()),
         Call::Clock => put_frame(buffer, kind::CLOCK, number, &()),
         Call::Space => put_frame(buffer, kind::ROOM, number, &()),
+        Call::Speed => put_frame(buffer, kind::SPEED, number, &()),
+        Call::Write(submission, terms) if terms.claimant != Claimant::Unknown => {
+            put_frame(buffer, kind::CLAIMED_WRITE, number, &(submission, terms, terms.claimant))
+        }
         Call::Write(submission, terms) => put_frame(buffer, kind::WRITE, number, &(submission, terms)),
         Call::Lock(call) => put_frame(buffer, kind::LOCK, number, call),
         Call::Activity => put_frame(buffer, kind::ACTIVITY, number, &()),

@@ -31,7 +31,7 @@ use crate::state::operation::{self, Operation, Quotas, Stopped};
 use crate::support::client_key::ClientKey;
 
 /// No further request joins a batch that has run for this long, so that waiting transactions get their turn.
-const BATCH_TIME_MAX: Duration = Duration::from_millis(50);
+pub(crate) const BATCH_TIME_MAX: Duration = Duration::from_millis(50);
 
 /// A request that waits to be executed.
 pub(crate) struct Candidate {

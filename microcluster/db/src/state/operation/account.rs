@@ -110,6 +110,10 @@ impl Operation {
         self.account.is_none() || self.charge(bytes).is_some()
     }
 
+    pub fn client(&self) -> Option<ClientKey> {
+        self.account.as_ref()?.client
+    }
+
     /// Charges `bytes` to the operation's client, for memory that outlives the operation. `None` if they do not fit.
     pub fn charge(&self, bytes: usize) -> Option<Charge> {
         let account = self.account.as_ref()?;

@@ -21,6 +21,8 @@ pub enum Stopped {
     Shutdown,
     /// An open transaction got no statement for this long.
     Idle(Duration),
+    /// An open transaction has kept another write waiting for this long.
+    Contended(Duration),
     /// The member no longer holds the write lock.
     LockLost,
     /// A closure that started without the write lock has tried to write.
@@ -42,8 +44,8 @@ pub enum Stopped {
 impl Stopped {
     /// Whether the member lacked something, so that the same request may succeed later.
     pub fn is_shortage(self) -> bool {
-        use Stopped::{Io, MemoryBudget, NoMemory, NoSpace, TempFileLimit};
-        matches!(self, MemoryBudget(_) | TempFileLimit(_) | NoMemory | NoSpace | Io(_))
+        use Stopped::{Io, MemoryBudget, NoMemory, NoSpace, Shutdown, TempFileLimit};
+        matches!(self, MemoryBudget(_) | TempFileLimit(_) | NoMemory | NoSpace | Io(_) | Shutdown)
     }
 
     pub(super) fn into_sqlite(self) -> rusqlite::Error {
@@ -62,6 +64,7 @@ impl Operation {
     pub fn error(&self, what: &'static str, reason: Stopped) -> Error {
         match reason {
             Stopped::Deadline => Error::TooLong { what, limit: self.timeout() },
+            Stopped::Contended(limit) => Error::TooLong { what, limit },
             Stopped::TooLarge(size) => Error::TooLarge { what, size, limit: REQUEST_BYTES_MAX },
             reason => self.failure(reason).into(),
         }
@@ -79,7 +82,8 @@ impl Operation {
             },
             Stopped::Cancelled => cancelled("an operator cancelled it"),
             Stopped::Abandoned => cancelled("its caller no longer waits for it"),
-            Stopped::Shutdown => cancelled("the member that ran it is shutting down"),
+            Stopped::Shutdown => Shortage::Shutdown.into(),
+            Stopped::Contended(limit) => Failure::TooLong { limit },
             Stopped::WalLimit(limit) => cancelled(&format!(
                 "it held the write-ahead log while writes grew that past its limit of {} MiB; repeat or shorten the \
                  read, or raise --wal-limit (the limit is lower while disk space is short)",

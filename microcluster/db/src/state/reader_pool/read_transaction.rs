@@ -15,6 +15,7 @@ use crate::entry::{Error, Permissions, Statement, StatementResult, Value};
 use crate::sql::tokens;
 use crate::state::local_queries::{Limits, select};
 use crate::state::operation::Operation;
+use crate::support::client_key::ClientKey;
 use crate::support::memory_budget::Charge;
 
 /// How many transactions have a connection at once. Each connection has two file descriptors and a page cache.
@@ -27,7 +28,7 @@ const CONNECTION_BYTES: usize = 128 << 10;
 
 /// The transactions that may have a connection, oldest first.
 #[derive(Default)]
-pub(super) struct Pinned(Mutex<VecDeque<Weak<ReadTransaction>>>);
+pub(super) struct Pinned(Mutex<VecDeque<(Option<ClientKey>, Weak<ReadTransaction>)>>);
 
 #[derive(Default)]
 pub struct ReadTransaction(Mutex<Inner>);
@@ -62,7 +63,7 @@ impl Readers {
             Some(reader) => reader,
             None => {
                 let reader = self.latest_for(&mut inner, permissions, operation)?;
-                self.note_pinned(transaction);
+                self.note_pinned(operation.client(), transaction);
                 reader
             }
         };
@@ -124,16 +125,22 @@ impl Readers {
 
     /// Takes the connections from all transactions that are between two reads.
     pub fn unpin_all(&self) {
-        self.pinned.0.lock().retain(|pinned| pinned.upgrade().is_some_and(|pinned| !self.unpin(&pinned)));
+        self.pinned.0.lock().retain(|(_, pinned)| pinned.upgrade().is_some_and(|pinned| !self.unpin(&pinned)));
     }
 
-    fn note_pinned(&self, transaction: &Arc<ReadTransaction>) {
-        let mut pinned = self.pinned.0.lock();
-        pinned.retain(|pinned| pinned.strong_count() > 0);
-        if pinned.len() >= PINNED_MAX && pinned[0].upgrade().is_none_or(|oldest| self.unpin(&oldest)) {
-            pinned.pop_front();
+    /// At the limit, the client with the most connections loses its oldest.
+    fn note_pinned(&self, client: Option<ClientKey>, transaction: &Arc<ReadTransaction>) {
+        let (mut pinned, new) = (self.pinned.0.lock(), Arc::downgrade(transaction));
+        pinned.retain(|(_, pinned)| pinned.strong_count() > 0 && !pinned.ptr_eq(&new));
+        if pinned.len() >= PINNED_MAX {
+            let clients = || pinned.iter().map(|(client, _)| *client);
+            let greediest = clients().rev().max_by_key(|one| clients().filter(|other| other == one).count());
+            let evicted = pinned.iter().position(|(owner, transaction)| {
+                Some(*owner) == greediest && transaction.upgrade().is_none_or(|oldest| self.unpin(&oldest))
+            });
+            drop(evicted.map(|position| pinned.remove(position)));
         }
-        pinned.push_back(Arc::downgrade(transaction));
+        pinned.push_back((client, new));
     }
 
     /// A connection with a view of the latest state, on which the earlier reads give the same rows.

@@ -26,6 +26,7 @@ use crate::state::wal_checkpoint::{Checkpointer, check_growth};
 use crate::state::wal_limit::{Holder, WalLimit};
 use crate::state::written_tables::Written;
 use crate::support::errors::chain;
+use crate::support::pace::Pace;
 use crate::support::tasks::panic_message;
 use crate::support::test_breakpoints;
 use crate::support::worker::Serve;
@@ -48,6 +49,10 @@ pub(super) struct State {
 impl Serve for State {
     type Job = Job;
     const NAME: &'static str = "sqlite-writer";
+
+    fn pace(&self) -> Arc<Pace> {
+        Arc::clone(&self.shared.pace)
+    }
 
     fn serve(mut self: Box<Self>, job: Job, _: &mut mpsc::Receiver<Job>) -> Option<Box<Self>> {
         // The receiver is gone if the caller was cancelled.

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Tally;
 use super::clients::{Client, KINDS};
-use super::faults::{EVENTS, Fault, SICKNESSES};
+use super::faults::{EVENTS, SICKNESSES};
 use super::history::Effect;
 use super::world::World;
 use crate::harness::{number, until};
@@ -20,9 +20,6 @@ use crate::{Consistency, NodeId};
 
 /// Within this time, a client of a healthy majority completes one call of each kind.
 const PROGRESS_BOUND: Duration = Duration::from_secs(32);
-
-/// How long a sick leader with a quorum may hold up the healthy members before it is stopped.
-const SICK_LEADER_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) async fn run(duration: Duration) -> Tally {
     let (mut world, started) = (World::start().await, Instant::now());
@@ -81,15 +78,14 @@ impl World {
         self.count("checks of progress", 1);
         for _ in 0..2 {
             self.supervise();
-            let clients: Vec<Client> = healthy.iter().map(|id| self.client(*id, false)).collect();
-            let mut calls = std::pin::pin!(join_all(clients.into_iter().map(call_each_kind)));
-            let mut started = Instant::now();
-            while timeout(SICK_LEADER_TIMEOUT, &mut calls).await.is_err() {
-                if self.stop_sick_leader(&healthy).await {
-                    started = Instant::now();
-                }
-                let has_time = started.elapsed() < PROGRESS_BOUND;
-                assert!(has_time, "no progress in {healthy:?}\n{}", self.describe());
+            let calls = healthy.iter().map(|id| timeout(PROGRESS_BOUND, call_each_kind(self.client(*id, false))));
+            let started = Instant::now();
+            let ended = healthy.iter().zip(join_all(calls).await);
+            let stuck: Vec<NodeId> = ended.filter(|(_, ended)| ended.is_err()).map(|(id, _)| *id).collect();
+            if !stuck.is_empty() {
+                let is_excused = stuck.iter().all(|id| self.is_outside_the_best_majority(*id, &healthy));
+                assert!(is_excused, "no progress on {stuck:?} of {healthy:?}\n{}", self.describe());
+                return self.count("checks in which another connected majority was served", 1);
             }
             let longest = self.tally.entry("longest wait for progress, in ms".to_owned()).or_default();
             *longest = (started.elapsed().as_millis() as u64).max(*longest);
@@ -97,18 +93,13 @@ impl World {
         }
     }
 
-    /// A known gap: a leader that has a quorum stays, also if it is slow, its disk is full, or it reaches only some of
-    /// the healthy members. The run then crashes it, as an operator would, unless `SIMULATOR_STRICT` is set.
-    async fn stop_sick_leader(&mut self, healthy: &BTreeSet<NodeId>) -> bool {
+    /// Members do not relay for each other, so with overlapping majorities, every leader may leave a member out. That
+    /// is acceptable only if no healthy voter would reach more voters.
+    fn is_outside_the_best_majority(&self, id: NodeId, healthy: &BTreeSet<NodeId>) -> bool {
         let Some(leader) = self.cluster.running().leader().map(|leader| leader.status()) else { return false };
-        let is_gap = leader.has_quorum && !healthy.contains(&leader.node_id);
-        if !is_gap || std::env::var_os("SIMULATOR_STRICT").is_some() {
-            return false;
-        }
-        tracing::info!(id = leader.node_id, "the operator stops a sick leader");
-        self.count("sick leaders that had to be stopped", 1);
-        self.stop(leader.node_id, Fault::Crash).await;
-        true
+        let reached = |from: NodeId| leader.voters.iter().filter(|to| self.are_connected(from, **to)).count();
+        let is_best = healthy.intersection(&leader.voters).all(|other| reached(*other) <= reached(leader.node_id));
+        leader.has_quorum && is_best && !self.are_connected(leader.node_id, id)
     }
 
     async fn check_safety(&mut self) {

@@ -13,6 +13,7 @@ use super::history::History;
 use super::operator::Operator;
 use crate::harness::simulated_network::{Blocked, Links};
 use crate::harness::{Cluster, peer, script};
+use crate::support::client_key::ClientKey;
 use crate::tests::power_loss::Machine;
 use crate::tests::virtual_time::{self, LOG, WRITER};
 use crate::{NodeId, WriteTimeouts};
@@ -114,6 +115,11 @@ impl World {
         self.cluster.running().get(id).is_some()
     }
 
+    pub fn are_connected(&self, one: NodeId, other: NodeId) -> bool {
+        let is_online = |id| self.is_up(id) && !self.links.is_silent(id);
+        is_online(one) && is_online(other) && self.blocked.connects(one, other) && self.blocked.connects(other, one)
+    }
+
     pub fn client(&self, member: NodeId, is_erratic: bool) -> Client {
         let db = self.cluster.db(member).with_timeouts(WriteTimeouts::default());
         let (history, disk) = (Arc::clone(&self.history), self.members[&member].machine.log.clone());
@@ -127,8 +133,11 @@ impl World {
             assert!(!db.status().is_shut_down(), "Raft has stopped on member {id}: {}", db.stop_reason());
             assert_eq!(*db.corruption().borrow(), None, "member {id} takes its state for corrupt");
             if self.members[&id].clients.is_empty() {
-                let start =
-                    |_| AbortOnDropHandle::new(tokio::spawn(self.client(id, true).keep_calling(self.pause_max)));
+                // Each user has a client on every member.
+                let start = |user| {
+                    let calls = self.client(id, true).keep_calling(self.pause_max);
+                    AbortOnDropHandle::new(tokio::spawn(ClientKey::scope(Some(ClientKey::of(user)), calls)))
+                };
                 self.members.get_mut(&id).unwrap().clients = (0..CLIENTS_PER_MEMBER).map(start).collect();
             }
         }

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Forwarder;
-use crate::entry::{Error, LockCall, LockReply, NodeId, Peer, Submission, SubmitError, Terms, WriteResponse};
+use crate::entry::{Claimant, Error, LockCall, LockReply, NodeId, Peer, Submission, SubmitError, Terms, WriteResponse};
 use crate::raft::{
     AtAddress, Attempt, Call, CallError, CallSlot, LeaderCall, NoResponse, Reply, Route, Status, call_leader,
     version_floor,
@@ -30,6 +30,14 @@ pub(super) enum Leader {
 }
 
 impl Leader {
+    pub fn of(status: &Status) -> Option<Leader> {
+        if status.is_leader() {
+            return Some(Leader::Here(status.node_id));
+        }
+        let id = status.leader.filter(|id| *id != status.node_id)?;
+        Some(Leader::There(id, status.nodes.get(&id)?.clone()))
+    }
+
     fn id(&self) -> NodeId {
         match self {
             Leader::Here(id) | Leader::There(id, _) => *id,
@@ -39,7 +47,11 @@ impl Leader {
 
 impl Forwarder {
     /// Makes a call to one leader after the other. Gives up at `deadline`, unless a leader with a quorum has the call.
-    pub(super) async fn ask_leader<A: LeaderRequest>(&self, ask: A, deadline: Instant) -> Result<A::Response, Error> {
+    pub(super) async fn ask_leader<A: LeaderRequest>(
+        &self,
+        ask: &mut A,
+        deadline: Instant,
+    ) -> Result<A::Response, Error> {
         let (started, changes) = (Instant::now(), ask.changes());
         let asking = Retrying { forwarder: self, ask, deadline, is_extended: false, lost_leaders: BTreeSet::new() };
         match call_leader(asking, self.status.clone(), deadline).await {
@@ -52,13 +64,13 @@ impl Forwarder {
         }
     }
 
-    /// Makes one call about a lease to the leader that granted it. Returns whether it succeeded.
-    pub(super) async fn tell(&self, leader: &Leader, call: LockCall) -> bool {
+    /// Makes one call about a lease to the leader that granted it. `None` if it fails.
+    pub(super) async fn tell(&self, leader: &Leader, call: LockCall) -> Option<LockReply> {
         let call = Locking { call, patience: Duration::ZERO };
         let told = tokio::time::timeout(self.sequencer.lease_time(), async {
             self.ask_once(&call, leader, &AtomicBool::new(false)).await
         });
-        matches!(told.await, Ok(Ok(_)))
+        Some(told.await.ok()?.ok()?.1)
     }
 
     /// Sets `is_sent` as soon as the leader may act on the call.
@@ -79,7 +91,14 @@ impl Forwarder {
                 Err(error) => return Err(Failed::NotDone(no_quorum(error))),
             },
         };
-        A::answer(leader, reply).ok_or_else(|| Failed::MaybeDone(wrong_reply()))?.map_err(Failed::from)
+        A::answer(leader, reply).ok_or_else(|| Failed::MaybeDone(wrong_reply()))?.map_err(|error| match error {
+            SubmitError::NotLeader { .. } => Failed::NotLeader(no_quorum(error)),
+            SubmitError::NoQuorum => Failed::NotDone(no_quorum(error)),
+            SubmitError::Conflict => Failed::Rejected(Error::Conflict { attempts: 1 }),
+            SubmitError::Busy | SubmitError::Overtaken => Failed::Rejected(self.busy()),
+            SubmitError::NoRoom => Failed::Rejected(Error::NoRoom { message: error.to_string() }),
+            SubmitError::Lost => Failed::MaybeDone(no_quorum(error)),
+        })
     }
 
     /// Waits for a free slot in the queue to the leader.
@@ -105,7 +124,7 @@ impl Forwarder {
 /// A call to one leader after the other, with the same request ids.
 struct Retrying<'a, A> {
     forwarder: &'a Forwarder,
-    ask: A,
+    ask: &'a mut A,
     deadline: Instant,
     /// Whether the deadline has been renewed after a long wait in a leader's queue.
     is_extended: bool,
@@ -120,11 +139,7 @@ impl<A: LeaderRequest> LeaderCall for Retrying<'_, A> {
     const PAUSE: Duration = Duration::from_millis(20);
 
     fn leader(&self, status: &Status) -> Option<Leader> {
-        if status.is_leader() {
-            return Some(Leader::Here(status.node_id));
-        }
-        let id = status.leader.filter(|id| *id != status.node_id)?;
-        Some(Leader::There(id, status.nodes.get(&id)?.clone()))
+        Leader::of(status)
     }
 
     fn deadline(&self) -> Option<Instant> {
@@ -147,7 +162,7 @@ impl<A: LeaderRequest> LeaderCall for Retrying<'_, A> {
         };
         let (failed, is_failover) = tokio::select! {
             biased;
-            response = self.forwarder.ask_once(&self.ask, &leader, &is_sent) => match response {
+            response = self.forwarder.ask_once(&*self.ask, &leader, &is_sent) => match response {
                 Ok(response) => return Attempt::Answered(Ok(response)),
                 Err(failed) => {
                     let is_failover = !matches!(failed, Failed::NotDone(_) | Failed::Rejected(_));
@@ -208,19 +223,6 @@ enum Failed {
     Disconnected(Error),
 }
 
-impl From<SubmitError> for Failed {
-    fn from(error: SubmitError) -> Self {
-        match error {
-            SubmitError::NotLeader { .. } => Failed::NotLeader(no_quorum(error)),
-            SubmitError::NoQuorum => Failed::NotDone(no_quorum(error)),
-            SubmitError::Conflict => Failed::Rejected(Error::Conflict { attempts: 1 }),
-            SubmitError::Busy => Failed::Rejected(BUSY),
-            SubmitError::NoRoom => Failed::Rejected(Error::NoRoom { message: error.to_string() }),
-            SubmitError::Lost => Failed::MaybeDone(no_quorum(error)),
-        }
-    }
-}
-
 fn no_quorum(detail: impl ToString) -> Error {
     Error::NoQuorum { detail: detail.to_string() }
 }
@@ -270,7 +272,8 @@ pub(super) struct Submitting {
 }
 
 impl LeaderRequest for Submitting {
-    type Response = WriteResponse;
+    /// `None` if the write needs a new id. No leader says so of a resent write, so it is in no log.
+    type Response = Option<WriteResponse>;
 
     fn changes(&self) -> bool {
         true
@@ -300,12 +303,17 @@ impl LeaderRequest for Submitting {
         peer: &Peer,
         is_sent: &AtomicBool,
     ) -> Result<Reply, CallError> {
-        let call = Call::Write(self.submission.clone(), self.terms.clone());
+        let claimant = if forwarder.names_claimants() { self.terms.claimant } else { Claimant::Unknown };
+        let call = Call::Write(self.submission.clone(), Terms { claimant, ..self.terms.clone() });
         forwarder.call(leader, peer, is_sent, call).await
     }
 
-    fn answer(_: &Leader, reply: Reply) -> Option<Result<WriteResponse, SubmitError>> {
-        if let Reply::Submit(result) = reply { Some(result) } else { None }
+    fn answer(_: &Leader, reply: Reply) -> Option<Result<Self::Response, SubmitError>> {
+        match reply {
+            Reply::Submit(Err(SubmitError::Overtaken)) => Some(Ok(None)),
+            Reply::Submit(result) => Some(result.map(Some)),
+            _ => None,
+        }
     }
 }
 
@@ -440,9 +448,9 @@ mod tests {
             Duration::from_secs(2),
             CancellationToken::new(),
         );
-        let lost = SlowWrite { first: SubmitError::Lost, later: Ok(7), has_waited: AtomicBool::new(false) };
+        let lost = &mut SlowWrite { first: SubmitError::Lost, later: Ok(7), has_waited: AtomicBool::new(false) };
         let first = SubmitError::NotLeader { leader: None };
-        let rejected = SlowWrite { first, later: Err(SubmitError::NoRoom), has_waited: AtomicBool::new(false) };
+        let rejected = &mut SlowWrite { first, later: Err(SubmitError::NoRoom), has_waited: AtomicBool::new(false) };
         let deadline = Instant::now();
         let (lost, rejected) =
             tokio::join!(forwarder.ask_leader(lost, deadline), forwarder.ask_leader(rejected, deadline));

@@ -9,9 +9,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::NOT_LEADER;
-use crate::entry::{Grant, Request, RequestId, Submission, SubmitError, Terms, WriteResponse};
+use crate::entry::{Claimant, LockReply, Request, RequestId, Submission, SubmitError, Terms, WriteResponse};
 use crate::state::ResponseSender;
 use crate::state::activity::has_tag;
+use crate::write::IN_FLIGHT_MAX;
+use crate::write::fairness::{LONG_TURN, Ledger, Rank};
 
 /// How many plain writes may wait, and how many members.
 const WAITING_MAX: usize = 4_096;
@@ -19,6 +21,11 @@ const WAITING_MAX: usize = 4_096;
 pub(super) const BATCH_REQUESTS_MAX: usize = 512;
 /// How many bytes of plain writes one log entry holds at most, plus the last one.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+/// How long the lock stays free if only clients wait that have just made a long write. Another client that writes
+/// sequentially would otherwise get just one short turn for each of their long ones.
+const ANTICIPATION: Duration = Duration::from_millis(10);
+/// How far the ids of a member may advance past that of a waiting write.
+const OVERTAKEN_MAX: u64 = IN_FLIGHT_MAX as u64 / 4;
 
 #[derive(Default)]
 pub(super) struct Queue {
@@ -28,11 +35,12 @@ pub(super) struct Queue {
 
 #[derive(Default)]
 struct State {
-    turns: VecDeque<Turn>,
-    /// The plain writes. They share one place in `turns`.
+    members: VecDeque<Member>,
+    /// The plain writes. They share one place in the queue.
     writes: VecDeque<Write>,
-    /// Whether they have that place, or their turn has started.
-    has_writes_turn: bool,
+    /// When their last turn ended, and they went to the back of the queue.
+    writes_served_at: Option<Instant>,
+    ledger: Ledger,
     lease: Option<Lease>,
     is_closed: bool,
 }
@@ -56,7 +64,10 @@ pub(super) struct Write {
 
 /// A member that waits for the lock.
 pub(super) struct Member {
-    pub grant: oneshot::Sender<Result<Grant, SubmitError>>,
+    pub grant: oneshot::Sender<Result<LockReply, SubmitError>>,
+    /// `None` for a member that does not name its claimants.
+    pub origin: Option<u64>,
+    pub claimants: Vec<Claimant>,
     /// Cancelled when its connection closes. `None` for the leader itself.
     pub closed: Option<CancellationToken>,
     queued_at: Instant,
@@ -68,6 +79,8 @@ pub(super) struct Lease {
     pub id: u64,
     pub term: u64,
     pub renewed_at: Instant,
+    /// Whether its holder has named its claimants, and so understands [`LockReply::Renewed`].
+    pub is_claimed: bool,
     /// Takes that entry. Dropping it releases the lock.
     pub group: oneshot::Sender<Group>,
 }
@@ -96,36 +109,67 @@ impl Queue {
             queued_at: Instant::now(),
             _permit: permit,
         });
-        if !std::mem::replace(&mut state.has_writes_turn, true) {
-            state.turns.push_back(Turn::Writes);
-            self.pushed.notify_one();
-        }
+        self.pushed.notify_one();
         Ok(receiver)
     }
 
     pub fn push_member(
         &self,
+        origin: Option<u64>,
+        claimants: Vec<Claimant>,
         timeout: Duration,
         closed: Option<CancellationToken>,
-    ) -> Result<oneshot::Receiver<Result<Grant, SubmitError>>, SubmitError> {
+    ) -> Result<oneshot::Receiver<Result<LockReply, SubmitError>>, SubmitError> {
         let (grant, receiver) = oneshot::channel();
         let mut state = self.state.lock();
-        state.check_space(state.turns.len())?;
-        state.turns.push_back(Turn::Member(Member { grant, closed, queued_at: Instant::now(), timeout }));
+        state.check_space(state.members.len())?;
+        state.members.push_back(Member { grant, origin, claimants, closed, queued_at: Instant::now(), timeout });
         self.pushed.notify_one();
         Ok(receiver)
     }
 
-    /// Waits until the queue is not empty.
+    /// Replaces the claimants of a waiting member.
+    pub fn amend(&self, origin: u64, claimants: &[Claimant]) {
+        for member in self.state.lock().members.iter_mut().filter(|member| member.origin == Some(origin)) {
+            member.claimants = claimants.to_vec();
+        }
+        self.pushed.notify_one();
+    }
+
+    /// Notes how long these claimants have just held the lock.
+    pub fn charge(&self, usage: &[(Claimant, Duration)]) {
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        usage.iter().for_each(|(claimant, time)| state.ledger.charge(*claimant, *time, now));
+    }
+
+    /// Those of `claimants` that yield, and for how much longer.
+    pub fn yielding(&self, claimants: &[Claimant]) -> Vec<(Claimant, Duration)> {
+        let (state, now) = (self.state.lock(), Instant::now());
+        let remaining = claimants.iter().map(|claimant| (*claimant, state.ledger.remaining(*claimant, now)));
+        remaining.filter(|(_, time)| !time.is_zero()).collect()
+    }
+
+    /// Waits until the next turn may start.
     pub async fn wait(&self) {
-        while self.state.lock().turns.is_empty() {
-            self.pushed.notified().await;
+        let deadline = Instant::now() + ANTICIPATION;
+        loop {
+            let now = Instant::now();
+            let first = self.state.lock().first(now);
+            match first {
+                None => self.pushed.notified().await,
+                Some((rank, _)) if rank.due_at - now <= LONG_TURN || now >= deadline => return,
+                Some(_) => drop(tokio::time::timeout_at(deadline, self.pushed.notified()).await),
+            }
         }
     }
 
     /// Starts the next turn. [`Turn::Writes`] lasts until [`Queue::end_writes_turn`].
     pub fn next_turn(&self) -> Option<Turn> {
-        self.state.lock().turns.pop_front()
+        let mut state = self.state.lock();
+        match state.first(Instant::now())?.1 {
+            Some(position) => state.members.remove(position).map(Turn::Member),
+            None => Some(Turn::Writes),
+        }
     }
 
     pub fn waiting_writes(&self) -> usize {
@@ -136,12 +180,15 @@ impl Queue {
     pub fn take_writes(&self) -> VecDeque<Write> {
         let mut state = self.state.lock();
         assert!(state.lease.is_none(), "plain writes wait while a member holds the write lock");
+        let state = &mut *state;
+        state.ledger.sort(&mut state.writes, |write| (write.claimant(), write.queued_at));
+        let first = state.writes.front().map(Write::claimant).unwrap_or_default();
         let is_alone = |write: &Write| write.submission.request.body.is_alone();
         let mut bytes = 0;
         let fits = |write: &&Write| {
             let has_space = bytes < BATCH_BYTES_MAX;
             bytes += write.submission.request.size();
-            has_space && !is_alone(write)
+            has_space && !is_alone(write) && state.ledger.may_follow(first, write.claimant())
         };
         let count =
             state.writes.iter().take(BATCH_REQUESTS_MAX).take_while(fits).count().max(1).min(state.writes.len());
@@ -158,10 +205,21 @@ impl Queue {
 
     /// Sends the remaining plain writes to the back of the queue.
     pub fn end_writes_turn(&self) {
+        self.state.lock().writes_served_at = Some(Instant::now());
+    }
+
+    /// Sends back the waiting writes whose ids are far behind the `served` ones. A member has only a window of ids in
+    /// flight, so a write that yields for long would block all others of its member.
+    pub fn return_overtaken(&self, served: impl Iterator<Item = RequestId>) {
         let mut state = self.state.lock();
-        state.has_writes_turn = !state.writes.is_empty();
-        if state.has_writes_turn {
-            state.turns.push_back(Turn::Writes);
+        // A sample is enough, because the window has room to spare.
+        for later in served.filter(|id| id.sequence.is_multiple_of(OVERTAKEN_MAX / 16)) {
+            state.fail_writes(|write| {
+                let id = write.submission.request.id;
+                let is_overtaken =
+                    id.origin == later.origin && later.sequence.saturating_sub(id.sequence) > OVERTAKEN_MAX;
+                (is_overtaken && write.claimant() != Claimant::Unknown).then_some(SubmitError::Overtaken)
+            });
         }
     }
 
@@ -170,11 +228,19 @@ impl Queue {
         assert!(earlier.is_none(), "one member at a time holds the write lock");
     }
 
-    pub fn renew(&self, id: u64) -> Result<(), SubmitError> {
+    /// `is_wanted` says that a membership change or a leadership transfer is waiting.
+    pub fn renew(&self, id: u64, is_wanted: bool) -> Result<LockReply, SubmitError> {
         let mut state = self.state.lock();
         let lease = state.lease.as_mut().filter(|lease| lease.id == id).ok_or(SubmitError::Conflict)?;
         lease.renewed_at = Instant::now();
-        Ok(())
+        if !lease.is_claimed {
+            return Ok(LockReply::Done);
+        }
+        let is_urgent = |claimant: &Claimant| *claimant != Claimant::Periodic;
+        let writes = state.writes.iter().filter(|write| is_urgent(&write.terms.claimant)).map(|write| write.queued_at);
+        let members = state.members.iter().filter(|member| member.claimants.iter().any(is_urgent));
+        let since = writes.chain(members.map(|member| member.queued_at)).chain(is_wanted.then(Instant::now)).min();
+        Ok(LockReply::Renewed { waited: since.map(|since| since.elapsed()) })
     }
 
     /// Takes the current lease if it has this id. It cannot expire afterwards.
@@ -190,33 +256,18 @@ impl Queue {
     /// Removes each waiting write or member for which `error` returns one, given its waiting time and its timeout.
     pub fn reject(&self, error: impl Fn(Duration, Duration) -> Option<SubmitError>) {
         let mut state = self.state.lock();
-        for write in std::mem::take(&mut state.writes) {
-            match error(write.queued_at.elapsed(), write.terms.queue) {
-                Some(error) => write.fail(error),
-                None => state.writes.push_back(write),
-            }
-        }
-        for turn in std::mem::take(&mut state.turns) {
-            match turn {
-                Turn::Member(member) => match error(member.queued_at.elapsed(), member.timeout) {
-                    Some(error) => drop(member.grant.send(Err(error))),
-                    None => state.turns.push_back(Turn::Member(member)),
-                },
-                Turn::Writes => state.turns.push_back(Turn::Writes),
+        state.fail_writes(|write| error(write.queued_at.elapsed(), write.terms.queue));
+        for member in std::mem::take(&mut state.members) {
+            match error(member.queued_at.elapsed(), member.timeout) {
+                Some(error) => drop(member.grant.send(Err(error))),
+                None => state.members.push_back(member),
             }
         }
     }
 
     /// Rejects the waiting writes with this tag.
     pub fn withdraw(&self, tag: u32) {
-        let mut state = self.state.lock();
-        for write in std::mem::take(&mut state.writes) {
-            if has_tag(&write.terms.client, tag) {
-                write.fail(SubmitError::Busy)
-            } else {
-                state.writes.push_back(write)
-            }
-        }
+        self.state.lock().fail_writes(|write| has_tag(&write.terms.client, tag).then_some(SubmitError::Busy));
     }
 
     /// Rejects everything that waits, now and later.
@@ -229,6 +280,11 @@ impl Queue {
 }
 
 impl Write {
+    /// A resent write has to keep its id, so it must not be overtaken for long.
+    fn claimant(&self) -> Claimant {
+        if self.submission.resent { Claimant::Unknown } else { self.terms.claimant }
+    }
+
     /// The caller, for the writer thread to answer.
     pub fn take_caller(&mut self) -> Option<(RequestId, ResponseSender)> {
         Some((self.submission.request.id, self.answer.take()?))
@@ -241,6 +297,33 @@ impl Write {
 }
 
 impl State {
+    /// The rank of the next turn, and the position of its member unless it is that of the plain writes.
+    fn first(&self, now: Instant) -> Option<(Rank, Option<usize>)> {
+        let members = self.members.iter().enumerate().map(|(position, member)| {
+            let rank = |claimant: &Claimant| self.ledger.rank(*claimant, member.queued_at, now);
+            (member.claimants.iter().map(rank).min().unwrap_or_else(|| rank(&Claimant::Unknown)), Some(position))
+        });
+        // The writes of one claimant are in order, so the first of a series stands for all.
+        let mut previous = None;
+        let writes = self.writes.iter().filter(|write| previous.replace(write.claimant()) != Some(write.claimant()));
+        let writes = writes.map(|write| {
+            let queued_at = self.writes_served_at.map_or(write.queued_at, |at| at.max(write.queued_at));
+            (self.ledger.rank(write.claimant(), queued_at, now), None)
+        });
+        members.chain(writes).min_by_key(|(rank, _)| *rank)
+    }
+
+    fn fail_writes(&mut self, error: impl Fn(&Write) -> Option<SubmitError>) {
+        if self.writes.iter().any(|write| error(write).is_some()) {
+            for write in std::mem::take(&mut self.writes) {
+                match error(&write) {
+                    Some(error) => write.fail(error),
+                    None => self.writes.push_back(write),
+                }
+            }
+        }
+    }
+
     fn check_space(&self, waiting: usize) -> Result<(), SubmitError> {
         if self.is_closed {
             return Err(NOT_LEADER);

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
@@ -10,13 +11,19 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::lock_queue::{BATCH_REQUESTS_MAX, Group, Lease, Member, Turn, Write};
 use super::{NOT_LEADER, Sequencer};
-use crate::entry::{Batch, Body, Command, Execution, Failure, Grant, Request, RequestId, SubmitError};
+use crate::entry::{
+    Batch, Body, Claimant, Command, Execution, Failure, Grant, LockReply, Request, RequestId, Shares, SubmitError,
+};
 use crate::raft::{GroupCommit, Status};
-use crate::state::{Candidate, ResponseSender, Writer};
+use crate::state::{BATCH_TIME_MAX, Candidate, ResponseSender, Writer};
 use crate::support::errors::chain;
+use crate::write::fairness::{LONG_TURN, add_usage};
 
 /// How often the deadlines of the queue and the lease are checked during a turn.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// A follower may apply a write of up to this length under the lock. Otherwise its transactions would starve next to a
+/// series of such writes, because it starts each when the leader has finished it.
+const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct SequencerTask {
     sequencer: Sequencer,
@@ -26,6 +33,8 @@ pub(super) struct SequencerTask {
     group_commit: GroupCommit,
     /// The term in which this member is known to have applied every request in its log.
     settled_term: Option<u64>,
+    /// When the followers should have applied the last long write.
+    caught_up_at: Instant,
 }
 
 /// What the sequencer waits for.
@@ -43,14 +52,24 @@ impl SequencerTask {
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let status = sequencer.consensus.status_watch.clone();
         let group_commit = GroupCommit::new();
-        SequencerTask { sequencer, writer, status, checks, group_commit, settled_term: None }
+        SequencerTask {
+            sequencer,
+            writer,
+            status,
+            checks,
+            group_commit,
+            settled_term: None,
+            caught_up_at: Instant::now(),
+        }
     }
 
     pub async fn run(mut self) {
         let queue = Arc::clone(&self.sequencer.queue);
         loop {
             queue.wait().await;
-            let term = self.settle().await;
+            // Another entry would renew the lease whose end a leadership transfer is waiting for.
+            let is_leaving = self.sequencer.consensus.leadership.transferring.load(Ordering::Acquire);
+            let term = if is_leaving { None } else { self.settle().await };
             let served = match (term, queue.next_turn()) {
                 (_, None) => Some(()),
                 (term, Some(Turn::Writes)) => {
@@ -61,7 +80,15 @@ impl SequencerTask {
                     queue.end_writes_turn();
                     served
                 }
-                (Some(term), Some(Turn::Member(member))) => self.serve_member(term, member).await,
+                (Some(term), Some(Turn::Member(member))) => {
+                    let (started, is_cluster) = (Instant::now(), member.claimants.contains(&Claimant::Cluster));
+                    let served = self.serve_member(term, member).await;
+                    // Members report only long turns, but the cluster has to give up its priority after each.
+                    if is_cluster {
+                        queue.charge(&[(Claimant::Cluster, started.elapsed().min(BATCH_TIME_MAX))]);
+                    }
+                    served
+                }
                 (None, Some(Turn::Member(_))) => None,
             };
             if served.is_none() {
@@ -94,9 +121,14 @@ impl SequencerTask {
         let Sequencer { consensus, queue, shared, .. } = self.sequencer.clone();
         let _turn = self.wait(Awaiting::Raft, consensus.turn.lock()).await?;
         let (id, (group, mut committed)) = (rand::random(), oneshot::channel());
-        queue.grant(Lease { id, term, renewed_at: Instant::now(), group });
+        queue.grant(Lease { id, term, renewed_at: Instant::now(), is_claimed: member.origin.is_some(), group });
         let index = *shared.applied.borrow();
-        if member.grant.send(Ok(Grant { lease: id, index })).is_err() {
+        let (grant, catch_up) = (Grant { lease: id, index }, self.caught_up_at - Instant::now());
+        let reply = match member.origin {
+            Some(_) => LockReply::Claimed(grant, Shares { yielding: queue.yielding(&member.claimants), catch_up }),
+            None => LockReply::Granted(grant),
+        };
+        if member.grant.send(Ok(reply)).is_err() {
             queue.take_lease(id);
         }
         let ended = async {
@@ -115,6 +147,7 @@ impl SequencerTask {
             *shared.applied.borrow() == index || consensus.term() != term,
             "a group directly follows the state that it ran on"
         );
+        queue.return_overtaken(requests.iter().map(|request| request.id));
         let callers = ids(&requests).into_iter().zip(answers);
         let command = Batch { requests }.encode_executed(Execution { is_group: true, is_isolated });
         self.replicate(encoded(command)?, callers).await
@@ -150,6 +183,7 @@ impl SequencerTask {
             Candidate { request, client: std::mem::take(&mut terms.client), timeout: terms.execution }
         });
         let (writer, leader) = (Arc::clone(&self.writer), (term, self.sequencer.consensus.node_id));
+        let started = Instant::now();
         let (command, unexecuted) = match self.wait(Awaiting::Sql, writer.execute(candidates.collect(), leader)).await {
             Some(Ok(executed)) => executed,
             failed => {
@@ -165,8 +199,15 @@ impl SequencerTask {
             (write.submission.request, write.terms.client) = (request, client);
         }
         self.sequencer.queue.put_back(later);
+        let time = started.elapsed();
         // The permits stay in `writes` until the entry is applied.
-        self.replicate(command, writes.iter_mut().filter_map(Write::take_caller)).await
+        self.replicate(command, writes.iter_mut().filter_map(Write::take_caller)).await?;
+        self.sequencer.queue.return_overtaken(writes.iter().map(|write| write.submission.request.id));
+        self.sequencer.queue.charge(&usage(&writes, time));
+        if (LONG_TURN..CATCH_UP_MAX).contains(&time) {
+            self.caught_up_at = Instant::now() + time * 2;
+        }
+        Some(())
     }
 
     /// Logs a mark or a restore. It has no SQL that could run first.
@@ -203,7 +244,8 @@ impl SequencerTask {
                     "the member that holds the write lock has not renewed it; its transactions are rolled back"
                 );
             }
-            if awaiting == Awaiting::Sql || shared.activity.is_applying() && !shared.has_shortage() {
+            let is_applying = shared.activity.is_applying() && !shared.has_shortage();
+            if awaiting == Awaiting::Sql || is_applying || consensus.awaits_long_write() {
                 progress_at = Instant::now();
             }
             let (stalled, limit) = (progress_at.elapsed(), consensus.timings.request);
@@ -217,6 +259,17 @@ impl SequencerTask {
             });
         }
     }
+}
+
+/// Divides the execution time of a batch. No write starts after [`BATCH_TIME_MAX`], so the rest is the last one's.
+fn usage(writes: &VecDeque<Write>, time: Duration) -> Vec<(Claimant, Duration)> {
+    let (mut usage, shared) = (Vec::new(), time.min(BATCH_TIME_MAX));
+    if let Some(last) = writes.back() {
+        let each = shared / writes.len() as u32;
+        writes.iter().for_each(|write| add_usage(&mut usage, write.terms.claimant, each));
+        add_usage(&mut usage, last.terms.claimant, time - shared);
+    }
+    usage
 }
 
 fn ids(requests: &[Request]) -> Vec<RequestId> {

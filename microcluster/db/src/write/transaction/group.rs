@@ -15,16 +15,18 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::connection::Session;
+use super::contention::Contention;
 use super::interactive::Commands;
 use super::queue::{Job, Work};
 use super::run::{self, Run};
 use super::{Returned, Transaction, Transactions};
-use crate::entry::Error;
+use crate::entry::{Claimant, Error};
 use crate::state::activity::{Kind, Listing};
 use crate::state::operation::{Operation, Stopped};
 use crate::state::{Entered, Preemptible};
 use crate::support::tasks;
 use crate::write::Caller;
+use crate::write::fairness::add_usage;
 use crate::write::forwarder::Recorded;
 
 /// No further transaction joins a group that has run for this long, so that other members get their turn.
@@ -45,6 +47,7 @@ pub(super) struct Group {
     transactions: Arc<Transactions>,
     session: Arc<Session>,
     state: Mutex<State>,
+    pub contention: Contention,
 }
 
 #[derive(Default)]
@@ -53,6 +56,8 @@ struct State {
     finished: Vec<Finished>,
     /// The job that was running when the lock was lost.
     interrupted: Option<Job>,
+    /// How long the jobs of each claimant have run.
+    usage: Vec<(Claimant, Duration)>,
     /// No further transaction may start.
     is_closed: bool,
 }
@@ -87,7 +92,12 @@ struct Interactive {
 impl Group {
     pub fn new(transactions: &Arc<Transactions>) -> Arc<Group> {
         let transactions = Arc::clone(transactions);
-        Arc::new(Group { transactions, session: Arc::default(), state: Mutex::default() })
+        Arc::new(Group {
+            transactions,
+            session: Arc::default(),
+            state: Mutex::default(),
+            contention: Contention::default(),
+        })
     }
 
     /// Runs the waiting jobs. Returns those that finished, and one that has to run again.
@@ -115,18 +125,27 @@ impl Group {
             if job.is_abandoned() {
                 listing.operation.stop(Stopped::Abandoned);
             }
+            if job.is_interactive() {
+                self.transactions.queue.contended_since().into_iter().for_each(|since| self.contention.note(since));
+                self.contention.check(&listing.operation, &job.caller.timeouts);
+            }
             if listing.operation.check().is_some() {
                 break;
             }
         }
         let mut state = self.state.lock();
         state.is_closed = true;
-        if let Some((job, listing)) = state.current.take() {
+        if let Some((job, listing)) = state.take_current() {
             // Without a reason to stop, the thread has panicked outside the closure.
             listing.operation.stop(Stopped::Cancelled);
             state.stop(job, &listing.operation);
         }
         (std::mem::take(&mut state.finished), state.interrupted.take())
+    }
+
+    /// How long the jobs of each claimant have run.
+    pub fn take_usage(&self) -> Vec<(Claimant, Duration)> {
+        std::mem::take(&mut self.state.lock().usage)
     }
 
     /// Stops the running transaction, and lets no other start.
@@ -144,7 +163,7 @@ impl Group {
         let entered = shared.gate.enter_as_transaction(Arc::clone(self) as _, FILE_TIMEOUT)?;
         let (open, _thread) = (Open { group: Arc::clone(self), _entered: entered }, Thread::enter(self));
         if let Err(error) = self.session.open(connections, shared, "BEGIN IMMEDIATE") {
-            queue.pop(|_| true)?.finish(Err(error));
+            queue.pop(None)?.finish(Err(error));
             return None;
         }
         let (started, mut bytes) = (Instant::now(), 0);
@@ -168,16 +187,17 @@ impl Group {
     fn start_next(&self) -> Option<(Work, Caller, Arc<Operation>)> {
         let Transactions { shared, queue, .. } = &*self.transactions;
         let mut state = self.state.lock();
-        let is_first = state.finished.is_empty();
         if state.is_closed || state.finished.len() >= TRANSACTIONS_MAX {
             return None;
         }
-        let mut job = queue.pop(|job| is_first || !job.is_interactive())?;
+        let mut job = queue.pop(state.finished.first().map(|first| first.job.claimant))?;
         let work = match &mut job.work {
             Work::Closure(body) => Work::Closure(Arc::clone(body)),
             Work::Interactive(commands) => Work::Interactive(commands.take()),
         };
-        let operation = Operation::new(job.caller.timeouts.execution).charged_to(&shared.quotas, job.account);
+        let timeouts = &job.caller.timeouts;
+        let timeout = if job.is_interactive() { Contention::absolute_limit(timeouts) } else { timeouts.execution };
+        let operation = Operation::new(timeout).charged_to(&shared.quotas, job.account);
         let listing = shared.activity.start(Kind::Transaction, job.client.clone(), operation);
         let started = (work, job.caller.clone(), Arc::clone(&listing.operation));
         state.current = Some((job, listing));
@@ -188,7 +208,7 @@ impl Group {
     fn finish_current(&self, ran: Ran) -> bool {
         let mut state = self.state.lock();
         // The job is gone if this thread was abandoned.
-        let Some((job, listing)) = state.current.take() else { return false };
+        let Some((job, listing)) = state.take_current() else { return false };
         if listing.operation.stopped().is_some() {
             state.stop(job, &listing.operation);
             return false;
@@ -210,8 +230,8 @@ impl Interactive {
             }
         }
         let Interactive { open, run, commands, caller } = self;
-        let mut guard = RollBackElsewhere(Some(open));
-        let Some((run, is_ok)) = commands.serve(run, caller.timeouts.idle).await else { return };
+        let (group, mut guard) = (Arc::clone(&open.group), RollBackElsewhere(Some(open)));
+        let Some((run, is_ok)) = commands.serve(run, &group.contention, &caller.timeouts).await else { return };
         let Some(open) = guard.0.take() else { return };
         let end = move || {
             let returned = Returned { value: Ok(Box::new(())), is_ok, depends_on_data: true };
@@ -229,6 +249,12 @@ impl Drop for Open {
 }
 
 impl State {
+    fn take_current(&mut self) -> Option<(Job, Listing)> {
+        let (job, listing) = self.current.take()?;
+        add_usage(&mut self.usage, job.claimant, listing.operation.elapsed());
+        Some((job, listing))
+    }
+
     /// Settles a job whose operation was stopped, whatever its closure has returned.
     fn stop(&mut self, job: Job, operation: &Operation) {
         match operation.stopped() {

@@ -8,13 +8,13 @@ mod session;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use rusqlite::Row;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Transactions;
+use super::contention::Contention;
 use super::prepared::{as_results, expect_one_row};
 use super::queue::{Queued, Work};
 use super::rows::{Rows, required};
@@ -22,6 +22,7 @@ use super::run::{self, Run, affected, lock_lost};
 use crate::entry::{Error, Parameters};
 use crate::state::operation::{CancelOnDrop, Operation, Stopped};
 use crate::support::tasks;
+use crate::timeouts::WriteTimeouts;
 use crate::write::Caller;
 
 /// An open transaction that holds the cluster's write lock, from [`Database::begin`](crate::Database::begin).
@@ -82,6 +83,8 @@ pub(super) struct Commands {
 
 enum Command {
     Run(Box<dyn FnOnce(&Run) + Send>),
+    /// The daemon works for the transaction until the sender is dropped.
+    Wait(oneshot::Receiver<()>),
     Commit,
 }
 
@@ -219,13 +222,19 @@ impl Drop for Waiting<'_> {
 
 impl Commands {
     /// Runs the commands until the transaction ends, and returns whether it is to be committed. `None` after a panic.
-    pub async fn serve(self, mut run: Run, idle: Duration) -> Option<(Run, bool)> {
+    pub async fn serve(self, mut run: Run, contention: &Contention, timeouts: &WriteTimeouts) -> Option<(Run, bool)> {
         let Commands { mut receiver, started } = self;
         if started.send(Arc::clone(&run.operation)).is_err() {
             return Some((run, false));
         }
         while run.operation.stopped().is_none() {
-            match tokio::time::timeout(idle, receiver.recv()).await {
+            let command = tokio::select! {
+                biased;
+                command = receiver.recv() => Ok(command),
+                reason = contention.idle(timeouts) => Err(reason),
+            };
+            match command {
+                Ok(Some(Command::Wait(done))) => drop(done.await),
                 Ok(Some(Command::Run(work))) => {
                     let ran = tasks::caught(move || {
                         work(&run);
@@ -235,7 +244,7 @@ impl Commands {
                 }
                 Ok(Some(Command::Commit)) => return Some((run, true)),
                 Ok(None) => break,
-                Err(_) => run.operation.stop(Stopped::Idle(idle)),
+                Err(reason) => run.operation.stop(reason),
             }
         }
         Some((run, false))

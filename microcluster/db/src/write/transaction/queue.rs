@@ -1,8 +1,9 @@
-//! The transactions that wait for this member to get the write lock, in FIFO order.
+//! The transactions that wait for this member to get the write lock, in a [fair](crate::write::fairness) order.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -11,14 +12,18 @@ use tokio::time::Instant;
 use super::interactive::Commands;
 use super::run::lock_lost;
 use super::{Body, CLOSURES_MAX, Returned, Transactions, group};
-use crate::entry::{Error, Scope};
+use crate::entry::{Claimant, Error, Scope};
+use crate::raft::Lag;
 use crate::state::activity::has_tag;
 use crate::support::client_key::ClientKey;
 use crate::write::Caller;
+use crate::write::fairness::Ledger;
 use crate::write::forwarder::BUSY;
 
 /// How many transactions may wait.
 const WAITING_MAX: usize = 4_096;
+/// How many of their claimants the leader is told.
+const CLAIMANTS_MAX: usize = 32;
 
 #[derive(Default)]
 pub(super) struct Queue {
@@ -30,6 +35,7 @@ pub(super) struct Queue {
 #[derive(Default)]
 struct Jobs {
     waiting: VecDeque<Job>,
+    ledger: Ledger,
     is_closed: bool,
 }
 
@@ -40,6 +46,7 @@ pub(super) struct Job {
     pub caller: Caller,
     pub client: String,
     pub account: Option<ClientKey>,
+    pub claimant: Claimant,
     pub queued_at: Instant,
     done: oneshot::Sender<Result<Returned, Error>>,
 }
@@ -69,7 +76,16 @@ impl Transactions {
         }
         let (id, (sender, done)) = (self.queue.next_id.fetch_add(1, Ordering::Relaxed), oneshot::channel());
         let (client, caller, queued_at) = (caller.client(), caller.clone(), Instant::now());
-        let job = Job { id, work, account: caller.account(), caller, client, queued_at, done: sender };
+        let job = Job {
+            id,
+            work,
+            account: caller.account(),
+            claimant: caller.claimant(),
+            caller,
+            client,
+            queued_at,
+            done: sender,
+        };
         let queued = Queued { transactions: Arc::clone(self), id, deadline: job.deadline(), done };
         let mut jobs = self.queue.jobs.lock();
         if jobs.is_closed {
@@ -96,7 +112,9 @@ impl Queued {
             Ok(done) => done,
             Err(_) => {
                 // A job that has started is not in the queue, and is waited for.
-                self.transactions.queue.fail(|job| job.id == self.id, || BUSY);
+                let Transactions { queue, forwarder, .. } = &*self.transactions;
+                let lag = forwarder.consensus().speed().lag;
+                queue.fail(|job| job.id == self.id, || lag.map_or_else(|| forwarder.busy(), Lag::error));
                 (&mut self.done).await
             }
         };
@@ -140,13 +158,44 @@ impl Queue {
         }
     }
 
-    /// Takes the next job if it is `eligible`.
-    pub fn pop(&self, eligible: impl Fn(&Job) -> bool) -> Option<Job> {
+    /// The claimants of the waiting jobs.
+    pub fn claimants(&self) -> Vec<Claimant> {
+        let mut claimants = Vec::new();
+        for Job { claimant, .. } in &self.jobs.lock().waiting {
+            if (claimants.len() < CLAIMANTS_MAX || *claimant == Claimant::Cluster) && !claimants.contains(claimant) {
+                claimants.push(*claimant);
+            }
+        }
+        claimants
+    }
+
+    /// Since when a job has been waiting that starts the timeouts of an open transaction.
+    pub fn contended_since(&self) -> Option<Instant> {
+        let is_urgent = |job: &&Job| job.claimant != Claimant::Periodic && !job.done.is_closed();
+        self.jobs.lock().waiting.iter().filter(is_urgent).map(|job| job.queued_at).min()
+    }
+
+    /// Notes that these claimants yield for so long from now on.
+    pub fn charge(&self, usage: &[(Claimant, Duration)]) {
+        let (mut jobs, now) = (self.jobs.lock(), Instant::now());
+        usage.iter().for_each(|(claimant, time)| jobs.ledger.charge(*claimant, *time, now));
+    }
+
+    /// Orders the jobs for a turn.
+    pub fn sort(&self) {
+        let Jobs { waiting, ledger, .. } = &mut *self.jobs.lock();
+        ledger.sort(waiting, |job| (job.claimant, job.queued_at));
+    }
+
+    /// Takes the next job, unless it may not join the group that has started with a job of `first`.
+    pub fn pop(&self, first: Option<Claimant>) -> Option<Job> {
         let mut jobs = self.jobs.lock();
         while jobs.waiting.front()?.done.is_closed() {
             jobs.waiting.pop_front();
         }
-        eligible(jobs.waiting.front()?).then(|| jobs.waiting.pop_front())?
+        let next = jobs.waiting.front()?;
+        let may_join = first.is_none_or(|first| !next.is_interactive() && jobs.ledger.may_follow(first, next.claimant));
+        may_join.then(|| jobs.waiting.pop_front())?
     }
 
     /// Queues jobs again whose run was definitely not committed, at the front.
@@ -171,6 +220,6 @@ impl Queue {
 
     /// Fails all jobs, now and later.
     pub fn close(&self) {
-        *self.jobs.lock() = Jobs { waiting: VecDeque::new(), is_closed: true };
+        *self.jobs.lock() = Jobs { is_closed: true, ..Jobs::default() };
     }
 }

@@ -6,13 +6,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Transactions;
+use super::catch_up_share::CatchUpShare;
 use super::group::{Finished, Group, Ran};
 use super::queue::Job;
 use crate::entry::{Error, Failure, Outcome, Scope};
 use crate::state::DiskSpace;
 use crate::state::operation::Stopped;
 use crate::write::disk_reserve::may_use_reserve;
-use crate::write::forwarder::{BUSY, Lock};
+use crate::write::forwarder::Lock;
 
 /// How long a member may hold the lock while it applies the log. After that it catches up without the lock.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -20,14 +21,18 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 const RENEWALS_PER_LEASE: u32 = 5;
 /// How long to wait before the next attempt if the leader's queue was full, or no leader has granted the lock.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// How often a member that waits for the lock tells the leader of new claimants.
+const AMEND_INTERVAL: Duration = Duration::from_millis(50);
+/// A shorter use of the lock is not worth a message to the leader.
+const CHARGED_MIN: Duration = Duration::from_millis(20);
 
 impl Transactions {
     pub(super) async fn take_turns(self: &Arc<Self>) {
         let timeout = self.forwarder.timeout();
-        let mut served_at = Instant::now();
+        let (mut served_at, mut share) = (Instant::now(), CatchUpShare::default());
         loop {
             let (oldest, latest_deadline) = self.queue.wait().await;
-            match self.take_turn(oldest.max(served_at) + timeout, latest_deadline - Instant::now()).await {
+            match self.take_turn(oldest.max(served_at) + timeout, latest_deadline - Instant::now(), &mut share).await {
                 Ok(()) => served_at = Instant::now(),
                 // Each job gives up at its own deadline.
                 Err(Error::Busy { .. }) => {
@@ -45,29 +50,57 @@ impl Transactions {
     }
 
     /// Fails only if the member did not get the lock.
-    async fn take_turn(self: &Arc<Self>, deadline: Instant, queue_timeout: Duration) -> Result<(), Error> {
+    async fn take_turn(
+        self: &Arc<Self>,
+        deadline: Instant,
+        queue_timeout: Duration,
+        share: &mut CatchUpShare,
+    ) -> Result<(), Error> {
         // Until then, the leader's log index may mean another entry here.
         self.forwarder.compared().await?;
-        let lock = self.forwarder.lock(deadline, queue_timeout).await?;
+        let lock = self.acquire(deadline, queue_timeout).await?;
         let group = Group::new(self);
-        let is_behind = tokio::select! {
+        tokio::select! {
             biased;
-            is_behind = self.use_lock(&lock, &group) => is_behind,
-            never = self.keep_lease(&lock, &group) => never,
-        };
-        if is_behind {
-            self.has_applied(lock.grant.index, self.forwarder.timeout()).await;
+            () = self.use_lock(&lock, &group, share) => {}
+            () = self.keep_lease(&lock, &group) => {}
         }
+        // Catches up as far as it can without the lock.
+        self.has_applied(lock.grant.index, self.forwarder.timeout()).await;
+        self.see_own_writes().await;
+        share.wait(self.shared.applied.subscribe()).await;
         Ok(())
     }
 
-    /// Returns whether this member was too far behind to use the lock.
-    async fn use_lock(&self, lock: &Lock, group: &Arc<Group>) -> bool {
-        let patience = self.forwarder.extend(CATCH_UP_TIMEOUT);
-        if !self.forwarder.is_compared() || !self.has_applied(lock.grant.index, patience).await {
-            self.forwarder.release(lock).await;
-            return true;
+    async fn acquire(&self, deadline: Instant, queue_timeout: Duration) -> Result<Lock, Error> {
+        let mut named = self.queue.claimants();
+        let locking = self.forwarder.lock(named.clone(), deadline, queue_timeout);
+        let amending = async {
+            loop {
+                tokio::time::sleep(AMEND_INTERVAL).await;
+                let waiting = self.queue.claimants();
+                if waiting != named {
+                    named.clone_from(&waiting);
+                    self.forwarder.amend(waiting).await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            lock = locking => lock,
+            never = amending => never,
         }
+    }
+
+    async fn use_lock(&self, lock: &Lock, group: &Arc<Group>, share: &mut CatchUpShare) {
+        let (granted_at, patience) = (Instant::now(), self.forwarder.extend(CATCH_UP_TIMEOUT) + lock.shares.catch_up);
+        let is_current = self.forwarder.is_compared() && self.has_applied(lock.grant.index, patience).await;
+        share.charge(granted_at, granted_at.elapsed().saturating_sub(lock.shares.catch_up));
+        if !is_current {
+            return self.forwarder.release(lock).await;
+        }
+        self.queue.charge(&lock.shares.yielding);
+        self.queue.sort();
         let started = Instant::now();
         let (mut finished, interrupted) = group.run().await;
         self.queue.repeat(interrupted.into_iter().collect());
@@ -77,21 +110,31 @@ impl Transactions {
         if let Some(rolled_back) = finished.pop_if(is_rollback) {
             rolled_back.deliver();
         }
-        if finished.is_empty() {
-            self.forwarder.release(lock).await;
-        } else {
-            self.commit(lock, finished, started.elapsed()).await;
-        }
-        false
+        let mut usage = group.take_usage();
+        self.queue.charge(&usage);
+        usage.retain(|(_, time)| *time >= CHARGED_MIN);
+        let finishing = async {
+            if finished.is_empty() {
+                self.forwarder.release(lock).await;
+            } else {
+                self.commit(lock, finished, started.elapsed()).await;
+            }
+        };
+        // In this order, so that the leader has the charge when it chooses the next turn.
+        futures_util::future::join(self.forwarder.charge(lock, usage), finishing).await;
     }
 
     /// Renews the lease until the future is dropped, and stops the group if the lease is lost.
-    async fn keep_lease(&self, lock: &Lock, group: &Group) -> bool {
+    async fn keep_lease(&self, lock: &Lock, group: &Group) {
+        let granted_at = Instant::now();
         loop {
             tokio::time::sleep(self.forwarder.lease_time() / RENEWALS_PER_LEASE).await;
-            if !self.forwarder.renew(lock).await {
+            let Some(waited) = self.forwarder.renew(lock).await else {
                 group.close(Stopped::LockLost);
                 return std::future::pending().await;
+            };
+            if let Some(waited) = waited {
+                group.contention.note(granted_at + granted_at.elapsed().saturating_sub(waited));
             }
         }
     }
@@ -180,7 +223,7 @@ fn copy(error: &Error) -> Error {
         Error::OutcomeUnknown { waited } => Error::OutcomeUnknown { waited: *waited },
         Error::NoQuorum { detail } => Error::NoQuorum { detail: detail.clone() },
         Error::NoRoom { message } => Error::NoRoom { message: message.clone() },
-        Error::Busy { .. } => BUSY,
+        Error::Busy { detail } => Error::Busy { detail },
         Error::ShuttingDown => Error::ShuttingDown,
         other => Error::Fatal(other.to_string()),
     }

@@ -21,7 +21,7 @@ pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
         let (by, address) = (list(&report.not_reached_by), report.status.address.to_string());
         problems.push(Problem::NotReached { by, address });
     }
-    // A member that applies for long cannot complete the read that proves its quorum.
+    // Up to 0.1.7, a member that applies for long cannot complete the read that proves its quorum.
     let is_applying =
         |write: &RunningStatement| write.kind == StatementKind::Apply && write.member == report.status.name.as_str();
     let is_only_busy = !lacks_majority(survey) && report.slow_writes.iter().any(is_applying);

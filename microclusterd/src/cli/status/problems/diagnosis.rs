@@ -45,6 +45,10 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
         if member.disk_hangs && !is_short(member.member.name.as_str()) {
             problems.push(Problem::DiskHangs { member: member.member.name.to_string() });
         }
+        let name = &member.member.name;
+        let is_told = member.disk_hangs || report.slow_writes.iter().any(|write| write.member == name.as_str());
+        let lag = probes::lag(survey, name).filter(|_| !is_told);
+        problems.extend(lag.map(|lag| Problem::Lagging { member: name.to_string(), lag: lag.clone() }));
         problems.extend(connectivity::of_member(survey, member, waits.is_some()));
     }
     let is_told = problems.iter().any(|problem| matches!(problem, Problem::TooManyFullDisks { .. }));
@@ -53,7 +57,12 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     problems.extend(disks.filter_map(|(name, sample)| disk(name, sample)));
     problems.extend(shortages::large_wals(survey));
     problems.extend(waits.map(|waits| Problem::Upgrade { waits }));
-    if has_quorum && !status.ready && report.upgrade.is_none() && !is_short(status.name.as_str()) {
+    if has_quorum
+        && !status.ready
+        && report.upgrade.is_none()
+        && report.lag.is_none()
+        && !is_short(status.name.as_str())
+    {
         problems.push(Problem::NotStarted);
     }
     let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
@@ -62,7 +71,7 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
         problems.push(Problem::FewVoters { voters });
     }
     let entries = status.database.last_log_index.saturating_sub(status.database.applied_index);
-    if entries > BACKLOG_MAX {
+    if entries > BACKLOG_MAX && probes::lag(survey, &status.name).is_none() {
         problems.push(Problem::Behind { entries });
     }
     problems.extend(probes::of_settings(survey));

@@ -8,16 +8,24 @@ use super::Problem;
 use super::connectivity::list;
 use crate::cli::status::evidence::Survey;
 
-/// The failed test writes, by reason. Leaves out members whose disk, shortage or upgrade is reported as the cause.
+/// Why a member does not keep up with the log.
+pub(super) fn lag<'a>(survey: &'a Survey, member: &Name) -> Option<&'a String> {
+    let probed = survey.probes.get(member).and_then(|probe| probe.lag.as_ref());
+    probed.or(survey.report.lag.as_ref().filter(|_| survey.report.status.name == *member))
+}
+
+/// The failed test writes, by reason. Leaves out members whose disk, shortage, lag or upgrade is reported as the cause.
 pub(super) fn of_writes(survey: &Survey, is_upgrading: bool) -> Vec<Problem> {
     if survey.members.is_empty() {
         let (members, reason) = (survey.report.status.name.to_string(), "it cannot list the members".to_owned());
         return vec![Problem::Unconfirmed { members, reason }];
     }
+    let is_any_writing = survey.probes.values().any(|probe| probe.write.error.is_none());
     let is_explained = |MemberReport { member, disk_hangs, .. }: &MemberReport| {
         let is_disk_full = survey.samples.get(&member.name).is_some_and(|sample| sample.disk_full > 0.0);
         let is_short = super::shortages::is_short(survey, member.name.as_str());
-        *disk_hangs || is_disk_full || is_short || is_upgrading && member.status == MemberStatus::Upgrading
+        let is_slow = *disk_hangs || lag(survey, &member.name).is_some() && is_any_writing;
+        is_slow || is_disk_full || is_short || is_upgrading && member.status == MemberStatus::Upgrading
     };
     let mut failed: BTreeMap<&String, Vec<&Name>> = BTreeMap::new();
     for MemberReport { member, .. } in survey.members.iter().filter(|report| !is_explained(report)) {

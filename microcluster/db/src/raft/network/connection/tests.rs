@@ -109,7 +109,12 @@ fn submit(script: String) -> Call {
     let request = Request { id, answered_below: 0, time_ms: 0, seed: 0, only_in_term: None, scope, body };
     Call::Write(
         Submission::new(request),
-        crate::entry::Terms { client: String::new(), execution: Duration::ZERO, queue: Duration::ZERO },
+        crate::entry::Terms {
+            claimant: Default::default(),
+            client: String::new(),
+            execution: Duration::ZERO,
+            queue: Duration::ZERO,
+        },
     )
 }
 

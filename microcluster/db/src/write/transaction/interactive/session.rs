@@ -2,12 +2,19 @@
 
 use rusqlite::Connection;
 
-use super::AsyncTransaction;
+use super::{AsyncTransaction, Command};
 use crate::entry::{Description, Error, Statement, StatementResult};
 use crate::sql::TransactionControl;
 use crate::state::local_queries::{Limits, collect};
 
 impl AsyncTransaction {
+    /// Awaits the daemon's own `work`, which does not count as idle time. It must not use the transaction.
+    pub(crate) async fn while_busy<T>(&self, work: impl Future<Output = T>) -> T {
+        let (_busy, done) = tokio::sync::oneshot::channel();
+        drop(self.commands.send(Command::Wait(done)));
+        work.await
+    }
+
     /// Runs a statement. The limits apply if it only reads.
     pub(crate) async fn run(&self, statement: Statement, limits: Limits) -> Result<StatementResult, Error> {
         let Statement { sql, parameters } = statement;

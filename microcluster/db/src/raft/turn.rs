@@ -1,0 +1,24 @@
+//! Keeps membership changes and leadership transfers from rolling back the transaction that has the write lock.
+
+use std::sync::Arc;
+
+use tokio::sync::{Mutex, MutexGuard};
+
+/// A mutex that knows whether a task is waiting for it.
+#[derive(Default)]
+pub(crate) struct Turn {
+    mutex: Mutex<()>,
+    /// Each waiting task holds a clone.
+    waiting: Arc<()>,
+}
+
+impl Turn {
+    pub async fn lock(&self) -> MutexGuard<'_, ()> {
+        let _waiting = Arc::clone(&self.waiting);
+        self.mutex.lock().await
+    }
+
+    pub fn is_wanted(&self) -> bool {
+        Arc::strong_count(&self.waiting) > 1
+    }
+}

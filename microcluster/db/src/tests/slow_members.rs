@@ -1,0 +1,118 @@
+//! A slow member catches up, delays no other, does not lead, and says what is wrong. On virtual time.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::fairness::write;
+use super::virtual_time::{self, LOG, WRITER};
+use crate::harness::simulated_network::{Blocked, Links};
+use crate::harness::{Cluster, number, script, until};
+use crate::raft::{BACKLOG_ENTRIES_MAX, Lag};
+use crate::{Error, NodeId};
+
+const SCHEMA: &str = "CREATE TABLE t(a)";
+
+fn set_latency(id: NodeId, thread: &'static str, ms: u64) {
+    virtual_time::set_latency(id, thread, Duration::from_millis(ms)..=Duration::from_millis(ms));
+}
+
+/// How many writes the clients of each member commit in six seconds. Each member has one of each kind.
+async fn throughput(cluster: &Cluster) -> [u64; 3] {
+    let counts = [0; 3].map(Cell::new);
+    let client = async |number: u64| loop {
+        write(&cluster.db(number / 3 + 1), number).await.unwrap();
+        counts[number as usize / 3].update(|count| count + 1);
+    };
+    timeout(Duration::from_secs(6), join_all((0..9).map(client))).await.unwrap_err();
+    counts.map(Cell::into_inner)
+}
+
+#[test]
+fn a_slow_follower_leaves_the_others_their_throughput() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(3, SCHEMA).await;
+        let heal = || (1..=3).for_each(|id| [LOG, WRITER].into_iter().for_each(|thread| set_latency(id, thread, 4)));
+        heal();
+        let before = throughput(&cluster).await;
+        for (thread, ms) in [(LOG, 200), (WRITER, 40)] {
+            set_latency(3, thread, ms);
+            let after = throughput(&cluster).await;
+            println!("{thread} with {ms} ms: {before:?} -> {after:?}");
+            assert!((0..2).all(|member| after[member] * 10 >= before[member] * 7) && after[2] > 0);
+            assert_eq!(matches!(cluster.db(3).lag(), Some(Lag::SlowDisk(_))), thread == LOG);
+            assert_eq!((cluster.db(2).lag(), cluster.leader().await), (None, 1));
+            heal();
+        }
+    });
+}
+
+#[test]
+fn a_backlog_is_applied_in_few_transactions() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(3, SCHEMA).await;
+        set_latency(3, WRITER, 300);
+        for _ in 0..100 {
+            write(&cluster.db(1), 0).await.unwrap();
+            sleep(Duration::from_millis(10)).await;
+        }
+        let started = Instant::now();
+        assert_eq!(number(&cluster.db(3), "SELECT count(*) FROM t").await, 100);
+        assert!(started.elapsed() < Duration::from_millis(700), "{:?}", started.elapsed());
+    });
+}
+
+#[test]
+fn a_long_write_on_the_followers_is_no_loss_of_the_quorum() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(3, SCHEMA).await;
+        let (leader, follower) = (cluster.db(1), cluster.db(2));
+        (2..=3).for_each(|id| virtual_time::keep_writer_busy(id, Duration::from_secs(100)));
+        for _ in 0..BACKLOG_ENTRIES_MAX {
+            write(&leader, 0).await.unwrap();
+        }
+        let read = tokio::spawn(async move { number(&follower, "SELECT count(*) FROM t").await });
+        while timeout(Duration::from_secs(1), write(&leader, 0)).await.is_ok() {}
+        let error = write(&leader, 0).await.unwrap_err();
+        assert!(matches!(error, Error::Busy { detail } if detail.contains("long write")), "{error:?}");
+        assert_eq!(cluster.db(2).lag(), Some(Lag::LongWrite));
+        (2..=3).for_each(|id| set_latency(id, WRITER, 0));
+        assert!(read.await.unwrap() >= BACKLOG_ENTRIES_MAX as i64, "the read has waited");
+    });
+}
+
+#[test]
+fn a_slow_leader_transfers_leadership_only_to_a_faster_voter() {
+    virtual_time::run(async || {
+        for (thread, ms) in [(LOG, 200), (WRITER, 200)] {
+            let cluster = Cluster::with_schema(3, SCHEMA).await;
+            let writes = async || {
+                let end = Instant::now() + Duration::from_secs(12);
+                while Instant::now() < end {
+                    write(&cluster.db(1), 0).await.unwrap();
+                }
+            };
+            (1..=3).for_each(|id| set_latency(id, thread, ms));
+            writes().await;
+            assert_eq!(cluster.db(1).status().term, 1, "all are slow");
+            set_latency(2, thread, 0);
+            writes().await;
+            assert_eq!(cluster.leader().await, 2);
+            (1..=3).for_each(|id| set_latency(id, thread, 0));
+        }
+    });
+}
+
+#[test]
+fn leadership_moves_to_the_voter_that_reaches_all_others() {
+    virtual_time::run(async || {
+        let links = Links::new(1);
+        let cluster = Cluster::on(3, &links).await;
+        script(&cluster.db(1), SCHEMA).await.unwrap();
+        links.block(Blocked::Packets([(1, 3), (3, 1)].into()));
+        until("the cut-off voter writes", async || write(&cluster.db(3), 0).await.is_ok()).await;
+        assert_eq!(cluster.leader().await, 2);
+    });
+}
