@@ -99,7 +99,7 @@ pub(super) struct Inner {
     pub(super) shared: Arc<Shared>,
     writer: Arc<Writer>,
     forwarder: Arc<Forwarder>,
-    transactions: Arc<Transactions>,
+    pub(super) transactions: Arc<Transactions>,
     pub(super) service: Arc<Service>,
     internal_schema: Vec<&'static str>,
     reads: ReadScheduler,

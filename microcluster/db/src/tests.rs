@@ -10,6 +10,7 @@ mod distance;
 mod fairness;
 mod fault_injection;
 mod frameworks;
+mod grouped;
 mod limits;
 mod liveness;
 mod members;

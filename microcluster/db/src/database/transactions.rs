@@ -91,8 +91,7 @@ impl Database {
     /// Waits for the cluster's write lock and starts a transaction, like `BEGIN IMMEDIATE`.
     ///
     /// Nothing runs twice, so the caller may await between statements. But all other writes of the cluster wait until
-    /// the commit, including those of the same task. Closures are faster under contention, because they commit in
-    /// groups.
+    /// the commit, including those of the same task. Transactions that wait on one member share a commit.
     ///
     /// # Errors
     /// [`Error::NoQuorum`]; [`Error::Busy`] after the [queue timeout](crate::WriteTimeouts::queue);

@@ -52,6 +52,8 @@ pub(crate) enum LockCall {
     Amend { origin: u64, waiting: Vec<Claimant> },
     /// Says how long each claimant has just held the lock.
     Charge(Vec<(Claimant, Duration)>),
+    /// Like `Commit`, but the member keeps its lease.
+    Flush(TransactionGroup),
 }
 
 /// The writes of the transactions that a member ran under one lease, in their order.
@@ -111,7 +113,7 @@ impl LockCall {
     /// The approximate size in bytes.
     pub fn size(&self) -> usize {
         match self {
-            LockCall::Commit(group) => group.requests.iter().map(Request::size).sum(),
+            LockCall::Commit(group) | LockCall::Flush(group) => group.requests.iter().map(Request::size).sum(),
             _ => 0,
         }
     }

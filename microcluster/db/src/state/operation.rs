@@ -16,7 +16,7 @@ pub(super) mod vfs;
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -48,6 +48,8 @@ thread_local! {
 #[derive(Debug)]
 pub struct Operation {
     started: Instant,
+    /// The microseconds since then that do not count.
+    paused_us: AtomicU64,
     /// `None` for committed entries, which no limit may stop.
     timeout: Option<Duration>,
     /// The first reason to stop, and when it arose.
@@ -73,8 +75,8 @@ impl Operation {
 
     /// Starts an operation that only [`Operation::stop`] interrupts.
     pub fn unlimited() -> Operation {
-        let (stopped, has_fault, statement) = Default::default();
-        Operation { started: Instant::now(), timeout: None, stopped, has_fault, statement, account: None }
+        let (stopped, has_fault, statement, paused_us) = Default::default();
+        Operation { started: Instant::now(), paused_us, timeout: None, stopped, has_fault, statement, account: None }
     }
 
     /// Counts the operation's memory and files against the share of `client`.
@@ -125,7 +127,7 @@ impl Operation {
         #[cfg(test)]
         faults::stop_now(self);
         if let Some(timeout) = self.timeout.filter(|timeout| self.elapsed() > *timeout) {
-            self.stopped.get_or_init(|| (Stopped::Deadline, self.started + timeout));
+            self.stopped.get_or_init(|| (Stopped::Deadline, self.start() + timeout));
         }
         self.stopped()
     }
@@ -140,7 +142,16 @@ impl Operation {
     }
 
     pub fn elapsed(&self) -> Duration {
-        self.started.elapsed()
+        self.start().elapsed()
+    }
+
+    /// Gives back the `time` for which the operation has waited for others.
+    pub fn discount(&self, time: Duration) {
+        self.paused_us.fetch_add(time.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    fn start(&self) -> Instant {
+        self.started + Duration::from_micros(self.paused_us.load(Ordering::Relaxed))
     }
 
     /// The start of the current or last statement.

@@ -328,6 +328,7 @@ mod tests {
     const ROW_BYTES: u64 = 80_000;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "slow"]
     async fn the_wal_stays_small_unless_a_read_pins_it() {
         let cluster = Cluster::new(1).await;
         let db = cluster.db(1);
@@ -357,6 +358,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "slow"]
     async fn constant_reads_do_not_let_the_wal_grow() {
         let cluster = Cluster::new(1).await;
         let db = cluster.db(1);

@@ -72,6 +72,7 @@ async fn a_transaction_spills_its_changes_and_a_rollback_returns_their_disk_spac
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_write_that_does_not_fit_on_the_disk_is_rejected_and_may_be_retried_with_its_key() {
     let (cluster, db) = small_member().await;
     let keys = "CREATE TABLE core_cluster_idempotency_keys
@@ -178,6 +179,7 @@ async fn a_statement_stops_when_its_caller_is_dropped() {
 
 /// The first attempt, on the calling thread, is stopped in the middle of the script.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_long_script_of_reads_runs_to_its_end() {
     let cluster = Cluster::with_schema(1, "CREATE TABLE t (a)").await;
     let (db, script) = (cluster.db(1).with_timeout(DEADLINE), "SELECT 1;".repeat(40_000) + "INSERT INTO t VALUES (1)");

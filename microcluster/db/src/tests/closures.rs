@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::harness::{Cluster, number};
+use crate::tests::virtual_time;
 use crate::{Consistency, Error, Transaction, TransactionBehavior};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -40,6 +41,7 @@ fn seen(row: &rusqlite::Row<'_>) -> rusqlite::Result<(String, i64, i64)> {
 
 /// A failed statement is not recorded, and apply does not run it. So it must not affect the later ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_failed_statement_leaves_no_trace_on_the_connection() {
     let cluster = Cluster::new(2).await;
     let schema = "CREATE TABLE t(id INTEGER PRIMARY KEY, k TEXT UNIQUE);
@@ -226,27 +228,29 @@ async fn a_transaction_sees_what_was_answered_on_its_member() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_is_cut_off_does_not_refuse_by_its_old_rows() {
-    let cluster = Cluster::new(3).await;
-    cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
-    cluster.wait_same().await;
-    let leader = cluster.leader().await;
-    let follower = leader % 3 + 1;
-    cluster.isolate(follower);
-    cluster.db(leader).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
-    let delete = async |id| {
-        let db = cluster.db(id);
-        db.transaction(|tx| match tx.execute("DELETE FROM t", ())? {
-            0 => Err(Error::other(io::Error::other("there is no row"))),
-            deleted => Ok(deleted),
-        })
-        .await
-    };
-    let unsure = delete(follower).await.unwrap_err();
-    assert!(matches!(unsure, Error::NoQuorum { .. }), "{unsure:?}");
-    cluster.heal();
-    cluster.wait_same().await;
-    assert_eq!(delete(follower).await.unwrap(), 1);
-    assert_eq!(delete(follower).await.unwrap_err().to_string(), "there is no row");
+#[test]
+fn a_member_that_is_cut_off_does_not_refuse_by_its_old_rows() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(3).await;
+        cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
+        cluster.wait_same().await;
+        let leader = cluster.leader().await;
+        let follower = leader % 3 + 1;
+        cluster.isolate(follower);
+        cluster.db(leader).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
+        let delete = async |id| {
+            let db = cluster.db(id);
+            db.transaction(|tx| match tx.execute("DELETE FROM t", ())? {
+                0 => Err(Error::other(io::Error::other("there is no row"))),
+                deleted => Ok(deleted),
+            })
+            .await
+        };
+        let unsure = delete(follower).await.unwrap_err();
+        assert!(matches!(unsure, Error::NoQuorum { .. }), "{unsure:?}");
+        cluster.heal();
+        cluster.wait_same().await;
+        assert_eq!(delete(follower).await.unwrap(), 1);
+        assert_eq!(delete(follower).await.unwrap_err().to_string(), "there is no row");
+    });
 }

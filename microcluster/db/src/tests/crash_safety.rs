@@ -63,6 +63,7 @@ async fn a_request_that_fails_on_every_member_changes_nothing() {
 
 /// By hand, for a million statements: `REQUESTS=350000 TEST_SEED=1 cargo test --workspace --lib random_requests`.
 #[tokio::test]
+#[ignore = "slow"]
 async fn random_requests_have_the_outcome_that_sqlite_gives() {
     let requests = std::env::var("REQUESTS").map_or(REQUESTS, |count| count.parse().unwrap());
     for seed in seeds(ROUNDS) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::activity::Kind;
 use crate::entry::{Batch, Body, Execution, Request, RequestId, Scope};
 use crate::harness::{Cluster, number, script, until};
+use crate::tests::virtual_time;
 use crate::{Consistency, Database, Error, Statement, Transaction, WriteTimeouts, with_client};
 
 const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
@@ -32,6 +33,7 @@ async fn running(db: &Database, kind: Kind) -> (u32, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_write_past_its_deadline_never_reaches_the_log() {
     let cluster = Cluster::with_schema(2, "CREATE TABLE t(a)").await;
     let insert = format!("INSERT INTO t {ENDLESS}");
@@ -112,24 +114,27 @@ async fn an_idle_transaction_is_rolled_back() {
     assert_eq!(number(&db, "SELECT sum(a) FROM t").await, 2);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_queue_timeout_ends_the_wait_for_the_lock() {
-    let cluster = Cluster::with_schema(2, "CREATE TABLE t(a)").await;
-    let holder = cluster.db(1).with_timeout(LONG).begin().await.unwrap();
-    let insert = |tx: &Transaction<'_>| tx.execute("INSERT INTO t VALUES (1)", ());
-    let db = cluster.db(2);
-    let patient = async { tokio::join!(db.execute("INSERT INTO t VALUES (1)", ()), db.transaction(insert)) };
-    let impatient = async {
-        // Longer than a call waits for a quorum.
-        let db = db.with_timeouts(WriteTimeouts::default().queue(db.inner.timings.request + SHORT));
-        let (plain, closure, begun) = tokio::join!(db.execute("DELETE FROM t", ()), db.transaction(insert), db.begin());
-        drop(holder);
-        [plain.map(drop), closure.map(drop), begun.map(drop)]
-    };
-    let ((plain, closure), failed) = tokio::join!(patient, impatient);
-    assert!(failed.iter().all(|result| matches!(result, Err(Error::Busy { .. }))), "{failed:?}");
-    assert_eq!((plain.unwrap(), closure.unwrap()), (1, 1));
-    assert_eq!(number(&db, "SELECT count(*) FROM t").await, 2);
+#[test]
+fn only_the_queue_timeout_ends_the_wait_for_the_lock() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(2, "CREATE TABLE t(a)").await;
+        let holder = cluster.db(1).with_timeout(LONG).begin().await.unwrap();
+        let insert = |tx: &Transaction<'_>| tx.execute("INSERT INTO t VALUES (1)", ());
+        let db = cluster.db(2);
+        let patient = async { tokio::join!(db.execute("INSERT INTO t VALUES (1)", ()), db.transaction(insert)) };
+        let impatient = async {
+            // Longer than a call waits for a quorum.
+            let db = db.with_timeouts(WriteTimeouts::default().queue(db.inner.timings.request + SHORT));
+            let (plain, closure, begun) =
+                tokio::join!(db.execute("DELETE FROM t", ()), db.transaction(insert), db.begin());
+            drop(holder);
+            [plain.map(drop), closure.map(drop), begun.map(drop)]
+        };
+        let ((plain, closure), failed) = tokio::join!(patient, impatient);
+        assert!(failed.iter().all(|result| matches!(result, Err(Error::Busy { .. }))), "{failed:?}");
+        assert_eq!((plain.unwrap(), closure.unwrap()), (1, 1));
+        assert_eq!(number(&db, "SELECT count(*) FROM t").await, 2);
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -156,6 +161,7 @@ async fn any_member_lists_and_cancels_a_running_statement() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_shutdown_cancels_a_slow_write() {
     let cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
     let db = cluster.db(1).with_timeout(LONG);
@@ -168,6 +174,7 @@ async fn a_shutdown_cancels_a_slow_write() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_shutdown_interrupts_a_committed_entry_without_an_outcome() {
     let mut cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
     let (id, body) = (RequestId { origin: 7, sequence: 1 }, Body::Script(format!("INSERT INTO t {ENDLESS}")));

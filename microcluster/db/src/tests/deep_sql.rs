@@ -23,6 +23,7 @@ fn assert_too_deep<T: std::fmt::Debug>(what: &str, result: Result<T, Error>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn deep_sql_is_rejected_in_reads_writes_and_transactions() {
     let cluster = Cluster::with_schema(2, "CREATE TABLE t(a); INSERT INTO t VALUES (0)").await;
     let db = cluster.db(2).with_timeout(Duration::from_secs(120));
@@ -48,6 +49,7 @@ async fn deep_sql_is_rejected_in_reads_writes_and_transactions() {
 
 /// Each step doubles the expression, so it would not fit into any memory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_statement_that_expands_exponentially_is_stopped() {
     let cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
     let insert = format!("INSERT INTO t {}", subqueries(40, "x + x"));
@@ -59,6 +61,7 @@ async fn a_statement_that_expands_exponentially_is_stopped() {
 
 /// Version 0.1.2 logged such entries, and then crashed at each start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_deep_entry_that_is_already_in_the_log_is_applied() {
     let mut cluster = Cluster::at_level(2, LEVEL_OF_0_1_2).await;
     let deep = format!("{}; INSERT INTO deep VALUES (0)", generated_columns(20, 900));

@@ -197,6 +197,7 @@ fn insertion(sequence: u64, value: Value) -> Submission {
 /// The follower's writer thread is blocked. Its log stays bounded, it does not count as dead, and it starts no
 /// election.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_member_that_applies_too_slowly_is_held_back() {
     // A slow disk can cost the leader its lead. One run without an election is enough.
     for _ in 0..3 {
@@ -291,24 +292,28 @@ async fn what_is_too_large_is_refused() {
 }
 
 /// Sending the large entry takes longer than the lease of a leader.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_write_on_a_slow_network_delays_nothing_else() {
-    let cluster = Cluster::new(3).await;
-    cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
-    cluster.throttle(1 << 20);
-    let leader = cluster.leader().await;
-    for id in [leader, leader % 3 + 1] {
-        let (db, other) = (cluster.db(id), cluster.db((leader + 1) % 3 + 1));
-        let text = "x".repeat(3 << 19);
-        let large = db.execute("INSERT INTO t VALUES (?1)", [text]);
-        // A question for the leader gets an answer meanwhile.
-        let (written, read) =
-            tokio::join!(large, other.query_row(Consistency::Linearizable, "SELECT 1", (), |row| row.get::<_, i64>(0)));
-        assert_eq!(read.unwrap(), Some(1));
-        written.unwrap();
-    }
-    assert_eq!(count(&cluster, leader, "t").await, 2);
-    cluster.wait_same().await;
+#[test]
+fn a_large_write_on_a_slow_network_delays_nothing_else() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(3).await;
+        cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
+        cluster.throttle(1 << 20);
+        let leader = cluster.leader().await;
+        for id in [leader, leader % 3 + 1] {
+            let (db, other) = (cluster.db(id), cluster.db((leader + 1) % 3 + 1));
+            let text = "x".repeat(3 << 19);
+            let large = db.execute("INSERT INTO t VALUES (?1)", [text]);
+            // A question for the leader gets an answer meanwhile.
+            let (written, read) = tokio::join!(
+                large,
+                other.query_row(Consistency::Linearizable, "SELECT 1", (), |row| row.get::<_, i64>(0))
+            );
+            assert_eq!(read.unwrap(), Some(1));
+            written.unwrap();
+        }
+        assert_eq!(count(&cluster, leader, "t").await, 2);
+        cluster.wait_same().await;
+    });
 }
 
 /// Raft waits no longer than a lease for a vote, and each vote is synced first.

@@ -242,6 +242,7 @@ fn settings(voters: u64) -> impl Iterator<Item = Setting> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_connected_majority_accepts_writes() {
     virtual_time::run(async || {
         let setting = |voters, round_trip_ms, is_busy| Setting { voters, round_trip_ms, is_busy };

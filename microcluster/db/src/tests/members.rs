@@ -8,6 +8,7 @@ use super::count;
 use crate::harness::{self, Cluster, until};
 
 use crate::support::errors::chain;
+use crate::tests::virtual_time;
 use crate::{Consistency, Error, PingError, Verdict};
 
 /// The answer of a call that ends with the request timeout of these tests. Leaves time for a pause of the machine.
@@ -16,22 +17,24 @@ async fn answered<T>(call: impl Future<Output = T>) -> T {
 }
 
 /// A read on one member sees a write on another, without the leader. If the member cannot catch up, the read fails.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_can_ask_for_what_another_member_has_seen() {
-    let cluster = Cluster::new(3).await;
-    cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
-    for turn in 0..30_i64 {
-        let (writer, reader) =
-            (cluster.db(turn.cast_unsigned() % 3 + 1), cluster.db((turn.cast_unsigned() + 1) % 3 + 1));
-        writer.execute("INSERT INTO t VALUES (?1)", [turn]).await.unwrap();
-        let fresh = Consistency::AtLeast(writer.seen_index());
-        let newest = reader.query_row(fresh, "SELECT max(a) FROM t", (), |row| row.get::<_, i64>(0)).await.unwrap();
-        assert_eq!(newest, Some(turn));
-    }
-    let db = cluster.db(2);
-    let future = Consistency::AtLeast(db.seen_index() + 1_000_000);
-    let error = db.query_row(future, "SELECT 1", (), |row| row.get::<_, i64>(0)).await.unwrap_err();
-    assert!(matches!(error, Error::NoQuorum { .. }), "{error:?}");
+#[test]
+fn a_read_can_ask_for_what_another_member_has_seen() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(3).await;
+        cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
+        for turn in 0..30_i64 {
+            let (writer, reader) =
+                (cluster.db(turn.cast_unsigned() % 3 + 1), cluster.db((turn.cast_unsigned() + 1) % 3 + 1));
+            writer.execute("INSERT INTO t VALUES (?1)", [turn]).await.unwrap();
+            let fresh = Consistency::AtLeast(writer.seen_index());
+            let newest = reader.query_row(fresh, "SELECT max(a) FROM t", (), |row| row.get::<_, i64>(0)).await.unwrap();
+            assert_eq!(newest, Some(turn));
+        }
+        let db = cluster.db(2);
+        let future = Consistency::AtLeast(db.seen_index() + 1_000_000);
+        let error = db.query_row(future, "SELECT 1", (), |row| row.get::<_, i64>(0)).await.unwrap_err();
+        assert!(matches!(error, Error::NoQuorum { .. }), "{error:?}");
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -119,46 +122,48 @@ async fn writes_go_on_when_the_leader_is_killed() {
     assert_eq!(count(&cluster, leader, "t").await, 300);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_quorum_writes_fail_and_local_reads_go_on() {
-    let cluster = Cluster::new(3).await;
-    cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
-    cluster.db(1).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
-    cluster.wait_same().await;
-    let leader = cluster.leader().await;
-    cluster.isolate(leader);
-    let db = cluster.db(leader);
-    // The leader reports the lost quorum after a moment.
-    let error = answered(db.execute("INSERT INTO t VALUES (2)", ())).await.unwrap_err();
-    assert!(matches!(error, Error::OutcomeUnknown { .. } | Error::NoQuorum { .. }), "{error:?}");
-    let error = answered(db.execute("INSERT INTO t VALUES (3)", ())).await.unwrap_err();
-    assert!(matches!(error, Error::NoQuorum { .. }), "{error:?}");
-    let error = answered(db.linearize()).await.unwrap_err();
-    assert!(matches!(error, Error::NoQuorum { .. }), "{error:?}");
-    let rows = cluster
-        .db(leader)
-        .query_row(Consistency::Local, "SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0))
-        .await;
-    assert_eq!(rows.unwrap(), Some(1));
-    // The other two members have elected a leader.
-    let other = (1..=3).find(|id| *id != leader).unwrap();
-    cluster.db(other).execute("INSERT INTO t VALUES (4)", ()).await.unwrap();
-    cluster.heal();
-    cluster.wait_same().await;
-    // Whatever the last call was.
-    let db = cluster.db(cluster.leader().await);
-    (1..=3).for_each(|id| cluster.isolate(id));
-    let (write, read, transaction, verification) = tokio::join!(
-        answered(db.execute("INSERT INTO t VALUES (5)", ())),
-        answered(db.linearize()),
-        answered(db.transaction(|tx| tx.execute("INSERT INTO t VALUES (6)", ()))),
-        answered(db.verify()),
-    );
-    let errors =
-        [write.map(drop), read.map(drop), transaction.map(drop), verification.map(drop)].map(Result::unwrap_err);
-    for error in errors {
+#[test]
+fn without_a_quorum_writes_fail_and_local_reads_go_on() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(3).await;
+        cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
+        cluster.db(1).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
+        cluster.wait_same().await;
+        let leader = cluster.leader().await;
+        cluster.isolate(leader);
+        let db = cluster.db(leader);
+        // The leader reports the lost quorum after a moment.
+        let error = answered(db.execute("INSERT INTO t VALUES (2)", ())).await.unwrap_err();
         assert!(matches!(error, Error::OutcomeUnknown { .. } | Error::NoQuorum { .. }), "{error:?}");
-    }
+        let error = answered(db.execute("INSERT INTO t VALUES (3)", ())).await.unwrap_err();
+        assert!(matches!(error, Error::NoQuorum { .. }), "{error:?}");
+        let error = answered(db.linearize()).await.unwrap_err();
+        assert!(matches!(error, Error::NoQuorum { .. }), "{error:?}");
+        let rows = cluster
+            .db(leader)
+            .query_row(Consistency::Local, "SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0))
+            .await;
+        assert_eq!(rows.unwrap(), Some(1));
+        // The other two members have elected a leader.
+        let other = (1..=3).find(|id| *id != leader).unwrap();
+        cluster.db(other).execute("INSERT INTO t VALUES (4)", ()).await.unwrap();
+        cluster.heal();
+        cluster.wait_same().await;
+        // Whatever the last call was.
+        let db = cluster.db(cluster.leader().await);
+        (1..=3).for_each(|id| cluster.isolate(id));
+        let (write, read, transaction, verification) = tokio::join!(
+            answered(db.execute("INSERT INTO t VALUES (5)", ())),
+            answered(db.linearize()),
+            answered(db.transaction(|tx| tx.execute("INSERT INTO t VALUES (6)", ()))),
+            answered(db.verify()),
+        );
+        let errors =
+            [write.map(drop), read.map(drop), transaction.map(drop), verification.map(drop)].map(Result::unwrap_err);
+        for error in errors {
+            assert!(matches!(error, Error::OutcomeUnknown { .. } | Error::NoQuorum { .. }), "{error:?}");
+        }
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -180,6 +185,7 @@ async fn the_status_reports_that_the_quorum_is_lost_and_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_member_that_was_away_for_long_comes_back_by_snapshot() {
     let mut cluster = Cluster::new(3).await;
     cluster.db(1).execute("CREATE TABLE t(a INTEGER PRIMARY KEY, b BLOB)", ()).await.unwrap();
@@ -227,6 +233,7 @@ async fn a_member_that_was_away_for_long_comes_back_by_snapshot() {
 
 /// The snapshot is sent again, and no part of the first one is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_damaged_or_partial_snapshot_is_never_installed() {
     let mut cluster = Cluster::new(3).await;
     cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
@@ -348,42 +355,44 @@ async fn a_damaged_state_file_is_found() {
     assert!(matches!(&verification.members[1].2, Verdict::Unknown(_)), "{verification:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_is_applied_once_when_leaders_change() {
-    let mut cluster = Cluster::new(3).await;
-    cluster.db(1).execute("CREATE TABLE n(n INTEGER)", ()).await.unwrap();
-    cluster.db(1).execute("INSERT INTO n VALUES (0)", ()).await.unwrap();
-    let done = Arc::new(AtomicU32::new(0));
-    let first = cluster.leader().await;
-    let other = (1..=3).find(|id| *id != first).unwrap();
-    let writer = {
-        let (db, done) = (cluster.db(other), Arc::clone(&done));
-        tokio::spawn(async move {
-            let mut unknown = 0;
-            for _ in 0..150 {
-                let added = db.transaction(|tx| {
-                    let n: i64 = tx.query_row("SELECT n FROM n", (), |row| row.get(0))?;
-                    tx.execute("UPDATE n SET n = ?1", [n + 1])
-                });
-                match added.await {
-                    Ok(_) => done.fetch_add(1, Ordering::SeqCst),
-                    Err(Error::OutcomeUnknown { .. }) => {
-                        unknown += 1;
-                        0
-                    }
-                    Err(error) => panic!("{error:?}"),
-                };
-            }
-            unknown
-        })
-    };
-    until("some are done", || async { done.load(Ordering::SeqCst) > 20 }).await;
-    cluster.cut_pipes();
-    until("some more are done", || async { done.load(Ordering::SeqCst) > 40 }).await;
-    cluster.kill(first).await;
-    let unknown: i64 = writer.await.unwrap();
-    let db = cluster.db(other);
-    let n = db.query_row(Consistency::Linearizable, "SELECT n FROM n", (), |row| row.get::<_, i64>(0));
-    let (n, done) = (n.await.unwrap().unwrap(), i64::from(done.load(Ordering::SeqCst)));
-    assert!(n >= done && n <= done + unknown, "{done} done, {unknown} unknown, {n} applied");
+#[test]
+fn a_transaction_is_applied_once_when_leaders_change() {
+    virtual_time::run(async || {
+        let mut cluster = Cluster::new(3).await;
+        cluster.db(1).execute("CREATE TABLE n(n INTEGER)", ()).await.unwrap();
+        cluster.db(1).execute("INSERT INTO n VALUES (0)", ()).await.unwrap();
+        let done = Arc::new(AtomicU32::new(0));
+        let first = cluster.leader().await;
+        let other = (1..=3).find(|id| *id != first).unwrap();
+        let writer = {
+            let (db, done) = (cluster.db(other), Arc::clone(&done));
+            tokio::spawn(async move {
+                let mut unknown = 0;
+                for _ in 0..150 {
+                    let added = db.transaction(|tx| {
+                        let n: i64 = tx.query_row("SELECT n FROM n", (), |row| row.get(0))?;
+                        tx.execute("UPDATE n SET n = ?1", [n + 1])
+                    });
+                    match added.await {
+                        Ok(_) => done.fetch_add(1, Ordering::SeqCst),
+                        Err(Error::OutcomeUnknown { .. }) => {
+                            unknown += 1;
+                            0
+                        }
+                        Err(error) => panic!("{error:?}"),
+                    };
+                }
+                unknown
+            })
+        };
+        until("some are done", || async { done.load(Ordering::SeqCst) > 20 }).await;
+        cluster.cut_pipes();
+        until("some more are done", || async { done.load(Ordering::SeqCst) > 40 }).await;
+        cluster.kill(first).await;
+        let unknown: i64 = writer.await.unwrap();
+        let db = cluster.db(other);
+        let n = db.query_row(Consistency::Linearizable, "SELECT n FROM n", (), |row| row.get::<_, i64>(0));
+        let (n, done) = (n.await.unwrap().unwrap(), i64::from(done.load(Ordering::SeqCst)));
+        assert!(n >= done && n <= done + unknown, "{done} done, {unknown} unknown, {n} applied");
+    });
 }

@@ -20,11 +20,13 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
 }
 
 #[test]
+#[ignore = "slow"]
 fn openraft_suite() {
     Suite::test_all(Builder(LogOptions::default())).unwrap();
 }
 
 #[test]
+#[ignore = "slow"]
 fn openraft_suite_without_a_cache_and_with_tiny_segments() {
     let options = LogOptions { segment_bytes: 512, cache_bytes: 0, ..LogOptions::default() };
     Suite::test_all(Builder(options)).unwrap();

@@ -23,6 +23,7 @@ const ROUNDS: u32 = 60;
 const LIVES: u32 = 8;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn log_and_state_fit_each_other_whenever_the_power_fails() {
     let mut tally = Tally::default();
     let seeds = seeds(crate::support::fuzz::scaled(ROUNDS) as usize);

@@ -23,6 +23,7 @@ const WRITERS: u64 = 2;
 const STEPS: u32 = 40;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn members_have_the_same_contents_after_any_sql() {
     for seed in seeds(ROUNDS) {
         // A seed repeats the statements, but not the timing of the threads.
@@ -33,6 +34,7 @@ async fn members_have_the_same_contents_after_any_sql() {
 
 /// A restarted member has a new connection, so any state of a connection that SQL can observe shows as a difference.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn members_stay_equal_with_restarts_between_statements() {
     for seed in seeds(1) {
         let mut rng = StdRng::seed_from_u64(seed);

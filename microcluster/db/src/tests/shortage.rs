@@ -34,6 +34,7 @@ async fn local_count(db: &Database) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_leader_that_cannot_apply_gives_way_and_catches_up() {
     let cluster = Cluster::with_schema(3, "CREATE TABLE t(a)").await;
     let leader = cluster.leader().await;

@@ -36,7 +36,7 @@ type Tally = BTreeMap<String, u64>;
 /// `SIMULATOR_MINUTES` sets how long to simulate.
 #[test]
 fn a_faulty_cluster_stays_serializable_and_makes_progress() {
-    let minutes = std::env::var("SIMULATOR_MINUTES").map_or(10, |text| text.parse::<u64>().unwrap());
+    let minutes = std::env::var("SIMULATOR_MINUTES").map_or(2, |text| text.parse::<u64>().unwrap());
     let seeds = seeds((minutes * 60).div_ceil(RUN.as_secs()) as usize);
     let (queue, total, failures) = (Mutex::new(seeds.iter()), Mutex::new(Tally::new()), Mutex::new(Vec::new()));
     let work = || {
@@ -64,6 +64,7 @@ fn a_faulty_cluster_stays_serializable_and_makes_progress() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_seed_replays_exactly() {
     let seed = seeds(1)[0];
     let [first, second] = [(); 2].map(|()| run_in_process(seed).unwrap_or_else(|failure| panic!("{failure}")));

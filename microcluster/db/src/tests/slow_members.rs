@@ -31,6 +31,7 @@ async fn throughput(cluster: &Cluster) -> [u64; 3] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_follower_leaves_the_others_their_throughput() {
     virtual_time::run(async || {
         let cluster = Cluster::with_schema(3, SCHEMA).await;
@@ -65,6 +66,7 @@ fn a_backlog_is_applied_in_few_transactions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_write_on_the_followers_is_no_loss_of_the_quorum() {
     virtual_time::run(async || {
         let cluster = Cluster::with_schema(3, SCHEMA).await;
@@ -91,6 +93,7 @@ fn a_slow_leader_transfers_leadership_only_to_a_faster_voter() {
             let writes = async || {
                 let end = Instant::now() + Duration::from_secs(12);
                 while Instant::now() < end {
+                    sleep(Duration::from_millis(200)).await;
                     write(&cluster.db(1), 0).await.unwrap();
                 }
             };

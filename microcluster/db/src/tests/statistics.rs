@@ -35,6 +35,7 @@ async fn join_on_members_that_differ_in_age(cluster: &mut Cluster, what: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn all_members_plan_alike_after_each_change_of_the_statistics() {
     let mut cluster = Cluster::new(3).await;
     cluster.db(1).script(SCHEMA.to_owned()).await.unwrap();

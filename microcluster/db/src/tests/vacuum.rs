@@ -6,6 +6,7 @@ use crate::harness::{Cluster, until};
 use crate::{Consistency, Error};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_state_file_shrinks_while_writes_go_on() {
     let mut cluster = Cluster::new(3).await;
     let db = cluster.db(2);

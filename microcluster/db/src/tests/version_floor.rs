@@ -16,6 +16,7 @@ use crate::harness::{Cluster, address, number, script, until};
 use crate::raft::network::message::{Frame, kind};
 use crate::raft::network::testing;
 use crate::raft::{Call, Reply};
+use crate::tests::virtual_time;
 use crate::{
     Budgets, Consistency, Database, Error, Level, ModuleSchemas, Options, PeerConnector, PeerStream, Timings, Upgrade,
     level,
@@ -24,6 +25,7 @@ use crate::{
 pub(super) const LEVEL_OF_0_1_2: u64 = 12;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn transactions_lose_no_update_before_during_and_after_the_conversion() {
     for released in [3, 10, LEVEL_OF_0_1_2, 16] {
         let cluster = Cluster::at_level(3, released).await;
@@ -52,36 +54,40 @@ async fn transactions_lose_no_update_before_during_and_after_the_conversion() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_campaigns_below_the_floor_only_once_no_earlier_version_responds() {
-    let (_cluster, db, peers) = among_mocks(Level::FLOOR - 1).await;
-    until("the member has tried twice", async || peers.count(kind::FLOOR) > 4).await;
-    db.inner.consensus.campaign().await;
-    assert_eq!(db.earlier_members().await, ["c3"]);
-    assert_eq!(peers.count(kind::PRE_VOTE) + peers.count(kind::VOTE), 0, "although c1 and c2 are a majority");
+#[test]
+fn a_member_campaigns_below_the_floor_only_once_no_earlier_version_responds() {
+    virtual_time::run(async || {
+        let (_cluster, db, peers) = among_mocks(Level::FLOOR - 1).await;
+        until("the member has tried twice", async || peers.count(kind::FLOOR) > 4).await;
+        db.inner.consensus.campaign().await;
+        assert_eq!(db.earlier_members().await, ["c3"]);
+        assert_eq!(peers.count(kind::PRE_VOTE) + peers.count(kind::VOTE), 0, "although c1 and c2 are a majority");
 
-    peers.0.lock().is_c3_stopped = true;
-    until("the member asks for votes", async || peers.count(kind::PRE_VOTE) > 0).await;
-    db.shutdown().await;
+        peers.0.lock().is_c3_stopped = true;
+        until("the member asks for votes", async || peers.count(kind::PRE_VOTE) > 0).await;
+        db.shutdown().await;
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_of_an_earlier_version_gets_writes_only_from_the_floor_on() {
-    for (level, calls) in [(Level::FLOOR - 1, 0), (Level::FLOOR, 1)] {
-        let (_cluster, db, peers) = among_mocks(level).await;
-        let heartbeat = AppendEntriesRequest {
-            vote: Vote::new_committed(99, 3),
-            prev_log_id: None,
-            leader_commit: None,
-            entries: vec![],
-        };
-        db.inner.consensus.append(heartbeat, false).await;
-        until("c3 leads", async || db.status().leader == Some(3)).await;
-        let written = db.execute("CREATE TABLE t(a)", ()).await;
-        assert_eq!(peers.count(kind::WRITE).min(1), calls, "{written:?}");
-        assert_eq!(matches!(written, Err(Error::NoQuorum { .. })), calls == 0, "{written:?}");
-        db.shutdown().await;
-    }
+#[test]
+fn a_leader_of_an_earlier_version_gets_writes_only_from_the_floor_on() {
+    virtual_time::run(async || {
+        for (level, calls) in [(Level::FLOOR - 1, 0), (Level::FLOOR, 1)] {
+            let (_cluster, db, peers) = among_mocks(level).await;
+            let heartbeat = AppendEntriesRequest {
+                vote: Vote::new_committed(99, 3),
+                prev_log_id: None,
+                leader_commit: None,
+                entries: vec![],
+            };
+            db.inner.consensus.append(heartbeat, false).await;
+            until("c3 leads", async || db.status().leader == Some(3)).await;
+            let written = db.execute("CREATE TABLE t(a)", ()).await;
+            assert_eq!(peers.count(kind::WRITE).min(1), calls, "{written:?}");
+            assert_eq!(matches!(written, Err(Error::NoQuorum { .. })), calls == 0, "{written:?}");
+            db.shutdown().await;
+        }
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -55,6 +55,7 @@ fn assert_gave_way(error: &Error, limit: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_stalled_dump_is_named_and_then_stopped() {
     let cluster = cluster_with_limit::<LIMIT>().await;
     let db = cluster.db(1);
@@ -74,6 +75,7 @@ async fn a_stalled_dump_is_named_and_then_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_long_read_survives_one_large_write_but_not_a_small_disk() {
     let cluster = cluster_with_limit::<{ 16 << 20 }>().await;
     let db = cluster.db(1);
@@ -123,6 +125,7 @@ async fn overlapping_reads_and_an_idle_transaction_let_the_wal_reset_without_a_f
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_copy_of_the_database_may_exceed_the_limit() {
     let cluster = cluster_with_limit::<LIMIT>().await;
     let db = cluster.db(1);

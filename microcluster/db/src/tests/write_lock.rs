@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use crate::entry::{Body, Failure, LockCall, LockReply, Outcome, Request, RequestId, Scope, TransactionGroup};
 use crate::entry::{Statement, SubmitError};
 use crate::harness::{Cluster, number, script, until};
+use crate::tests::virtual_time;
 use crate::{Database, Error, Fence, Transaction, TransactionBehavior};
 
 const COUNTER: &str = "CREATE TABLE c(n INTEGER); INSERT INTO c VALUES (0); CREATE TABLE t(a UNIQUE)";
@@ -120,20 +121,22 @@ async fn reads_do_not_wait_for_the_lock() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_that_decides_not_to_write_can_be_fresh() {
-    let cluster = Cluster::with_schema(3, COUNTER).await;
-    let leader = cluster.leader().await;
-    let behind = cluster.db(leader % 3 + 1);
-    cluster.isolate(leader % 3 + 1);
-    cluster.db(leader).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
-    let count = |tx: &Transaction<'_>| tx.query_row("SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0));
-    assert_eq!(behind.transaction(count).await.unwrap(), 0, "the released method reads the local replica");
-    let (confirmed, begun) = tokio::join!(behind.try_transaction(count), behind.begin());
-    assert!(matches!(confirmed, Err(Error::NoQuorum { .. })), "{confirmed:?}");
-    assert!(matches!(begun, Err(Error::NoQuorum { .. })));
-    cluster.heal();
-    assert_eq!(behind.try_transaction(count).await.unwrap(), 1);
+#[test]
+fn a_transaction_that_decides_not_to_write_can_be_fresh() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(3, COUNTER).await;
+        let leader = cluster.leader().await;
+        let behind = cluster.db(leader % 3 + 1);
+        cluster.isolate(leader % 3 + 1);
+        cluster.db(leader).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
+        let count = |tx: &Transaction<'_>| tx.query_row("SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0));
+        assert_eq!(behind.transaction(count).await.unwrap(), 0, "the released method reads the local replica");
+        let (confirmed, begun) = tokio::join!(behind.try_transaction(count), behind.begin());
+        assert!(matches!(confirmed, Err(Error::NoQuorum { .. })), "{confirmed:?}");
+        assert!(matches!(begun, Err(Error::NoQuorum { .. })));
+        cluster.heal();
+        assert_eq!(behind.try_transaction(count).await.unwrap(), 1);
+    });
 }
 
 /// A deferred foreign key and a fence fail only when the group is applied.
@@ -186,21 +189,23 @@ async fn a_transaction_that_spoils_its_connection_does_not_affect_its_group() {
     assert_eq!(number(&db, "SELECT n FROM c").await, 5);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_resume_when_the_holder_is_cut_off_and_its_transaction_fails() {
-    for is_leader in [false, true] {
-        let cluster = Cluster::with_schema(3, COUNTER).await;
-        let leader = cluster.leader().await;
-        let id = if is_leader { leader } else { leader % 3 + 1 };
-        let holder = cluster.db(id).with_timeout(Duration::from_secs(60)).begin().await.unwrap();
-        holder.execute("UPDATE c SET n = 100", ()).await.unwrap();
-        cluster.isolate(id);
-        assert_eq!(cluster.db(id % 3 + 1).transaction(increment).await.unwrap(), 0);
-        cluster.heal();
-        let error = holder.commit().await.unwrap_err();
-        assert!(matches!(error, Error::RolledBack { .. }), "{error:?}");
-        assert_eq!(number(&cluster.db(id), "SELECT n FROM c").await, 1);
-    }
+#[test]
+fn writes_resume_when_the_holder_is_cut_off_and_its_transaction_fails() {
+    virtual_time::run(async || {
+        for is_leader in [false, true] {
+            let cluster = Cluster::with_schema(3, COUNTER).await;
+            let leader = cluster.leader().await;
+            let id = if is_leader { leader } else { leader % 3 + 1 };
+            let holder = cluster.db(id).with_timeout(Duration::from_secs(60)).begin().await.unwrap();
+            holder.execute("UPDATE c SET n = 100", ()).await.unwrap();
+            cluster.isolate(id);
+            assert_eq!(cluster.db(id % 3 + 1).transaction(increment).await.unwrap(), 0);
+            cluster.heal();
+            let error = holder.commit().await.unwrap_err();
+            assert!(matches!(error, Error::RolledBack { .. }), "{error:?}");
+            assert_eq!(number(&cluster.db(id), "SELECT n FROM c").await, 1);
+        }
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -228,49 +233,53 @@ async fn a_closure_runs_again_after_it_has_lost_the_lock() {
 }
 
 /// Calls the leader as a member would that stops renewing, or whose response is lost.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_counts_only_under_the_current_lease_and_only_once() {
-    let cluster = Cluster::with_schema(1, COUNTER).await;
-    let db = cluster.db(1);
-    let sequencer = &db.inner.service.sequencer;
-    let acquire = async || match sequencer.lock(LockCall::Acquire { queue: Duration::from_secs(60) }, None).await {
-        Ok(LockReply::Granted(grant)) => grant.lease,
-        other => panic!("{other:?}"),
-    };
-    let commit = async |lease, sequence, resent| {
-        let (id, body) =
-            (RequestId { origin: 7, sequence }, Body::Statements(vec![Statement::new("UPDATE c SET n = n + 1")]));
-        let request =
-            Request { id, answered_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body };
-        let group = TransactionGroup { lease, requests: vec![request], is_isolated: false, resent };
-        sequencer.lock(LockCall::Commit(group), None).await.map(|reply| match reply {
-            LockReply::Committed(committed) => committed.outcomes,
+#[test]
+fn a_group_counts_only_under_the_current_lease_and_only_once() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(1, COUNTER).await;
+        let db = cluster.db(1);
+        let sequencer = &db.inner.service.sequencer;
+        let acquire = async || match sequencer.lock(LockCall::Acquire { queue: Duration::from_secs(60) }, None).await {
+            Ok(LockReply::Granted(grant)) => grant.lease,
             other => panic!("{other:?}"),
-        })
-    };
-    let expired = acquire().await;
-    db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
-    assert_eq!(commit(expired, 1, false).await, Err(SubmitError::Conflict));
-    let conflict = Ok(vec![Outcome::Failed(Failure::Conflict)]);
-    assert_eq!(commit(expired, 1, true).await, conflict);
-    assert_eq!(commit(acquire().await, 1, false).await, conflict, "a late first copy gets the recorded outcome");
-    let current = acquire().await;
-    assert_eq!(commit(current, 2, false).await, Ok(vec![Outcome::Done(Vec::new())]));
-    assert_eq!(commit(current, 2, true).await, Ok(vec![Outcome::Done(Vec::new())]));
-    assert_eq!(number(&db, "SELECT n FROM c").await, 1);
+        };
+        let commit = async |lease, sequence, resent| {
+            let (id, body) =
+                (RequestId { origin: 7, sequence }, Body::Statements(vec![Statement::new("UPDATE c SET n = n + 1")]));
+            let request =
+                Request { id, answered_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body };
+            let group = TransactionGroup { lease, requests: vec![request], is_isolated: false, resent };
+            sequencer.lock(LockCall::Commit(group), None).await.map(|reply| match reply {
+                LockReply::Committed(committed) => committed.outcomes,
+                other => panic!("{other:?}"),
+            })
+        };
+        let expired = acquire().await;
+        db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
+        assert_eq!(commit(expired, 1, false).await, Err(SubmitError::Conflict));
+        let conflict = Ok(vec![Outcome::Failed(Failure::Conflict)]);
+        assert_eq!(commit(expired, 1, true).await, conflict);
+        assert_eq!(commit(acquire().await, 1, false).await, conflict, "a late first copy gets the recorded outcome");
+        let current = acquire().await;
+        assert_eq!(commit(current, 2, false).await, Ok(vec![Outcome::Done(Vec::new())]));
+        assert_eq!(commit(current, 2, true).await, Ok(vec![Outcome::Done(Vec::new())]));
+        assert_eq!(number(&db, "SELECT n FROM c").await, 1);
+    });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_membership_change_waits_for_the_holder() {
-    let cluster = Cluster::with_schema(3, COUNTER).await;
-    let leader = cluster.leader().await;
-    let db = cluster.db(leader);
-    let holder = db.with_timeout(Duration::from_secs(60)).begin().await.unwrap();
-    holder.execute("UPDATE c SET n = 1", ()).await.unwrap();
-    let mut change = db.set_voters([leader].into()).boxed();
-    assert!(tokio::time::timeout(Duration::from_millis(200), &mut change).await.is_err());
-    holder.commit().await.unwrap();
-    change.await.unwrap();
+#[test]
+fn a_membership_change_waits_for_the_holder() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(3, COUNTER).await;
+        let leader = cluster.leader().await;
+        let db = cluster.db(leader);
+        let holder = db.with_timeout(Duration::from_secs(60)).begin().await.unwrap();
+        holder.execute("UPDATE c SET n = 1", ()).await.unwrap();
+        let mut change = db.set_voters([leader].into()).boxed();
+        assert!(tokio::time::timeout(Duration::from_millis(200), &mut change).await.is_err());
+        holder.commit().await.unwrap();
+        change.await.unwrap();
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -143,7 +143,7 @@ impl Forwarder {
 
     /// Waits for the write lock: until `deadline` for a leader with a quorum, and for `queue` in its queue.
     pub async fn lock(&self, waiting: Vec<Claimant>, deadline: Instant, queue: Duration) -> Result<Lock, Error> {
-        let call = match self.names_claimants() {
+        let call = match self.has_fair_lock() {
             true => LockCall::Claim { origin: self.origin, waiting, queue },
             false => LockCall::Acquire { queue },
         };
@@ -157,14 +157,14 @@ impl Forwarder {
     /// Tells the leader for whom this member is waiting by now. If that fails, their turn may come later.
     pub async fn amend(&self, waiting: Vec<Claimant>) {
         let leader = Leader::of(&self.status.borrow());
-        if let Some(leader) = leader.filter(|_| self.names_claimants()) {
+        if let Some(leader) = leader.filter(|_| self.has_fair_lock()) {
             self.tell(&leader, LockCall::Amend { origin: self.origin, waiting }).await;
         }
     }
 
     /// Tells the leader how long these claimants have held the lock.
     pub async fn charge(&self, lock: &Lock, usage: Vec<(Claimant, Duration)>) {
-        if !usage.is_empty() && self.names_claimants() {
+        if !usage.is_empty() && self.has_fair_lock() {
             self.tell(&lock.leader, LockCall::Charge(usage)).await;
         }
     }
@@ -179,7 +179,8 @@ impl Forwarder {
         }
     }
 
-    fn names_claimants(&self) -> bool {
+    /// Whether all members know claimants and flushes.
+    pub fn has_fair_lock(&self) -> bool {
         self.shared.has_version(Level::FAIR_LOCK)
     }
 
@@ -200,8 +201,9 @@ impl Forwarder {
         self.tell(&lock.leader, LockCall::Release { lease: lock.grant.lease }).await;
     }
 
-    /// Logs the writes of the transactions that ran under `lock`, and releases it. Returns the outcome of each.
-    /// `patience` is how long they took, since the leader needs about as long to apply them.
+    /// Logs the writes of the transactions that ran under `lock`. Returns the outcome of each, and their log index if
+    /// this member has kept the lock. `patience` is how long they took, since the leader needs about as long to apply
+    /// them.
     ///
     /// # Errors
     /// [`Error::Conflict`] if the lease had expired.
@@ -211,7 +213,8 @@ impl Forwarder {
         writes: Vec<Recorded>,
         is_isolated: bool,
         patience: Duration,
-    ) -> Result<Vec<Outcome>, Error> {
+        keeps_lock: bool,
+    ) -> Result<(Vec<Outcome>, Option<u64>), Error> {
         let numbered = writes.into_iter().map(|writes| self.number(writes));
         let (_tickets, requests): (Vec<_>, _) = match numbered.collect() {
             Ok(numbered) => numbered,
@@ -220,11 +223,13 @@ impl Forwarder {
                 return Err(error);
             }
         };
-        let call = LockCall::Commit(TransactionGroup { lease: lock.grant.lease, requests, is_isolated, resent: false });
-        let (_, reply) = self.ask_leader(&mut Locking { call, patience }, Instant::now() + self.timeout).await?;
+        let group = TransactionGroup { lease: lock.grant.lease, requests, is_isolated, resent: false };
+        let call = if keeps_lock { LockCall::Flush(group) } else { LockCall::Commit(group) };
+        let mut locking = Locking { call, patience };
+        let (_, reply) = self.ask_leader(&mut locking, Instant::now() + self.timeout).await?;
         let LockReply::Committed(committed) = reply else { return Err(forward_to_leader::wrong_reply()) };
         self.answered.fetch_max(committed.index, Ordering::AcqRel);
-        Ok(committed.outcomes)
+        Ok((committed.outcomes, matches!(locking.call, LockCall::Flush(_)).then_some(committed.index)))
     }
 
     /// The highest log index of a request that this member has answered.

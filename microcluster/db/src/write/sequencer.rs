@@ -1,7 +1,7 @@
 //! The leader's sequencer, which owns the cluster's write lock and makes all log entries.
 //!
 //! Members that want to run transactions, and the plain writes as a whole, take [fair](super::fairness) turns. A turn
-//! starts once the leader has applied its whole log, and makes at most one entry.
+//! starts once the leader has applied its whole log, and makes one entry, or one more for each flush.
 
 mod commit_conflicts;
 mod lock_queue;
@@ -93,7 +93,8 @@ impl Sequencer {
             LockCall::Release { lease } => {
                 self.queue.take_lease(lease).map(|_| LockReply::Done).ok_or(SubmitError::Conflict)
             }
-            LockCall::Commit(group) => self.commit(group).await.map(LockReply::Committed),
+            LockCall::Commit(group) => self.commit(group, false).await.map(LockReply::Committed),
+            LockCall::Flush(group) => self.commit(group, true).await.map(LockReply::Committed),
         }
     }
 

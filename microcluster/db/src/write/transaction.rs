@@ -18,6 +18,7 @@ mod run;
 mod savepoint;
 mod task;
 mod thread_pool;
+mod trial;
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -190,7 +191,7 @@ impl Transactions {
         let running = self.attempts.run(move || {
             let (_permit, _listing, session) = (permit, listing, Arc::new(Session::default()));
             let ran = session.open(&this.connections, &this.shared, "BEGIN").and_then(|index| {
-                let run = Run::start(&session, &this.shared, &running, scope, permissions, Access::ReadOnly)?;
+                let run = Run::start(&session, &this.shared, &running, scope, permissions, Access::ReadOnly, None)?;
                 Ok((body(&Transaction::new(&run)), index))
             });
             session.close(&this.connections);

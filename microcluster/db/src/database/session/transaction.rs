@@ -202,7 +202,9 @@ impl Session {
         let open = self.state.open()?;
         if let Access::Reading(snapshot) = &open.access {
             let transaction = begin(&self.database, self.settings.directives()).await?;
-            transaction.while_busy(snapshot.confirm(&self.database)).await?;
+            if snapshot.is_started && !transaction.confirms(Arc::clone(&snapshot.reads)).await? {
+                transaction.while_busy(snapshot.confirm(&self.database)).await?;
+            }
             for name in &open.savepoints {
                 transaction.control(TransactionControl::Savepoint(name.clone())).await?;
             }
@@ -329,7 +331,7 @@ impl Open {
     async fn prepare_commit(&self, database: &Database) -> Result<(), Error> {
         let Access::Locked(transaction) = &self.access else { return Ok(()) };
         let check = database.inner.schema_check.get().cloned();
-        let violation = transaction.prepare_commit(move |connection| check?(connection)).await?;
+        let violation = transaction.prepare_commit(move |connection| check.as_ref()?(connection)).await?;
         if violation.is_none() { Ok(()) } else { transaction.while_busy(database.reject_if_new(violation)).await }
     }
 }
@@ -373,9 +375,6 @@ impl Snapshot {
 
     /// Fails unless the reads so far give the same rows on the latest state.
     async fn confirm(&self, database: &Database) -> Result<(), Error> {
-        if !self.is_started {
-            return Ok(());
-        }
         let (reads, permissions) = (Arc::clone(&self.reads), database.caller.permissions.clone());
         let confirmed = database.read_sql_blocking("the earlier reads of a transaction", move |readers, operation| {
             readers.confirm(&reads, permissions.as_ref(), operation)

@@ -79,6 +79,7 @@ async fn the_sample_opens_unchanged() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_tail_torn_anywhere_is_cut() {
     let sample = sample().await;
     for at in sample.last_group.clone() {

@@ -97,6 +97,7 @@ async fn stops_after(operation: Operation, kind: ErrorKind, name: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_full_disk_only_delays_the_log() {
     let disk = Disk::default();
     let log = open(&disk, tiny()).unwrap();

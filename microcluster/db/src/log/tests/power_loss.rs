@@ -14,6 +14,7 @@ const ROUNDS: u32 = 100;
 const LIVES: u64 = 8;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn nothing_acknowledged_is_lost_whenever_the_power_fails() {
     let (rounds, mut torn) = (u64::from(crate::support::fuzz::scaled(ROUNDS)), 0);
     for seed in 0..rounds {

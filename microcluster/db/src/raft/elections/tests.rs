@@ -4,6 +4,7 @@ use openraft::CommittedLeaderId;
 
 use super::*;
 use crate::harness::{Cluster, until};
+use crate::tests::virtual_time;
 
 #[test]
 fn each_voter_but_the_leader_has_a_position() {
@@ -96,19 +97,21 @@ async fn becomes_a_follower_again_after_a_failed_election() {
     cluster.db(one).execute("CREATE TABLE t(a)", ()).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_is_cut_off_does_not_raise_the_term() {
-    let cluster = Cluster::new(3).await;
-    let leader = cluster.leader().await;
-    let away = leader % 3 + 1;
-    cluster.isolate(away);
-    until("it knows of no leader", async || cluster.db(away).status().leader.is_none()).await;
-    let term = cluster.db(away).status().term;
-    // Without PreVote, it would begin three terms a second.
-    sleep(Duration::from_secs(2)).await;
-    assert_eq!(cluster.db(away).status().term, term);
-    cluster.heal();
-    until("it follows", async || cluster.db(away).status().leader.is_some()).await;
-    cluster.db(away).execute("CREATE TABLE t(a)", ()).await.unwrap();
-    cluster.wait_same().await;
+#[test]
+fn a_voter_that_is_cut_off_does_not_raise_the_term() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(3).await;
+        let leader = cluster.leader().await;
+        let away = leader % 3 + 1;
+        cluster.isolate(away);
+        until("it knows of no leader", async || cluster.db(away).status().leader.is_none()).await;
+        let term = cluster.db(away).status().term;
+        // Without PreVote, it would begin three terms a second.
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(cluster.db(away).status().term, term);
+        cluster.heal();
+        until("it follows", async || cluster.db(away).status().leader.is_some()).await;
+        cluster.db(away).execute("CREATE TABLE t(a)", ()).await.unwrap();
+        cluster.wait_same().await;
+    });
 }

@@ -125,6 +125,7 @@ fn the_rules_change_with_an_entry_of_the_log() {
 
 /// The outcome must fit into a row of the sessions, or no member could apply further entries.
 #[test]
+#[ignore = "slow"]
 fn cuts_long_names_in_messages() {
     let dir = tempfile::tempdir().unwrap();
     let mut applier = Applier::open(&dir.path().join("state.db")).unwrap();

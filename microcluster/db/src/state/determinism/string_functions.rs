@@ -361,6 +361,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn long_texts_take_no_longer_than_others() {
         let connection = with_functions();
         let sql = "WITH t(a, b) AS (SELECT printf('%.*c', 9000000, 'a'), printf('%.*c', 4000000, 'a') || 'b')

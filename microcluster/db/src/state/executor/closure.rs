@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use super::{Collected, Executor, Stop};
 use crate::entry::{AccessedTables, Body, Description, Error, Permissions, QueryResult, Scope, Statement};
-use crate::sql::{Directive, Script, expect_one, prepare_one};
+use crate::sql::{Directive, Script, Verb, expect_one, prepare_one, tokens};
 use crate::state::Rules;
 use crate::state::apply::RESET;
-use crate::state::authorizer::Mode;
+use crate::state::authorizer::{Mode, SEQUENCES};
 use crate::state::determinism::Hazard;
 use crate::state::operation::{self, Stopped};
 
@@ -51,6 +51,10 @@ pub(crate) struct Analysis {
     /// The statement reads something that may differ between members, such as `sqlite_version()`. A closure may do
     /// that, because its reads are not logged.
     pub is_local: bool,
+    /// The statement is a query or changes rows, depends on no state of the connection, and can be interrupted.
+    pub is_ordinary: bool,
+    /// The statement is an `INSERT` whose values come from no table.
+    pub is_blind_insert: bool,
 }
 
 impl Executor {
@@ -291,7 +295,13 @@ impl Executor {
         // SQLite does not count a statement as reading if it could write, such as `CREATE TABLE IF NOT EXISTS` for an
         // existing table.
         let counts_changes = !is_reading && !touched.schema && !touched.writes.is_empty();
+        let has = |keyword: &str| tokens(sql).any(|(_, token)| token.eq_ignore_ascii_case(keyword));
+        // SQLite empties a table in a single step.
+        let is_special = is_directive || is_local || asks_for_connection_state || has("DELETE") && !has("WHERE");
+        let writes_own_table = touched.schema || touched.writes.contains(SEQUENCES);
         Ok(Analysis {
+            is_ordinary: (is_reading || counts_changes) && !is_special && !writes_own_table,
+            is_blind_insert: Verb::of(sql) == Verb::Insert && !["SELECT", "IN", "UPDATE"].into_iter().any(has),
             touched,
             description,
             asks_for_connection_state,

@@ -110,6 +110,11 @@ impl Operation {
         self.account.is_none() || self.charge(bytes).is_some()
     }
 
+    /// See [`has_spilled`].
+    pub fn has_spilled(&self) -> bool {
+        self.account.as_ref().is_some_and(|account| account.has_spilled.load(Ordering::Relaxed))
+    }
+
     pub fn client(&self) -> Option<ClientKey> {
         self.account.as_ref()?.client
     }

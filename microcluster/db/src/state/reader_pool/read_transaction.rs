@@ -181,6 +181,20 @@ impl Readers {
 }
 
 impl ReadTransaction {
+    /// Whether the reads so far give the same rows through `select`, which sees the committed state at `index`, or an
+    /// uncommitted one. `false` after any error.
+    pub(crate) fn are_same(
+        &self,
+        index: Option<u64>,
+        select: impl Fn(&Statement, Limits) -> Result<StatementResult, Error>,
+    ) -> bool {
+        let Some(inner) = self.0.try_lock() else { return false };
+        let is_same = |(statement, limits, hash, _): &(Statement, Limits, u64, Charge)| {
+            select(statement, *limits).is_ok_and(|result| inner.hash(&result) == *hash)
+        };
+        index == Some(inner.index) || inner.reads_bytes <= READS_BYTES_MAX && inner.reads.iter().all(is_same)
+    }
+
     /// Waits only for a read whose caller has given up, or for [`Readers::unpin`].
     fn lock(&self, operation: &Operation) -> Result<MutexGuard<'_, Inner>, Error> {
         let limit = operation.timeout();

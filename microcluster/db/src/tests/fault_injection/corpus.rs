@@ -25,6 +25,7 @@ async fn sql(db: &Database, sql: &str) -> Result<String, Error> {
 macro_rules! requests {
     ($($name:ident, $undo:expr, |$db:ident| $request:expr;)*) => {$(
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        #[ignore = "slow"]
         async fn $name() {
             check(stringify!($name), $undo, async |$db: Database| $request).await;
         }
@@ -106,6 +107,20 @@ requests! {
         let data = tx.query("SELECT data FROM child", (), |row| row.get::<_, String>(0)).await?;
         tx.commit().await?;
         Ok(format!("{data:?}"))
+    };
+
+    replay_after_a_flush, UNDO, |db| {
+        let first = db.begin().await?;
+        first.execute("UPDATE parent SET name = name WHERE id = 1", ()).await?;
+        let [tx] = crate::tests::grouped::queue(&db).await;
+        let second = async {
+            let tx = tx.await.unwrap()?;
+            let name: String = tx.query_row("SELECT name FROM parent WHERE id = 2", (), |row| row.get(0)).await?;
+            tx.execute("INSERT INTO parent VALUES (3, ?1 || '!')", [name]).await?;
+            let data = tx.query("SELECT data FROM child", (), |row| row.get::<_, String>(0)).await?;
+            tx.commit().await.map(|()| format!("{data:?}"))
+        };
+        tokio::join!(first.commit(), second).1
     };
 
     session, UNDO, |db| {

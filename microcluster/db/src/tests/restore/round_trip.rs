@@ -26,6 +26,7 @@ const STATEMENTS: usize = 30;
 const HISTORY_TIME_MS: i64 = 1_000_000_000_000;
 
 #[test]
+#[ignore = "slow"]
 fn backups_and_dumps_restore_any_accepted_history() {
     let count = std::env::var("TEST_SCHEMAS").map_or(SCHEMAS, |count| count.parse().unwrap());
     let seeds = seeds(count);

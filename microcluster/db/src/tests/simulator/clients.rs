@@ -13,7 +13,7 @@ use crate::log::Disk;
 use crate::{Consistency, Database, Error, NodeId, QueryResult, Session, Statement, Transaction, Value};
 
 pub(super) const SCHEMA: &str = "CREATE TABLE journal(position INTEGER PRIMARY KEY, call, noise);
-    CREATE TABLE register(value, payload); INSERT INTO register VALUES (0, NULL)";
+    CREATE TABLE register(value, payload, previous); INSERT INTO register VALUES (0, NULL, NULL)";
 pub(super) const LOOK: &str = "SELECT (SELECT coalesce(max(position), 0) FROM journal), value FROM register";
 /// With values that all replicas must compute alike.
 const APPEND: &str = "INSERT INTO journal(call, noise) VALUES (?1, random() || unixepoch('subsec'))";
@@ -24,13 +24,15 @@ pub(super) enum Kind {
     Plain,
     Closure,
     Interactive,
+    /// An interactive transaction that writes without reading, and so can run on uncommitted predecessors.
+    Blind,
     Session,
     Read,
     LocalRead,
 }
 
-pub(super) const KINDS: [Kind; 6] =
-    [Kind::Plain, Kind::Closure, Kind::Interactive, Kind::Session, Kind::Read, Kind::LocalRead];
+pub(super) const KINDS: [Kind; 7] =
+    [Kind::Plain, Kind::Closure, Kind::Interactive, Kind::Blind, Kind::Session, Kind::Read, Kind::LocalRead];
 
 /// A client of one member.
 #[derive(Clone)]
@@ -61,7 +63,10 @@ impl Client {
     pub async fn keep_calling(self, pause_max: Duration) {
         loop {
             let kind = *KINDS.choose(&mut rand::rng()).unwrap();
-            let _ = self.call(kind).await;
+            // Concurrent interactive transactions of one member form a group.
+            let others = [Kind::Blind, Kind::Session, Kind::Blind, Kind::Interactive].into_iter();
+            let others = others.filter(|_| kind == Kind::Blind && random_ratio(1, 2));
+            futures_util::future::join_all(std::iter::once(kind).chain(others).map(|kind| self.call(kind))).await;
             let pause_max = if random_ratio(1, 2) { Duration::from_millis(5) } else { pause_max };
             sleep(rand::random_range(Duration::ZERO..pause_max)).await;
         }
@@ -74,6 +79,7 @@ impl Client {
             Kind::Plain => self.plain(id, &mut seen).await,
             Kind::Closure => self.closure(id, &mut seen, commits).await,
             Kind::Interactive => self.interactive(id, &mut seen, commits).await,
+            Kind::Blind => self.blind(id, &mut seen, commits).await,
             Kind::Session => self.session(id, &mut seen, commits).await,
             Kind::Read => self.read(Consistency::Linearizable, &mut seen).await,
             Kind::LocalRead => self.read(Consistency::Local, &mut seen).await,
@@ -136,6 +142,19 @@ impl Client {
         tx.execute(STORE, [state.mix(id)]).await?;
         tx.execute(APPEND, [id]).await?;
         self.think().await;
+        if commits { tx.commit().await.map(|()| Effect::Committed) } else { Ok(Effect::None) }
+    }
+
+    async fn blind(&self, id: i64, seen: &mut Option<Seen>, commits: bool) -> Result<Effect, Error> {
+        let tx = self.db.begin().await?;
+        let mix = format!("UPDATE register SET previous = value, value = (value * {FACTOR} + ?1 + 1) % {MODULUS}");
+        tx.execute(&mix, [id]).await?;
+        self.think().await;
+        tx.execute(APPEND, [id]).await?;
+        if random_ratio(1, 3) {
+            let before = "SELECT (SELECT max(position) - 1 FROM journal), previous FROM register";
+            *seen = Some(tx.query_row(before, (), of_row).await?);
+        }
         if commits { tx.commit().await.map(|()| Effect::Committed) } else { Ok(Effect::None) }
     }
 

@@ -303,7 +303,7 @@ impl LeaderRequest for Submitting {
         peer: &Peer,
         is_sent: &AtomicBool,
     ) -> Result<Reply, CallError> {
-        let claimant = if forwarder.names_claimants() { self.terms.claimant } else { Claimant::Unknown };
+        let claimant = if forwarder.has_fair_lock() { self.terms.claimant } else { Claimant::Unknown };
         let call = Call::Write(self.submission.clone(), Terms { claimant, ..self.terms.clone() });
         forwarder.call(leader, peer, is_sent, call).await
     }
@@ -327,7 +327,7 @@ impl LeaderRequest for Locking {
     type Response = (Leader, LockReply);
 
     fn changes(&self) -> bool {
-        matches!(&self.call, LockCall::Commit(group) if !group.requests.is_empty())
+        matches!(&self.call, LockCall::Commit(group) | LockCall::Flush(group) if !group.requests.is_empty())
     }
 
     fn patience(&self) -> Duration {
@@ -335,6 +335,10 @@ impl LeaderRequest for Locking {
     }
 
     fn again(&mut self) {
+        // A late first copy must not find the lease, so a resent flush gives it up.
+        if let LockCall::Flush(group) = &self.call {
+            self.call = LockCall::Commit(group.clone());
+        }
         if let LockCall::Commit(group) = &mut self.call {
             group.resent = true;
         }
@@ -398,6 +402,7 @@ mod tests {
 
     use super::*;
     use crate::harness::{Cluster, DEADLINE};
+    use crate::tests::virtual_time;
 
     /// A write that waits in the first leader's queue until it is past its deadline.
     struct SlowWrite {
@@ -434,27 +439,30 @@ mod tests {
         }
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_write_that_has_waited_long_gets_the_response_of_the_next_leader() {
-        let cluster = Cluster::new(1).await;
-        let db = cluster.db(1);
-        let (_sender, status) = watch::channel(db.status());
-        let (forwarder, _task) = Forwarder::new(
-            db.inner.service.sequencer.clone(),
-            db.inner.consensus.read_index.clone(),
-            Arc::clone(&db.inner.consensus.peers),
-            status,
-            Arc::clone(&db.inner.shared),
-            Duration::from_secs(2),
-            CancellationToken::new(),
-        );
-        let lost = &mut SlowWrite { first: SubmitError::Lost, later: Ok(7), has_waited: AtomicBool::new(false) };
-        let first = SubmitError::NotLeader { leader: None };
-        let rejected = &mut SlowWrite { first, later: Err(SubmitError::NoRoom), has_waited: AtomicBool::new(false) };
-        let deadline = Instant::now();
-        let (lost, rejected) =
-            tokio::join!(forwarder.ask_leader(lost, deadline), forwarder.ask_leader(rejected, deadline));
-        assert!(matches!(lost, Ok(7)), "{lost:?}");
-        assert!(matches!(rejected, Err(Error::NoRoom { .. })), "no leader has logged it: {rejected:?}");
+    #[test]
+    fn a_write_that_has_waited_long_gets_the_response_of_the_next_leader() {
+        virtual_time::run(async || {
+            let cluster = Cluster::new(1).await;
+            let db = cluster.db(1);
+            let (_sender, status) = watch::channel(db.status());
+            let (forwarder, _task) = Forwarder::new(
+                db.inner.service.sequencer.clone(),
+                db.inner.consensus.read_index.clone(),
+                Arc::clone(&db.inner.consensus.peers),
+                status,
+                Arc::clone(&db.inner.shared),
+                Duration::from_secs(2),
+                CancellationToken::new(),
+            );
+            let lost = &mut SlowWrite { first: SubmitError::Lost, later: Ok(7), has_waited: AtomicBool::new(false) };
+            let first = SubmitError::NotLeader { leader: None };
+            let rejected =
+                &mut SlowWrite { first, later: Err(SubmitError::NoRoom), has_waited: AtomicBool::new(false) };
+            let deadline = Instant::now();
+            let (lost, rejected) =
+                tokio::join!(forwarder.ask_leader(lost, deadline), forwarder.ask_leader(rejected, deadline));
+            assert!(matches!(lost, Ok(7)), "{lost:?}");
+            assert!(matches!(rejected, Err(Error::NoRoom { .. })), "no leader has logged it: {rejected:?}");
+        });
     }
 }

@@ -11,10 +11,11 @@ use super::{NOT_LEADER, Sequencer};
 use crate::entry::{Body, Failure, Outcomes, Request, Submission, SubmitError, TransactionGroup, WriteResponse};
 
 impl Sequencer {
-    pub(super) async fn commit(&self, group: TransactionGroup) -> Result<Outcomes, SubmitError> {
+    pub(super) async fn commit(&self, group: TransactionGroup, is_flush: bool) -> Result<Outcomes, SubmitError> {
         let TransactionGroup { lease, mut requests, is_isolated, resent } = group;
-        // From here on, dropping the lease releases the lock.
-        let Some(lease) = self.queue.take_lease(lease) else {
+        // From here on, dropping the lease releases the lock, except in a flush.
+        let Some(lease) = (if is_flush { self.queue.current_lease(lease) } else { self.queue.take_lease(lease) })
+        else {
             return if resent && !requests.is_empty() {
                 self.decide(requests).await
             } else {
@@ -30,7 +31,7 @@ impl Sequencer {
         requests.iter().try_for_each(|request| self.check_space(request.scope, &request.body))?;
         requests.iter_mut().for_each(|request| request.only_in_term = Some(lease.term));
         let (answers, receivers): (Vec<_>, Vec<_>) = requests.iter().map(|_| oneshot::channel()).unzip();
-        lease.group.send(Group { requests, answers, is_isolated }).map_err(|_| NOT_LEADER)?;
+        lease.groups.try_send(Group { requests, answers, is_isolated }).map_err(|_| NOT_LEADER)?;
         outcomes(receivers.into_iter().map(|response| async { response.await.unwrap_or(Err(SubmitError::Lost)) })).await
     }
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -74,15 +74,16 @@ pub(super) struct Member {
     timeout: Duration,
 }
 
-/// The right of one member to make the next entry.
+/// The right of one member to make the next entries.
+#[derive(Clone)]
 pub(super) struct Lease {
     pub id: u64,
     pub term: u64,
     pub renewed_at: Instant,
     /// Whether its holder has named its claimants, and so understands [`LockReply::Renewed`].
     pub is_claimed: bool,
-    /// Takes that entry. Dropping it releases the lock.
-    pub group: oneshot::Sender<Group>,
+    /// Takes those entries. Dropping it releases the lock.
+    pub groups: mpsc::Sender<Group>,
 }
 
 /// The transactions of the lease holder, and their callers.
@@ -241,6 +242,11 @@ impl Queue {
         let members = state.members.iter().filter(|member| member.claimants.iter().any(is_urgent));
         let since = writes.chain(members.map(|member| member.queued_at)).chain(is_wanted.then(Instant::now)).min();
         Ok(LockReply::Renewed { waited: since.map(|since| since.elapsed()) })
+    }
+
+    /// A copy of the current lease, if it has this id.
+    pub fn current_lease(&self, id: u64) -> Option<Lease> {
+        self.state.lock().lease.clone().filter(|lease| lease.id == id)
     }
 
     /// Takes the current lease if it has this id. It cannot expire afterwards.

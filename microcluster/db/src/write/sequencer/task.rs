@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::lock_queue::{BATCH_REQUESTS_MAX, Group, Lease, Member, Turn, Write};
@@ -120,9 +120,10 @@ impl SequencerTask {
     async fn serve_member(&mut self, term: u64, member: Member) -> Option<()> {
         let Sequencer { consensus, queue, shared, .. } = self.sequencer.clone();
         let _turn = self.wait(Awaiting::Raft, consensus.turn.lock()).await?;
-        let (id, (group, mut committed)) = (rand::random(), oneshot::channel());
-        queue.grant(Lease { id, term, renewed_at: Instant::now(), is_claimed: member.origin.is_some(), group });
-        let index = *shared.applied.borrow();
+        // A flush and its retry can be waiting.
+        let (id, (groups, mut committed)) = (rand::random(), mpsc::channel(2));
+        queue.grant(Lease { id, term, renewed_at: Instant::now(), is_claimed: member.origin.is_some(), groups });
+        let mut index = *shared.applied.borrow();
         let (grant, catch_up) = (Grant { lease: id, index }, self.caught_up_at - Instant::now());
         let reply = match member.origin {
             Some(_) => LockReply::Claimed(grant, Shares { yielding: queue.yielding(&member.claimants), catch_up }),
@@ -131,26 +132,29 @@ impl SequencerTask {
         if member.grant.send(Ok(reply)).is_err() {
             queue.take_lease(id);
         }
-        let ended = async {
-            if let Some(closed) = &member.closed {
-                if let Some(group) = closed.run_until_cancelled(&mut committed).await {
-                    return group;
+        loop {
+            let next = async {
+                if let Some(closed) = &member.closed {
+                    if let Some(group) = closed.run_until_cancelled(committed.recv()).await {
+                        return group;
+                    }
+                    queue.take_lease(id);
                 }
-                queue.take_lease(id);
-            }
-            committed.await
-        };
-        let Ok(Group { requests, answers, is_isolated }) = self.wait(Awaiting::Sql, ended).await? else {
-            return Some(());
-        };
-        debug_assert!(
-            *shared.applied.borrow() == index || consensus.term() != term,
-            "a group directly follows the state that it ran on"
-        );
-        queue.return_overtaken(requests.iter().map(|request| request.id));
-        let callers = ids(&requests).into_iter().zip(answers);
-        let command = Batch { requests }.encode_executed(Execution { is_group: true, is_isolated });
-        self.replicate(encoded(command)?, callers).await
+                committed.recv().await
+            };
+            let Some(Group { requests, answers, is_isolated }) = self.wait(Awaiting::Sql, next).await? else {
+                return Some(());
+            };
+            debug_assert!(
+                *shared.applied.borrow() == index || consensus.term() != term,
+                "a group directly follows the state that it ran on"
+            );
+            queue.return_overtaken(requests.iter().map(|request| request.id));
+            let callers = ids(&requests).into_iter().zip(answers);
+            let command = Batch { requests }.encode_executed(Execution { is_group: true, is_isolated });
+            self.replicate(encoded(command)?, callers).await?;
+            index += 1;
+        }
     }
 
     /// Makes one entry of the waiting plain writes.

@@ -55,6 +55,10 @@ impl Session {
         opened.map_err(|error| note_corruption(shared, explain(error)))
     }
 
+    pub fn violates_deferred_keys(&self) -> bool {
+        self.0.lock().as_ref().is_some_and(|connection| connection.executor.violates_deferred_keys())
+    }
+
     /// Rolls the transaction back, and keeps the connection if it can be used again.
     pub fn close(&self, connections: &Connections) {
         let Some(connection) = self.0.lock().take() else { return };

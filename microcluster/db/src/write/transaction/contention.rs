@@ -18,6 +18,11 @@ impl Contention {
         if timeouts.is_execution_set { timeouts.execution } else { UNCONTENDED_MAX }
     }
 
+    /// The write that has waited may be the one that starts now.
+    pub fn reset(&self) {
+        self.0.send_if_modified(|since| since.take().is_some());
+    }
+
     pub fn note(&self, since: Instant) {
         if self.0.borrow().is_none() {
             self.0.send_replace(Some(since));

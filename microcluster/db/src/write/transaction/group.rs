@@ -1,22 +1,25 @@
 //! Runs the waiting transactions of a member one after the other, in one SQLite transaction.
 //!
-//! Each has a savepoint and sees the writes of the earlier ones. So no result leaves the group before the group is
-//! committed. Only the recorded writes matter afterwards: a transaction that spoils the connection closes the group,
-//! but does not affect the earlier ones.
+//! Each has a savepoint and sees the writes of the earlier ones. So no result that depends on them leaves the group
+//! before they are committed. Only the recorded writes matter afterwards: a transaction that spoils the connection
+//! closes the group, but does not affect the earlier ones.
 
+mod interactive;
 mod rollback_on_error;
 
 use std::cell::Cell;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::interactive::Interactive;
 use super::connection::Session;
 use super::contention::Contention;
-use super::interactive::Commands;
 use super::queue::{Job, Work};
 use super::run::{self, Run};
 use super::{Returned, Transaction, Transactions};
@@ -58,6 +61,12 @@ struct State {
     interrupted: Option<Job>,
     /// How long the jobs of each claimant have run.
     usage: Vec<(Claimant, Duration)>,
+    /// The claimant of the first job, and whether that was interactive.
+    first: Option<(Claimant, bool)>,
+    started_at: Option<Instant>,
+    bytes: usize,
+    /// The log index of the committed state below the group.
+    index: u64,
     /// No further transaction may start.
     is_closed: bool,
 }
@@ -81,14 +90,6 @@ struct Open {
     _entered: Entered,
 }
 
-/// An interactive transaction that has started, and waits for its commands.
-struct Interactive {
-    open: Open,
-    run: Run,
-    commands: Commands,
-    caller: Caller,
-}
-
 impl Group {
     pub fn new(transactions: &Arc<Transactions>) -> Arc<Group> {
         let transactions = Arc::clone(transactions);
@@ -100,26 +101,36 @@ impl Group {
         })
     }
 
-    /// Runs the waiting jobs. Returns those that finished, and one that has to run again.
+    /// Runs the waiting jobs, beginning with one that is `resumed`. Returns those that finished, and an interactive one
+    /// that is suspended until they are committed.
     ///
     /// A closure that is stopped may never return. Its thread is then abandoned, and the next user of the state file
     /// rolls its transaction back.
-    pub async fn run(self: &Arc<Self>) -> (Vec<Finished>, Option<Job>) {
+    pub async fn run(self: &Arc<Self>, resumed: Option<Interactive>) -> (Vec<Finished>, Option<Interactive>) {
         struct Close<'a>(&'a Group);
         impl Drop for Close<'_> {
             fn drop(&mut self) {
                 self.0.close(Stopped::Shutdown);
             }
         }
-        let mut jobs = std::pin::pin!(async {
+        let jobs = AssertUnwindSafe(async {
             let group = Arc::clone(self);
-            if let Ok(Some(interactive)) = tasks::caught(move || group.run_jobs()).await {
-                interactive.serve().await;
-            }
+            let started = tasks::caught(move || resumed.map_or_else(|| group.run_jobs(), |it| group.resume(it)));
+            let (open, first, run) = started.await.ok()??;
+            self.serve(open, first, run).await
         });
+        let mut jobs = std::pin::pin!(jobs.catch_unwind());
         // Dropped first, so that a caller finds the reason when its transaction ends.
-        let _close = Close(self);
-        while tokio::time::timeout(CHECK_INTERVAL, &mut jobs).await.is_err() {
+        let close = Close(self);
+        loop {
+            match tokio::time::timeout(CHECK_INTERVAL, &mut jobs).await {
+                Ok(Ok(Some(suspended))) if suspended.operation.stopped().is_none() => {
+                    std::mem::forget(close);
+                    return (std::mem::take(&mut self.state.lock().finished), Some(suspended));
+                }
+                Ok(_) => break,
+                Err(_) => {}
+            }
             let state = self.state.lock();
             let Some((job, listing)) = &state.current else { continue };
             if job.is_abandoned() {
@@ -140,7 +151,14 @@ impl Group {
             listing.operation.stop(Stopped::Cancelled);
             state.stop(job, &listing.operation);
         }
-        (std::mem::take(&mut state.finished), state.interrupted.take())
+        self.transactions.queue.repeat(state.interrupted.take().into_iter().collect());
+        (std::mem::take(&mut state.finished), None)
+    }
+
+    /// Notes that the finished jobs were committed at `index`, which is 0 if none of them has written.
+    pub fn note_flush(&self, index: u64) {
+        let mut state = self.state.lock();
+        state.index = state.index.max(index);
     }
 
     /// How long the jobs of each claimant have run.
@@ -157,27 +175,30 @@ impl Group {
         }
     }
 
-    /// Runs closures until the group is full. Returns the first job instead if that is interactive.
-    fn run_jobs(self: &Arc<Self>) -> Option<Interactive> {
-        let Transactions { shared, connections, queue, .. } = &*self.transactions;
+    /// Begins the SQLite transaction. `None` if the writer thread keeps the file. Blocks.
+    fn open(self: &Arc<Self>) -> Option<Result<Open, Error>> {
+        let Transactions { shared, connections, .. } = &*self.transactions;
         let entered = shared.gate.enter_as_transaction(Arc::clone(self) as _, FILE_TIMEOUT)?;
-        let (open, _thread) = (Open { group: Arc::clone(self), _entered: entered }, Thread::enter(self));
-        if let Err(error) = self.session.open(connections, shared, "BEGIN IMMEDIATE") {
-            queue.pop(None)?.finish(Err(error));
-            return None;
-        }
-        let (started, mut bytes) = (Instant::now(), 0);
+        let open = Open { group: Arc::clone(self), _entered: entered };
+        let opened = self.session.open(connections, shared, "BEGIN IMMEDIATE");
+        Some(opened.map(|index| self.state.lock().index = index).map(|()| open))
+    }
+
+    /// Runs closures until the group is full. Returns the first job instead if that is interactive.
+    fn run_jobs(self: &Arc<Self>) -> Option<(Open, Interactive, Run)> {
+        let fail_first = |error| self.transactions.queue.pop(None).map(|job| job.finish(Err(error)));
+        let (open, _thread) = (self.open()?.map_err(fail_first).ok()?, Thread::enter(self));
         loop {
             let (work, caller, operation) = self.start_next()?;
-            let (ran, is_reusable) = match (self.begin_job(&caller, &operation), work) {
+            let (ran, is_reusable) = match (self.begin_job(&caller, &operation, None), work) {
                 (Err(error), _) => (Ran::failed(error), false),
                 (Ok(run), Work::Closure(body)) => self.end_job(&run, &caller, body(&Transaction::new(&run))),
                 (Ok(run), Work::Interactive(commands)) => {
-                    return Some(Interactive { open, run, commands: commands?, caller });
+                    let (first, run) = Interactive::start(commands?, caller, run);
+                    return Some((open, first, run));
                 }
             };
-            bytes += ran.writes.as_ref().map_or(0, |writes| writes.body.size());
-            if !self.finish_current(ran) || !is_reusable || bytes >= BYTES_MAX || started.elapsed() > TIME_MAX {
+            if !self.finish_current(ran) || !is_reusable {
                 return None;
             }
         }
@@ -187,10 +208,13 @@ impl Group {
     fn start_next(&self) -> Option<(Work, Caller, Arc<Operation>)> {
         let Transactions { shared, queue, .. } = &*self.transactions;
         let mut state = self.state.lock();
-        if state.is_closed || state.finished.len() >= TRANSACTIONS_MAX {
+        let is_full = state.finished.len() >= TRANSACTIONS_MAX || state.bytes >= BYTES_MAX;
+        if state.is_closed || is_full || state.started_at.get_or_insert_with(Instant::now).elapsed() > TIME_MAX {
             return None;
         }
-        let mut job = queue.pop(state.finished.first().map(|first| first.job.claimant))?;
+        let mut job = queue.pop(state.first)?;
+        state.first.get_or_insert((job.claimant, job.is_interactive()));
+        self.contention.reset();
         let work = match &mut job.work {
             Work::Closure(body) => Work::Closure(Arc::clone(body)),
             Work::Interactive(commands) => Work::Interactive(commands.take()),
@@ -213,32 +237,13 @@ impl Group {
             state.stop(job, &listing.operation);
             return false;
         }
-        state.finished.push(Finished { job, ran });
-        true
-    }
-}
-
-impl Interactive {
-    async fn serve(self) {
-        /// A rollback may wait for a running statement, so it must not run on the runtime's thread.
-        struct RollBackElsewhere(Option<Open>);
-        impl Drop for RollBackElsewhere {
-            fn drop(&mut self) {
-                if let Some(open) = self.0.take() {
-                    tasks::spawn_blocking(Box::new(move || drop(open)));
-                }
-            }
+        state.bytes += ran.writes.as_ref().map_or(0, |writes| writes.body.size());
+        match ran.result.as_ref().is_ok_and(|returned| returned.is_ok) {
+            // A rollback of `begin()` waits for nothing.
+            false if job.is_interactive() => job.finish(ran.result),
+            _ => state.finished.push(Finished { job, ran }),
         }
-        let Interactive { open, run, commands, caller } = self;
-        let (group, mut guard) = (Arc::clone(&open.group), RollBackElsewhere(Some(open)));
-        let Some((run, is_ok)) = commands.serve(run, &group.contention, &caller.timeouts).await else { return };
-        let Some(open) = guard.0.take() else { return };
-        let end = move || {
-            let returned = Returned { value: Ok(Box::new(())), is_ok, depends_on_data: true };
-            open.group.finish_current(open.group.end_job(&run, &caller, returned).0);
-        };
-        // After a panic, the job is still the current one, and the group cancels it.
-        drop(tasks::caught(end).await);
+        true
     }
 }
 

@@ -1,8 +1,8 @@
 //! Transactions that the caller drives statement by statement, from `begin()`.
 //!
-//! The caller sends commands to the transaction's group. Each runs on a blocking thread, and no thread waits for the
-//! next one.
+//! The caller sends commands to the transaction's group. No thread waits for the next one.
 
+mod commands;
 mod session;
 
 use std::ops::Deref;
@@ -14,16 +14,15 @@ use rusqlite::Row;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Transactions;
-use super::contention::Contention;
 use super::prepared::{as_results, expect_one_row};
 use super::queue::{Queued, Work};
 use super::rows::{Rows, required};
 use super::run::{self, Run, affected, lock_lost};
-use crate::entry::{Error, Parameters};
+use crate::entry::{Error, Parameters, Statement};
 use crate::state::operation::{CancelOnDrop, Operation, Stopped};
-use crate::support::tasks;
-use crate::timeouts::WriteTimeouts;
 use crate::write::Caller;
+
+pub(super) use commands::{Call, Command, Commands};
 
 /// An open transaction that holds the cluster's write lock, from [`Database::begin`](crate::Database::begin).
 /// Dropping it stops its running statement and rolls it back.
@@ -74,24 +73,11 @@ pub struct AsyncPrepared<'a> {
     sql: String,
 }
 
-/// The group's end of a transaction.
-pub(super) struct Commands {
-    /// Unbounded, because a caller waits for each result before it sends the next command.
-    receiver: mpsc::UnboundedReceiver<Command>,
-    started: oneshot::Sender<Arc<Operation>>,
-}
-
-enum Command {
-    Run(Box<dyn FnOnce(&Run) + Send>),
-    /// The daemon works for the transaction until the sender is dropped.
-    Wait(oneshot::Receiver<()>),
-    Commit,
-}
-
 impl AsyncTransaction {
     pub(super) async fn begin(transactions: &Arc<Transactions>, caller: &Caller) -> Result<AsyncTransaction, Error> {
         let ((commands, receiver), (started, has_started)) = (mpsc::unbounded_channel(), oneshot::channel());
-        let mut queued = transactions.enqueue(caller, Work::Interactive(Some(Commands { receiver, started })))?;
+        let mut queued =
+            transactions.enqueue(caller, Work::Interactive(Some(Commands { receiver, started: Some(started) })))?;
         tokio::select! {
             biased;
             Ok(operation) = has_started => {
@@ -127,14 +113,14 @@ impl AsyncTransaction {
 
     /// See [`Transaction::execute`](super::Transaction::execute).
     pub async fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
-        let (values, sql) = (parameters.into_values(sql)?, sql.to_owned());
-        self.call(move |run| Ok(affected(&run.execute(&sql, values)?))).await
+        let it = Statement::with(sql, parameters)?;
+        self.call(it.size(), move |run| Ok(affected(&run.execute(&it.sql, it.parameters.clone())?))).await
     }
 
     /// See [`Transaction::execute_batch`](super::Transaction::execute_batch).
     pub async fn execute_batch(&self, sql: &str) -> Result<(), Error> {
         let sql = sql.to_owned();
-        self.call(move |run| run.execute_batch(&sql)).await
+        self.call(sql.len(), move |run| run.execute_batch(&sql)).await
     }
 
     /// See [`Transaction::query_row`](super::Transaction::query_row).
@@ -170,13 +156,13 @@ impl AsyncTransaction {
     /// Compiles a statement for repeated use.
     pub async fn prepare(&self, sql: &str) -> Result<AsyncPrepared<'_>, Error> {
         let sql = sql.to_owned();
-        let sql = self.call(move |run| run.analyze(&sql).map(|_| sql)).await?;
+        let sql = self.call(sql.len(), move |run| run.analyze(&sql).map(|_| sql.clone())).await?;
         Ok(AsyncPrepared { transaction: self, sql })
     }
 
     /// Starts a savepoint, which is rolled back unless it is committed.
     pub async fn savepoint(&self) -> Result<AsyncSavepoint<'_>, Error> {
-        Ok(AsyncSavepoint { transaction: self, id: self.call(|run| run.start_savepoint(None)).await? })
+        Ok(AsyncSavepoint { transaction: self, id: self.call(0, |run| run.start_savepoint(None)).await? })
     }
 
     /// The rowid of the row that this transaction inserted last, or 0.
@@ -185,21 +171,19 @@ impl AsyncTransaction {
     }
 
     async fn rows(&self, sql: &str, parameters: impl Parameters, rows_max: usize) -> Result<Rows, Error> {
-        let (values, sql) = (parameters.into_values(sql)?, sql.to_owned());
-        self.call(move |run| run.copy_rows(&sql, values, rows_max)).await
+        let it = Statement::with(sql, parameters)?;
+        self.call(it.size(), move |run| run.copy_rows(&it.sql, it.parameters.clone(), rows_max)).await
     }
 
-    /// Runs `work` inside the transaction, on a blocking thread.
+    /// Runs `work`, which holds `bytes` of SQL and parameters, inside the transaction.
     async fn call<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Run) -> Result<T, Error> + Send + 'static,
+        bytes: usize,
+        work: impl Fn(&Run) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let (sender, result) = oneshot::channel();
+        let (command, result) = Command::run(bytes, work);
         // If the transaction is over, the command is dropped with its sender.
-        drop(
-            self.commands
-                .send(Command::Run(Box::new(|run| drop(sender.send((work(run), run.last_insert_rowid.get())))))),
-        );
+        drop(self.commands.send(command));
         let waiting = Waiting(self);
         let result = result.await;
         std::mem::forget(waiting);
@@ -220,49 +204,18 @@ impl Drop for Waiting<'_> {
     }
 }
 
-impl Commands {
-    /// Runs the commands until the transaction ends, and returns whether it is to be committed. `None` after a panic.
-    pub async fn serve(self, mut run: Run, contention: &Contention, timeouts: &WriteTimeouts) -> Option<(Run, bool)> {
-        let Commands { mut receiver, started } = self;
-        if started.send(Arc::clone(&run.operation)).is_err() {
-            return Some((run, false));
-        }
-        while run.operation.stopped().is_none() {
-            let command = tokio::select! {
-                biased;
-                command = receiver.recv() => Ok(command),
-                reason = contention.idle(timeouts) => Err(reason),
-            };
-            match command {
-                Ok(Some(Command::Wait(done))) => drop(done.await),
-                Ok(Some(Command::Run(work))) => {
-                    let ran = tasks::caught(move || {
-                        work(&run);
-                        run
-                    });
-                    run = ran.await.ok()?;
-                }
-                Ok(Some(Command::Commit)) => return Some((run, true)),
-                Ok(None) => break,
-                Err(reason) => run.operation.stop(reason),
-            }
-        }
-        Some((run, false))
-    }
-}
-
 impl AsyncSavepoint<'_> {
     /// Keeps the statements as part of the enclosing transaction.
     #[doc(alias = "release")]
     pub async fn commit(self) -> Result<(), Error> {
         let id = self.id;
-        self.call(move |run| run.end_savepoint(id, true)).await
+        self.call(0, move |run| run.end_savepoint(id, true)).await
     }
 
     /// Undoes the statements.
     pub async fn rollback(self) -> Result<(), Error> {
         let id = self.id;
-        self.call(move |run| run.end_savepoint(id, false)).await
+        self.call(0, move |run| run.end_savepoint(id, false)).await
     }
 }
 
@@ -278,7 +231,11 @@ impl Drop for AsyncSavepoint<'_> {
     fn drop(&mut self) {
         let id = self.id;
         // Commands run in order, so this comes before the next statement or the commit.
-        drop(self.transaction.commands.send(Command::Run(Box::new(move |run| run.abandon_savepoint(id)))));
+        let (command, _) = Command::run(0, move |run| {
+            run.abandon_savepoint(id);
+            Ok(())
+        });
+        drop(self.transaction.commands.send(command));
     }
 }
 

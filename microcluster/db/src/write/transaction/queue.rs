@@ -17,7 +17,7 @@ use crate::raft::Lag;
 use crate::state::activity::has_tag;
 use crate::support::client_key::ClientKey;
 use crate::write::Caller;
-use crate::write::fairness::Ledger;
+use crate::write::fairness::{LONG_TURN, Ledger};
 use crate::write::forwarder::BUSY;
 
 /// How many transactions may wait.
@@ -53,7 +53,7 @@ pub(super) struct Job {
 
 pub(super) enum Work {
     Closure(Body),
-    /// From `begin()`. It runs alone in its group, and only once. `None` once it has started.
+    /// From `begin()`. It shares a group only with its like, and runs only once. `None` once it has started.
     Interactive(Option<Commands>),
 }
 
@@ -97,6 +97,11 @@ impl Transactions {
         jobs.waiting.push_back(job);
         self.queue.pushed.notify_one();
         Ok(queued)
+    }
+
+    #[cfg(test)]
+    pub fn waiting(&self) -> usize {
+        self.queue.jobs.lock().waiting.len()
     }
 
     /// Fails the waiting transactions with this tag.
@@ -169,6 +174,12 @@ impl Queue {
         claimants
     }
 
+    /// If all of `claimants` yield after a long turn, completes with the next job. The leader expects that promptly.
+    pub async fn may_be_overtaken(&self, claimants: &[Claimant]) {
+        let yields = |claimant: &Claimant| self.jobs.lock().ledger.remaining(*claimant, Instant::now()) > LONG_TURN;
+        if claimants.iter().all(yields) { self.pushed.notified().await } else { std::future::pending().await }
+    }
+
     /// Since when a job has been waiting that starts the timeouts of an open transaction.
     pub fn contended_since(&self) -> Option<Instant> {
         let is_urgent = |job: &&Job| job.claimant != Claimant::Periodic && !job.done.is_closed();
@@ -187,14 +198,17 @@ impl Queue {
         ledger.sort(waiting, |job| (job.claimant, job.queued_at));
     }
 
-    /// Takes the next job, unless it may not join the group that has started with a job of `first`.
-    pub fn pop(&self, first: Option<Claimant>) -> Option<Job> {
+    /// Takes the next job, unless it may not join the group: `first` is the claimant of its first job, and whether that
+    /// was interactive.
+    pub fn pop(&self, first: Option<(Claimant, bool)>) -> Option<Job> {
         let mut jobs = self.jobs.lock();
         while jobs.waiting.front()?.done.is_closed() {
             jobs.waiting.pop_front();
         }
         let next = jobs.waiting.front()?;
-        let may_join = first.is_none_or(|first| !next.is_interactive() && jobs.ledger.may_follow(first, next.claimant));
+        let may_join = first.is_none_or(|(first, is_interactive)| {
+            next.is_interactive() == is_interactive && jobs.ledger.may_follow(first, next.claimant)
+        });
         may_join.then(|| jobs.waiting.pop_front())?
     }
 

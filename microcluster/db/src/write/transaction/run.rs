@@ -6,9 +6,11 @@ use std::sync::Arc;
 use super::connection::{Connection, Session, note_corruption};
 use super::rows::Rows;
 use super::savepoint::Mark;
+use super::trial::Trial;
 use crate::entry::{Body, Error, Permissions, QueryResult, REQUEST_BYTES_MAX, Scope, Statement, Value};
 use crate::sql::{Script, TransactionControl, Verb, tokens};
 use crate::state::determinism::Hazard;
+use crate::state::local_queries::Limits;
 use crate::state::operation::{Operation, Stopped, allocated_bytes};
 use crate::state::{Analysis, Queried, Shared, run_query};
 use crate::write::forwarder::Recorded;
@@ -27,12 +29,16 @@ pub(super) enum Access {
 
 pub(super) struct Run {
     session: Arc<Session>,
-    shared: Arc<Shared>,
+    pub shared: Arc<Shared>,
     pub operation: Arc<Operation>,
     pub access: Access,
     scope: Scope,
-    time_ms: i64,
-    seed: u64,
+    /// The time in milliseconds, and the random seed.
+    pub environment: (i64, u64),
+    /// Set during a call on trial.
+    pub trial: Option<Trial>,
+    /// A checksum of the results of the writes, as long as the transaction may have to be replayed.
+    pub digest: Cell<Option<u32>>,
     /// The successful writing statements, each with whether it is a directive.
     pub writes: RefCell<Vec<(Statement, bool)>>,
     pub writes_bytes: Cell<usize>,
@@ -53,15 +59,18 @@ impl Run {
         scope: Scope,
         permissions: Option<Arc<Permissions>>,
         access: Access,
+        replayed: Option<(i64, u64)>,
     ) -> Result<Run, Error> {
+        let (time_ms, seed) = replayed.unwrap_or_else(|| (shared.clock.now_ms(), rand::random()));
         let run = Run {
             session: Arc::clone(session),
             shared: Arc::clone(shared),
             operation: Arc::clone(operation),
             access,
             scope,
-            time_ms: shared.clock.now_ms(),
-            seed: rand::random(),
+            environment: (time_ms, seed),
+            trial: None,
+            digest: Cell::default(),
             writes: RefCell::default(),
             writes_bytes: Cell::default(),
             savepoints: RefCell::default(),
@@ -70,7 +79,7 @@ impl Run {
             asks_for_connection_state: Cell::default(),
             is_isolated: Cell::default(),
         };
-        run.with(|connection| Ok(connection.begin_closure(run.time_ms, run.seed, scope, permissions)?))?;
+        run.with(|connection| Ok(connection.begin_closure(time_ms, seed, scope, permissions)?))?;
         Ok(run)
     }
 
@@ -82,7 +91,8 @@ impl Run {
             true => Body::Settled(statements),
             false => Body::Statements(statements),
         };
-        Some(Recorded { scope: self.scope, time_ms: self.time_ms, seed: self.seed, body })
+        let (time_ms, seed) = self.environment;
+        Some(Recorded { scope: self.scope, time_ms, seed, body })
     }
 
     /// Runs and records a statement. A failed statement changes nothing.
@@ -107,6 +117,8 @@ impl Run {
                 false => self.with(|connection| connection.executor.next_statement(&mut script))?,
             };
             let Some(statement) = statement else { return Ok(()) };
+            // The progress handler never runs in a script of short statements.
+            self.trial.as_ref().and_then(|trial| trial.operation.check());
             self.execute(&statement, Vec::new())?;
         }
     }
@@ -121,7 +133,10 @@ impl Run {
             });
         }
         match self.read(sql, &analysis, |statement| run_query(statement, &parameters, ROWS_BYTES_MAX, rows_max))? {
-            Queried::Rows { columns, rows } => Ok(Rows { columns, rows }),
+            Queried::Rows { columns, rows } => {
+                self.check_rows(sql, &parameters, Limits { bytes: ROWS_BYTES_MAX, rows: rows_max }, &rows)?;
+                Ok(Rows { columns, rows })
+            }
             Queried::None => Ok(Rows::default()),
             Queried::TooLarge { size } => Err(Error::TooLarge { what: "the result", size, limit: ROWS_BYTES_MAX }),
         }
@@ -130,7 +145,8 @@ impl Run {
     /// Compiles a statement.
     pub fn analyze(&self, sql: &str) -> Result<Arc<Analysis>, Error> {
         self.operation.note_statement(sql);
-        self.with(|connection| connection.analyze(sql))
+        let analysis = self.with(|connection| connection.analyze(sql))?;
+        self.check_ordinary(&analysis).map(|()| analysis)
     }
 
     /// Runs a statement that only reads.
@@ -169,6 +185,11 @@ impl Run {
             Ok(result)
         })?;
         self.asks_for_connection_state.set(self.asks_for_connection_state.get() | analysis.asks_for_connection_state);
+        self.check_write(analysis, &result)?;
+        if let Some(digest) = self.digest.get() {
+            let seen = postcard::to_stdvec(&(&result, self.last_insert_rowid.get())).map_err(Error::other)?;
+            self.digest.set(Some(crc32c::crc32c_append(digest, &seen)));
+        }
         self.writes_bytes.set(bytes);
         self.operation.keep(statement.size());
         self.writes.borrow_mut().push((statement, analysis.is_directive));
@@ -202,13 +223,14 @@ impl Run {
             return Err(Error::Sql { message: "the transaction was rolled back by a statement in it".to_owned() });
         }
         let allocated = allocated_bytes();
-        let result = self.operation.run(|| work(connection));
+        let operation = self.trial.as_ref().map_or(&*self.operation, |trial| &trial.operation);
+        let result = operation.run(|| work(connection));
         connection.is_spent |= result.is_err();
         connection.executor.limit_cache(allocated);
         result.map_err(|reason| error(&self.operation, reason))?.map_err(|error| note_corruption(&self.shared, error))
     }
 
-    fn check(&self) -> Result<(), Error> {
+    pub fn check(&self) -> Result<(), Error> {
         self.operation.stopped().map_or(Ok(()), |reason| Err(error(&self.operation, reason)))
     }
 }

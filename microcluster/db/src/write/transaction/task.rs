@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::Transactions;
 use super::catch_up_share::CatchUpShare;
-use super::group::{Finished, Group, Ran};
+use super::group::{Finished, Group};
 use super::queue::Job;
 use crate::entry::{Error, Failure, Outcome, Scope};
 use crate::state::DiskSpace;
@@ -17,6 +17,8 @@ use crate::write::forwarder::Lock;
 
 /// How long a member may hold the lock while it applies the log. After that it catches up without the lock.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long it may take to apply its own flush. That is longer, because giving up fails an open transaction.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many renewals fit into the time of a lease.
 const RENEWALS_PER_LEASE: u32 = 5;
 /// How long to wait before the next attempt if the leader's queue was full, or no leader has granted the lock.
@@ -77,7 +79,7 @@ impl Transactions {
         let locking = self.forwarder.lock(named.clone(), deadline, queue_timeout);
         let amending = async {
             loop {
-                tokio::time::sleep(AMEND_INTERVAL).await;
+                _ = tokio::time::timeout(AMEND_INTERVAL, self.queue.may_be_overtaken(&named)).await;
                 let waiting = self.queue.claimants();
                 if waiting != named {
                     named.clone_from(&waiting);
@@ -102,13 +104,17 @@ impl Transactions {
         self.queue.charge(&lock.shares.yielding);
         self.queue.sort();
         let started = Instant::now();
-        let (mut finished, interrupted) = group.run().await;
-        self.queue.repeat(interrupted.into_iter().collect());
-        // A rollback of `begin()` waits for nothing.
-        let is_rollback =
-            |last: &mut Finished| last.job.is_interactive() && last.ran.writes.is_none() && !last.ran.is_ok();
-        if let Some(rolled_back) = finished.pop_if(is_rollback) {
-            rolled_back.deliver();
+        let (mut finished, mut suspended) = group.run(None).await;
+        while let Some(operation) = suspended.as_ref().map(|open| Arc::clone(&open.operation)) {
+            if !finished.is_empty() {
+                let flushed_at = Instant::now();
+                match self.flush(lock, finished, share).await {
+                    Ok(index) => group.note_flush(index),
+                    Err(reason) => operation.stop(reason),
+                }
+                operation.discount(flushed_at.elapsed());
+            }
+            (finished, suspended) = group.run(suspended).await;
         }
         let mut usage = group.take_usage();
         self.queue.charge(&usage);
@@ -117,11 +123,20 @@ impl Transactions {
             if finished.is_empty() {
                 self.forwarder.release(lock).await;
             } else {
-                self.commit(lock, finished, started.elapsed()).await;
+                _ = self.commit(lock, finished, started.elapsed(), false).await;
             }
         };
         // In this order, so that the leader has the charge when it chooses the next turn.
         futures_util::future::join(self.forwarder.charge(lock, usage), finishing).await;
+    }
+
+    /// Commits the finished jobs but keeps the lock, and returns their log index once this member has applied it.
+    async fn flush(&self, lock: &Lock, finished: Vec<Finished>, share: &mut CatchUpShare) -> Result<u64, Stopped> {
+        let index = self.commit(lock, finished, Duration::ZERO, true).await?;
+        let committed_at = Instant::now();
+        let is_applied = self.has_applied(index, FLUSH_TIMEOUT).await;
+        share.charge(committed_at, committed_at.elapsed());
+        if is_applied { Ok(index) } else { Err(Stopped::LockLost) }
     }
 
     /// Renews the lease until the future is dropped, and stops the group if the lease is lost.
@@ -139,7 +154,14 @@ impl Transactions {
         }
     }
 
-    async fn commit(&self, lock: &Lock, mut finished: Vec<Finished>, ran_for: Duration) {
+    /// Returns the log index if all jobs were committed and the member still holds the lock.
+    async fn commit(
+        &self,
+        lock: &Lock,
+        mut finished: Vec<Finished>,
+        ran_for: Duration,
+        keeps_lock: bool,
+    ) -> Result<u64, Stopped> {
         let is_isolated = finished.iter().any(|finished| finished.ran.is_isolated);
         let needs_space = |finished: &Finished| {
             let writes = finished.ran.writes.as_ref();
@@ -148,11 +170,11 @@ impl Transactions {
         let kinds: Vec<Option<(Scope, bool)>> = finished.iter().map(needs_space).collect();
         let writes = finished.iter_mut().filter_map(|finished| finished.ran.writes.take()).collect();
         let mut in_flight = InFlight { jobs: finished, since: Instant::now() };
-        let committed = self.forwarder.commit(lock, writes, is_isolated, ran_for * 2).await;
+        let committed = self.forwarder.commit(lock, writes, is_isolated, ran_for * 2, keeps_lock).await;
         let finished = std::mem::take(&mut in_flight.jobs).into_iter().zip(kinds.iter().copied());
         let mut repeated = Vec::new();
-        match committed {
-            Ok(outcomes) => {
+        let held_at = match committed {
+            Ok((outcomes, held_at)) => {
                 let (mut outcomes, mut is_valid) = (outcomes.into_iter(), true);
                 // The first outcome shows whether the entry directly follows the state that the group ran on.
                 is_valid &= outcomes.as_slice().first() != Some(&Outcome::Failed(Failure::Conflict));
@@ -171,6 +193,7 @@ impl Transactions {
                         }
                     }
                 }
+                held_at.filter(|_| is_valid).ok_or(Stopped::LockLost)
             }
             Err(error) => {
                 // A leader with a full disk may still accept deletions, and always accepts the cluster's own writes.
@@ -186,9 +209,11 @@ impl Transactions {
                     };
                     if is_affected { job.finish(Err(copy(&error))) } else { repeated.push(job) }
                 }
+                Err(if matches!(error, Error::NoRoom { .. }) { Stopped::NoSpace } else { Stopped::LockLost })
             }
-        }
+        };
         self.queue.repeat(repeated);
+        held_at
     }
 }
 
@@ -208,12 +233,6 @@ impl Drop for InFlight {
 impl Finished {
     fn deliver(self) {
         self.job.finish(self.ran.result);
-    }
-}
-
-impl Ran {
-    fn is_ok(&self) -> bool {
-        self.result.as_ref().is_ok_and(|returned| returned.is_ok)
     }
 }
 

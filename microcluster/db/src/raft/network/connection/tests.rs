@@ -10,6 +10,7 @@ use tokio::io::{AsyncReadExt, DuplexStream};
 use super::super::{Peers, Pong, testing};
 use super::*;
 use crate::entry::{Body, Request, RequestId, Scope, Submission, SubmitError, Vote};
+use crate::tests::virtual_time;
 
 /// Accepts each connection, and passes on its other end.
 struct Far(mpsc::UnboundedSender<DuplexStream>);
@@ -85,22 +86,24 @@ fn answer(number: u64, reply: Reply) -> Vec<u8> {
 }
 
 /// For example of a leader with a slow disk, or for a large write.
-#[tokio::test]
-async fn waits_for_a_slow_answer_while_the_peer_answers_pings() {
-    let (sender, mut far) = mpsc::unbounded_channel();
-    let peers = Peers::new(Arc::new(Far(sender)), Arc::default());
-    let reply = peers.start(2, "127.0.0.1:2", submit(String::new())).unwrap();
-    let mut far = far.recv().await.unwrap();
-    assert_eq!(read_write(&mut far).await, [kind::WRITE]);
-    let (mut pings, begun) = (1, Instant::now());
-    while begun.elapsed() < IDLE_TIMEOUT + CHECK_INTERVAL {
-        let asked = tokio::time::timeout(IDLE_TIMEOUT, read_write(&mut far)).await;
-        assert_eq!(asked.unwrap(), [kind::PING]);
-        pings += 1;
-        far.write_all(&answer(pings, Reply::Pong(Pong { node_id: 2, applied_index: 0 }))).await.unwrap();
-    }
-    far.write_all(&answer(1, Reply::Submit(Err(SubmitError::Busy)))).await.unwrap();
-    assert!(matches!(reply.await.unwrap(), Ok(Reply::Submit(Err(SubmitError::Busy)))));
+#[test]
+fn waits_for_a_slow_answer_while_the_peer_answers_pings() {
+    virtual_time::run(async || {
+        let (sender, mut far) = mpsc::unbounded_channel();
+        let peers = Peers::new(Arc::new(Far(sender)), Arc::default());
+        let reply = peers.start(2, "127.0.0.1:2", submit(String::new())).unwrap();
+        let mut far = far.recv().await.unwrap();
+        assert_eq!(read_write(&mut far).await, [kind::WRITE]);
+        let (mut pings, begun) = (1, Instant::now());
+        while begun.elapsed() < IDLE_TIMEOUT + CHECK_INTERVAL {
+            let asked = tokio::time::timeout(IDLE_TIMEOUT, read_write(&mut far)).await;
+            assert_eq!(asked.unwrap(), [kind::PING]);
+            pings += 1;
+            far.write_all(&answer(pings, Reply::Pong(Pong { node_id: 2, applied_index: 0 }))).await.unwrap();
+        }
+        far.write_all(&answer(1, Reply::Submit(Err(SubmitError::Busy)))).await.unwrap();
+        assert!(matches!(reply.await.unwrap(), Ok(Reply::Submit(Err(SubmitError::Busy)))));
+    });
 }
 
 fn submit(script: String) -> Call {

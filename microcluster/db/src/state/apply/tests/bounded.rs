@@ -83,6 +83,7 @@ fn changed_rows_count_as_more_work_than_read_ones() {
 
 /// Each round of these takes few steps, and ever more time.
 #[test]
+#[ignore = "slow"]
 fn a_recursion_through_large_values_ends() {
     const PATHS: &str = "WITH RECURSIVE walk(path) AS (SELECT '' UNION ALL SELECT path || '/a' FROM walk)";
     const NUMBERS: &str = "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n)";

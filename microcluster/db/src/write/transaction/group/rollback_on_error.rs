@@ -11,10 +11,15 @@ use crate::write::transaction::Returned;
 use crate::write::transaction::run::{Access, Run};
 
 impl Group {
-    /// Starts a transaction in a savepoint.
-    pub(super) fn begin_job(&self, caller: &Caller, operation: &Arc<Operation>) -> Result<Run, Error> {
+    /// Starts a transaction in a savepoint. One that is `replayed` keeps its time and its seed.
+    pub(super) fn begin_job(
+        &self,
+        caller: &Caller,
+        operation: &Arc<Operation>,
+        replayed: Option<(i64, u64)>,
+    ) -> Result<Run, Error> {
         let (shared, permissions) = (&self.transactions.shared, caller.permissions.clone());
-        let run = Run::start(&self.session, shared, operation, caller.scope, permissions, Access::Locked)?;
+        let run = Run::start(&self.session, shared, operation, caller.scope, permissions, Access::Locked, replayed)?;
         run.with(|connection| Ok(connection.executor.engine_execute("SAVEPOINT job", ())?))?;
         Ok(run)
     }

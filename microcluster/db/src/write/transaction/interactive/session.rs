@@ -1,29 +1,48 @@
 //! What a [`Session`](crate::Session) needs from its transaction, beyond the public methods.
 
+use std::sync::Arc;
+
 use rusqlite::Connection;
+use tokio::sync::oneshot;
 
 use super::{AsyncTransaction, Command};
 use crate::entry::{Description, Error, Statement, StatementResult};
 use crate::sql::TransactionControl;
+use crate::state::ReadTransaction;
 use crate::state::local_queries::{Limits, collect};
 
 impl AsyncTransaction {
-    /// Awaits the daemon's own `work`, which does not count as idle time. It must not use the transaction.
+    /// Awaits the daemon's own `work`, which does not count as idle time. It must not use the transaction. The local
+    /// replica has the state on which the transaction runs.
     pub(crate) async fn while_busy<T>(&self, work: impl Future<Output = T>) -> T {
-        let (_busy, done) = tokio::sync::oneshot::channel();
-        drop(self.commands.send(Command::Wait(done)));
+        let ((started, has_started), (_busy, done)) = (oneshot::channel(), oneshot::channel());
+        drop(self.commands.send(Command::Wait { started, done }));
+        drop(has_started.await);
         work.await
+    }
+
+    /// Whether a quick check shows that these reads give the same rows in this transaction.
+    pub(crate) async fn confirms(&self, reads: Arc<ReadTransaction>) -> Result<bool, Error> {
+        self.call(0, move |run| {
+            let index = Some(*run.shared.applied.borrow()).filter(|_| !run.is_speculative());
+            let select = |Statement { sql, parameters }: &Statement, limits| {
+                run.read(sql, &*run.analyze(sql)?, |prepared| collect(prepared, parameters, limits))?
+            };
+            Ok(run.digest.get().is_some() && reads.are_same(index, select))
+        })
+        .await
     }
 
     /// Runs a statement. The limits apply if it only reads.
     pub(crate) async fn run(&self, statement: Statement, limits: Limits) -> Result<StatementResult, Error> {
-        let Statement { sql, parameters } = statement;
-        self.call(move |run| {
-            let analysis = run.analyze(&sql)?;
+        self.call(statement.size(), move |run| {
+            let Statement { sql, parameters } = &statement;
+            let analysis = run.analyze(sql)?;
             if analysis.is_reading {
-                return run.read(&sql, &analysis, |prepared| collect(prepared, &parameters, limits))?;
+                let result = run.read(sql, &analysis, |prepared| collect(prepared, parameters, limits))??;
+                return run.check_rows(sql, parameters, limits, &result.rows).map(|()| result);
             }
-            let result = run.write(&sql, parameters, &analysis)?;
+            let result = run.write(sql, parameters.clone(), &analysis)?;
             let result = StatementResult::of_write(result, &analysis.description.columns);
             Ok(StatementResult { last_insert_rowid: run.last_insert_rowid.get(), ..result })
         })
@@ -31,17 +50,17 @@ impl AsyncTransaction {
     }
 
     pub(crate) async fn describe(&self, sql: String) -> Result<Description, Error> {
-        self.call(move |run| Ok(run.analyze(&sql)?.description.clone())).await
+        self.call(sql.len(), move |run| Ok(run.analyze(&sql)?.description.clone())).await
     }
 
     /// Starts, releases or rolls back a named savepoint.
     pub(crate) async fn control(&self, control: TransactionControl) -> Result<(), Error> {
-        self.call(move |run| run.control(control)).await
+        self.call(0, move |run| run.control(control.clone())).await
     }
 
     /// `false` if a statement has rolled the transaction back; an error if it is over for another reason.
     pub(crate) async fn is_open(&self) -> Result<bool, Error> {
-        match self.call(|run| run.with(|_| Ok(()))).await {
+        match self.call(0, |run| run.with(|_| Ok(()))).await {
             Ok(()) => Ok(true),
             Err(Error::Sql { .. }) => Ok(false),
             Err(error) => Err(error),
@@ -51,9 +70,9 @@ impl AsyncTransaction {
     /// Fails if a deferred foreign key is violated. If the schema may have changed, returns what `inspect` finds in it.
     pub(crate) async fn prepare_commit<T: Send + 'static>(
         &self,
-        inspect: impl FnOnce(&Connection) -> Option<T> + Send + 'static,
+        inspect: impl Fn(&Connection) -> Option<T> + Send + 'static,
     ) -> Result<Option<T>, Error> {
-        self.call(|run| {
+        self.call(0, move |run| {
             run.with(|connection| {
                 if connection.executor.violates_deferred_keys() {
                     let message = "FOREIGN KEY constraint failed".to_owned();

@@ -1,0 +1,210 @@
+//! Serves the interactive transactions of a group. When one asks to commit, the next starts on top of it.
+//!
+//! A transaction begins [on trial](crate::write::transaction::trial). To leave its predecessors behind, it is
+//! *suspended*: the group rolls back and commits them without releasing the lock (a *flush*), and then replays it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use tokio::time::{Instant, sleep_until};
+
+use super::{Group, Open, Ran};
+use crate::entry::Error;
+use crate::state::operation::{Operation, Stopped};
+use crate::support::tasks;
+use crate::write::Caller;
+use crate::write::transaction::Returned;
+use crate::write::transaction::interactive::{Call, Command, Commands};
+use crate::write::transaction::queue::Work;
+use crate::write::transaction::run::{Run, lock_lost};
+use crate::write::transaction::trial::Verdict;
+
+/// How long an open transaction may delay the commit of its predecessors.
+const DELAY_MAX: Duration = Duration::from_millis(10);
+/// A transaction stays on trial for at most so many calls and bytes, which keeps its replay cheap.
+const CALLS_MAX: usize = 64;
+const BYTES_MAX: usize = 64 << 10;
+
+/// An interactive transaction that has started.
+pub(in crate::write::transaction) struct Interactive {
+    commands: Commands,
+    caller: Caller,
+    pub operation: Arc<Operation>,
+    /// Its time and its random seed.
+    environment: (i64, u64),
+    /// The calls that it has completed on trial, and the [`Run::digest`] after them.
+    history: Vec<Box<dyn Call>>,
+    digest: Option<u32>,
+    is_on_trial: bool,
+    /// The command for which it was suspended.
+    pending: Option<Command>,
+}
+
+/// Why a transaction gets no further command.
+enum Pause {
+    Ended { run: Box<Run>, commits: bool },
+    Suspended,
+}
+
+/// A rollback may wait for a running statement, so it must not run on the runtime's thread.
+struct RollBackElsewhere(Option<Open>);
+
+impl Drop for RollBackElsewhere {
+    fn drop(&mut self) {
+        if let Some(open) = self.0.take() {
+            tasks::spawn_blocking(Box::new(move || drop(open)));
+        }
+    }
+}
+
+impl Group {
+    /// Serves a transaction and its successors. Returns one that is suspended.
+    pub(super) async fn serve(&self, open: Open, mut current: Interactive, mut run: Run) -> Option<Interactive> {
+        let mut guard = RollBackElsewhere(Some(open));
+        loop {
+            let Pause::Ended { run: ended, commits } = current.serve(self, run).await? else {
+                drop(guard.0.take());
+                return Some(current);
+            };
+            let returned = Returned { value: Ok(Box::new(())), is_ok: commits, depends_on_data: true };
+            if !current.is_on_trial {
+                let open = guard.0.take()?;
+                let end = move || open.group.finish_current(open.group.end_job(&ended, &current.caller, returned).0);
+                // After a panic, the job is still the current one, and the group cancels it.
+                drop(tasks::caught(end).await);
+                return None;
+            }
+            let (ran, is_reusable) = self.end_job(&ended, &current.caller, returned);
+            // A transaction that can still fail when it is applied has no successor, because that could not run again.
+            let is_certain =
+                current.caller.fence.is_none() && !ran.is_isolated && !self.session.violates_deferred_keys();
+            let may_continue = self.finish_current(ran) && is_reusable && is_certain;
+            let Some(next) = may_continue.then(|| self.start_successor()).flatten() else {
+                drop(guard.0.take());
+                return None;
+            };
+            (current, run) = next;
+        }
+    }
+
+    fn start_successor(&self) -> Option<(Interactive, Run)> {
+        self.transactions.forwarder.has_fair_lock().then_some(())?;
+        let (Work::Interactive(Some(commands)), caller, operation) = self.start_next()? else { return None };
+        let run = self.begin_job(&caller, &operation, None).map_err(|error| self.finish_current(Ran::failed(error)));
+        Some(Interactive::start(commands, caller, run.ok()?))
+    }
+
+    /// Replays a suspended transaction on the committed state. Blocks.
+    pub(super) fn resume(self: &Arc<Self>, mut current: Interactive) -> Option<(Open, Interactive, Run)> {
+        // Without the lock, it must not take the state file from the writer thread.
+        current.operation.stopped().is_none().then_some(())?;
+        let expected = self.state.lock().index;
+        let resumed = self.open().unwrap_or_else(|| Err(lock_lost())).and_then(|open| {
+            // Any other index means that another member has written meanwhile.
+            if self.state.lock().index != expected {
+                return Err(lock_lost());
+            }
+            Ok((open, current.replay(self)?))
+        });
+        match resumed {
+            Ok((open, run)) => Some((open, current, run)),
+            Err(error) => {
+                if let Some(Command::Run(call)) = current.pending.take() {
+                    call.fail(error);
+                }
+                current.operation.stop(Stopped::LockLost);
+                None
+            }
+        }
+    }
+}
+
+impl Interactive {
+    pub(super) fn start(mut commands: Commands, caller: Caller, run: Run) -> (Interactive, Run) {
+        commands.start(&run.operation);
+        let (operation, environment) = (Arc::clone(&run.operation), run.environment);
+        let (history, digest) = (Vec::new(), Some(0));
+        run.digest.set(digest);
+        (
+            Interactive { commands, caller, operation, environment, history, digest, is_on_trial: true, pending: None },
+            run,
+        )
+    }
+
+    /// Runs the commands. `None` after a panic.
+    async fn serve(&mut self, group: &Group, mut run: Run) -> Option<Pause> {
+        let (has_predecessors, is_speculative) = {
+            let finished = &group.state.lock().finished;
+            (!finished.is_empty(), finished.iter().any(|earlier| earlier.ran.writes.is_some()))
+        };
+        let flush_at = has_predecessors.then(|| Instant::now() + DELAY_MAX);
+        while self.operation.stopped().is_none() {
+            let command = match self.pending.take() {
+                Some(command) => Some(command),
+                None => tokio::select! {
+                    biased;
+                    command = self.commands.next() => command,
+                    Some(()) = OptionFuture::from(flush_at.map(sleep_until)) => return Some(Pause::Suspended),
+                    reason = group.contention.idle(&self.caller.timeouts), if !has_predecessors => {
+                        self.operation.stop(reason);
+                        None
+                    }
+                },
+            };
+            match command {
+                None => break,
+                Some(Command::Commit) => return Some(Pause::Ended { run: Box::new(run), commits: true }),
+                Some(Command::Run(mut call))
+                    if self.may_try(&*call) && flush_at.is_none_or(|at| Instant::now() < at) =>
+                {
+                    let verdict = run.on_trial(is_speculative, |run| call.run(run));
+                    if verdict != Verdict::Valid {
+                        (self.is_on_trial, self.pending) = (verdict == Verdict::NeedsCommit, Some(Command::Run(call)));
+                        return Some(Pause::Suspended);
+                    }
+                    call.respond();
+                    self.history.push(call);
+                    self.digest = run.digest.get();
+                }
+                command if has_predecessors => {
+                    self.pending = command;
+                    return Some(Pause::Suspended);
+                }
+                Some(Command::Wait { started, done }) => {
+                    drop(started);
+                    drop(done.await);
+                }
+                Some(Command::Run(mut call)) => {
+                    (self.is_on_trial, self.history) = (false, Vec::new());
+                    run.digest.set(None);
+                    let ran = tasks::caught(move || {
+                        call.run(&run);
+                        call.respond();
+                        run
+                    });
+                    run = ran.await.ok()?;
+                }
+            }
+        }
+        Some(Pause::Ended { run: Box::new(run), commits: false })
+    }
+
+    fn may_try(&self, call: &dyn Call) -> bool {
+        let bytes: usize = self.history.iter().map(|earlier| earlier.bytes()).sum();
+        self.is_on_trial && self.history.len() < CALLS_MAX && bytes + call.bytes() <= BYTES_MAX
+    }
+
+    /// Queries run again too, because they draw random numbers.
+    fn replay(&mut self, group: &Group) -> Result<Run, Error> {
+        let run = group.begin_job(&self.caller, &self.operation, Some(self.environment))?;
+        run.digest.set(Some(0));
+        self.history.iter_mut().for_each(|call| _ = call.run(&run));
+        run.check()?;
+        if run.digest.get() != self.digest {
+            let reason = "its writes gave other results when they were replayed; run it again".to_owned();
+            return Err(Error::RolledBack { reason });
+        }
+        Ok(run)
+    }
+}

@@ -1,0 +1,96 @@
+//! Runs the statements of an interactive transaction on trial: on the group's task, without a switch to another thread,
+//! and possibly on top of uncommitted predecessors.
+//!
+//! A trial that turns out to be slow, unusual or dependent on a predecessor is discarded. The group then commits the
+//! predecessors, replays the transaction's earlier calls, and repeats the call. So no client gets rows or errors that
+//! rest on a transaction which never commits. It learns only that its own write has changed one row, and the new row.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use super::run::{Run, affected, lock_lost};
+use crate::entry::{Error, QueryResult, Statement, Value};
+use crate::state::Analysis;
+use crate::state::local_queries::{Limits, select};
+use crate::state::operation::{Operation, Stopped};
+
+/// How long a call may block the runtime's thread.
+const TIME_MAX: Duration = Duration::from_millis(2);
+
+/// One call on trial.
+pub(super) struct Trial {
+    /// Stands in for the transaction's operation, which must survive this deadline.
+    pub operation: Operation,
+    /// Whether the connection has uncommitted writes of other transactions.
+    is_speculative: bool,
+    verdict: Cell<Verdict>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The client may have the result.
+    Valid,
+    /// The result may depend on a predecessor.
+    NeedsCommit,
+    /// The call is slow, or has effects that a replay or a successor could not cope with.
+    NeedsThread,
+}
+
+impl Run {
+    /// Runs `call`, which returns whether it has succeeded. Unless the verdict is valid, this run must be dropped.
+    pub fn on_trial(&mut self, is_speculative: bool, call: impl FnOnce(&Run) -> bool) -> Verdict {
+        let operation = Operation::new(TIME_MAX).charged_to(&self.shared.quotas, self.operation.client());
+        self.trial = Some(Trial { operation, is_speculative, verdict: Cell::new(Verdict::Valid) });
+        let is_ok = call(self);
+        let Some(trial) = self.trial.take() else { return Verdict::NeedsThread };
+        match (trial.operation.stopped(), trial.verdict.get()) {
+            (Some(Stopped::Deadline), _) => Verdict::NeedsThread,
+            (Some(reason), _) => {
+                self.operation.stop(reason);
+                Verdict::NeedsThread
+            }
+            // Large writes have to count against the transaction's own operation.
+            (None, _) if trial.operation.has_spilled() => Verdict::NeedsThread,
+            (None, Verdict::Valid) if is_speculative && !is_ok => Verdict::NeedsCommit,
+            (None, verdict) => verdict,
+        }
+    }
+
+    pub fn is_speculative(&self) -> bool {
+        self.trial.as_ref().is_some_and(|trial| trial.is_speculative)
+    }
+
+    /// Ends a trial before a statement that is not an ordinary query or change of rows.
+    pub(super) fn check_ordinary(&self, analysis: &Analysis) -> Result<(), Error> {
+        self.discard_if(!analysis.is_ordinary, Verdict::NeedsThread)
+    }
+
+    /// Ends a trial whose query gives other rows on the committed state. After a write of its own, it cannot compare.
+    pub(super) fn check_rows(
+        &self,
+        sql: &str,
+        parameters: &[Value],
+        limits: Limits,
+        rows: &[Vec<Value>],
+    ) -> Result<(), Error> {
+        let Some(trial) = self.trial.as_ref().filter(|trial| trial.is_speculative) else { return Ok(()) };
+        let statement = Statement { sql: sql.to_owned(), parameters: parameters.to_vec() };
+        let committed =
+            || self.shared.readers.with_operation(&trial.operation, |reader| select(reader, None, &statement, limits));
+        let is_same = self.writes.borrow().is_empty() && matches!(committed(), Ok(Some(result)) if result.rows == rows);
+        self.discard_if(!is_same, Verdict::NeedsCommit)
+    }
+
+    /// Ends a trial whose write tells more than that it has succeeded. An application turns "no row" into a 404.
+    pub(super) fn check_write(&self, analysis: &Analysis, result: &QueryResult) -> Result<(), Error> {
+        let has_stored_rows = matches!(result, QueryResult::Rows { .. }) && !analysis.is_blind_insert;
+        self.discard_if(self.is_speculative() && (has_stored_rows || affected(result) != 1), Verdict::NeedsCommit)
+    }
+
+    /// The error never reaches the client.
+    fn discard_if(&self, condition: bool, verdict: Verdict) -> Result<(), Error> {
+        let Some(trial) = self.trial.as_ref().filter(|_| condition) else { return Ok(()) };
+        trial.verdict.set(verdict);
+        Err(lock_lost())
+    }
+}
