@@ -19,6 +19,8 @@ mod microctl;
 mod network;
 mod no_retry_clients;
 pub mod notes;
+pub mod pgbench;
+pub mod preload;
 mod raw_http;
 mod retry;
 mod rolling;

@@ -75,7 +75,7 @@ impl Step {
     }
 }
 
-/// Returns the list that each step has read.
+/// Returns the list that each step has read. So does an interactive transaction that aborts, as far as it has got.
 async fn lists(state: State, Json(request): Json<ListTransaction>) -> Result<Json<Vec<Option<String>>>> {
     let (database, pause) = (state.database()?, Duration::from_millis(request.pause_ms));
     let aborted = || Error::bad_request("aborted on request");
@@ -84,18 +84,21 @@ async fn lists(state: State, Json(request): Json<ListTransaction>) -> Result<Jso
         Form::Immediate => TransactionBehavior::Immediate,
         Form::Begin => {
             let (tx, mut found) = (database.begin().await?, Vec::new());
-            for step in &request.steps {
-                let list = tx.query_optional(&step.select(), [&step.key], |row| row.get(0)).await?;
-                if let Some(longer) = step.appended(list.as_ref()) {
-                    tx.execute(&step.replace(), [&step.key, &longer]).await?;
+            let steps = async {
+                for step in &request.steps {
+                    found.push(tx.query_optional(&step.select(), [&step.key], |row| row.get(0)).await?);
+                    if let Some(longer) = step.appended(found[found.len() - 1].as_ref()) {
+                        tx.execute(&step.replace(), [&step.key, &longer]).await?;
+                    }
                 }
-                found.push(list);
-            }
+                Result::<()>::Ok(())
+            };
+            let ran = steps.await;
             tokio::time::sleep(pause).await;
-            if request.aborts {
-                return Err(aborted());
+            if !request.aborts {
+                ran?;
+                tx.commit().await?;
             }
-            tx.commit().await?;
             return Ok(Json(found));
         }
     };
@@ -174,6 +177,8 @@ enum Operation {
     Insert,
     ReadLinearizable,
     ReadLocal,
+    /// Always through sqlx.
+    Transaction(cluster_tests::pgbench::Workload),
 }
 
 /// Repeats an operation in concurrent tasks, through the SDK or through sqlx. Returns how often it ran.
@@ -191,6 +196,14 @@ async fn operations(state: State, Json(request): Json<Operations>) -> Result<Jso
             let mut count = 0;
             while Instant::now() < end {
                 match (operation, through_sqlx) {
+                    (Operation::Transaction(workload), _) => {
+                        let mut tx = pool.begin().await.map_err(failed)?;
+                        for (sql, values) in workload.random() {
+                            let query = values.into_iter().fold(sqlx::query(sql), |query, value| query.bind(value));
+                            query.fetch_all(&mut *tx).await.map_err(failed)?;
+                        }
+                        tx.commit().await.map_err(failed)?;
+                    }
                     (Operation::Insert, false) => _ = database.execute(INSERT, ["a row"]).await?,
                     (Operation::Insert, true) => {
                         sqlx::query(INSERT).bind("a row").execute(&pool).await.map_err(failed)?;

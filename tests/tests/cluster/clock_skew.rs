@@ -3,10 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use cluster_tests::preload::library;
 use cluster_tests::{Daemon, TestCluster, eventually, microctl};
 use microcluster_client::{Client, TicketRequest, Timestamp, TokenRequest, UserRequest};
-
-use crate::preload::library;
 
 /// A library that adds seconds to the clock of each process that preloads it.
 const SHIFTED_CLOCK: &str = r#"

@@ -3,11 +3,10 @@
 use std::fs;
 use std::time::Duration;
 
+use cluster_tests::preload::library;
 use cluster_tests::{Daemon, TestCluster, eventually, microctl};
 use microcluster_client::{Error, Role, SqlRequest};
 use serde_json::json;
-
-use crate::preload::library;
 
 const INSERT: &str = "INSERT INTO t VALUES (1)";
 /// Less than the reserve, and more than the log needs.

@@ -28,7 +28,6 @@ mod oidc;
 mod operator_errors;
 mod partitions;
 mod pending_joins;
-mod preload;
 mod random_kills;
 mod reachability;
 mod recovery;

@@ -3,12 +3,11 @@
 use std::fs;
 use std::path::PathBuf;
 
+use cluster_tests::preload::library;
 use cluster_tests::{Daemon, TestCluster, eventually, microctl, status_says};
 use microcluster_client::Error;
 use serde_json::json;
 use tempfile::TempDir;
-
-use crate::preload::library;
 
 /// SQLite keeps this much in memory until the commit, so the leader's first run does not notice a small disk.
 const LARGE: &str = "INSERT INTO t VALUES (zeroblob(1200000))";

@@ -5,8 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use cluster_tests::Daemon;
-
-use crate::preload;
+use cluster_tests::preload;
 
 /// The fields of the file that the library reads, in their order.
 #[derive(Clone, Copy)]

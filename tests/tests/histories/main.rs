@@ -14,8 +14,6 @@ mod faults;
 mod kubernetes;
 mod machine;
 mod porcupine;
-#[path = "../cluster/preload.rs"]
-mod preload;
 mod test_bed;
 
 // The workloads.

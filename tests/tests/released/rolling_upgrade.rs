@@ -1,25 +1,51 @@
 //! Members of the previous release are replaced one by one, while clients read and write.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use cluster_tests::pgbench::{self, Workload};
 use cluster_tests::{Daemon, Requests, TestCluster, Unretried, Writers, binary, microctl};
+use serde_json::json;
+use tokio::task::JoinSet;
 
 use crate::programs::{PREVIOUS_RELEASE, released_program};
 
 /// Rows that each writer writes between two steps.
 const ROWS: u64 = 50;
 
-/// Upgrades, rolls back and upgrades again, each time in another order. No request to a running member fails, no read
-/// is stale, and no acknowledged write is lost.
+/// Upgrades two members, rolls them back, and upgrades all. No plain request to a running member fails, no read is
+/// stale, and no acknowledged write or interactive transaction is lost.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
 async fn clients_notice_no_upgrade_from_the_previous_release() {
     let (old, new) = (released_program(PREVIOUS_RELEASE, "microclusterd", "microclusterd"), binary("microclusterd"));
     let mut daemons = Vec::from(["c1", "c2", "c3"].map(Daemon::new));
     daemons.iter_mut().for_each(|daemon| daemon.run_program(&old));
+    daemons.iter_mut().for_each(|daemon| daemon.arguments(["--hrana"]));
     let mut cluster = TestCluster::of(daemons).await;
     cluster.any().sql("CREATE TABLE notes (id INTEGER PRIMARY KEY)").await;
+    for sql in pgbench::schema() {
+        cluster.any().sql(&sql).await;
+    }
+    let is_over = Arc::new(AtomicBool::new(false));
+    let transact = |member: &Daemon| {
+        let (member, is_over, mut committed) = (member.client(), Arc::clone(&is_over), 0);
+        async move {
+            while !is_over.load(Ordering::Relaxed) {
+                match Workload::ReadThenWrite.through_hrana(&member, false).await {
+                    Ok(()) => committed += 1,
+                    // A restart or a failover rolls an open transaction back.
+                    Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
+                }
+            }
+            committed
+        }
+    };
+    let transactions: JoinSet<u64> = cluster.members.iter().cycle().take(32).map(transact).collect();
     let mut writers = Writers::start(&cluster, 3).await;
     let clients = Unretried::start(&cluster.members, Requests::Sql);
-    for (program, order) in [(&new, [0, 1, 2]), (&old, [1, 0, 2]), (&new, [2, 1, 0])] {
+    for (program, order) in [(&new, vec![0, 1]), (&old, vec![1, 0]), (&new, vec![2, 1, 0])] {
         for index in order {
             let member = &mut cluster.members[index];
             let name = member.name().to_string();
@@ -35,21 +61,33 @@ async fn clients_notice_no_upgrade_from_the_previous_release() {
         }
     }
     microctl(cluster.any(), &["cluster", "upgrade", "--wait", "50s", "--check"]).await.done();
-    println!("{:?}", clients.stop().await);
+    is_over.store(true, Ordering::Relaxed);
+    let committed: u64 = transactions.join_all().await.iter().sum();
+    println!("{:?}; {committed} interactive transactions", clients.stop().await);
+    let is_whole = format!("{} AND (SELECT count(*) FROM history) >= {committed}", pgbench::IS_BALANCED);
+    assert_eq!(cluster.any().sql(&is_whole).await, [[json!(1)]]);
     writers.stop_and_check(&cluster).await;
     cluster.all_same(3).await;
 }
 
-/// Each joiner replays a log that the other version has written from its first entry on.
+/// Each joiner replays a log that both versions have written.
 #[tokio::test]
 #[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
-async fn each_version_joins_a_cluster_of_the_other() {
+async fn both_versions_join_during_an_upgrade() {
     let (old, new) = (released_program(PREVIOUS_RELEASE, "microclusterd", "microclusterd"), binary("microclusterd"));
-    for programs in [[&old, &new, &old], [&new, &old, &new]] {
-        let mut daemons = Vec::from(["c1", "c2", "c3"].map(Daemon::new));
-        daemons.iter_mut().zip(programs).for_each(|(daemon, program)| daemon.run_program(program));
-        let cluster = TestCluster::of(daemons).await;
-        cluster.members[1].sql("CREATE TABLE t AS SELECT random()").await;
-        cluster.all_same(3).await;
+    let mut daemons = Vec::from(["c1", "c2"].map(Daemon::new));
+    daemons.iter_mut().for_each(|daemon| daemon.run_program(&old));
+    let mut cluster = TestCluster::of(daemons).await;
+    cluster.members[1].stop().await;
+    cluster.members[1].run_program(&new);
+    cluster.start_all().await;
+    cluster.members[1].sql("CREATE TABLE t AS SELECT random()").await;
+    for (name, program) in [("c3", &old), ("c4", &new)] {
+        let mut joiner = Daemon::new(name);
+        joiner.run_program(program);
+        joiner.start_again().await;
+        joiner.join(&cluster.any().token(joiner.name()).await).await.unwrap();
+        cluster.members.push(joiner);
     }
+    cluster.all_same(4).await;
 }

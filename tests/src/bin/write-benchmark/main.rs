@@ -10,6 +10,8 @@ mod faults;
 mod hrana;
 mod load;
 mod overload;
+mod pgbench;
+mod postgres;
 mod slow_follower;
 mod sqlx;
 
@@ -41,6 +43,12 @@ struct Arguments {
     /// The program `etcd`, to compare inserts with its puts, and transactions with its read and compare-and-swap
     #[arg(long)]
     etcd: Option<PathBuf>,
+    /// Directory with PostgreSQL's programs, for the part `pgbench`
+    #[arg(long)]
+    postgres: Option<PathBuf>,
+    /// In the part `pgbench`, make each sync take this many microseconds longer, as on a network disk
+    #[arg(long)]
+    sync_delay_us: Option<u32>,
     /// Number of rounds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
@@ -75,6 +83,7 @@ enum Part {
     Overload,
     Distance,
     Hrana,
+    Pgbench,
     SlowFollower,
 }
 
@@ -122,6 +131,9 @@ async fn main() {
     }
     if runs(Part::SlowFollower) {
         slow_follower::compare(arguments.rounds, arguments.duration).await;
+    }
+    if runs(Part::Pgbench) {
+        pgbench::compare(&arguments).await;
     }
     if runs(Part::Hrana) {
         hrana::next_to_rest(arguments.rounds, arguments.duration).await;

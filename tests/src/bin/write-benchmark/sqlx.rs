@@ -3,7 +3,7 @@
 use cluster_tests::{Daemon, TestCluster};
 use futures_util::future::join_all;
 use http::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::median;
 
@@ -16,7 +16,7 @@ pub async fn compare(cluster: &TestCluster, rounds: u32, seconds: u64) {
     for (operation, tasks) in WORKLOADS {
         let mut rates = Vec::new();
         for _ in 0..rounds {
-            let rate = async |through_sqlx| rate(cluster, operation, tasks, through_sqlx, seconds).await;
+            let rate = async |through_sqlx| rate(cluster, json!(operation), tasks, through_sqlx, seconds).await;
             rates.push((rate(false).await, rate(true).await));
         }
         let (sdk, sqlx) = (median(rates.iter().map(|rate| rate.0)), median(rates.iter().map(|rate| rate.1)));
@@ -26,11 +26,13 @@ pub async fn compare(cluster: &TestCluster, rounds: u32, seconds: u64) {
 }
 
 /// Operations per second, with the tasks spread evenly over the members.
-async fn rate(cluster: &TestCluster, operation: &str, tasks: usize, through_sqlx: bool, seconds: u64) -> f64 {
+pub async fn rate(cluster: &TestCluster, operation: Value, tasks: usize, through_sqlx: bool, seconds: u64) -> f64 {
+    let started = std::time::Instant::now();
     let on_member = async |(index, member): (usize, &Daemon)| {
         let tasks: Vec<usize> = (index..tasks).step_by(cluster.members.len()).collect();
         let request = json!({"operation": operation, "tasks": tasks, "through_sqlx": through_sqlx, "seconds": seconds});
         member.client().query::<u64>(Method::POST, "/1.0/operations", request).await.unwrap()
     };
-    join_all(cluster.members.iter().enumerate().map(on_member)).await.iter().sum::<u64>() as f64 / seconds as f64
+    join_all(cluster.members.iter().enumerate().map(on_member)).await.iter().sum::<u64>() as f64
+        / started.elapsed().as_secs_f64()
 }

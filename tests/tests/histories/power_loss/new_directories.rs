@@ -4,8 +4,7 @@
 use std::path::Path;
 
 use cluster_tests::Daemon;
-
-use crate::preload::library;
+use cluster_tests::preload::library;
 
 /// A library that logs each new directory, and each sync.
 const TRACE: &str = r#"
