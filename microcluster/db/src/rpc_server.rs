@@ -236,6 +236,9 @@ async fn run(
         Call::Floor => Reply::Floor,
         Call::Clock => Reply::Clock(now_ms()),
         Call::Digest(index) => Reply::Digest(service.shared.digest(index)),
+        Call::Progress => Reply::Progress(service.shared.steps.list()),
+        Call::SnapshotAhead(progress) => receive_snapshot::prepare(service, progress),
+        Call::DiscardRestore(file) => restore::discard_file(service, file).await,
         Call::Condemn(reason) => {
             service.condemn(&reason);
             Reply::Condemned

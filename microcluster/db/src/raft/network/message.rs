@@ -18,6 +18,7 @@ use crate::entry::{
 use crate::raft::Speed;
 use crate::state::Digest;
 use crate::state::activity::Running;
+use crate::support::progress::Progress;
 
 /// The version of this protocol, sent in the first frame of each connection.
 pub(crate) const VERSION: u16 = 2;
@@ -70,6 +71,12 @@ pub(crate) enum Call {
     Condemn(String),
     /// Become a candidate now, because the leader hands over to you.
     Campaign,
+    /// List your long steps. This call and the next two need [`Level::FAIR_LOCK`](crate::Level::FAIR_LOCK).
+    Progress,
+    /// The leader is preparing a snapshot for you. Reply [`Reply::Failed`] if you lack the disk space.
+    SnapshotAhead(Progress),
+    /// Remove this restore file, which no log entry will name.
+    DiscardRestore(u64),
     /// Send your time.
     Clock,
     /// Say whether your disk has room for writes. Only versions up to 0.1.7 send this.
@@ -107,6 +114,9 @@ impl Call {
             | Call::Ping
             | Call::Digest(_)
             | Call::Campaign
+            | Call::Progress
+            | Call::SnapshotAhead(_)
+            | Call::DiscardRestore(_)
             | Call::Clock
             | Call::Space
             | Call::Activity
@@ -205,6 +215,8 @@ pub(crate) enum Reply {
     Probe(LinkReport),
     Floor,
     Speed(LinkReport, Speed),
+    Progress(Vec<Progress>),
+    Done,
 }
 
 impl Reply {
@@ -244,6 +256,9 @@ pub(crate) mod kind {
     pub const SPEED: u8 = 24;
     /// A [`WRITE`] that names its claimant.
     pub const CLAIMED_WRITE: u8 = 25;
+    pub const PROGRESS: u8 = 40;
+    pub const SNAPSHOT_AHEAD: u8 = 41;
+    pub const DISCARD_RESTORE: u8 = 42;
     pub const REPLY: u8 = 128;
 }
 
@@ -307,6 +322,9 @@ impl Frame {
             kind::READ_INDEX => Call::ReadIndex(Some(self.decode()?)),
             kind::PING => Call::Ping,
             kind::CAMPAIGN => Call::Campaign,
+            kind::PROGRESS => Call::Progress,
+            kind::SNAPSHOT_AHEAD => Call::SnapshotAhead(self.decode()?),
+            kind::DISCARD_RESTORE => Call::DiscardRestore(self.decode()?),
             kind::CLOCK => Call::Clock,
             kind::ROOM => Call::Space,
             kind::WRITE => self.decode().map(|(submission, terms)| Call::Write(submission, terms))?,
@@ -360,6 +378,9 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::ReadIndex(Some(follower)) => put_frame(buffer, kind::READ_INDEX, number, follower),
         Call::Ping => put_frame(buffer, kind::PING, number, &()),
         Call::Campaign => put_frame(buffer, kind::CAMPAIGN, number, &()),
+        Call::Progress => put_frame(buffer, kind::PROGRESS, number, &()),
+        Call::SnapshotAhead(progress) => put_frame(buffer, kind::SNAPSHOT_AHEAD, number, progress),
+        Call::DiscardRestore(file) => put_frame(buffer, kind::DISCARD_RESTORE, number, file),
         Call::Clock => put_frame(buffer, kind::CLOCK, number, &()),
         Call::Space => put_frame(buffer, kind::ROOM, number, &()),
         Call::Speed => put_frame(buffer, kind::SPEED, number, &()),
