@@ -22,6 +22,7 @@ use super::state::{
     Applier, ApplyError, PinnedSnapshot, Position, Readers, SnapshotError, corruption, open_read_only, put_position,
     read_position, recovery_history, restore, state_file,
 };
+use super::support::progress::Meter;
 
 pub use super::entry::RecoveryId;
 pub use super::state::recovery_history::recoveries;
@@ -152,7 +153,7 @@ impl Draft {
         // Damage becomes an error of this copy. No daemon has to be notified.
         let readers = Readers::new(current(from)?, watch::Sender::new(None));
         let pinned = PinnedSnapshot::take(&readers).map_err(copy)?;
-        let draft = Draft { dir: dir.to_owned(), file: pinned.copy_to(&state_dir).map_err(copy)? };
+        let draft = Draft { dir: dir.to_owned(), file: pinned.copy_to(&state_dir, &Meter::default()).map_err(copy)? };
 
         let mut applier = Applier::open(draft.path()).map_err(draft.state_error())?;
         let position = applier.position().clone();

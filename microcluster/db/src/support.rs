@@ -10,6 +10,7 @@ pub mod fuzz;
 pub mod latencies;
 pub mod memory_budget;
 pub(crate) mod pace;
+pub mod progress;
 pub mod tasks;
 pub mod test_breakpoints;
 pub(crate) mod worker;

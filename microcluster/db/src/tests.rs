@@ -13,6 +13,7 @@ mod frameworks;
 mod grouped;
 mod limits;
 mod liveness;
+mod long_steps;
 mod members;
 mod openraft_behaviour;
 mod openraft_suite;

@@ -7,11 +7,15 @@ use tokio::time::Instant;
 
 use crate::Database;
 use crate::entry::{Body, Error, NodeId, Peer};
+use crate::raft::network::progress::steps_of;
 use crate::raft::{Call, Reply, ResponseTimeout};
 use crate::state::Digest;
+use crate::support::progress::{done_bytes, unless_stalled};
 
-/// How long the members may take to compute their digests.
-const TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a member may make no progress towards its digest.
+const STALL_MAX: Duration = Duration::from_secs(120);
+/// How long a member that has responded before may be unreachable, so that one lost call does not waste a long run.
+const OUTAGE_MAX: Duration = Duration::from_secs(5);
 /// How long to wait for an unresponsive member.
 const PATIENCE: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_millis(800), least: Duration::from_millis(400) };
@@ -107,7 +111,9 @@ impl Digests {
             Ok(Digest::Done(_)) if counts.len() == 1 => Verdict::Same,
             Ok(Digest::Done(_)) => Verdict::Different,
             Ok(Digest::Damaged(reason)) => Verdict::Damaged(reason.clone()),
-            Ok(Digest::Pending) => Verdict::Unknown(format!("it has no digest after {TIMEOUT:?}")),
+            Ok(Digest::Pending) => {
+                Verdict::Unknown(format!("it has made no progress for {STALL_MAX:?}; check its disk and its log"))
+            }
             Ok(Digest::Unknown) => {
                 Verdict::Unknown("it was down, has installed a snapshot since, or cannot read a table".to_owned())
             }
@@ -148,11 +154,11 @@ impl Database {
 
     async fn digests(&self) -> Result<Digests, Error> {
         let (index, _) = self.submit(Body::Mark, None).await?;
-        let deadline = Instant::now() + TIMEOUT;
         let nodes = self.status().nodes;
         let questions = nodes.into_iter().map(|(id, peer)| async move {
-            let digest = self.digest_of(id, &peer, index, deadline).await;
-            (id, peer, digest)
+            let progress = || self.progress_towards(id, &peer, index);
+            let digest = unless_stalled(STALL_MAX, progress, self.digest_of(id, &peer, index)).await;
+            (id, peer, digest.unwrap_or(Ok(Digest::Pending)))
         });
         Ok(Digests { index, digests: futures_util::future::join_all(questions).await })
     }
@@ -183,19 +189,35 @@ impl Database {
         }
     }
 
-    /// Asks a member until it has the digest, stops responding, or the deadline passes.
-    async fn digest_of(&self, id: NodeId, peer: &Peer, index: u64, deadline: Instant) -> Result<Digest, String> {
+    /// A count that changes while a member applies the log up to `index`, or hashes its state. This member's own steps
+    /// count too, because members before 0.1.8 report none.
+    async fn progress_towards(&self, id: NodeId, peer: &Peer, index: u64) -> u64 {
+        let applied = self.is_there(id, &peer.address, PATIENCE).await.map_or(0, |pong| pong.applied_index);
+        let mut steps = self.steps().list();
+        if id != self.inner.service.node_id {
+            steps.extend(steps_of(&self.inner.consensus.peers, &self.inner.shared, id, &peer.address).await);
+        }
+        applied.min(index) + done_bytes(&steps)
+    }
+
+    /// Asks a member until it has the digest, or stops responding.
+    async fn digest_of(&self, id: NodeId, peer: &Peer, index: u64) -> Result<Digest, String> {
+        let mut responded_at: Option<Instant> = None;
         loop {
             let digest = if id == self.inner.service.node_id {
                 self.inner.shared.digest(index)
             } else {
                 match self.inner.consensus.peers.ask(id, &peer.address, Call::Digest(index), PATIENCE).await {
-                    Ok(Reply::Digest(digest)) => digest,
+                    Ok(Reply::Digest(digest)) => {
+                        responded_at = Some(Instant::now());
+                        digest
+                    }
                     Ok(_) => return Err("it sent an unexpected response".to_owned()),
+                    Err(_) if responded_at.is_some_and(|at| at.elapsed() < OUTAGE_MAX) => Digest::Pending,
                     Err(error) => return Err(error.to_string()),
                 }
             };
-            if digest != Digest::Pending || Instant::now() >= deadline {
+            if digest != Digest::Pending {
                 return Ok(digest);
             }
             tokio::time::sleep(PAUSE).await;

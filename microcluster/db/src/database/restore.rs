@@ -13,10 +13,12 @@ use sha2::{Digest, Sha256};
 use super::Database;
 use crate::entry::{Body, Error, RestoreParameters};
 use crate::raft::is_majority;
-use crate::raft::network::message::RestoreFileStart;
+use crate::raft::network::message::{Call, RestoreFileStart};
+use crate::raft::network::progress::PATIENCE;
 use crate::raft::network::restore_transfer::send_file;
 use crate::state::operation::{Operation, TIMEOUT_MAX, without_depth_limit};
-use crate::state::{restore, state_file};
+use crate::state::{Level, restore, state_file};
+use crate::support::progress::Step;
 use crate::support::tasks::{TaskLost, blocking};
 
 /// How long the outcome of a restore is looked for when its answer is lost.
@@ -98,8 +100,9 @@ impl Database {
         reached: impl Fn(&str),
     ) -> Result<Restored, RestoreError> {
         let (path, dir) = (file.path(), file.dir.clone());
+        let step = self.steps().start("hashing a restore file", state_file::bytes(&path));
         let measured = move || -> io::Result<(u64, [u8; 32])> {
-            let measured = measure(&path)?;
+            let measured = measure(&path, &step)?;
             state_file::sync_dir(&dir)?;
             Ok(measured)
         };
@@ -117,6 +120,9 @@ impl Database {
                 use Error::{Busy, NoQuorum, NotLeader, TooLarge};
                 // After these errors, no entry names the file.
                 file.is_named = !matches!(error, Busy { .. } | NoQuorum { .. } | NotLeader { .. } | TooLarge { .. });
+                if !file.is_named {
+                    self.discard_everywhere(file.id).await;
+                }
                 return Err(error.into());
             }
         };
@@ -151,8 +157,21 @@ impl Database {
         if has_leader && is_majority(std::slice::from_ref(&status.voters), &having) {
             return Ok(without);
         }
+        self.discard_everywhere(start.file).await;
         let reasons: Vec<String> = without.iter().map(|(name, reason)| format!("{name}: {reason}")).collect();
         Err(RestoreError::Members { reasons: reasons.join("; ") })
+    }
+
+    /// Has the other members remove a file that no entry names. One that misses the call removes it after a day.
+    async fn discard_everywhere(&self, file: u64) {
+        if self.has_version(Level::FAIR_LOCK) {
+            let (mut others, peers) = (self.status().nodes, &self.inner.consensus.peers);
+            others.remove(&self.inner.service.node_id);
+            join_all(
+                others.iter().map(|(id, peer)| peers.ask(*id, &peer.address, Call::DiscardRestore(file), PATIENCE)),
+            )
+            .await;
+        }
     }
 
     /// Waits until this member has applied the restore, which moves the file away.
@@ -182,11 +201,12 @@ impl Database {
 }
 
 /// The size and the SHA-256 of a file, which is on stable storage afterwards.
-fn measure(path: &Path) -> io::Result<(u64, [u8; 32])> {
+fn measure(path: &Path, step: &Step) -> io::Result<(u64, [u8; 32])> {
     let mut file = File::open(path)?;
     let (mut chunk, mut size, mut digest) = (vec![0; 256 << 10], 0, Sha256::new());
     while let length @ 1.. = file.read(&mut chunk)? {
         size += length as u64;
+        step.advance(length as u64);
         digest.update(&chunk[..length]);
     }
     file.sync_all()?;

@@ -1,4 +1,4 @@
-//! Replication and storage statistics for the metrics endpoint.
+//! Replication and storage statistics for the metrics endpoint, and the progress of long steps.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use super::Database;
 use crate::entry::NodeId;
+use crate::raft::network::progress::steps_of;
 use crate::state::{free_bytes, state_file};
 use crate::support::latencies::RawHistogram;
+use crate::support::progress::{Progress, Steps};
 use crate::support::tasks::blocking;
 
 /// How long Raft's task may take to tell its commit index. It is late when it waits for the disk.
@@ -47,6 +49,24 @@ impl Database {
     pub fn stored(&self) -> Option<BTreeMap<NodeId, u64>> {
         let consensus = &self.inner.consensus;
         (!consensus.transfers.is_recent()).then(|| consensus.stored_by_followers())
+    }
+
+    /// The long steps of this member.
+    #[doc(hidden)]
+    pub fn steps(&self) -> &Steps {
+        &self.inner.shared.steps
+    }
+
+    /// The long steps of the other members that respond, with their names.
+    #[doc(hidden)]
+    pub async fn steps_of_others(&self) -> Vec<(String, Vec<Progress>)> {
+        let inner = &self.inner;
+        let mut others = self.status().nodes;
+        others.remove(&inner.service.node_id);
+        let calls = others.into_iter().map(|(id, peer)| async move {
+            (peer.name, steps_of(&inner.consensus.peers, &inner.shared, id, &peer.address).await)
+        });
+        futures_util::future::join_all(calls).await
     }
 
     /// Reads the figures. Needs no other member.

@@ -43,8 +43,10 @@ impl Database {
         read: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<(DatabaseCopy, T), CopyError> {
         let (shared, dir) = (Arc::clone(&self.inner.shared), self.state_dir());
+        let step = shared.steps.start("copying its database for a backup", shared.state_bytes());
+        let meter = step.meter();
         let copy = move || -> Result<_, SnapshotError> {
-            let (meta, file, read_value) = OwnState::new(shared).copy(&dir, read)?;
+            let (meta, file, read_value) = OwnState::new(shared).copy(&dir, &meter, read)?;
             // A single file, that is read where nothing can be written.
             Connection::open(file.path())?.execute_batch("PRAGMA journal_mode = DELETE")?;
             let log = meta.last_log_id.map_or((0, 0), |log_id| (log_id.leader_id.term, log_id.index));

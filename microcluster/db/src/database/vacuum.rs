@@ -66,11 +66,15 @@ impl Database {
         let _log_is_kept = inner.consensus.transfers.begin();
         let mut read = self.entry_reader();
         let shared = std::sync::Arc::clone(&inner.shared);
+        let used = size.bytes.saturating_sub(size.unused);
+        let step = shared.steps.start("vacuuming its database", used);
+        let meter = step.meter();
         let copy = move || -> Result<IncomingSnapshot, ShrinkError> {
-            check_space(&dir, size.bytes.saturating_sub(size.unused))?;
+            check_space(&dir, used)?;
             let file = IncomingSnapshot::create(&dir).map_err(SnapshotError::from)?;
+            let opened = std::fs::File::open(file.path()).map_err(SnapshotError::from)?;
             let hold = shared.wal.hold(Holder::Vacuum);
-            copy_compactly(&shared.readers.path(), &file)?;
+            copy_compactly(&shared.readers.path(), &file, opened, meter)?;
             drop(hold);
             let mut copy = Applier::open(file.path()).map_err(CopyLost::from)?;
             for _ in 0..ROUNDS_MAX {

@@ -5,11 +5,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fmt, io};
 
 use super::raft_types::SnapshotMeta;
+use crate::support::progress::Meter;
 
 /// A state that can be copied while it changes.
 pub trait SnapshotSource: fmt::Debug + Send + Sync {
     /// Copies the current state into a new file in `dir`, and describes the position of the copy in the log.
-    fn copy_to(&self, dir: &Path) -> io::Result<(SnapshotMeta, IncomingSnapshot)>;
+    fn copy_to(&self, dir: &Path, meter: &Meter) -> io::Result<(SnapshotMeta, IncomingSnapshot)>;
+
+    /// The approximate size to announce to the receiver; `None` while a member may not know that call.
+    fn announced_bytes(&self) -> Option<u64>;
 }
 
 /// How many bytes of a file are freed at once.

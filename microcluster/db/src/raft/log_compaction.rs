@@ -79,9 +79,10 @@ pub(crate) async fn run(
     cancelled: CancellationToken,
 ) {
     let look = async {
+        let mut lagging = 0;
         loop {
             tokio::time::sleep(INTERVAL).await;
-            shorten(&raft, &log, &transfers, &held).await;
+            shorten(&raft, &log, &transfers, &held, &mut lagging).await;
             if log.stats().bytes < LOG_BYTES_MAX && applied.changed().await.is_err() {
                 return;
             }
@@ -93,18 +94,23 @@ pub(crate) async fn run(
     }
 }
 
-/// Drops the oldest entries if the log is too large.
-async fn shorten(raft: &Raft, log: &LogStore, transfers: &SnapshotTransfers, held: &HeldEntries) {
+/// Drops the oldest entries if the log is too large. `lagging` is the sum of the log positions of the members that
+/// needed these entries at the last call.
+async fn shorten(raft: &Raft, log: &LogStore, transfers: &SnapshotTransfers, held: &HeldEntries, lagging: &mut u64) {
     let stats = log.stats();
     let (Some(first), Some(last)) = (stats.first_index, stats.last_index) else { return };
-    let limit = if transfers.is_recent() { LOG_BYTES_WHILE_SENDING } else { LOG_BYTES_MAX };
-    if stats.bytes < limit {
+    if stats.bytes < LOG_BYTES_MAX {
         return;
     }
     let applied = raft.metrics().borrow().last_applied.map_or(0, |log_id| log_id.index);
     let kept = (last - first + 1).saturating_mul(LOG_BYTES_KEPT) / stats.bytes;
     let purge_upto = applied.min(last.saturating_sub(kept)).min(held.droppable_upto(stats.bytes));
-    if purge_upto < first {
+    let stored = raft.metrics().borrow().replication.clone().unwrap_or_default().into_values().flatten();
+    let positions = stored.map(|log_id| log_id.index).filter(|index| *index < purge_upto).sum();
+    if std::mem::replace(lagging, positions) < positions {
+        transfers.note_catching_up();
+    }
+    if purge_upto < first || transfers.is_recent() && stats.bytes < LOG_BYTES_WHILE_SENDING {
         return;
     }
     if let Err(error) = purge(raft, purge_upto).await {

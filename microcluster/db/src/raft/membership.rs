@@ -9,7 +9,7 @@ use openraft::{ChangeMembers, LogId};
 use super::Consensus;
 use crate::entry::{Error, NodeId, Peer};
 
-/// How long a change may take. A new member may need a snapshot first.
+/// How long a caller waits for a change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause before a retry while another change is under way.
 const CHANGE_PAUSE: Duration = Duration::from_millis(20);
@@ -17,13 +17,19 @@ const CHANGE_PAUSE: Duration = Duration::from_millis(20);
 type Changed<T> = Result<T, RaftError<NodeId, ClientWriteError<NodeId, Peer>>>;
 
 impl Consensus {
-    /// Adds a learner, and returns when it has the log.
+    /// Adds a learner, and returns when it has the log. After a timeout, the transfer continues, and another call waits
+    /// for the same one.
     ///
     /// # Errors
     /// [`Error::NotLeader`] unless this member leads; [`Error::OutcomeUnknown`] if it took too long.
     pub async fn add_learner(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
         self.changed(async {
-            let added = self.when_free(|| self.raft.add_learner(id, peer.clone(), false)).await?.log_id;
+            // openraft restarts all replication at each membership entry, even one that changes nothing.
+            let stored = self.raft.metrics().borrow().membership_config.clone();
+            let added = match *stored.log_id() {
+                Some(log_id) if stored.membership().get_node(&id) == Some(&peer) => log_id,
+                _ => self.when_free(|| self.raft.add_learner(id, peer.clone(), false)).await?.log_id,
+            };
             self.caught_up(id, added).await
         })
         .await
@@ -72,8 +78,10 @@ impl Consensus {
     /// Waits until a node has the log up to an entry. openraft's own wait ends as soon as the node is at most some
     /// thousands of entries behind. In a young cluster that is at once, even if the node was never reached, and as a
     /// voter such a node can cost the quorum.
+    ///
+    /// A second round waits for the entries that were written meanwhile, which are many after a large snapshot.
     async fn caught_up(&self, id: NodeId, log_id: LogId<NodeId>) -> Changed<()> {
-        let mut metrics = self.raft.metrics();
+        let (mut metrics, mut second_round) = (self.raft.metrics(), None);
         loop {
             {
                 let now = metrics.borrow_and_update();
@@ -83,7 +91,8 @@ impl Consensus {
                 let membership = &now.membership_config;
                 let is_removed =
                     *membership.log_id() >= Some(log_id) && membership.membership().get_node(&id).is_none();
-                if is_removed || replication.get(&id).copied().flatten() >= Some(log_id) {
+                let stored = replication.get(&id).copied().flatten();
+                if is_removed || stored >= Some(log_id) && stored >= *second_round.get_or_insert(now.last_applied) {
                     return Ok(());
                 }
             }

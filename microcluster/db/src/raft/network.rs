@@ -8,6 +8,7 @@ mod direct_replication;
 mod link;
 pub(crate) mod message;
 mod peer_timeout;
+pub(crate) mod progress;
 mod raft_network;
 pub(crate) mod receive_file;
 mod recovery_generation;

@@ -355,10 +355,11 @@ impl Consensus {
 
 /// Lets the state machine fetch another member's state if it lacks a restore file.
 fn fetch_from_others(state_machine: &StateMachine, node_id: NodeId, peers: Arc<Peers>, cancelled: CancellationToken) {
+    let shared = Arc::clone(state_machine.shared());
     state_machine.fetch_with(Box::new(move |mut nodes, least, dir| {
         nodes.remove(&node_id);
-        let peers = Arc::clone(&peers);
-        let fetch = async move { fetch_state(&peers, &nodes, least, dir).await };
+        let (peers, shared) = (Arc::clone(&peers), Arc::clone(&shared));
+        let fetch = async move { fetch_state(&peers, &shared, &nodes, least, dir).await };
         Box::pin(cancelled.clone().run_until_cancelled_owned(fetch))
     }));
 }

@@ -7,8 +7,18 @@ use super::Service;
 use crate::entry::{IncomingSnapshot, Snapshot, SnapshotData};
 use crate::raft::network::connection::Frames;
 use crate::raft::network::message::{Frame, Reply, SnapshotStart};
+use crate::raft::network::progress::start_receiving;
 use crate::raft::network::receive_file::receive_file;
-use crate::state::check_space;
+use crate::support::progress::Progress;
+
+/// Lists the leader's progress with a snapshot, or rejects a snapshot that would not fit.
+pub(crate) fn prepare(service: &Service, progress: Progress) -> Reply {
+    if let Err(error) = start_receiving(&service.shared, &service.dir.join("state"), progress.total_bytes) {
+        return Reply::Failed(error.to_string());
+    }
+    service.shared.steps.set_notice(Some(progress));
+    Reply::Done
+}
 
 /// Receives the snapshot that `start` announces and installs it.
 pub(crate) async fn receive(service: &Service, start: Frame, frames: &mut Frames) -> io::Result<Reply> {
@@ -18,15 +28,16 @@ pub(crate) async fn receive(service: &Service, start: Frame, frames: &mut Frames
     if let Some(shortage) = &*service.shared.shortage.borrow() {
         return Ok(Reply::Failed(shortage.rejection().to_string()));
     }
-    if let Err(error) = check_space(&service.dir, start.size) {
-        return Ok(Reply::Failed(error.to_string()));
-    }
+    let step = match start_receiving(&service.shared, &service.dir.join("state"), start.size) {
+        Ok(step) => step,
+        Err(error) => return Ok(Reply::Failed(error.to_string())),
+    };
     if let Err(differs) = service.agree_on_snapshot(start.vote, start.meta.last_log_id).await {
         return Ok(Reply::Failed(differs.to_string()));
     }
     let incoming = Arc::new(IncomingSnapshot::create(&service.dir.join("state"))?);
     let mut checksum = 0;
-    let received = receive_file(frames, incoming.path(), start.size, |chunk| {
+    let received = receive_file(frames, incoming.path(), start.size, &step, |chunk| {
         service.consensus.note_leader(start.vote);
         checksum = crc32c::crc32c_append(checksum, chunk);
     });

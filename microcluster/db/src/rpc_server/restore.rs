@@ -14,7 +14,7 @@ use crate::raft::network::message::{self, Frame, Reply, RestoreFileStart, StateS
 use crate::raft::network::receive_file::receive_file as receive;
 use crate::raft::network::send_snapshot::{CHUNK_BYTES, CHUNK_TIMEOUT, bounded, measure};
 use crate::state::{OwnState, check_space, restore, state_file};
-use crate::support::tasks::blocking;
+use crate::support::tasks::{self, blocking};
 
 /// Stores the file that `start` announces, where the log entry of the restore finds it.
 pub(crate) async fn receive_file(service: &Service, start: Frame, frames: &mut Frames) -> io::Result<Reply> {
@@ -24,8 +24,9 @@ pub(crate) async fn receive_file(service: &Service, start: Frame, frames: &mut F
         return Ok(Reply::Failed(error.to_string()));
     }
     tracing::info!(size = start.size, "receiving a restore file");
+    let step = service.shared.steps.start("receiving a restore file", start.size);
     let (incoming, mut digest) = (IncomingSnapshot::create(&dir)?, Sha256::new());
-    let received = receive(frames, incoming.path(), start.size, |chunk| digest.update(chunk)).await?;
+    let received = receive(frames, incoming.path(), start.size, &step, |chunk| digest.update(chunk)).await?;
     if received != start.size || *digest.finalize() != start.digest {
         return Ok(Reply::Failed(format!("the received file is corrupt: {received} of {} bytes", start.size)));
     }
@@ -37,6 +38,13 @@ pub(crate) async fn receive_file(service: &Service, start: Frame, frames: &mut F
     .await
     .map_err(io::Error::other)??;
     Ok(Reply::Stored)
+}
+
+/// Removes the file of a restore that has failed before its log entry.
+pub(crate) async fn discard_file(service: &Service, file: u64) -> Reply {
+    let path = restore::file_path(&service.dir.join("state"), file);
+    let removed = tasks::io(move || state_file::remove(&path)).await;
+    removed.map_or_else(|error| Reply::Failed(error.to_string()), |()| Reply::Done)
 }
 
 /// Sends this member's state, if it has applied the log up to the index in the frame.
@@ -51,12 +59,15 @@ pub(crate) async fn send_state(service: &Service, call: &Frame, writer: &mut Wri
         return writer.flush().await;
     }
     let (state, dir) = (OwnState::new(Arc::clone(&service.shared)), service.dir.join("state"));
+    let step = service.shared.steps.start("copying its database for another member", 0);
+    let meter = step.meter();
     let copy = move || {
-        let (meta, file) = state.copy_to(&dir)?;
-        let (size, checksum) = measure(file.path())?;
+        let (meta, file) = state.copy_to(&dir, &meter)?;
+        let (size, checksum) = measure(file.path(), &meter)?;
         io::Result::Ok((StateStart { index: meta.last_log_id.map_or(0, |log_id| log_id.index), size, checksum }, file))
     };
     let (start, file) = blocking("copy of the state", copy).await.map_err(io::Error::other)??;
+    drop(step);
     tracing::info!(size = start.size, index = start.index, "sending the state to a member that lacks a restore file");
     message::put_frame(&mut buffer, kind::STATE, call.number, &start).map_err(io::Error::other)?;
     writer.write_all(&buffer).await?;

@@ -20,6 +20,7 @@ use super::state_machine::PinnedSnapshot;
 use super::wal_limit::Hold;
 use crate::sql::identifier;
 use crate::support::errors::chain;
+use crate::support::progress::Step;
 use crate::support::worker;
 
 /// How many digests are kept.
@@ -55,7 +56,7 @@ impl Default for Digests {
 
 impl Digests {
     /// Pins the present state, which is that of `index`, and computes its digest on a separate thread.
-    pub fn start(&self, index: u64, readers: &Readers, hold: Hold) {
+    pub fn start(&self, index: u64, readers: &Readers, hold: Hold, step: Step) {
         // A member that catches up passes many old marks, whose digests are not needed.
         let Ok(running) = Arc::clone(&self.running).try_acquire_owned() else { return };
         self.set(index, Digest::Pending);
@@ -66,7 +67,7 @@ impl Digests {
         let digests = self.clone();
         let work = move || {
             let _running = (running, hold);
-            let digest = match pinned.read(|connection| without_depth_limit(|| digest(connection))) {
+            let digest = match pinned.read(|connection| without_depth_limit(|| digest(connection, &step))) {
                 Ok(digest) => Digest::Done(digest),
                 Err(error) => unreadable(&error),
             };
@@ -103,7 +104,7 @@ fn unreadable(error: &(dyn std::error::Error + 'static)) -> Digest {
 
 /// The digest of the state that `connection` sees. Reads the tables in the order of their names, and the rows in the
 /// order of their keys, so the digest does not depend on their places in the file.
-fn digest(connection: &Connection) -> rusqlite::Result<String> {
+fn digest(connection: &Connection, step: &Step) -> rusqlite::Result<String> {
     let mut hash = Sha256::new();
     let mut tables: Vec<String> = Vec::new();
     let mut schema =
@@ -120,27 +121,33 @@ fn digest(connection: &Connection) -> rusqlite::Result<String> {
     }
     for table in tables {
         feed(&mut hash, ValueRef::Text(table.as_bytes()));
-        feed_table(connection, &table, &mut hash)?;
+        feed_table(connection, &table, &mut hash, step)?;
     }
     Ok(hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// Hashes all columns, as released versions do. If SQLite cannot compute a generated column (it depends on itself,
 /// calls an unknown function, or fails for a row), only the columns that are stored in the file are hashed.
-fn feed_table(connection: &Connection, table: &str, hash: &mut Sha256) -> rusqlite::Result<()> {
+fn feed_table(connection: &Connection, table: &str, hash: &mut Sha256, step: &Step) -> rusqlite::Result<()> {
     let before = hash.clone();
-    match feed_rows(connection, table, "*", hash) {
+    match feed_rows(connection, table, "*", hash, step) {
         Err(error) if !is_of_machine(&error) && !means_corruption(&error) => {
             *hash = before;
             let stored = columns(connection, table)?.into_iter().filter(|column| !column.is_virtual);
             let names: Vec<String> = stored.map(|column| identifier(&column.name)).collect();
-            feed_rows(connection, table, &names.join(","), hash)
+            feed_rows(connection, table, &names.join(","), hash, step)
         }
         result => result,
     }
 }
 
-fn feed_rows(connection: &Connection, table: &str, columns: &str, hash: &mut Sha256) -> rusqlite::Result<()> {
+fn feed_rows(
+    connection: &Connection,
+    table: &str,
+    columns: &str,
+    hash: &mut Sha256,
+    step: &Step,
+) -> rusqlite::Result<()> {
     let has_no_rowid = "SELECT wr FROM pragma_table_list WHERE schema = 'main' AND name = ?1";
     let without_rowid: bool = connection.query_row(has_no_rowid, [table], |row| row.get(0))?;
     let name = identifier(table);
@@ -159,9 +166,13 @@ fn feed_rows(connection: &Connection, table: &str, columns: &str, hash: &mut Sha
     let width = statement.column_count();
     let mut rows = statement.query([])?;
     while let Some(row) = rows.next()? {
+        let mut bytes = 0;
         for column in 0..width {
-            feed(hash, row.get_ref(column)?);
+            let value = row.get_ref(column)?;
+            bytes += size_of::<u64>() + value.as_bytes().map_or(0, <[u8]>::len);
+            feed(hash, value);
         }
+        step.advance(bytes as u64);
     }
     Ok(())
 }
@@ -183,6 +194,11 @@ fn feed(hash: &mut Sha256, value: ValueRef<'_>) {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    fn digest(connection: &Connection) -> rusqlite::Result<String> {
+        let step = Step::unlisted("", 0);
+        super::digest(connection, &step)
+    }
 
     fn database(sql: &str) -> String {
         let connection = Connection::open_in_memory().unwrap();

@@ -21,6 +21,7 @@ use crate::entry::{
     StorageIOError, StoredMembership, TypeConfig,
 };
 use crate::log::LogReader;
+use crate::support::progress::Meter;
 use crate::support::tasks;
 
 pub use consistent_snapshot::SnapshotError;
@@ -210,7 +211,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             SnapshotData::Incoming(incoming) => incoming,
             SnapshotData::Own(own) => {
                 let dir = self.dir.clone();
-                let copied = tasks::io(move || own.copy_to(&dir)).await;
+                let copied = tasks::io(move || own.copy_to(&dir, &Meter::default())).await;
                 Arc::new(copied.map_err(|error| failed(AnyError::new(&error)))?.1)
             }
         };

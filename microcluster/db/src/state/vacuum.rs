@@ -1,5 +1,6 @@
 //! Shrinks the state file after large deletions: a vacuumed copy catches up with the log and replaces it.
 
+use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -10,12 +11,17 @@ use super::apply::{Applier, ApplyError};
 use super::determinism::install_for_schema;
 use super::operation::without_depth_limit;
 use crate::entry::{Entry, IncomingSnapshot, is_restore};
+use crate::support::progress::Meter;
 
 /// Reads entries of the log.
 pub(crate) type ReadEntries = dyn FnMut(Range<u64>) -> io::Result<Vec<Entry>> + Send;
 
 /// How many entries are applied to the copy at once.
 const ENTRIES_MAX: u64 = 64;
+/// The size of the copy is measured after this many steps of SQLite's virtual machine.
+const STEPS_PER_CHECK: i32 = 1_000;
+/// The copy is synced after this many bytes. One large sync at the end would delay the syncs of the log.
+const SYNC_BYTES: u64 = 8 << 20;
 
 /// Why the copy did not take the place of the state.
 #[derive(Debug, thiserror::Error)]
@@ -30,11 +36,22 @@ pub enum CopyLost {
     Log(#[from] io::Error),
 }
 
-/// Writes a compact copy of the state to an empty file. The rows keep their rowids.
-pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot) -> rusqlite::Result<()> {
+/// Writes a compact copy of the state to an empty file, which is open as `file`. The rows keep their rowids.
+pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot, file: File, meter: Meter) -> rusqlite::Result<()> {
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let connection = Connection::open_with_flags(state, flags)?;
+    let mut connection = Connection::open_with_flags(state, flags)?;
     install_for_schema(&connection)?;
+    let mut synced = 0;
+    let mut sync = move || {
+        let unsynced = file.metadata()?.len().saturating_sub(synced);
+        if unsynced < SYNC_BYTES {
+            return Ok(());
+        }
+        synced += unsynced;
+        file.sync_data().and_then(|()| meter.advance(unsynced))
+    };
+    let should_stop = move || sync().inspect_err(|error| tracing::warn!(%error, "stopping a vacuum")).is_err();
+    connection.progress_handler(STEPS_PER_CHECK, Some(should_stop))?;
     without_depth_limit(|| connection.execute("VACUUM INTO ?1", [to.path().to_string_lossy()])).map(drop)
 }
 

@@ -29,6 +29,7 @@ use super::wal_checkpoint::Checkpointer;
 use super::wal_limit::Wal;
 use crate::entry::{ClusterClock, Command, Entry, NodeId, RecoveryId};
 use crate::support::pace::Pace;
+use crate::support::progress::Steps;
 use crate::support::worker::Worker;
 use thread::State;
 
@@ -48,6 +49,7 @@ pub struct Shared {
     pub gate: Arc<FileLock>,
     pub activity: Arc<Activity>,
     pub digests: Digests,
+    pub steps: Steps,
     /// When each table was written last.
     pub tables: Arc<TableClock>,
     /// The index of the last applied entry, sent after its commit.
@@ -77,6 +79,11 @@ impl Shared {
     /// Whether this member waits for disk space or memory, and applies no entries meanwhile.
     pub fn has_shortage(&self) -> bool {
         self.shortage.borrow().is_some()
+    }
+
+    /// The size of the state file, without its write-ahead log.
+    pub fn state_bytes(&self) -> u64 {
+        state_file::bytes(&self.readers.path())
     }
 
     /// Whether the cluster's own tables have this version, so that all members know what came with it.
@@ -192,6 +199,7 @@ impl Writer {
             gate: Arc::default(),
             activity: Arc::default(),
             digests: Digests::default(),
+            steps: Steps::default(),
             tables: Arc::default(),
             applied: watch::Sender::new(applied),
             visible: Arc::new(AtomicU64::new(applied)),

@@ -7,6 +7,7 @@ use std::path::Path;
 use super::connection::{Frames, next_frame};
 use super::message::{MessageError, kind};
 use super::send_snapshot::{CHUNK_TIMEOUT, bounded};
+use crate::support::progress::Step;
 use crate::support::tasks;
 
 /// How many bytes are written between two syncs. With more, the disk would be busy for so long that the log has to
@@ -19,6 +20,7 @@ pub(crate) async fn receive_file(
     frames: &mut Frames,
     path: &Path,
     size: u64,
+    step: &Step,
     mut note: impl FnMut(&[u8]),
 ) -> io::Result<u64> {
     let path = path.to_owned();
@@ -31,6 +33,7 @@ pub(crate) async fn receive_file(
         }
         received += frame.body.len() as u64;
         note(&frame.body);
+        step.advance(frame.body.len() as u64);
         let is_sync_due = received - synced >= SYNC_BYTES;
         if is_sync_due {
             synced = received;

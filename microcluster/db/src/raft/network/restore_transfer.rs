@@ -10,12 +10,15 @@ use tokio::io::AsyncWriteExt;
 use super::client::Peers;
 use super::connection::next_frame;
 use super::message::{self, Reply, RestoreFileStart, StateStart, kind};
+use super::progress::{start_receiving, steps_of};
 use super::receive_file::receive_file;
-use super::send_snapshot::{SendError, bounded, transmit};
+use super::send_snapshot::{SendError, transmit};
 use crate::entry::{IncomingSnapshot, NodeId, Peer};
+use crate::state::Shared;
+use crate::support::progress::{done_bytes, unless_stalled};
 
-/// How long a member may take to copy its state.
-const COPY_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a member may show no progress while it copies its state.
+const STALL_MAX: Duration = Duration::from_secs(600);
 /// Pause before all members are asked again for their state.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -37,13 +40,14 @@ pub(crate) async fn send_file(
 /// Gets the state of the first of these members that has applied the log up to `least`. Asks until one has.
 pub(crate) async fn fetch_state(
     peers: &Peers,
+    shared: &Shared,
     nodes: &BTreeMap<NodeId, Peer>,
     least: u64,
     dir: PathBuf,
 ) -> (u64, IncomingSnapshot) {
     loop {
         for (id, peer) in nodes {
-            match fetch_from(peers, *id, &peer.address, least, &dir).await {
+            match fetch_from(peers, shared, *id, &peer.address, least, &dir).await {
                 Ok(fetched) => return fetched,
                 Err(error) => tracing::warn!(member = %peer, %error, "cannot fetch the state from a member"),
             }
@@ -54,6 +58,7 @@ pub(crate) async fn fetch_state(
 
 async fn fetch_from(
     peers: &Peers,
+    shared: &Shared,
     target: NodeId,
     address: &str,
     least: u64,
@@ -64,15 +69,18 @@ async fn fetch_from(
     message::put_frame(&mut tried, kind::STATE, 1, &least).map_err(io::Error::other)?;
     writer.write_all(&tried).await?;
     writer.flush().await?;
-    let response = bounded(COPY_TIMEOUT, next_frame(&mut frames)).await?;
+    let copied = || async { done_bytes(&steps_of(peers, shared, target, address).await) };
+    let response =
+        unless_stalled(STALL_MAX, copied, next_frame(&mut frames)).await.ok_or(io::ErrorKind::TimedOut)??;
     if response.kind != kind::STATE {
         let reply: Reply = response.decode().map_err(io::Error::other)?;
         return Err(io::Error::other(SendError::unexpected(reply)));
     }
     let start: StateStart = response.decode().map_err(io::Error::other)?;
+    let step = start_receiving(shared, dir, start.size)?;
     let (incoming, mut checksum) = (IncomingSnapshot::create(dir)?, 0);
     let note = |chunk: &[u8]| checksum = crc32c::crc32c_append(checksum, chunk);
-    let received = receive_file(&mut frames, incoming.path(), start.size, note).await?;
+    let received = receive_file(&mut frames, incoming.path(), start.size, &step, note).await?;
     if received != start.size || checksum != start.checksum {
         return Err(io::Error::other(format!("the received state is corrupt: {received} of {} bytes", start.size)));
     }

@@ -2,7 +2,7 @@
 //! it does not delay heartbeats.
 
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,12 +14,15 @@ use tokio::time::Instant;
 use super::PeerStream;
 use super::client::Peers;
 use super::connection::{Frames, next_frame};
-use super::message::{self, Reply, SnapshotStart, kind};
+use super::message::{self, Call, Reply, SnapshotStart, kind};
+use super::progress::PATIENCE;
 use crate::entry::{IncomingSnapshot, NodeId, Snapshot, SnapshotData, SnapshotMeta, Vote};
+use crate::support::errors::chain;
+use crate::support::progress::{INTERVAL, Meter, Progress, Step};
 use crate::support::tasks;
 
 pub(crate) const CHUNK_BYTES: usize = 256 << 10;
-/// How long a member that has got a snapshot may take to fetch the entries after it.
+/// How long a member that has got a snapshot may make no progress with the entries after it.
 const CATCH_UP: Duration = Duration::from_secs(30);
 /// How long the receiver may take for one chunk.
 pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,6 +53,13 @@ impl SnapshotTransfers {
     pub fn begin(&self) -> SnapshotTransfer {
         self.0.lock().0 += 1;
         SnapshotTransfer(self.clone())
+    }
+
+    /// A lagging member has fetched entries. After a snapshot, that keeps the log for longer.
+    pub fn note_catching_up(&self) {
+        if let Some(ended) = self.0.lock().1.as_mut().filter(|ended| ended.elapsed() < CATCH_UP) {
+            *ended = Instant::now();
+        }
     }
 
     /// Whether the log should not be shortened.
@@ -86,10 +96,10 @@ pub(crate) async fn send(
     // Connects before it copies the state, because a member that is down causes many retries.
     let (mut frames, mut writer) = peers.dedicated(target, address).await.map_err(SendError::Unreachable)?;
     let transfer = transfers.begin();
-    let (meta, file) = copy(snapshot, dir.to_owned()).await.map_err(SendError::Broken)?;
-    let (size, checksum) = {
-        let path = file.path().to_owned();
-        tasks::io(move || measure(&path)).await.map_err(SendError::Broken)?
+    let (meta, file, (size, checksum)) = tokio::select! {
+        biased;
+        Err(error) = next_frame(&mut frames) => return Err(SendError::Broken(error)),
+        prepared = prepare(peers, target, address, dir, snapshot) => prepared?,
     };
     tracing::info!(peer = target, %address, size, snapshot = %meta.snapshot_id, "sending a snapshot");
     let start = SnapshotStart { vote, meta, size, checksum };
@@ -151,18 +161,72 @@ pub(super) async fn transmit(
     bounded(INSTALL_TIMEOUT, next_frame(frames)).await?.decode().map_err(io::Error::other)
 }
 
-/// The copy may be newer than the snapshot that openraft knows. Then openraft sends some entries that the member has.
-async fn copy(snapshot: Snapshot, dir: PathBuf) -> io::Result<(SnapshotMeta, Arc<IncomingSnapshot>)> {
-    match *snapshot.snapshot {
-        SnapshotData::Incoming(file) => Ok((snapshot.meta, file)),
+/// Copies and measures the state. The copy may be newer than the snapshot that openraft knows. Then openraft sends some
+/// entries that the member has.
+async fn prepare(
+    peers: &Peers,
+    target: NodeId,
+    address: &str,
+    dir: &Path,
+    snapshot: Snapshot,
+) -> Result<(SnapshotMeta, Arc<IncomingSnapshot>, (u64, u32)), SendError> {
+    let (receiver, meta, file) = match *snapshot.snapshot {
+        SnapshotData::Incoming(file) => (Receiver { peers, target, address, bytes: None }, snapshot.meta, file),
         SnapshotData::Own(own) => {
-            let (meta, file) = tasks::io(move || own.copy_to(&dir)).await?;
-            Ok((meta, Arc::new(file)))
+            let (receiver, dir) = (Receiver { peers, target, address, bytes: own.announced_bytes() }, dir.to_owned());
+            let copy = move |meter| own.copy_to(&dir, &meter);
+            let (meta, file) = receiver.waits("waiting for the leader to write a snapshot", copy).await?;
+            (receiver, meta, Arc::new(file))
         }
+    };
+    let path = file.path().to_owned();
+    let measured = receiver.waits("waiting for the leader to check a snapshot", move |meter| measure(&path, &meter));
+    Ok((meta, file, measured.await?))
+}
+
+/// The member for which a snapshot is prepared.
+struct Receiver<'a> {
+    peers: &'a Peers,
+    target: NodeId,
+    address: &'a str,
+    /// The size of the snapshot; `None` if nothing may be announced.
+    bytes: Option<u64>,
+}
+
+impl Receiver<'_> {
+    /// Runs blocking work, and announces its start, its progress and its failure. Dropping the call cancels the work.
+    async fn waits<T: Send + 'static>(
+        &self,
+        action: &str,
+        work: impl FnOnce(Meter) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, SendError> {
+        let step = Step::unlisted(action, self.bytes.unwrap_or(0));
+        let meter = step.meter();
+        let mut work = std::pin::pin!(tasks::io(move || work(meter)));
+        loop {
+            self.announce(step.progress()).await?;
+            let Ok(result) = tokio::time::timeout(INTERVAL, &mut work).await else { continue };
+            if let Err(error) = &result {
+                let error = Some(format!("on the leader, {}", chain(error)));
+                self.announce(Progress { error, ..step.progress() }).await?;
+            }
+            return result.map_err(SendError::Broken);
+        }
+    }
+
+    /// A lost announcement is no failure: the receiver checks its disk again, and the transfer has its own connection.
+    async fn announce(&self, progress: Progress) -> Result<(), SendError> {
+        let call = Call::SnapshotAhead(progress);
+        if self.bytes.is_some()
+            && let Ok(Reply::Failed(reason)) = self.peers.ask(self.target, self.address, call, PATIENCE).await
+        {
+            return Err(SendError::Rejected(reason));
+        }
+        Ok(())
     }
 }
 
-pub(crate) fn measure(path: &Path) -> io::Result<(u64, u32)> {
+pub(crate) fn measure(path: &Path, meter: &Meter) -> io::Result<(u64, u32)> {
     let mut file = std::fs::File::open(path)?;
     let mut chunk = vec![0; CHUNK_BYTES];
     let (mut size, mut checksum) = (0, 0);
@@ -172,6 +236,7 @@ pub(crate) fn measure(path: &Path) -> io::Result<(u64, u32)> {
             return Ok((size, checksum));
         }
         size += length as u64;
+        meter.advance(length as u64)?;
         checksum = crc32c::crc32c_append(checksum, &chunk[..length]);
     }
 }
@@ -224,5 +289,16 @@ mod tests {
         assert!(!transfers.is_recent(), "neither has arrived");
         transfers.begin().arrived();
         assert!(transfers.is_recent());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_log_is_kept_while_the_receiver_catches_up() {
+        let transfers = SnapshotTransfers::default();
+        transfers.begin().arrived();
+        for (pause, is_kept) in [(CATCH_UP * 2 / 3, true), (CATCH_UP * 2 / 3, true), (CATCH_UP, false)] {
+            tokio::time::sleep(pause).await;
+            transfers.note_catching_up();
+            assert_eq!(transfers.is_recent(), is_kept);
+        }
     }
 }

@@ -11,9 +11,11 @@ use rusqlite::backup::{Backup, StepResult};
 use super::disk_space::{HEADROOM_BYTES, check_space};
 use crate::entry::{IncomingSnapshot, LogId, SnapshotMeta, SnapshotSource};
 use crate::state::apply::{ApplyError, Position, read_position};
+use crate::state::feature_level::Level;
 use crate::state::reader_pool::{Readers, open_read_only};
 use crate::state::wal_limit::Holder;
 use crate::state::writer::Shared;
+use crate::support::progress::Meter;
 
 /// The number of pages in one step of the copy: 1 MiB.
 const PAGES_PER_STEP: i32 = 256;
@@ -57,14 +59,16 @@ impl OwnState {
     pub(crate) fn copy<T>(
         &self,
         dir: &Path,
+        meter: &Meter,
         read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
     ) -> Result<(SnapshotMeta, IncomingSnapshot, T), SnapshotError> {
-        self.copy_leaving(dir, if self.0.has_shortage() { 0 } else { HEADROOM_BYTES }, read)
+        self.copy_leaving(dir, meter, if self.0.has_shortage() { 0 } else { HEADROOM_BYTES }, read)
     }
 
     fn copy_leaving<T>(
         &self,
         dir: &Path,
+        meter: &Meter,
         spare_bytes: u64,
         read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
     ) -> Result<(SnapshotMeta, IncomingSnapshot, T), SnapshotError> {
@@ -74,14 +78,18 @@ impl OwnState {
         let size: i64 = pinned.read(|connection| connection.query_row(size, [], |row| row.get(0)))?;
         check_space(dir, size.cast_unsigned().saturating_add(spare_bytes))?;
         let read_value = pinned.read(read)?;
-        Ok((pinned.meta(), pinned.copy_to(dir)?, read_value))
+        Ok((pinned.meta(), pinned.copy_to(dir, meter)?, read_value))
     }
 }
 
 impl SnapshotSource for OwnState {
-    fn copy_to(&self, dir: &Path) -> io::Result<(SnapshotMeta, IncomingSnapshot)> {
-        let (meta, file, ()) = self.copy_leaving(dir, 0, |_| Ok(())).map_err(io::Error::other)?;
+    fn copy_to(&self, dir: &Path, meter: &Meter) -> io::Result<(SnapshotMeta, IncomingSnapshot)> {
+        let (meta, file, ()) = self.copy_leaving(dir, meter, 0, |_| Ok(())).map_err(io::Error::other)?;
         Ok((meta, file))
+    }
+
+    fn announced_bytes(&self) -> Option<u64> {
+        self.0.has_version(Level::FAIR_LOCK).then(|| self.0.state_bytes())
     }
 }
 
@@ -124,16 +132,18 @@ impl PinnedSnapshot {
     }
 
     /// Copies the view into a new file in `dir`. Writes go on meanwhile.
-    pub fn copy_to(&self, dir: &Path) -> Result<IncomingSnapshot, SnapshotError> {
+    pub fn copy_to(&self, dir: &Path, meter: &Meter) -> Result<IncomingSnapshot, SnapshotError> {
         let copy = IncomingSnapshot::create(dir)?;
         let mut target = Connection::open(copy.path())?;
         target.execute_batch("PRAGMA synchronous = OFF; PRAGMA journal_mode = OFF")?;
+        let page_bytes: u32 = self.connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
         let backup = Backup::new(&self.connection, &mut target)?;
         let file = std::fs::File::open(copy.path())?;
         for step in 1.. {
             if backup.step(PAGES_PER_STEP)? != StepResult::More {
                 break;
             }
+            meter.advance(u64::from(page_bytes * PAGES_PER_STEP.cast_unsigned()))?;
             if step % STEPS_PER_SYNC == 0 {
                 file.sync_data()?;
             }

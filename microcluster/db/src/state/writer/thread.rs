@@ -237,8 +237,9 @@ impl State {
     /// Pins the state for a digest, if `entry` is a mark. It must be the last applied entry.
     fn start_digest(&self, entry: &Entry) {
         if is_mark(entry) {
-            let Shared { digests, readers, wal, .. } = &*self.shared;
-            digests.start(entry.log_id.index, readers, wal.hold(Holder::Verification));
+            let Shared { digests, readers, wal, steps, .. } = &*self.shared;
+            let step = steps.start("verifying its database", 0);
+            digests.start(entry.log_id.index, readers, wal.hold(Holder::Verification), step);
         }
     }
 
