@@ -10,6 +10,7 @@ mod fleet;
 mod list;
 mod log;
 mod metrics;
+mod progress;
 mod repair;
 mod sql;
 mod subscribe;
@@ -51,7 +52,8 @@ use crate::{Address, Error, Identity, Name, Secret, Server, ServerTrust};
 /// The default timeout of a call.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// The default timeout of calls that run the application's hooks: bootstrap, join, member removal and
-/// configuration changes.
+/// configuration changes. For a join, a verification, a repair or a backup, it counts from the cluster's last
+/// [progress](Client::progress).
 pub const TIMEOUT_INIT: Duration = Duration::from_secs(600);
 /// The `User-Agent` that marks a request as a notification. The receiver does not forward such a request.
 pub const NOTIFICATION_USER_AGENT: &str = "microcluster-notifier";

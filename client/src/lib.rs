@@ -84,7 +84,7 @@ pub use types::{
     MemberReport, MemberStatus, MemberUpdate, MemberVerdict, NewMemberHook, ProbeResult, RegistrationRecord,
     RegistrationState, RemovalHook, RenewedCertificate, RepairProgress, ResetRequest, RestoreReport, Role, RoleWish,
     RunningStatement, ServerConfig, ServerStatus, SignedIn, SqlBatch, SqlDump, SqlGrant, SqlPermissions, SqlRequest,
-    SqlResult, SqlResultType, SqlResults, SqlStatement, StatementKind, TicketRecord, TicketRequest, Timestamp,
-    TimestampError, TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, UserRecord,
-    UserRemoval, UserRequest, Verdict, Verification, WhoAmI,
+    SqlResult, SqlResultType, SqlResults, SqlStatement, StatementKind, StepProgress, TicketRecord, TicketRequest,
+    Timestamp, TimestampError, TokenRecord, TokenRequest, UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus,
+    UserRecord, UserRemoval, UserRequest, Verdict, Verification, WhoAmI,
 };

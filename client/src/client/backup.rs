@@ -33,7 +33,7 @@ impl Client {
     pub async fn backup(&self, local: bool) -> Result<BackupStream, Error> {
         let path = if local { "/core/1.0/backup?local=1" } else { "/core/1.0/backup" };
         let client = self.with_hook_timeout();
-        let (head, body) = client.query_raw(Method::GET, path, Bytes::new()).await?.into_parts();
+        let (head, body) = self.long_get(path).await?.into_parts();
         if head.status.is_success() {
             return Ok(BackupStream { client, body });
         }
@@ -81,7 +81,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]; 409 if the leader has no bucket, 502 if S3 fails or the prefix belongs to another cluster.
     pub async fn flush_backups(&self) -> Result<BucketStatus, Error> {
-        self.with_hook_timeout().query(Method::POST, "/core/1.0/backup/flush", ()).await
+        self.long_post("/core/1.0/backup/flush", ()).await
     }
 
     /// Makes this cluster the owner of its S3 prefix, and then flushes like [`Client::flush_backups`]. The previous
@@ -90,7 +90,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]; 409 if the leader has no bucket, 502 if S3 fails or the prefix needs an encryption key.
     pub async fn take_over_backups(&self) -> Result<BucketStatus, Error> {
-        self.with_hook_timeout().query(Method::POST, "/core/1.0/backup/take-over", ()).await
+        self.long_post("/core/1.0/backup/take-over", ()).await
     }
 
     async fn restore_at(&self, path: &str, file: impl AsyncRead + Send + 'static) -> Result<RestoreReport, Error> {

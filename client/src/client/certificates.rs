@@ -4,7 +4,7 @@ use http::Method;
 use serde::Serialize;
 
 use super::Client;
-use crate::{BootstrapOptions, CertificateRenewal, ControlRequest, Error, Name, RenewedCertificate};
+use crate::{BootstrapOptions, CertificateRenewal, ControlRequest, Empty, Error, Name, RenewedCertificate};
 
 /// One JSON object with the fields of both.
 #[derive(Serialize)]
@@ -22,7 +22,7 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn bootstrap(&self, request: &ControlRequest, options: &BootstrapOptions) -> Result<(), Error> {
-        self.with_hook_timeout().empty(Method::POST, "/core/control", Bootstrap { request, options }).await
+        self.long_post::<Empty>("/core/control", Bootstrap { request, options }).await.map(drop)
     }
 
     /// Returns a certificate as PEM: `cluster` for the cluster certificate, or `server` for the

@@ -127,7 +127,7 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn control(&self, request: &ControlRequest) -> Result<(), Error> {
-        self.with_hook_timeout().empty(Method::POST, "/core/control", request).await
+        self.long_post::<Empty>("/core/control", request).await.map(drop)
     }
 
     /// Shuts the daemon down. It responds before it exits. Unix socket only.
@@ -234,12 +234,12 @@ impl Client {
         self.empty(Method::PUT, &format!("/core/1.0/cluster/certificates/{name}"), pair).await
     }
 
-    /// Compares the databases of all members at one log index.
+    /// Compares the databases of all members at one log index. The default timeout is [`TIMEOUT_INIT`].
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn verify_database(&self) -> Result<Verification, Error> {
-        self.query(Method::POST, "/core/1.0/database/verify", ()).await
+        self.long_post("/core/1.0/database/verify", ()).await
     }
 
     /// Takes one step to give all members the data of `source`, when [`Client::verify_database`] finds no majority.
@@ -249,7 +249,7 @@ impl Client {
     /// See [`Error`]; 409 if `source` is corrupt, is not a voter or differs from a majority, and 503 while a member
     /// cannot be compared.
     pub async fn repair_database(&self, source: &Name) -> Result<RepairProgress, Error> {
-        self.query(Method::POST, &format!("/core/1.0/database/repair/{source}"), ()).await
+        self.long_post(&format!("/core/1.0/database/repair/{source}"), ()).await
     }
 
     /// Lists the unused join tokens.

@@ -75,6 +75,7 @@ mod tests {
             "GET /core/1.0/daemon/servers",
             "GET /core/1.0/daemon/status",
             "GET /core/1.0/daemon/probe",
+            "GET /core/1.0/database/progress",
             "GET /core/1.0/metrics",
             "GET /core/1.0/events",
             "GET /core/1.0/cluster",

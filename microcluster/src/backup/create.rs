@@ -13,6 +13,7 @@ use super::checksummed_archive::{self, FORMAT};
 use super::cluster_identity::Identity;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
+use crate::db::progress::Step;
 use crate::db::{self, CopyError, DatabaseCopy, Level, SnapshotError, level};
 use crate::error::{Chain, Error};
 use crate::state::State;
@@ -27,6 +28,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 pub(crate) struct CreatedBackup {
     pub description: BackupDescription,
     copy: DatabaseCopy,
+    step: Step,
 }
 
 /// Why a backup failed.
@@ -58,7 +60,7 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
     description.owner = identity.map(|identity| identity.to_string());
     (description.log_term, description.log_index) = copy.log;
     describe_state(&mut description, rows, &level, copy.path())?;
-    Ok(CreatedBackup { description, copy })
+    Ok(CreatedBackup { description, copy, step: node.system_db.steps().start("writing a backup", 0) })
 }
 
 /// Puts the members, the level and the size of a database into the description of its backup.
@@ -78,7 +80,7 @@ pub(super) fn describe_state(
 impl CreatedBackup {
     /// Writes the backup. Blocks.
     pub fn write<W: Write>(&self, to: W) -> io::Result<W> {
-        checksummed_archive::write(to, &self.description, self.copy.path())
+        Ok(checksummed_archive::write(Counted(to, &self.step), &self.description, self.copy.path())?.0)
     }
 
     /// Returns the backup as a stream, and the task that feeds it. An incomplete stream ends with an error.
@@ -101,6 +103,19 @@ impl CreatedBackup {
             }
         };
         (stream::unfold(Some(chunks), next), write)
+    }
+}
+
+/// Counts the written bytes as progress.
+struct Counted<'a, W>(W, &'a Step);
+
+impl<W: Write> Write for Counted<'_, W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes).inspect(|written| self.1.advance(*written as u64))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
     }
 }
 

@@ -202,9 +202,12 @@ pub(super) async fn restore_file(
     let restores = state.shared::<Restores>().ok_or(RestoreError::Starting)?;
     let _running = restores.running.try_lock().map_err(|_| RestoreError::Running)?;
     let file = node.system_db.restore_file();
-    let path = file.path();
-    let fill_and_prepare =
-        move || -> Result<_, RestoreError> { Ok((fill(&path)?, prepare(&path, takeover == Takeover::Users)?)) };
+    let (path, db) = (file.path(), node.system_db.clone());
+    let fill_and_prepare = move || -> Result<_, RestoreError> {
+        let backup = fill(&path)?;
+        let _step = db.steps().start("checking the integrity of a restore file", 0);
+        Ok((backup, prepare(&path, takeover == Takeover::Users)?))
+    };
     // The task owns the file, so that it is removed only after the work if the caller is cancelled.
     let db = node.system_db.clone();
     let (file, prepared) = blocking("restore file", move || (file, db.prepare_file(fill_and_prepare))).await?;

@@ -18,6 +18,7 @@ use crate::cluster::members::{self, NewMember, RowRole};
 use crate::cluster::settings;
 use crate::cluster::{Node, Owner};
 use crate::config::MemberConfig;
+use crate::db::progress::{done_bytes, unless_stalled};
 use crate::db::{self, NodeId, Peer};
 use crate::error::Chain;
 use crate::hooks::Event;
@@ -30,7 +31,7 @@ use crate::trust_store::{Trust, TrustedMember};
 
 /// The id of the member that begins a cluster.
 const FIRST_ID: NodeId = 1;
-/// How long the caller waits for a join, plus the time for hooks. The join itself goes on after that.
+/// How long the caller waits for a join without progress, plus the time for hooks. The join continues after that.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How many hooks a join runs one after the other.
 const HOOKS_MAX: u32 = 4;
@@ -44,10 +45,12 @@ impl CoreShared {
     ) {
         let hooks = self.state.settings().hook_timeout.saturating_mul(HOOKS_MAX);
         let mut run = std::pin::pin!(self.bootstrap_or_join(request));
+        let received =
+            || async { self.state.joined_node().map_or(0, |node| done_bytes(&node.system_db.steps().list())) };
         // If the daemon stops, it drops this task and with it `response`, which tells the caller.
-        match tokio::time::timeout(RESPONSE_TIMEOUT.saturating_add(hooks), run.as_mut()).await {
-            Ok(ended) => drop(response.send(ended)),
-            Err(_) => {
+        match unless_stalled(RESPONSE_TIMEOUT.saturating_add(hooks), received, run.as_mut()).await {
+            Some(ended) => drop(response.send(ended)),
+            None => {
                 response.send(Err(InitError::StillJoining)).ok();
                 if let Err(e) = run.await {
                     tracing::error!(error = %Chain(&e), "the join failed");

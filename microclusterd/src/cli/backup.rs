@@ -17,7 +17,7 @@ use microcluster_client::{BackupDescription, BucketStatus, Client};
 use super::confirmation::{confirm, is_asking};
 use super::exit_code::Usage;
 use super::output::{Listing, Output, note, print, print_bytes, tell, whole_seconds};
-use super::progress::Progress;
+use super::progress::{Progress, with_steps};
 use super::restore::show_warnings;
 use progress::Meter;
 
@@ -138,14 +138,17 @@ impl Backup {
 impl Command {
     async fn run(self, client: impl FnOnce() -> Result<Client, Usage>) -> anyhow::Result<()> {
         match self {
-            Command::Flush => print_flushed(&client()?.flush_backups().await?),
+            Command::Flush => {
+                let client = client()?;
+                print_flushed(&with_steps(&client, client.flush_backups()).await?)
+            }
             Command::TakeOver { yes } => {
                 let client = client()?;
                 if let Some(bucket) = client.daemon_report().await?.bucket.filter(|_| is_asking(yes)) {
                     let effect = "and its retention will delete the existing backups there as they age";
                     confirm(&format!("This cluster will become the owner of {}, {effect}.", bucket.address)).await?;
                 }
-                print_flushed(&client.take_over_backups().await?)
+                print_flushed(&with_steps(&client, client.take_over_backups()).await?)
             }
             Command::Check { file, moment, output } => {
                 let description = validated(&moment.local_file(&file).await?.path).await?;
@@ -201,8 +204,9 @@ fn has_content(file: &Path) -> bool {
 
 async fn to_bucket(client: &Client, local: bool, bucket: &BackupBucket, yes: bool) -> anyhow::Result<()> {
     let stored = async {
+        let backup = with_steps(client, client.backup(local)).await?;
         let mut meter = Meter::new();
-        Ok(bucket.store_with_progress(client.backup(local).await?, |chunk| meter.count(chunk)).await?)
+        Ok(bucket.store_with_progress(backup, |chunk| meter.count(chunk)).await?)
     };
     let address = replacing(bucket, bucket.is_taken().await?, yes, stored).await?;
     print(&format!("{address}\n"))
@@ -290,8 +294,8 @@ fn check_free(file: &Path, database: &Path) -> anyhow::Result<()> {
 
 /// Passes the pieces of a backup on, and returns their size.
 async fn take(client: &Client, local: bool, write: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>) -> anyhow::Result<u64> {
+    let mut backup = with_steps(client, client.backup(local)).await?;
     let mut meter = Meter::new();
-    let mut backup = client.backup(local).await?;
     let mut bytes = 0;
     while let Some(chunk) = backup.next().await {
         let chunk = chunk.context("the backup is incomplete")?;

@@ -16,6 +16,7 @@ use super::backup::RestorePoint;
 use super::certificates::read;
 use super::exit_code::{AlreadyMember, Usage};
 use super::output::{note, tell};
+use super::progress::with_steps;
 use super::secret_file;
 use from_backup::{Kept, Restored};
 
@@ -141,7 +142,7 @@ impl Arguments {
         let mut options = BootstrapOptions::default().certificate_names(self.cert_names).owner(owner);
         options.failure_domain = self.failure_domain;
         options.host = request.address.is_none().then_some(address);
-        let call = client.bootstrap(&request, &options);
+        let call = with_steps(client, client.bootstrap(&request, &options));
         tokio::pin!(call);
         let mut waited = Duration::ZERO;
         loop {

@@ -14,6 +14,7 @@ use tokio::net::UnixStream;
 use super::Context;
 use super::duration::{DurationError, parse_duration};
 use super::output::{advise, note};
+use super::progress::with_steps;
 
 /// How often `waitready` checks whether the daemon waits for an upgrade.
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,7 +32,7 @@ impl Waitready {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let waited = || format!("the daemon is not ready after {} s", self.timeout.as_secs_f32());
         tokio::select! {
-            ready = client.wait_ready(self.timeout) => ready.with_context(waited),
+            ready = with_steps(client, client.wait_ready(self.timeout)) => ready.with_context(waited),
             never = tell_of_upgrade(client) => match never {},
         }
     }

@@ -10,10 +10,11 @@ use tokio::task::JoinSet;
 /// How long a member may take to tell its metrics.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The routes by which these commands look at a cluster. Their requests are not those of its clients.
-const OWN_ROUTES: [&str; 6] = [
+const OWN_ROUTES: [&str; 7] = [
     "/core/1.0/cluster",
     "/core/1.0/daemon/probe",
     "/core/1.0/daemon/status",
+    "/core/1.0/database/progress",
     "/core/1.0/events",
     "/core/1.0/metrics",
     "/core/1.0/registrations",

@@ -1,11 +1,38 @@
 //! The progress line of long commands, with the total and the time remaining.
 
+use std::convert::Infallible;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
+
+use microcluster_client::Client;
+
+use super::output::{note, tell};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A rate that was measured over less time is too unreliable for an estimate.
 const ESTIMATE_AFTER: Duration = Duration::from_secs(1);
+/// How often [`with_steps`] asks the daemon.
+const STEPS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Waits for a call, and shows the cluster's long steps meanwhile. Without a terminal, it shows only their errors.
+pub(super) async fn with_steps<T>(client: &Client, call: impl Future<Output = T>) -> T {
+    tokio::select! {
+        biased;
+        done = call => done,
+        never = Box::pin(show_steps(client)) => match never {},
+    }
+}
+
+async fn show_steps(client: &Client) -> Infallible {
+    loop {
+        tokio::time::sleep(STEPS_INTERVAL).await;
+        // The call itself reports a daemon that does not respond.
+        for step in client.progress().await.unwrap_or_default() {
+            let show = if step.error.is_some() { note } else { tell };
+            show(&step.to_string());
+        }
+    }
+}
 
 /// A line on standard error that is redrawn in place. It shows nothing unless that is a terminal.
 pub(super) struct Progress {

@@ -13,7 +13,7 @@ use microcluster_client::{Client, Error, ServerStatus, Timestamp};
 use self::details::Details;
 use self::evidence::Survey;
 use super::exit_code::advice;
-use super::output::{Format, Look, Rendered};
+use super::output::{Format, Look, Rendered, note};
 use super::program_name::named;
 
 pub(super) use cluster_health::{headline, verdict};
@@ -45,13 +45,21 @@ impl Arguments {
                         let details = Details::new(&survey, &problems);
                         format.render(Look::of_stdout(), &details, |details| details.listing(now))?
                     }
-                    None => Rendered::message(&named(&verdict(&survey, &problems))),
+                    None => {
+                        let running = survey.steps.iter().filter(|step| step.error.is_none());
+                        let steps: String = running.map(|step| format!("{step}\n")).collect();
+                        Rendered::message(&(named(&verdict(&survey, &problems)) + &steps))
+                    }
                 };
                 (text, problems.is_empty())
             }
             Err(error) => {
                 // A daemon without a cluster has only its public status.
                 let status = client.status().await?;
+                // It may be joining or rebuilding.
+                for step in client.progress().await.unwrap_or_default() {
+                    note(&step.to_string());
+                }
                 if status.address.is_some() {
                     return Err(error.into());
                 }

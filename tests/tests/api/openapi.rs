@@ -20,6 +20,7 @@ fn requests() -> Vec<(&'static str, &'static str, Value)> {
         ("get", "/core/1.0/ready", Value::Null),
         ("get", "/core/1.0/daemon/status", Value::Null),
         ("get", "/core/1.0/daemon/probe", Value::Null),
+        ("get", "/core/1.0/database/progress", Value::Null),
         ("get", "/core/1.0/daemon/debug", Value::Null),
         ("patch", "/core/1.0/daemon/config", json!({"failure-domain": 3})),
         ("get", "/core/1.0/daemon/config", Value::Null),

@@ -32,7 +32,9 @@ pub async fn daemon_initialise(
     let joins = request.token.is_some();
     match state.initialise(request).await {
         Ok(()) => Ok(EMPTY),
-        Err(e @ (InitError::NotNow(_) | InitError::AlreadyInitialised { .. })) => Err(e.into()),
+        Err(e @ (InitError::NotNow(_) | InitError::AlreadyInitialised { .. } | InitError::StillJoining)) => {
+            Err(e.into())
+        }
         // Clients of the Go daemon look for this text.
         Err(e) if joins => Err(Error::from(e).of("Failed to join cluster with the given join token")),
         Err(e) => Err(e.into()),

@@ -6,7 +6,7 @@ use http::header::{CONNECTION, UPGRADE};
 use http::{StatusCode, Version};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use microcluster_client::{MemberVerdict, RepairProgress, Verdict, Verification};
+use microcluster_client::{MemberVerdict, RepairProgress, StepProgress, Verdict, Verification};
 
 use crate::api::context::RequestContext;
 use crate::api::envelope::ApiResponse;
@@ -95,4 +95,21 @@ pub async fn database_verify(state: State) -> Result<ApiResponse<Verification>> 
 pub async fn database_repair(state: State, PathName(name): PathName) -> Result<ApiResponse<RepairProgress>> {
     let node = state.node()?;
     Ok(ApiResponse(divergence_repair::repair(&node, &node.upgrades, name).await?))
+}
+
+/// GET `/core/1.0/database/progress`
+pub async fn progress_list(state: State) -> Result<ApiResponse<Vec<StepProgress>>> {
+    let node = state.joined_node()?;
+    let mut members = node.system_db.steps_of_others().await;
+    members.insert(0, (node.name.to_string(), node.system_db.steps().list()));
+    let mut list = Vec::new();
+    for (member, steps) in members {
+        for step in steps {
+            let mut public = StepProgress::default();
+            (public.member, public.action, public.error) = (member.clone(), step.action, step.error);
+            (public.done_bytes, public.total_bytes) = (step.done_bytes, step.total_bytes);
+            list.push(public);
+        }
+    }
+    Ok(ApiResponse(list))
 }

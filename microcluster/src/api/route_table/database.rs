@@ -9,6 +9,7 @@ use super::row::{delete, get, post};
 use crate::api::body_limits::SQL_BODY_MAX;
 use crate::api::handlers::{activity, backup, bench, control_sql, database, sql};
 use crate::api::openapi::Success;
+use crate::api::rbac::VIEWERS;
 use crate::api::route::{Phase, Route};
 use crate::db::Level;
 
@@ -40,11 +41,13 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(507, "The member has too little free disk space for a copy."),
         post("/core/1.0/backup/flush", "Upload the remaining log to S3", backup::backup_flush)
             .leader()
+            .long()
             .details("Returns once the bucket can restore all writes that were acknowledged before the request.")
             .fails(409, "The leader has no bucket.")
             .fails(502, "S3 fails, or the prefix belongs to another cluster."),
         post("/core/1.0/backup/take-over", "Make this cluster the owner of its S3 prefix", backup::backup_take_over)
             .leader()
+            .long()
             .details(
                 "The previous owner stops writing to the prefix, and this cluster's retention applies to the existing \
                  backups. Returns once the bucket has a full backup of this cluster.",
@@ -85,6 +88,11 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .fails(503, "Too few members are reachable.")
             .fails(504, "The comparison timed out."),
+        get("/core/1.0/database/progress", "List the progress of long steps", database::progress_list)
+            .reserved()
+            .groups(&[VIEWERS])
+            .phase(Phase::Joining)
+            .details("Snapshots, verifications, backups, restores and vacuums, on all reachable members."),
         get("/core/1.0/database/activity", "List running statements and transactions", activity::activity_list)
             .admins()
             .details(
@@ -104,6 +112,7 @@ pub(super) fn routes() -> Vec<Route> {
             .query("row", "The row's id."),
         post("/core/1.0/database/repair/{name}", "Repair the replicas from one member", database::database_repair)
             .leader()
+            .long()
             .details(
                 "For replicas that differ without a majority. Each request takes one step: it makes the named member \
                  the leader, or has one other member rebuilt. Repeat it until `is_complete` is `true`.",

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::Method;
 
@@ -109,6 +110,11 @@ impl Route {
 
     pub(super) fn leader(self) -> Route {
         Route { leader: true, ..self }
+    }
+
+    /// The handler's duration grows with the database, so a member that forwards the request sets no deadline.
+    pub(super) fn long(self) -> Route {
+        Route { timeout: Some(Duration::MAX), ..self }
     }
 
     pub(super) fn target(self) -> Route {

@@ -17,7 +17,7 @@ use crate::backup::disk_space::Bounded;
 use crate::backup::offline_check::BackupError;
 use crate::backup::restore_source::{SourceError, unpack};
 use crate::cluster::{members, schema};
-use crate::db::{Replay, ReplayError, level};
+use crate::db::{Replay, ReplayError, check_space, level};
 use crate::s3::Object;
 use crate::tasks::blocking;
 
@@ -108,6 +108,7 @@ impl BackupBucket {
         count: &mut impl FnMut(usize),
     ) -> Result<(), BucketError> {
         let failed = |source| BucketError::Folder { folder: folder.to_owned(), source };
+        check_space(folder, object.bytes).map_err(|error| failed(io::Error::other(error)))?;
         let mut file = Bounded::new(File::create(path).map_err(failed)?, Some(folder.to_owned()));
         let write = |chunk: Vec<u8>| {
             count(chunk.len());

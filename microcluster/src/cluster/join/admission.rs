@@ -224,7 +224,11 @@ impl Joins {
         let _guard =
             Confirming::begin(&self.membership, id).ok_or_else(|| ConfirmError::InProgress { name: name.clone() })?;
         if !self.system_db.status().voters.contains(&id) {
-            self.system_db.add_learner(id, row.peer()).await.map_err(database)?;
+            match self.system_db.add_learner(id, row.peer()).await {
+                // The transfer continues, and the joiner asks again.
+                Err(db::Error::OutcomeUnknown { .. }) => return Err(ConfirmError::InProgress { name }),
+                added => added.map_err(database)?,
+            }
             self.local.reached("learner");
             if row.role == RowRole::Pending {
                 self.run_new_member_hooks(&row).await?;

@@ -12,11 +12,12 @@ use microcluster_client::{Backoff, MemberLocal};
 use crate::cluster::join::{Claim, JoinRecord};
 use crate::cluster::{Confirmation, HookRejection, Node};
 use crate::daemon::hedged_calls::NEXT_CALL_AFTER;
+use crate::db::progress::Progress;
 use crate::error::Chain;
 use crate::state::InitError;
 
-/// How long to ask before the log says that the join waits.
-const WARN_AFTER: Duration = Duration::from_secs(30);
+/// How often the log says what the join waits for.
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// The delay between two rounds.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
@@ -38,8 +39,7 @@ pub(super) async fn request_confirmation(
     let mut to_ask: VecDeque<MemberLocal> = record.members.iter().cloned().collect();
     let (mut to_ask_again, mut denied) = (VecDeque::new(), BTreeSet::new());
     let (mut calls, mut backoff) = (FuturesUnordered::new(), BACKOFF);
-    let mut late = std::pin::pin!(tokio::time::sleep(WARN_AFTER));
-    let mut has_warned = false;
+    let mut late = std::pin::pin!(tokio::time::sleep(REPORT_INTERVAL));
     loop {
         calls.extend(to_ask.pop_front().map(ask));
         tokio::select! {
@@ -65,19 +65,30 @@ pub(super) async fn request_confirmation(
                     to_ask_again.push_back(member);
                 }
             },
-            () = late.as_mut(), if !has_warned && !record.members.is_empty() => {
-                has_warned = true;
-                let members: Vec<_> = record.members.iter().map(|member| member.address.to_string()).collect();
-                tracing::warn!(
-                    ?members,
-                    "the join is waiting for a response from one of these members; if all of them are permanently \
-                     lost, stop this daemon, delete its state directory, and join again"
-                );
+            () = late.as_mut(), if !record.members.is_empty() => {
+                report(record, node);
+                late.set(tokio::time::sleep(REPORT_INTERVAL));
             }
             () = tokio::time::sleep(NEXT_CALL_AFTER), if !to_ask.is_empty() => {}
             () = backoff.wait(), if to_ask.is_empty() && !to_ask_again.is_empty() => to_ask.append(&mut to_ask_again),
             // The leader has named no members.
             else => return Err(InitError::Unreachable { tried: Vec::new() }),
+        }
+    }
+}
+
+fn report(record: &JoinRecord, node: &Node) {
+    match node.system_db.steps().list().pop() {
+        Some(Progress { error: Some(error), .. }) => tracing::warn!(error, "this joiner cannot receive a snapshot"),
+        Some(step) => tracing::info!(step.done_bytes, step.total_bytes, "the join is waiting for its snapshot"),
+        None if node.system_db.status().has_quorum => tracing::info!("the join is waiting for the log or for hooks"),
+        None => {
+            let members: Vec<_> = record.members.iter().map(|member| member.address.to_string()).collect();
+            tracing::warn!(
+                ?members,
+                "the join is waiting for a response from one of these members; if all of them are permanently lost, \
+                 stop this daemon, delete its state directory, and join again"
+            );
         }
     }
 }

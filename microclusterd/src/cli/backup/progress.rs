@@ -30,7 +30,6 @@ struct Archive {
 impl Meter {
     pub fn new() -> Meter {
         let mut progress = Progress::new("backed up", None);
-        // The member first copies its database.
         progress.show(0);
         Meter { progress, archive: GzDecoder::new(Archive::default()) }
     }

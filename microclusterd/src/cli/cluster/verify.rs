@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::Args;
-use microcluster_client::{Client, Name, TIMEOUT_INIT, Verdict, Verification};
+use microcluster_client::{Client, Name, Verdict, Verification};
 use tokio::time::Instant;
 
 use crate::cli::duration::parse_duration;
 use crate::cli::output::{Field, Listing, Output, note};
+use crate::cli::progress::with_steps;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a repair retries transient errors, which elections and restarting members cause.
@@ -30,7 +31,7 @@ pub struct Repair {
 
 /// Succeeds only if every member was compared and all are equal.
 pub(super) async fn verify(client: &Client, output: Output) -> anyhow::Result<()> {
-    let verification = client.timeout(TIMEOUT_INIT).verify_database().await?;
+    let verification = with_steps(client, client.verify_database()).await?;
     output.format.print(&verification, listing)?;
     let names = |verdicts: &[Verdict]| {
         let members = verification.members.iter().filter(|member| verdicts.contains(&member.verdict));
@@ -53,10 +54,10 @@ pub(super) async fn verify(client: &Client, output: Output) -> anyhow::Result<()
 impl Repair {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<()> {
         let Repair { from, timeout } = self;
-        let (client, started_at) = (client.timeout(TIMEOUT_INIT), Instant::now());
+        let started_at = Instant::now();
         let (mut step, mut progressed_at) = (String::new(), started_at);
         loop {
-            match client.repair_database(&from).await {
+            match with_steps(client, client.repair_database(&from)).await {
                 Ok(progress) if progress.is_complete => break,
                 Ok(progress) => {
                     if progress.step != step {
@@ -65,7 +66,7 @@ impl Repair {
                     (step, progressed_at) = (progress.step, Instant::now());
                 }
                 // This daemon can be the one that is being rebuilt, which takes as long as its database needs.
-                Err(error) if error.code() == Some(503) && !step.is_empty() && is_rebuilding(&client).await => {
+                Err(error) if error.code() == Some(503) && !step.is_empty() && is_rebuilding(client).await => {
                     progressed_at = Instant::now();
                 }
                 Err(error)

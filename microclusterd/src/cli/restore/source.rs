@@ -15,7 +15,7 @@ use tokio::fs::File;
 use tokio::io::{AsyncRead, ReadBuf};
 
 use crate::cli::output::{note, tell};
-use crate::cli::progress::Progress;
+use crate::cli::progress::{Progress, with_steps};
 
 const SQLITE: &[u8] = b"SQLite format 3\0";
 
@@ -45,8 +45,8 @@ async fn upload(client: &Client, file: File, users: bool, version: Option<u64>) 
     // A pipe has no size.
     let size = file.metadata().await.ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len());
     let file = Upload { file, bytes: 0, progress: Some(Progress::new("sent", size)) };
-    let Some(version) = version else { return Ok(client.restore(file, users).await?) };
-    let report = client.restore_at_version(file, version).await?;
+    let Some(version) = version else { return Ok(with_steps(client, client.restore(file, users)).await?) };
+    let report = with_steps(client, client.restore_at_version(file, version)).await?;
     if report.schema_version.is_none() && report.backup.is_none() {
         note("Warning: --schema-version had no effect: the file comes from a cluster, or the daemon is too old");
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use microcluster_client::{
-    Client, DaemonReport, MemberProbe, MemberReport, Name, ProbeResult, RunningStatement, StatementKind, Timestamp,
-    UserRecord,
+    Client, DaemonReport, MemberProbe, MemberReport, Name, ProbeResult, RunningStatement, StatementKind, StepProgress,
+    Timestamp, UserRecord,
 };
 use tokio::task::JoinSet;
 
@@ -33,6 +33,8 @@ pub(in crate::cli) struct Survey {
     pub ending: Vec<Name>,
     /// Whether all members that respond are waiting for an upgrade.
     pub none_serves: bool,
+    /// The long steps that are running or failing.
+    pub steps: Vec<StepProgress>,
 }
 
 impl Survey {
@@ -49,15 +51,20 @@ impl Survey {
         // A slow apply may be an attempt of a member with a shortage, which only its probe reports.
         let is_apply = |write: &RunningStatement| write.kind == StatementKind::Apply;
         let probed = if report.slow_writes.iter().all(is_apply) { &members[..] } else { &[] };
-        let (samples, probes, none_serves) =
-            tokio::join!(samples(client, &members), probes(client, probed), none_serves(client, &report));
+        let lookup = client.timeout(LOOKUP_TIMEOUT);
+        let (samples, probes, none_serves, steps) = tokio::join!(
+            samples(client, &members),
+            probes(client, probed),
+            none_serves(client, &report),
+            lookup.progress()
+        );
         // The cause may be a write that was not slow yet when the report was made.
         if probes.values().any(|probe| probe.write.error.is_some())
-            && let Ok(later) = client.timeout(LOOKUP_TIMEOUT).daemon_report().await
+            && let Ok(later) = lookup.daemon_report().await
         {
             report.slow_writes = later.slow_writes;
         }
-        Survey { report, members, samples, probes, ending: Vec::new(), none_serves }
+        Survey { report, members, samples, probes, ending: Vec::new(), none_serves, steps: steps.unwrap_or_default() }
     }
 }
 
@@ -146,7 +153,15 @@ impl Survey {
             (member.name.clone(), probe)
         });
         let (report, probes) = (from_value(report).unwrap(), probes.collect());
-        Survey { report, members, samples: BTreeMap::new(), probes, ending: Vec::new(), none_serves: false }
+        Survey {
+            report,
+            members,
+            samples: BTreeMap::new(),
+            probes,
+            ending: Vec::new(),
+            none_serves: false,
+            steps: Vec::new(),
+        }
     }
 
     /// The probe of a member, to change it.

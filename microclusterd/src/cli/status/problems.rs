@@ -49,6 +49,8 @@ pub(in crate::cli) enum Problem {
     NoneApplies,
     #[error("{member} cannot apply a committed write: {reason}. It keeps trying.")]
     Shortage { member: String, reason: String },
+    #[error("{member} cannot receive a snapshot: {reason}. Fix that; the transfer is retried.")]
+    Snapshot { member: String, reason: String },
     #[error("The write-ahead log of {member} has grown to {what}")]
     LargeWal { member: String, what: String },
     #[error("All reachable members are waiting for the upgrade.")]
@@ -195,6 +197,7 @@ mod tests {
             Problem::TooManyFullDisks { full: text() },
             Problem::NoneApplies,
             Problem::Shortage { member: text(), reason: text() },
+            Problem::Snapshot { member: text(), reason: text() },
             Problem::LargeWal { member: text(), what: text() },
             Problem::NoneServes,
             Problem::SlowWrite { what: text(), id: text() },

@@ -1,4 +1,4 @@
-//! Members that cannot apply a committed write, and write-ahead logs that cannot shrink.
+//! Members that cannot apply a committed write or receive a snapshot, and write-ahead logs that cannot shrink.
 
 use super::Problem;
 use crate::cli::status::evidence::Survey;
@@ -10,7 +10,11 @@ pub(super) fn of(survey: &Survey) -> Vec<Problem> {
     let members = survey.probes.iter().filter_map(|(name, probe)| {
         Some(Problem::Shortage { member: name.to_string(), reason: probe.shortage.clone()? })
     });
-    stops_writes.then_some(Problem::NoneApplies).into_iter().chain(members).collect()
+    let snapshots = survey
+        .steps
+        .iter()
+        .filter_map(|step| Some(Problem::Snapshot { member: step.member.clone(), reason: step.error.clone()? }));
+    stops_writes.then_some(Problem::NoneApplies).into_iter().chain(members).chain(snapshots).collect()
 }
 
 pub(super) fn is_short(survey: &Survey, member: &str) -> bool {
