@@ -127,6 +127,11 @@ impl StateDir {
         self.path.join(format!("{BACKUP_PREFIX}{which}.{BACKUP}"))
     }
 
+    /// The key pairs that this member has replaced.
+    pub fn former_pairs(&self) -> PathBuf {
+        self.path.join("server_former.json")
+    }
+
     /// Names the last recovery of this member. Outside of the database, because the database can be lost.
     pub fn last_recovery(&self) -> PathBuf {
         self.path.join("last_recovery.json")

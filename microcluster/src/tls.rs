@@ -1,11 +1,13 @@
 //! Key pairs and the server-side TLS configuration. The client side is in `microcluster_client`.
 
+mod former_pairs;
 mod key_pair;
 mod key_pair_files;
 mod key_pair_validation;
 mod server;
 mod sni;
 
+pub(crate) use former_pairs::FormerPairs;
 pub(crate) use key_pair::{Certificate, CertificateError, DateError, Generate, KeyPair, KeyPairError, SharedPair};
 pub(crate) use key_pair_files::{LoadError, finish_installs, install, load};
 pub(crate) use key_pair_validation::{PairError, check};

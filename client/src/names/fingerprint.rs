@@ -55,6 +55,13 @@ impl Fingerprint {
             .map_err(|e| FingerprintError::Pem { reason: e.to_string() })
     }
 
+    /// The TLS server name for which a member presents this certificate after it has renewed it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn former_server_name(&self) -> String {
+        format!("{:.32}.member.microcluster", self.to_string())
+    }
+
     /// The 32 bytes of the SHA-256.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8; 32] {

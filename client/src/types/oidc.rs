@@ -1,5 +1,7 @@
 //! Client-facing types for single sign-on (SSO) with OpenID Connect (OIDC).
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::timestamp::Timestamp;
@@ -54,6 +56,9 @@ pub struct WhoAmI {
     /// members that move.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<crate::HostAddress>,
+    /// The fingerprints of those members' own certificates, by address. Versions before 0.1.8 omit them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub member_certificates: BTreeMap<crate::Address, crate::Fingerprint>,
 }
 
 impl Issuer {

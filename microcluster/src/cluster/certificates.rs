@@ -24,7 +24,7 @@ use crate::cluster::trust::TrustRefresher;
 use crate::db::{self, Consistency, Database, Transaction};
 use crate::state_dir::{FileError, StateDir, read_file};
 use crate::tasks::{TaskLost, blocking};
-use crate::tls::{Certificate, CertificateCell, KeyPair, KeyPairError, SharedPair, install};
+use crate::tls::{Certificate, CertificateCell, FormerPairs, KeyPair, KeyPairError, SharedPair, install};
 
 /// The name of the cluster's own certificate.
 pub(crate) const CLUSTER: &str = "cluster";
@@ -39,6 +39,7 @@ pub(crate) struct Certificates {
     trust_refresher: Arc<TrustRefresher>,
     /// This member's own.
     server: CertificateCell,
+    former: FormerPairs,
     /// Held while this member renews its own certificate.
     renewing: tokio::sync::Mutex<()>,
     /// Why the last attempt at a renewal failed.
@@ -132,6 +133,7 @@ impl Certificates {
             local,
             trust_refresher,
             server,
+            former: FormerPairs::default(),
             renewing: tokio::sync::Mutex::default(),
             renewal_error: parking_lot::Mutex::default(),
             next_due: Notify::new(),

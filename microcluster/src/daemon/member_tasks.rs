@@ -131,7 +131,7 @@ impl CoreShared {
     pub(super) async fn serve(&self, node: &Arc<Node>, tcp: TcpListener) -> Result<(), InitError> {
         let member = self.state.server_certificate().clone();
         let (cluster, tickets) = (node.cluster_certificate.clone(), node.fleet.ticket_key.clone());
-        let certificates = ClusterResolver { tickets, cluster, member };
+        let certificates = ClusterResolver { tickets, cluster, member, former: node.certificates.load_former().await };
         let resolver =
             WatchingResolver { certificates, trust: node.trust.clone(), previous: self.previous_cluster.clone() };
         let config = tls::server_config(resolver).map_err(|e| InitError::Tls(e.into()))?;

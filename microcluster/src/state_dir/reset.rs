@@ -52,7 +52,7 @@ impl StateDir {
         remove_file(&self.daemon_config())?;
         test_breakpoints::reached("configuration removed", &self.path);
         remove_file(&self.join_record())?;
-        for file in [self.recovery_archive(), self.rejected_archive(), self.last_recovery()] {
+        for file in [self.recovery_archive(), self.rejected_archive(), self.last_recovery(), self.former_pairs()] {
             remove_file(&file)?;
         }
         // Backups hold the cluster's key, as the database does, so they are kept together.

@@ -14,6 +14,7 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible, ServerConfig, SignatureScheme,
 };
 
+use super::former_pairs::FormerPairs;
 use super::key_pair::KeyPair;
 
 /// A member asks for this server name to get another member's own certificate.
@@ -64,12 +65,13 @@ impl TicketKey {
 }
 
 /// The certificates of the cluster address: this member's own for [`MEMBER_SERVER_NAME`], that of the tickets for
-/// [`TICKET_SERVER_NAME`], else the cluster's.
+/// [`TICKET_SERVER_NAME`], a former one for its own server name, else the cluster's.
 #[derive(Debug)]
 pub(crate) struct ClusterResolver {
     pub tickets: TicketKey,
     pub cluster: CertificateCell,
     pub member: CertificateCell,
+    pub former: FormerPairs,
 }
 
 impl ResolvesServerCert for ClusterResolver {
@@ -77,7 +79,7 @@ impl ResolvesServerCert for ClusterResolver {
         let pair = match hello.server_name() {
             Some(MEMBER_SERVER_NAME) => self.member.current(),
             Some(TICKET_SERVER_NAME) => self.tickets.current().unwrap_or_else(|| self.cluster.current()),
-            _ => self.cluster.current(),
+            name => name.and_then(|name| self.former.for_server_name(name)).unwrap_or_else(|| self.cluster.current()),
         };
         Some(pair.certified())
     }

@@ -303,7 +303,7 @@ impl Remote {
 
     /// The cluster's certificate, as the server at this address says. It must be one of the known members, which may
     /// have moved.
-    async fn ask_member(&self, address: Address) -> anyhow::Result<Fingerprint> {
+    async fn ask_member(&self, address: Address, server_name: String) -> anyhow::Result<Fingerprint> {
         let known: Vec<Fingerprint> = self.members.iter().map(|(_, certificate)| *certificate).collect();
         let verifier = PinnedVerifier::with_check(move |presented| match known.contains(&presented) {
             true => Ok(()),
@@ -311,19 +311,22 @@ impl Remote {
         });
         let client = self.proof()?.client(|identity| {
             let config = client_config_with_verifier(identity, Arc::new(verifier))?;
-            Ok(Client::tls_with_name(address, MEMBER_SERVER_NAME.try_into()?, config))
+            Ok(Client::tls_with_name(address, server_name.try_into()?, config))
         })?;
         certificate(&client.timeout(RESPONSE_TIMEOUT), "cluster").await
     }
 
-    /// Stores the members' current addresses.
+    /// Stores the members' current addresses and certificates.
     async fn follow_members(self) -> anyhow::Result<()> {
-        let members = self.client()?.who_am_i().await?.members;
+        let caller = self.client()?.who_am_i().await?;
         // Read again, because another command may have changed or removed the remote meanwhile.
         let mut remote = Remote::read(&self.dir)?;
-        let before = remote.endpoints.clone();
-        remote.endpoints.follow(&members);
-        if remote.endpoints == before { Ok(()) } else { remote.store() }
+        let before = (remote.endpoints.clone(), remote.members.clone());
+        remote.endpoints.follow(&caller.members);
+        if !caller.member_certificates.is_empty() {
+            remote.members = caller.member_certificates.into_iter().collect();
+        }
+        if remote.endpoints == before.0 && remote.members == before.1 { Ok(()) } else { remote.store() }
     }
 
     fn read(dir: &Path) -> anyhow::Result<Remote> {
@@ -404,8 +407,10 @@ pub(super) fn member_client(
 async fn renew(dir: &Path) -> anyhow::Result<()> {
     let mut remote = Remote::read(dir)?;
     let mut failed = None;
-    for address in remote.endpoints.resolve()? {
-        match remote.ask_member(address).await {
+    let current = remote.endpoints.resolve()?.into_iter().map(|address| (address, MEMBER_SERVER_NAME.to_owned()));
+    let former: Vec<_> = remote.members.iter().map(|(address, known)| (*address, known.former_server_name())).collect();
+    for (address, server_name) in current.chain(former) {
+        match remote.ask_member(address, server_name).await {
             Ok(fingerprint) => {
                 remote.fingerprint = fingerprint;
                 remote.learn_members().await;
@@ -413,7 +418,7 @@ async fn renew(dir: &Path) -> anyhow::Result<()> {
                 tell(&format!("the cluster certificate is now {fingerprint}"));
                 return Ok(());
             }
-            Err(error) => failed = Some(error),
+            Err(error) => failed = failed.or(Some(error)),
         }
     }
     let error = failed.unwrap_or_else(|| anyhow!("this machine knows no member of the cluster"));

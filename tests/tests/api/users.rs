@@ -182,6 +182,13 @@ async fn a_remote_cluster_can_renew_its_certificate() {
     // In no group: also such users need the certificate.
     let invitation = microctl(&cluster.members[0], &["users", "add", "alice"]).await.done();
     remote(&["remote", "add", "prod", invitation.trim()]).await.done();
+    let renew = async |index: usize| cluster.members[index].client().renew_member_certificate().await.unwrap();
+    let (renewed, _) = tokio::join!(renew(0), renew(1));
+    remote(&["--remote", "prod", "cluster", "list"]).await.failed();
+    let stored = std::fs::read_to_string(home.path().join("microcluster/remotes/prod/remote.json")).unwrap();
+    assert!(stored.contains(&renewed.fingerprint.to_string()), "each command learns the members' certificates");
+    // The remote misses these.
+    tokio::join!(renew(0), renew(1));
     microctl(&cluster.members[1], &["certificates", "renew", "cluster"]).await.done();
     let refused = remote(&["--remote", "prod", "cluster", "list"]).await.failed();
     assert!(refused.contains("microctl remote renew"), "{refused}");

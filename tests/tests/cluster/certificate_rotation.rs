@@ -76,12 +76,14 @@ async fn a_new_certificate_interrupts_no_write() {
     cluster.replicas_agree().await;
 }
 
-/// The member that was down has missed two new certificates, and the cluster needs that member for a quorum.
+/// The member that was down has missed the renewal of all certificates, and the cluster needs it for a quorum.
 #[tokio::test]
 async fn a_member_that_was_down_gets_the_new_certificate() {
     let mut cluster = TestCluster::start(3).await;
     cluster.members[0].sql("CREATE TABLE t (a)").await;
     cluster.members[2].kill();
+    let renew = async |index: usize| cluster.members[index].client().renew_member_certificate().await.unwrap();
+    tokio::join!(renew(0), renew(1));
     let mut pair = self_signed("one.example");
     for name in ["one.example", "two.example"] {
         pair = self_signed(name);

@@ -42,7 +42,12 @@ pub async fn caller_show(Extension(context): Extension<RequestContext>) -> Resul
         caller.sql = Some(SqlPermissions::default().read(all()).write(all()).schema(all()));
     }
     caller.warning = context.user.as_ref().and_then(|credential| credential.warning).map(str::to_owned);
-    caller.members = context.state.node().map(|node| node.contact_addresses()).unwrap_or_default();
+    if let Ok(node) = context.state.node() {
+        caller.members = node.contact_addresses();
+        let trusted = node.trust.current();
+        let members = caller.members.iter().filter_map(|member| trusted.at(member.address()?));
+        caller.member_certificates.extend(members.map(|member| (member.address, member.fingerprint)));
+    }
     caller.expires_at = context.user.map(|credential| credential.expires_at);
     Ok(ApiResponse(caller))
 }

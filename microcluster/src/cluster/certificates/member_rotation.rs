@@ -3,7 +3,7 @@
 //! 1. This member, or an operator's tool, writes the next pair as `server_next`.
 //! 2. The new certificate is added to the member's row next to the old one, and the responsive
 //!    members store both.
-//! 3. The member switches to the new pair and removes `server_next`.
+//! 3. The member adds the old pair to its [`FormerPairs`], switches to the new pair and removes `server_next`.
 //! 4. The old certificate is removed from the row.
 //!
 //! The certificate in use is trusted after every step, and the files and the row determine the next
@@ -16,12 +16,12 @@ use microcluster_client::{MemberLocal, Name, Secret, Timestamp, TlsError};
 
 use crate::cluster::certificates::Certificates;
 use crate::cluster::upgrade::Upgrades;
-use crate::cluster::{members, schema};
+use crate::cluster::{fan_out, members, schema};
 use crate::db::{self, Consistency, Level};
 use crate::error::Chain;
 use crate::state_dir::{FileError, SERVER_TRUSTED, StateDir, read_file, remove_file, sync_directory};
 use crate::tasks::{TaskLost, blocking};
-use crate::tls::{Certificate, Generate, KeyPair, KeyPairError, PairError, SharedPair, check, install};
+use crate::tls::{Certificate, FormerPairs, Generate, KeyPair, KeyPairError, PairError, SharedPair, check, install};
 
 /// The name of a daemon's own certificate.
 pub(crate) const SERVER: &str = "server";
@@ -126,6 +126,23 @@ impl Certificates {
         }
     }
 
+    /// Reads the former pairs, for the listener.
+    pub async fn load_former(&self) -> FormerPairs {
+        let (former, path) = (self.former.clone(), self.local.dir.former_pairs());
+        if let Ok(Err(error)) = blocking("former certificates", move || former.load(&path)).await {
+            tracing::warn!(error = %Chain(&error), "a member that has missed all renewals may have to join again");
+        }
+        self.former.clone()
+    }
+
+    /// Keeps the pair in use as a former one.
+    async fn retire_own(&self) -> Result<(), RenewalError> {
+        let rows = self.local.full_members().await?;
+        let absent = fan_out::each(&rows, async |row| (!self.local.responds(row).await).then_some(())).await;
+        let (former, path, pair) = (self.former.clone(), self.local.dir.former_pairs(), self.server.current());
+        Ok(blocking("former certificates", move || former.add(&path, pair, absent.is_empty())).await??)
+    }
+
     async fn renew_if_due(&self) -> Result<(), RenewalError> {
         let _renewing = self.renewing.lock().await;
         let rows = self.system_db.read(Consistency::Local, members::all).await?;
@@ -161,6 +178,7 @@ impl Certificates {
         self.trust_refresher.introduce_within(&identity, TELL_TIMEOUT).await;
         self.local.reached("certificate recorded");
 
+        self.retire_own().await?;
         let (dir, next) = (self.local.dir.clone(), new.clone());
         blocking("server certificate", move || install(&dir, SERVER, &next, false)).await??;
         self.local.peers.identify_as(new.pair.identity())?;

@@ -143,6 +143,14 @@ impl Peers {
         Ok(marked(client, self.recovery()))
     }
 
+    /// A client that asks a member for this certificate, which the member has renewed since.
+    pub fn former_client(&self, member: &TrustedMember) -> Option<Client> {
+        let name = member.fingerprint.former_server_name().try_into().ok()?;
+        let config = self.accepting(&self.shared.lock().config, Some(&member.name));
+        let address = self.locations.address(&member.name, member.address);
+        Some(marked(Client::tls_with_name(address, name, config), self.recovery()))
+    }
+
     /// A new connection to a member, for HTTP/1.1.
     pub async fn stream(&self, member: &Name, recorded: Address) -> io::Result<TlsStream<TcpStream>> {
         self.dial(Some(member), self.locations.address(member, recorded)).await

@@ -112,12 +112,25 @@ impl TrustRefresher {
     /// Asks the other members for the list of members, and trusts those too.
     async fn fetch_members(&self) {
         let known = self.local.trust.current();
-        let others = known.iter().filter(|member| member.name != self.local.name);
-        let addresses: Vec<Address> = others.map(|member| member.address).collect();
+        let others: Vec<_> = known.iter().filter(|member| member.name != self.local.name).collect();
+        let addresses: Vec<Address> = others.iter().map(|member| member.address).collect();
         let cluster = self.local.cluster_certificate.current().fingerprint();
         let by_certificate = |address| Some(self.local.peers.client(address));
         let by_cluster = |address| self.local.peers.pinned_client(address, cluster).ok();
-        let Some(members) = first_response(&addresses, by_certificate, by_cluster, ask).await else { return };
+        if let Some(members) = first_response(&addresses, by_certificate, by_cluster, ask).await {
+            self.learn(members);
+        }
+        // Even after a response, which may come from a member that has missed the same renewals.
+        if !self.system_db.status().has_quorum {
+            let clients = others.iter().filter_map(|member| self.local.peers.former_client(member));
+            let calls = clients.map(ask).collect();
+            if let Some(members) = first_success(calls).await {
+                self.learn(members);
+            }
+        }
+    }
+
+    fn learn(&self, members: Vec<Member>) {
         let known = self.local.trust.current();
         let learned = members.into_iter().filter_map(|member| {
             let Member { name, address, certificate, role, .. } = member;
@@ -166,8 +179,11 @@ where
             Err(NoResponse::Failed) => {}
         }
     }
-    let mut questions: FuturesUnordered<_> = others.into_iter().filter_map(by_cluster).map(ask).collect();
-    while let Some(response) = questions.next().await {
+    first_success(others.into_iter().filter_map(by_cluster).map(ask).collect()).await
+}
+
+async fn first_success<A>(mut calls: FuturesUnordered<impl Future<Output = Result<A, NoResponse>>>) -> Option<A> {
+    while let Some(response) = calls.next().await {
         if let Ok(response) = response {
             return Some(response);
         }
