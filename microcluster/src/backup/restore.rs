@@ -255,6 +255,12 @@ pub(super) async fn restore_file(
             // Otherwise the next start removes it.
             let _ = node.system_db.forget_unreplaced();
         })?;
+    // Before the response, because the caller's next join token pins the installed certificate.
+    if takeover == Takeover::Users
+        && let Err(error) = node.certificates.install_everywhere().await
+    {
+        warnings.push(format!("{}; once that is fixed, take join tokens from `microctl tokens list`", Chain(&error)));
+    }
     let mut report = RestoreReport::default();
     (report.log_index, report.late_members) = (index, without_file);
     (report.backup, report.is_upgrading, report.schema_version) = (backup, is_upgrading, schema_version);

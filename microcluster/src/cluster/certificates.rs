@@ -154,6 +154,11 @@ impl Certificates {
         let values = (row.name, row.certificate, row.key.into_string(), row.authority);
         self.system_db.execute(PUT, values).await?;
         tracing::info!(name, fingerprint = %shared.pair.fingerprint(), "a certificate was replaced");
+        self.install_everywhere().await
+    }
+
+    /// Installs the committed certificates here, and on the members that respond in time.
+    pub async fn install_everywhere(&self) -> Result<(), InstallError> {
         self.system_db.linearize().await?;
         let (installed, ()) = tokio::join!(self.install_all(), self.notify_members());
         installed.map(|_| ())
