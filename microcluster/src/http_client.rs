@@ -2,17 +2,19 @@
 
 mod certificate_verification;
 mod proxy;
+mod upload;
 
 use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{PROXY_AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, Request, Response, Uri};
-use http_body_util::{BodyExt, Full};
+use http_body_util::BodyExt;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector};
 use hyper_util::client::legacy::{self, Client, ResponseFuture};
 use hyper_util::client::proxy::matcher::Matcher;
@@ -22,11 +24,15 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::time::timeout;
 
+use crate::db::progress::unless_stalled;
 use proxy::Connector;
+use upload::Upload;
 
 /// How long a server may be silent, before its answer and within it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The body of a request gets one more second for so many bytes.
+/// How many sent bytes may still be in buffers, where their progress is invisible.
+const BUFFERED_BYTES_MAX: usize = 1 << 20;
+/// A body gets one more second for so many bytes.
 const BYTES_A_SECOND_MIN: usize = 64 << 10;
 /// Shorter than the time after which servers close an idle connection.
 const IDLE_MAX: Duration = Duration::from_secs(15);
@@ -36,7 +42,7 @@ const AGENT: &str = concat!("microcluster/", env!("CARGO_PKG_VERSION"));
 /// An HTTP client for servers outside the cluster. Clones share their connections.
 #[derive(Clone, Debug)]
 pub struct Web {
-    client: Client<HttpsConnector<Connector>, Full<Bytes>>,
+    client: Client<HttpsConnector<Connector>, Upload>,
     connector: Connector,
 }
 
@@ -127,12 +133,16 @@ impl Web {
     }
 
     /// Sends a request without a timeout or size limit, for callers that enforce their own.
-    pub fn start(&self, mut request: Request<Bytes>) -> ResponseFuture {
+    pub fn start(&self, request: Request<Bytes>) -> ResponseFuture {
+        self.start_counting(request, Arc::default())
+    }
+
+    fn start_counting(&self, mut request: Request<Bytes>, sent: Arc<AtomicU64>) -> ResponseFuture {
         request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
         if let Some(authorization) = self.connector.authorization(request.uri()) {
             request.headers_mut().insert(PROXY_AUTHORIZATION, authorization);
         }
-        self.client.request(request.map(Full::new))
+        self.client.request(request.map(|rest| Upload { rest, sent }))
     }
 
     /// Sends a request and reads the response regardless of its status. Redirects are not followed.
@@ -140,17 +150,30 @@ impl Web {
     /// # Errors
     /// Fails if the complete response does not arrive, or is larger than `bytes_max`.
     pub async fn send(&self, request: Request<Bytes>, bytes_max: usize) -> Result<Response<Bytes>, WebError> {
+        self.send_patiently(request, bytes_max, Duration::ZERO).await
+    }
+
+    /// Like [`Web::send`], for a request on which the server may work for `extra` time.
+    pub(crate) async fn send_patiently(
+        &self,
+        request: Request<Bytes>,
+        bytes_max: usize,
+        extra: Duration,
+    ) -> Result<Response<Bytes>, WebError> {
         let uri = request.uri();
         let server = format!("{}:{}", uri.host().unwrap_or_default(), port(uri));
         let late = |after| WebError::Timeout { server: server.clone(), after };
         let broken = |reason| WebError::Connection { server: server.clone(), reason };
-        let head_timeout = time_for(request.body().len());
-        let response = timeout(head_timeout, self.start(request)).await;
-        let response = response.map_err(|_| late(head_timeout))?.map_err(|error| broken(reason(&error)))?;
+        let (head_timeout, sent) = (stall_max(request.body().len()) + extra, Arc::default());
+        let response = self.start_counting(request, Arc::clone(&sent));
+        let response =
+            unless_stalled(head_timeout, || std::future::ready(sent.load(Ordering::Relaxed)), response).await;
+        let response = response.ok_or_else(|| late(head_timeout))?.map_err(|error| broken(reason(&error)))?;
         let (head, mut body) = response.into_parts();
+        let (idle_timeout, body_timeout) = (IDLE_TIMEOUT + extra, time_for(bytes_max) + extra);
         let read = async {
             let mut bytes = Vec::new();
-            while let Some(frame) = timeout(IDLE_TIMEOUT, body.frame()).await.map_err(|_| late(IDLE_TIMEOUT))? {
+            while let Some(frame) = timeout(idle_timeout, body.frame()).await.map_err(|_| late(idle_timeout))? {
                 let frame = frame.map_err(|error| broken(crate::error::chain(&error)))?;
                 bytes.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
                 if bytes.len() > bytes_max {
@@ -159,8 +182,13 @@ impl Web {
             }
             Ok(Response::from_parts(head, bytes.into()))
         };
-        timeout(time_for(bytes_max), read).await.map_err(|_| late(time_for(bytes_max)))?
+        timeout(body_timeout, read).await.map_err(|_| late(body_timeout))?
     }
+}
+
+/// How long a request with a body of this size may show no progress.
+pub(crate) fn stall_max(bytes: usize) -> Duration {
+    time_for(bytes.min(BUFFERED_BYTES_MAX))
 }
 
 /// How long the transfer of a body may take.

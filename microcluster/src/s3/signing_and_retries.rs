@@ -41,6 +41,8 @@ const BACKOFF: BackoffConfig =
 /// For callers that report failures and have a retry loop of their own.
 pub(super) const FAIL_FAST: RetryConfig =
     RetryConfig { backoff: BACKOFF, max_retries: 2, retry_timeout: Duration::from_secs(5) };
+/// How long a server may take to assemble the parts of an upload. It reports no progress meanwhile.
+const COMPLETION_TIME: Duration = Duration::from_secs(900);
 /// Until the server has responded once, its address may be wrong, so only this many failures are retried.
 const FIRST_CONTACT_RETRIES: u32 = 1;
 
@@ -124,7 +126,7 @@ impl Shared {
         authorizer.try_authorize(&mut request, None).map_err(|_| self.not_s3())?;
         let mut request = request.map(|_| body.clone());
         self.skew.adjust(&mut request, credential, region);
-        let response = self.settings.web.send(request, RESPONSE_BYTES_MAX).await;
+        let response = self.settings.web.send_patiently(request, RESPONSE_BYTES_MAX, extra_time(head)).await;
         let response = response.map_err(|error| S3Error::NoResponse { reason: Chain(&error).to_string() })?;
         self.has_responded.store(true, Ordering::Relaxed);
         Ok(response)
@@ -183,6 +185,11 @@ impl Shared {
     }
 }
 
+fn extra_time(request: &Parts) -> Duration {
+    let names_upload = request.uri.query().is_some_and(|query| query.contains("uploadId="));
+    if request.method == Method::POST && names_upload { COMPLETION_TIME } else { Duration::ZERO }
+}
+
 fn is_listing(request: &Parts) -> bool {
     request.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "list-type=2"))
 }
@@ -200,4 +207,22 @@ async fn content_md5(body: Bytes) -> Result<HeaderValue, S3Error> {
     let failed = |reason: String| S3Error::NoResponse { reason };
     let checksum = if is_small { Ok(hash()) } else { blocking("checksum", hash).await };
     HeaderValue::try_from(checksum.map_err(|e| failed(e.to_string()))?).map_err(|e| failed(e.to_string()))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::http_client::stall_max;
+
+    #[test]
+    fn a_stalled_part_leaves_time_for_retries_and_a_completion_gets_minutes() {
+        let limit = |method: Method, uri: &str, bytes: usize| {
+            let request = Request::builder().method(method).uri(uri).body(()).unwrap();
+            stall_max(bytes) + extra_time(&request.into_parts().0)
+        };
+        assert!(limit(Method::PUT, "/key?partNumber=1&uploadId=7", 64 << 20) * 3 < PATIENT.retry_timeout);
+        assert!(limit(Method::POST, "/key?uploads=", 0) * 3 < PATIENT.retry_timeout);
+        assert!(limit(Method::POST, "/key?uploadId=7", 1_000) > Duration::from_secs(600));
+    }
 }

@@ -39,11 +39,13 @@ impl Owner {
 }
 
 impl BackupBucket {
-    /// Reads the owner with one request. An unreadable object yields an owner that matches no cluster.
+    /// Reads the owner. An unreadable object yields an owner that matches no cluster.
     pub(in crate::backup) async fn owner(&self) -> Result<Option<Owner>, S3Error> {
         match self.s3.read(OWNER, 0..OWNER_BYTES_MAX).await {
             Ok(text) => Ok(Some(serde_json::from_slice(&text).unwrap_or_default())),
             Err(error) if error.is(Rejection::NoSuchKey) => Ok(None),
+            // Some servers respond so for a missing key if the policy limits listings to a prefix.
+            Err(error) if error.is(Rejection::Forbidden) && matches!(self.s3.find(OWNER).await, Ok(None)) => Ok(None),
             Err(error) if error.is(Rejection::OutOfRange) => Ok(Some(Owner::default())),
             Err(error) => Err(error),
         }

@@ -47,9 +47,10 @@ async fn transient_faults_are_retried_and_a_replaced_object_is_rejected() {
 }
 
 #[tokio::test]
-async fn a_bucket_that_forbids_deletion_is_no_failure() {
+async fn a_bucket_that_forbids_deletion_and_hides_missing_keys_is_no_failure() {
     let site = Site::new().await;
     site.s3.store().is_append_only = true;
+    site.s3.store().hides_missing_keys = true;
     let mut cluster = TestCluster::of(vec![site.daemon("c1", &["--backup-every", "1s", "--backup-keep", "1"])]).await;
     let daemon = &mut cluster.members[0];
     begin(daemon).await;

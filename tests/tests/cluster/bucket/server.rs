@@ -55,6 +55,8 @@ pub struct Store {
     pub aborts_completions: bool,
     /// Objects can be neither deleted nor overwritten.
     pub is_append_only: bool,
+    /// Reading a missing key is denied, as in Ceph if listings are limited to a prefix.
+    pub hides_missing_keys: bool,
     /// Omits `LastModified` and `Content-Range`.
     pub is_minimal: bool,
     /// The session token of the last request.
@@ -134,7 +136,9 @@ impl Store {
         if let Some((status, code)) = self.read_errors.pop_front() {
             return error(status, code);
         }
-        let Some(object) = self.objects.get(key) else { return error(404, "NoSuchKey") };
+        let Some(object) = self.objects.get(key) else {
+            return if self.hides_missing_keys { error(403, "AccessDenied") } else { error(404, "NoSuchKey") };
+        };
         let (first, last) = range["bytes=".len()..].split_once('-').unwrap();
         let (first, last) = (first.parse::<usize>().unwrap(), last.parse::<usize>().unwrap().min(object.len() - 1));
         let range = (!self.is_minimal).then(|| [("content-range", format!("bytes {first}-{last}/{}", object.len()))]);
