@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use microcluster_client::{Address, AddressError, HostAddress};
 
-/// How long the system resolver may take.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the system resolver may take. glibc waits 5 s for each dead name server, of up to three.
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Why a name does not yield a cluster address.
 #[derive(Debug, thiserror::Error)]

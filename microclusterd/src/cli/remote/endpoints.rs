@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 /// How long a command waits for the resolver. It continues with the addresses that it has by then.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same while it has no address. glibc waits 5 s for each dead name server, of up to three.
+const FIRST_ADDRESS_TIMEOUT: Duration = Duration::from_secs(15);
 /// Most names of members that are resolved for one command.
 const HOSTS_MAX: usize = 16;
 
@@ -60,20 +62,30 @@ impl Endpoints {
 
     /// The IP addresses to try. Blocks while the names are resolved, because the callers are not asynchronous.
     pub fn resolve(&self) -> anyhow::Result<Vec<Address>> {
-        let (all, deadline) = (self.all(), Instant::now() + RESOLVE_TIMEOUT);
+        let (all, started_at) = (self.all(), Instant::now());
         let lookups: Vec<_> = all.iter().cloned().map(start_lookup).collect();
-        let mut resolved = Vec::new();
+        let resolved = collect(&lookups, started_at);
+        let names = all.iter().map(HostAddress::as_str).collect::<Vec<_>>().join(", ");
+        ensure!(!resolved.is_empty(), "cannot resolve {names}; check the name and this machine's DNS settings");
+        Ok(resolved)
+    }
+}
+
+fn collect(lookups: &[mpsc::Receiver<Vec<Address>>], started_at: Instant) -> Vec<Address> {
+    let mut resolved = Vec::new();
+    for timeout in [RESOLVE_TIMEOUT, FIRST_ADDRESS_TIMEOUT] {
         for lookup in lookups {
-            for address in lookup.recv_timeout(deadline.saturating_duration_since(Instant::now())).unwrap_or_default() {
+            for address in lookup.recv_timeout(timeout.saturating_sub(started_at.elapsed())).unwrap_or_default() {
                 if !resolved.contains(&address) {
                     resolved.push(address);
                 }
             }
         }
-        let names = all.iter().map(HostAddress::as_str).collect::<Vec<_>>().join(", ");
-        ensure!(!resolved.is_empty(), "cannot resolve {names}; check the name and this machine's DNS settings");
-        Ok(resolved)
+        if !resolved.is_empty() {
+            break;
+        }
     }
+    resolved
 }
 
 fn start_lookup(host: HostAddress) -> mpsc::Receiver<Vec<Address>> {
@@ -106,5 +118,15 @@ mod tests {
             endpoints.follow(&[]);
             assert_eq!(endpoints.all(), hosts(&format!("{kept}10.0.0.2:1 c1.example:1")));
         }
+    }
+
+    #[test]
+    fn the_only_name_may_take_as_long_as_a_dead_name_server() {
+        let ((sender, lookup), address) = (mpsc::channel(), "10.0.0.1:1".parse().unwrap());
+        std::thread::spawn(move || {
+            std::thread::sleep(Duration::from_millis(50));
+            sender.send(vec![address])
+        });
+        assert_eq!(collect(&[lookup], Instant::now() - Duration::from_secs(5)), [address]);
     }
 }
