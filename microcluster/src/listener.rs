@@ -58,10 +58,10 @@ impl Listener {
         Listener::tls_within(limits, tcp, config, kind, api)
     }
 
-    /// A server of the application without TLS.
-    pub fn plain(tcp: TcpListener, api: Api) -> Listener {
+    /// A server without TLS. It skips the PROXY header of these proxies.
+    pub fn plain(tcp: TcpListener, proxies: Arc<Proxies>, api: Api) -> Listener {
         Listener::start("plain connections", Limits::within(files_max()), api, async |server| {
-            accept::plain_loop(TcpListener::from_std(tcp.into_std()?)?, server).await;
+            accept::plain_loop(TcpListener::from_std(tcp.into_std()?)?, proxies, server).await;
             Ok(())
         })
     }

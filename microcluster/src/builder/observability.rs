@@ -88,6 +88,8 @@ impl Builder {
     /// Accepts the PROXY protocol (version 1 or 2) from this IP address or CIDR range, on all TLS listeners. The audit
     /// log and [`ClientAddress`](crate::ClientAddress) then have the address of the proxy's client. The proxy must send
     /// the header on every connection, or its clients can forge one. Call this once for each proxy. Default: none.
+    ///
+    /// The [health listener](Self::health_listen) accepts the header too.
     pub fn proxy_protocol_from(mut self, proxy: impl Into<String>) -> Self {
         self.application.settings.proxies.push(proxy.into());
         self

@@ -234,7 +234,7 @@ impl Servers {
         let api = Api::of(server.routes.iter().cloned(), &self.state, &requests).with_origins(&server.origins);
         let listener = match config {
             Some(config) => Listener::tls(tcp, config, ListenerKind::Additional, api),
-            None => Listener::plain(tcp, api),
+            None => Listener::plain(tcp, Arc::default(), api),
         };
         tracing::info!(server = %name, %address, "a server is open");
         Ok(open.servers.insert(name.clone(), Open { address, listener, requests, certificate }))

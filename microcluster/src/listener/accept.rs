@@ -100,10 +100,10 @@ pub(super) async fn tls_loop(listener: TcpListener, acceptor: TlsAcceptor, kind:
 }
 
 /// Serves plain HTTP, so no client has a certificate.
-pub(super) async fn plain_loop(listener: TcpListener, server: Server) {
+pub(super) async fn plain_loop(listener: TcpListener, proxies: Arc<Proxies>, server: Server) {
     let (slots, tasks, mut is_failing) = (ConnectionSlots::new(server.limits), &server.tasks, false);
     while !tasks.is_stopping() {
-        let Some((tcp, address)) = accept(listener.accept(), &mut is_failing, tasks).await else { continue };
+        let Some((mut tcp, address)) = accept(listener.accept(), &mut is_failing, tasks).await else { continue };
         let class = Class::Client(ClientKey::of_address(address.ip()));
         let Some(slot) = slots.take(class, Running::default()) else { continue };
         if let Err(e) = tcp.set_nodelay(true) {
@@ -111,7 +111,14 @@ pub(super) async fn plain_loop(listener: TcpListener, server: Server) {
             continue;
         }
         let connection = connection(&server, ListenerKind::Additional, Peer::Network(address), &slot);
-        tasks.spawn("plain connection", server.clone().serve(Box::new(Movable::new(tcp)), connection, slot));
+        let (server, proxies) = (server.clone(), proxies.clone());
+        tasks.spawn("plain connection", async move {
+            if proxies.trusts(address) {
+                let header = tokio::time::timeout(server.limits.handshake, proxies.client_of(&mut tcp, address));
+                let Ok(Ok(_)) = header.await else { return };
+            }
+            server.serve(Box::new(Movable::new(tcp)), connection, slot).await;
+        });
     }
 }
 

@@ -44,12 +44,16 @@ impl Proxies {
         if length == 0 || !(b"PRO".starts_with(&start[..length]) || SIGNATURE_V2.starts_with(&start[..length])) {
             return Ok(peer);
         }
-        if !self.networks.iter().any(|network| network.contains(&peer.ip().to_canonical())) {
+        if !self.trusts(peer) {
             self.warn(peer, "add the proxy to --proxy-protocol-from, or disable the PROXY protocol there");
             return Err(io::Error::new(ErrorKind::PermissionDenied, "a PROXY header from an untrusted address"));
         }
         let client = read_header(tcp).await.inspect_err(|error| self.warn(peer, &error.to_string()))?;
         Ok(client.unwrap_or(peer))
+    }
+
+    pub(super) fn trusts(&self, peer: SocketAddr) -> bool {
+        self.networks.iter().any(|network| network.contains(&peer.ip().to_canonical()))
     }
 
     fn warn(&self, peer: SocketAddr, reason: &str) {

@@ -6,7 +6,7 @@ use std::process::Command;
 use cluster_tests::{Daemon, Finished, TestCluster, address_free, eventually, finished, microctl, microctl_command};
 use microcluster_client::{Address, Client};
 use tempfile::TempDir;
-use tokio::io::{AsyncWriteExt, copy_bidirectional};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 
 /// A private `/etc/hosts` for daemons. The resolver has no other source, so no query leaves the machine.
@@ -184,10 +184,17 @@ async fn the_audit_log_has_the_client_of_a_trusted_proxy() {
 
     daemon.stop().await;
     let audit_log = daemon.dir().join("audit.log");
-    daemon.arguments(["--proxy-protocol-from", "127.0.0.0/8", "--audit-log", audit_log.to_str().unwrap()]);
+    let (log, health) = (audit_log.to_str().unwrap(), address_free().to_string());
+    daemon.arguments(["--proxy-protocol-from", "127.0.0.0/8", "--audit-log", log, "--health-listen", &health]);
     daemon.start_again().await;
     assert_eq!(client.cluster_members().await.unwrap_err().code(), Some(403));
     let logged = async || daemon.read("audit.log").contains("198.51.100.7:5000").then_some(()).ok_or("not yet");
     eventually("the audit log has the client", logged).await;
     daemon.tls_client(&daemon.trust()).cluster_members().await.expect("the header is optional");
+    for header in ["", "PROXY UNKNOWN\r\n"] {
+        let (mut check, mut status) = (TcpStream::connect(&health).await.unwrap(), [0; 12]);
+        check.write_all(format!("{header}GET /livez HTTP/1.1\r\nHost: c1\r\n\r\n").as_bytes()).await.unwrap();
+        check.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200", "{header}");
+    }
 }
