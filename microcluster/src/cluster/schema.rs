@@ -316,9 +316,17 @@ CREATE TABLE core_cluster_rules (unused);
 DROP TABLE core_cluster_rules;
 ";
 
-/// [`Level::FAIR_LOCK`](crate::db::Level::FAIR_LOCK) changes no table.
+/// [`Level::FAIR_LOCK`](crate::db::Level::FAIR_LOCK). Users that are added from now on get an ID that is never reused,
+/// which separates their idempotency keys from those of an earlier user with the same name.
 const FAIR_LOCK: &str = "
 -- The fair write lock, and reports of progress.
+CREATE TABLE core_cluster_user_ids (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT NOT NULL UNIQUE);
+CREATE TRIGGER core_cluster_user_id_added AFTER INSERT ON core_cluster_users BEGIN
+    REPLACE INTO core_cluster_user_ids (name) VALUES (NEW.name);
+END;
+CREATE TRIGGER core_cluster_user_id_removed AFTER DELETE ON core_cluster_users BEGIN
+    DELETE FROM core_cluster_user_ids WHERE name = OLD.name;
+END;
 ";
 
 /// Why a call needs an upgrade first.

@@ -23,7 +23,7 @@ use microcluster_client::{
 use crate::cluster::liveness::Liveness;
 use crate::cluster::local::LocalMember;
 use crate::cluster::schema;
-use crate::db::{self, Consistency, Database, Transaction};
+use crate::db::{self, Consistency, Database, Level, Transaction};
 use crate::error::Chain;
 use crate::join_token;
 
@@ -235,6 +235,17 @@ impl Users {
         }
         self.refresh().await?;
         Ok(self.cache.find(kind, &fingerprint, self.local.now()))
+    }
+
+    /// Identifies a user as the owner of idempotency keys. It differs from that of each earlier user with this name.
+    pub async fn key_owner(&self, user: &User) -> Result<String, db::Error> {
+        let (name, sql) = (user.full_name(), "SELECT name || '#' || id FROM core_cluster_user_ids WHERE name = ?1");
+        if self.system_db.has_version(Level::FAIR_LOCK)
+            && let Some(owner) = self.system_db.query_row(Consistency::Local, sql, [name], |row| row.get(0)).await?
+        {
+            return Ok(owner);
+        }
+        Ok(name.to_owned())
     }
 
     /// Reads the users again. Another member has told of a change, or the log has.

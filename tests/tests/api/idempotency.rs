@@ -1,7 +1,7 @@
 //! SQL with an `Idempotency-Key` runs only once, regardless of which members receive the request.
 
-use cluster_tests::{Daemon, TestCluster, eventually};
-use microcluster_client::{Client, Error, SqlPermissions, SqlRequest, UserRequest};
+use cluster_tests::{Daemon, TestCluster, eventually, microctl};
+use microcluster_client::{Client, Error, Secret, SqlPermissions, SqlRequest, UserRequest};
 use serde_json::{Value, json};
 
 const INSERT: &str = "INSERT INTO t (a) VALUES (random()) RETURNING id, a";
@@ -75,6 +75,10 @@ async fn keys_belong_to_their_user_and_can_be_uuids() {
     for _ in 0..2 {
         assert_eq!(send_as(&clients[3], "denied", "DROP TABLE t").await.unwrap_err().code(), Some(403));
     }
+    microctl(daemon, &["users", "remove", "worker"]).await.done();
+    let token = microctl(daemon, &["users", "token", "worker", "--group", "writers"]).await.done();
+    let namesake = clients[3].bearer(Secret::new(token.trim()));
+    assert_eq!(send_as(&namesake, UUID, INSERT).await.unwrap()[0][0], 9, "a later user of the name inherits no key");
 }
 
 #[tokio::test]

@@ -62,8 +62,9 @@ impl<S: Sync> OptionalFromRequestParts<S> for IdempotencyKey {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Option<Self>, Error> {
         let Some(value) = parts.headers.get(HEADER) else { return Ok(None) };
-        let owner = match RequestContext::of(&parts.extensions)?.caller() {
-            Caller::User(user) => user.full_name().to_owned(),
+        let context = RequestContext::of(&parts.extensions)?;
+        let owner = match context.caller() {
+            Caller::User(user) => Box::pin(context.state.node()?.users.key_owner(&user)).await?,
             _ => String::new(),
         };
         let key = value.to_str().ok().and_then(|text| IdempotencyKey::parse(text, owner));
