@@ -267,6 +267,7 @@ fn a_tip_names_what_people_mean_and_nothing_that_destroys() {
         ("tokens create c4", "'tokens add'"),
         ("cluster rename shop", "--name"),
         ("sql SELECT 1", "in quotes"),
+        ("users sql grant shop --read a b", "with commas"),
         ("cluster reset", ""),
         ("rest", ""),
         ("cluster remov", ""),

@@ -68,6 +68,9 @@ pub struct DaemonReport {
     /// The `member-diverged` events of the last day. Each means that acknowledged writes may be lost.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub divergences: Vec<ClusterEvent>,
+    /// Whether the cluster has ever been recovered from a lost quorum.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_recovered: bool,
 }
 
 /// The status of a member's scheduled backups.
@@ -148,6 +151,7 @@ impl DaemonReport {
             lag: None,
             certificates_valid_from: BTreeMap::new(),
             divergences: Vec::new(),
+            is_recovered: false,
         }
     }
 }

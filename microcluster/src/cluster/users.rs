@@ -56,7 +56,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(60);
 pub(crate) enum UserError {
     #[error("a user cannot be named {name}: the API reserves this name")]
     Reserved { name: Name },
-    #[error("{name} is already in {groups}; to change that, remove the user and add it again")]
+    #[error("the user {name} exists, and is in {groups}; to change its groups, remove the user and add it again")]
     OtherGroups { name: Name, groups: String },
     #[error("there is no user {name}; `microctl users list` shows the users")]
     NotFound { name: Name },

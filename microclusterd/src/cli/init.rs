@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use clap::Args;
 use microcluster_client::{
     BootstrapOptions, CertificateName, Client, ClusterName, ClusterSettingsUpdate, ControlRequest, Error, HostAddress,
-    InitConfig, Name, Secret,
+    InitConfig, MemberStatus, Name, Secret,
 };
 
 use super::backup::RestorePoint;
@@ -179,7 +179,19 @@ async fn failure(client: &Client, (name, address): (Name, HostAddress), error: E
             (Ok(_), None) => client.cluster_member_report(&name).await.is_ok_and(|own| own.host == Some(address)),
             (Err(_), _) => false,
         };
+    if is_member && is_rejected_by_peers(client).await {
+        return anyhow::anyhow!(
+            "this daemon has the state of {name}, but the other members do not trust it. If {name} was removed, run \
+             `microctl reset`, and join again"
+        );
+    }
     if is_member { AlreadyMember(error).into() } else { error.into() }
+}
+
+/// A member that was removed during a quorum recovery does not learn of that.
+async fn is_rejected_by_peers(client: &Client) -> bool {
+    client.daemon_status().await.is_ok_and(|status| !status.quorum)
+        && client.cluster_members().await.is_ok_and(|all| all.iter().any(|one| one.status == MemberStatus::NotTrusted))
 }
 
 fn secret(text: &str) -> Result<Secret, String> {

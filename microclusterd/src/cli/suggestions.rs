@@ -63,7 +63,10 @@ fn with_tips(error: clap::Error, program: &Command, arguments: &[OsString]) -> c
             if arguments.iter().any(|argument| argument == "sql")
                 && !text(ContextKind::InvalidArg).starts_with('-') =>
         {
-            with_tip(error, "put the query in quotes: sql \"SELECT 1\"")
+            match arguments.windows(2).find(|pair| pair[1] == "sql") {
+                Some(pair) if pair[0] == "users" => with_tip(error, "name one group, and list tables with commas: a,b"),
+                _ => with_tip(error, "put the query in quotes: sql \"SELECT 1\""),
+            }
         }
         _ => error,
     }

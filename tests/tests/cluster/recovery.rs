@@ -94,6 +94,7 @@ async fn the_last_of_three_members_continues_alone() {
     let ledger = writers.stop().await;
     ledger.check(&survivor).await;
     cluster.members = vec![survivor];
+    cluster_tests::status_says(cluster.any(), "never start it without the recovery archive").await;
     // The lost members get no vote, although the cluster wants three voters.
     let later = cluster.any().sql("SELECT count(*) FROM written").await;
     cluster.add("c4").await;
@@ -208,6 +209,17 @@ async fn old_members_and_the_recovered_cluster_ignore_each_other() {
     let rows = [json!([[1], [2], [3]]), json!([[1], [9]])];
     assert_eq!(json!(cluster.members[0].sql("SELECT a FROM t ORDER BY a").await), rows[0]);
     assert_eq!(json!(cluster.members[2].sql("SELECT a FROM t ORDER BY a").await), rows[1]);
+
+    // c2 cannot learn of its removal, but must not pass for a member.
+    cluster.members[2].kill();
+    let (recovered, removed) = (&cluster.members[0], &cluster.members[1]);
+    recovered.client().remove_cluster_member(removed.name(), true).await.unwrap();
+    let (address, token) = (removed.address().to_string(), recovered.token(removed.name()).await);
+    eventually("init names the remedy", async || {
+        let init = microctl(removed, &["init", "c2", &address, "--token", token.expose()]).await;
+        (init.code == Some(1) && init.stderr.contains("microctl reset")).then_some(()).ok_or(init.stderr)
+    })
+    .await;
 }
 
 /// Recovery gives both members new addresses, and they find each other there.

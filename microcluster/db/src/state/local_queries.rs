@@ -142,8 +142,13 @@ fn read_script(reader: &Reader, sql: &str) -> Result<Read, Error> {
                 Err(Error::from(error).at(&place))
             }
             Err(Unread::Ran(error)) => Err(error.at(&script.place(None))),
+            Err(Unread::LeftOpen) => Err(unpaired_transaction()),
         }
     })
+}
+
+fn unpaired_transaction() -> Error {
+    Error::Refused { message: Rules::Frameworks.transactions().to_owned() }
 }
 
 /// A read has no write before it, and `last_insert_rowid()` would answer 0.
@@ -161,6 +166,8 @@ enum Unread {
     /// A statement cannot be compiled here.
     Compiled(rusqlite::Error),
     Ran(Error),
+    /// The text has a `BEGIN` without a `COMMIT`.
+    LeftOpen,
 }
 
 /// Reads all statements of a text; `false` when one of them writes.
@@ -170,7 +177,7 @@ fn read_each(
     script: &mut Script,
     results: &mut Vec<QueryResult>,
 ) -> Result<bool, Unread> {
-    let refused = || Unread::Ran(Error::Refused { message: Rules::Frameworks.transactions().to_owned() });
+    let refused = || Unread::Ran(unpaired_transaction());
     let (mut is_open, mut has_settings, mut size) = (false, false, 0);
     while let Some(mut statement) = script.next(connection).map_err(Unread::Compiled)? {
         let directive = reader.take_directive();
@@ -197,7 +204,7 @@ fn read_each(
         size += result.size();
         results.push(result);
     }
-    if is_open { Err(refused()) } else { Ok(true) }
+    if is_open { Err(Unread::LeftOpen) } else { Ok(true) }
 }
 
 /// Whether a statement asks for a setting that a directive can change.
@@ -345,5 +352,12 @@ mod tests {
             let whole = matches!(&results[..], [QueryResult::Rows { rows, .. }] if rows.len() == 2);
             prop_assert!(whole, "the table has changed");
         }
+    }
+
+    #[test]
+    fn a_missing_commit_is_blamed_on_no_statement() {
+        let (_dir, readers) = readers();
+        let error = readers.with(LIMIT, |reader| read_script(reader, "BEGIN").map(drop)).unwrap_err();
+        assert_eq!(error.to_string(), unpaired_transaction().to_string());
     }
 }

@@ -125,6 +125,7 @@ pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<Dae
     report.certificates_valid_from =
         validities.into_iter().map(|validity| (validity.expiry.name, validity.valid_from)).collect();
     report.divergences = node.events.divergences().await?;
+    report.is_recovered = node.peers.recovery().is_some_and(|recovery| recovery != Default::default());
     report.sqlite = Some(rusqlite::version().to_owned());
     report.upgrade = node.upgrades.check_serving().err().map(UpgradeStatus::from);
     report.coming_upgrade = node.upgrades.coming().map(UpgradeStatus::from);

@@ -4,13 +4,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail, ensure};
 use clap::Args;
-use microcluster_client::{Client, Error, Name, UpgradeMember, UpgradeReport};
+use microcluster_client::{Client, Error, Name, TIMEOUT_DEFAULT, UpgradeMember, UpgradeReport};
 
 use crate::cli::duration::parse_duration;
 use crate::cli::output::{Field, Format, Listing, Output, advise};
 
 /// Pause between two questions of `--wait`.
 const PAUSE: Duration = Duration::from_millis(200);
+/// The least time that `--wait` gives one request, because the daemon may wait for an unresponsive member.
+const RESPONSE_TIME_MIN: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -55,9 +57,10 @@ impl Arguments {
 /// The report; with a time to wait, the first one in which this member has settled or the upgrade fails.
 async fn ask(client: &Client, wait: Option<Duration>) -> anyhow::Result<UpgradeReport> {
     let begun = Instant::now();
+    let left = || wait.map(|wait| wait.saturating_sub(begun.elapsed()));
     loop {
-        let left = wait.map(|wait| wait.saturating_sub(begun.elapsed()));
-        let reason = match client.upgrade_report().await {
+        let timeout = left().map_or(TIMEOUT_DEFAULT, |left| left.clamp(RESPONSE_TIME_MIN, TIMEOUT_DEFAULT));
+        let reason = match client.timeout(timeout).upgrade_report().await {
             Ok(report) if wait.is_none() || report.is_settled || report.error.is_some() => return Ok(report),
             Ok(_) => {
                 anyhow!(
@@ -72,7 +75,7 @@ async fn ask(client: &Client, wait: Option<Duration>) -> anyhow::Result<UpgradeR
             Err(error) if wait.is_some() && error.code().is_none_or(|code| code >= 500) => error.into(),
             Err(error) => return Err(error.into()),
         };
-        if left.is_none_or(|left| left.is_zero()) {
+        if left().is_none_or(|left| left.is_zero()) {
             return Err(reason.context("timed out waiting until it is safe to restart the next member"));
         }
         tokio::time::sleep(PAUSE).await;

@@ -67,6 +67,11 @@ pub(in crate::cli) enum Problem {
         "{member} is unreachable. Start it, or if it is permanently lost, run: microctl cluster remove {member} --force"
     )]
     Unresponsive { member: String },
+    #[error(
+        "{member} is unreachable. If it has missed the quorum recovery, never start it without the recovery archive. \
+         If it is permanently lost, run: microctl cluster remove {member} --force"
+    )]
+    UnresponsiveAfterRecovery { member: String },
     #[error("{member} is unreachable. Start it with the new version.")]
     UnresponsiveInUpgrade { member: String },
     #[error("{member} does not trust this member. Check its log.")]
@@ -205,6 +210,7 @@ mod tests {
             Problem::Waits,
             Problem::NotStarted,
             Problem::Unresponsive { member: text() },
+            Problem::UnresponsiveAfterRecovery { member: text() },
             Problem::UnresponsiveInUpgrade { member: text() },
             Problem::NotTrusted { member: text() },
             Problem::OtherDaemon { member: text() },

@@ -56,6 +56,9 @@ pub(super) fn of_member(survey: &Survey, report: &MemberReport, is_upgrading: bo
         // The member may be restarting, and `cluster upgrade --without` needs no removal.
         _ if is_upgrading => Some(Problem::UnresponsiveInUpgrade { member }),
         _ if !has_quorum(survey) => None,
+        _ if is_leader_failing && survey.report.is_recovered && report.member.role != Role::Voter => {
+            Some(Problem::UnresponsiveAfterRecovery { member })
+        }
         _ if is_leader_failing => Some(Problem::Unresponsive { member }),
         _ => Some(Problem::UnresponsiveHere { member }),
     }
