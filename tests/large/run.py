@@ -248,7 +248,7 @@ class Drill:
             self.first.microctl("backup", "flush")
             self.first.sql("UPDATE mark SET value = 'kept'")
             time.sleep(1)
-            moment = datetime.datetime.now(datetime.timezone.utc).isoformat()
+            moment = datetime.datetime.now(datetime.UTC).isoformat()
             time.sleep(1)
             self.first.sql("UPDATE mark SET value = 'too late'")
             self.first.microctl("backup", "flush")

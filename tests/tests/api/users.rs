@@ -184,7 +184,7 @@ async fn a_remote_cluster_can_renew_its_certificate() {
     remote(&["remote", "add", "prod", invitation.trim()]).await.done();
     let renew = async |index: usize| cluster.members[index].client().renew_member_certificate().await.unwrap();
     let (renewed, _) = tokio::join!(renew(0), renew(1));
-    remote(&["--remote", "prod", "cluster", "list"]).await.failed();
+    assert!(remote(&["--remote", "prod", "cluster", "list"]).await.failed().contains("alice"));
     let stored = std::fs::read_to_string(home.path().join("microcluster/remotes/prod/remote.json")).unwrap();
     assert!(stored.contains(&renewed.fingerprint.to_string()), "each command learns the members' certificates");
     // The remote misses these.

@@ -79,9 +79,9 @@ async fn a_backup_is_restored_here_and_in_a_new_cluster() {
     let joins = microctl(&new, &[&init[..], &["--beside"]].concat()).await.done();
     let joins: Vec<&str> = joins.lines().collect();
     assert!(joins.len() == 3 && joins[0].starts_with("microctl init c1 127."), "{joins:?}");
-    let token = BASE64_STANDARD.decode(joins[0].rsplit(' ').next().unwrap()).unwrap();
+    let printed = BASE64_STANDARD.decode(joins[0].rsplit(' ').next().unwrap()).unwrap();
     let restored = first.shown_certificate().await.unwrap().to_string();
-    assert!(String::from_utf8(token).unwrap().contains(&restored), "the token pins the restored certificate");
+    assert!(String::from_utf8(printed).unwrap().contains(&restored), "the token pins the restored certificate");
     assert_eq!(notes(&new).await, ["one", "two"]);
     assert_eq!(new.member_names().await.unwrap(), ["n1"]);
     eventually("the user has access by the certificate of before", async || {

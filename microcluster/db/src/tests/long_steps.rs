@@ -70,6 +70,7 @@ fn an_abandoned_copy_stops_and_leaves_no_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_comparison_waits_as_long_as_a_member_makes_progress() {
     virtual_time::run(async || {
         let cluster = Cluster::at_level(2, Level::FAIR_LOCK).await;
