@@ -51,6 +51,8 @@ pub(in crate::cli) enum Problem {
     Shortage { member: String, reason: String },
     #[error("{member} cannot receive a snapshot: {reason}. Fix that; the transfer is retried.")]
     Snapshot { member: String, reason: String },
+    #[error("{member} serves no requests until it has received the database. Wait for the transfer to finish.")]
+    Joining { member: String },
     #[error("The write-ahead log of {member} has grown to {what}")]
     LargeWal { member: String, what: String },
     #[error("All reachable members are waiting for the upgrade.")]
@@ -203,6 +205,7 @@ mod tests {
             Problem::NoneApplies,
             Problem::Shortage { member: text(), reason: text() },
             Problem::Snapshot { member: text(), reason: text() },
+            Problem::Joining { member: text() },
             Problem::LargeWal { member: text(), what: text() },
             Problem::NoneServes,
             Problem::SlowWrite { what: text(), id: text() },

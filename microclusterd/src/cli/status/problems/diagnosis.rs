@@ -74,6 +74,7 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     if entries > BACKLOG_MAX && probes::lag(survey, &status.name).is_none() {
         problems.push(Problem::Behind { entries });
     }
+    problems.extend(probes::of_joiners(survey));
     problems.extend(probes::of_settings(survey));
     let failed = |all: &BTreeMap<String, String>| all.clone().into_iter();
     problems.extend(failed(&report.failed_checks).map(|(name, reason)| Problem::Check { name, reason }));

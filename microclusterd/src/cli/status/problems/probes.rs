@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use microcluster_client::{MemberReport, MemberStatus, Name};
+use microcluster_client::{MemberReport, MemberStatus, Name, Role, StepProgress};
 
 use super::Problem;
 use super::connectivity::list;
@@ -24,8 +24,9 @@ pub(super) fn of_writes(survey: &Survey, is_upgrading: bool) -> Vec<Problem> {
     let is_explained = |MemberReport { member, disk_hangs, .. }: &MemberReport| {
         let is_disk_full = survey.samples.get(&member.name).is_some_and(|sample| sample.disk_full > 0.0);
         let is_short = super::shortages::is_short(survey, member.name.as_str());
+        let is_joining = transfers(survey).any(|step| step.member == member.name.as_str());
         let is_slow = *disk_hangs || lag(survey, &member.name).is_some() && is_any_writing;
-        is_slow || is_disk_full || is_short || is_upgrading && member.status == MemberStatus::Upgrading
+        is_joining || is_slow || is_disk_full || is_short || is_upgrading && member.status == MemberStatus::Upgrading
     };
     let mut failed: BTreeMap<&String, Vec<&Name>> = BTreeMap::new();
     for MemberReport { member, .. } in survey.members.iter().filter(|report| !is_explained(report)) {
@@ -42,6 +43,16 @@ pub(super) fn of_writes(survey: &Survey, is_upgrading: bool) -> Vec<Problem> {
             .map(|(reason, names)| Problem::Unconfirmed { members: list(names), reason: reason.clone() })
             .collect(),
     }
+}
+
+/// The members that are joining or being rebuilt, and whose transfer is running.
+pub(super) fn of_joiners(survey: &Survey) -> impl Iterator<Item = Problem> {
+    transfers(survey).filter(|step| step.error.is_none()).map(|step| Problem::Joining { member: step.member.clone() })
+}
+
+fn transfers(survey: &Survey) -> impl Iterator<Item = &StepProgress> {
+    let joiners = survey.members.iter().filter(|report| report.member.role == Role::Pending);
+    joiners.filter_map(|joiner| survey.steps.iter().find(|step| step.member == joiner.member.name.as_str()))
 }
 
 /// The settings that must be equal and are not.
@@ -91,5 +102,18 @@ mod tests {
         survey.probe_mut("c3").settings.insert("--kinds".into(), "kubernetes".into());
         let values = "kubernetes on c3; none on c1, c2".to_owned();
         assert_eq!(of_settings(&survey), [Problem::Setting { name: "--kinds".into(), values }]);
+    }
+
+    #[test]
+    fn a_transfer_or_its_error_explains_the_failed_write_of_a_joiner() {
+        let (mut survey, member) = (Survey::example("c1", &["ONLINE"; 2]), || "c2".to_owned());
+        survey.members[1].member.role = Role::Pending;
+        survey.probe_mut("c2").write = ProbeResult::failed("starting");
+        survey.steps.push(StepProgress::default());
+        survey.steps[0].member = member();
+        assert_eq!(problems::of(&survey, Timestamp::now()), [Problem::Joining { member: member() }]);
+        survey.steps[0].error = Some("no space".into());
+        let failed = Problem::Snapshot { member: member(), reason: "no space".into() };
+        assert_eq!(problems::of(&survey, Timestamp::now()), [failed]);
     }
 }
