@@ -112,6 +112,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("POST /core/internal/truststore", "{}", [400, 400, 403, 403, 403, 503]),
     ("DELETE /core/internal/truststore/nobody", "", [200, 200, 403, 403, 403, 503]),
     ("POST /core/internal/users", "", [404, 200, 403, 403, 403, 404]),
+    ("POST /core/internal/revocation", "7", [404, 400, 403, 403, 403, 404]),
     ("GET /livez", "", [200, 200, 200, 200, 200, 200]),
     ("GET /core/internal", "", [404, 404, 404, 404, 404, 404]),
     ("GET /nowhere", "", [404, 404, 404, 404, 404, 404]),

@@ -101,6 +101,7 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("POST /core/internal/truststore", [403, 403, 403, 403, 403]),
     ("DELETE /core/internal/truststore/nobody", [403, 403, 403, 403, 403]),
     ("POST /core/internal/users", [403, 403, 403, 403, 403]),
+    ("POST /core/internal/revocation", [403, 403, 403, 403, 403]),
     ("GET /livez", [200, 200, 200, 200, 200]),
     ("GET /core/internal", [404, 404, 404, 404, 404]),
     ("GET /nowhere", [404, 404, 404, 404, 404]),
