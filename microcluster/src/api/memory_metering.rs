@@ -58,7 +58,7 @@ struct Outgoing {
     body: Body,
     memory: RequestMemory,
     client: Option<ClientKey>,
-    /// The first frame, if it was read before the response started.
+    /// The first frame, if it was read before the response started, or an error that waits for a flush.
     first: Option<Result<Frame<Bytes>, axum::Error>>,
 }
 
@@ -208,7 +208,14 @@ impl HttpBody for Outgoing {
         memory.release_peaks();
         // The head is sent, so an error can only abort the response. The client sees that it is incomplete.
         let hold = |data| memory.hold(Bound::Share, data).map_err(axum::Error::new);
-        polled.map(|frame| frame.map(|frame| map_data(frame?, hold)))
+        let frame = ready!(polled).map(|frame| map_data(frame?, hold));
+        if matches!(frame, Some(Err(_))) {
+            // hyper discards its buffer at an error, possibly with the head. It flushes while a body is pending.
+            *first = frame;
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
