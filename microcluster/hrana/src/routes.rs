@@ -1,5 +1,6 @@
 //! The HTTP routes: finds a request's stream or the member that holds it, runs the request, and issues the next baton.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use microcluster::axum::body::Body;
@@ -57,7 +58,8 @@ fn stream_action(codec: Codec) -> Action {
     let handler = move |state: State, caller: Caller, revocation: Revocation, streams: Shared<Streams>, request| {
         serve(codec, state, caller, revocation, streams.0, request)
     };
-    action(handler).access(Access::User).body_limit(BODY_BYTES_MAX).typed_body().errors(|_, error| error::render(error))
+    let action = action(handler).access(Access::User).body_limit(BODY_BYTES_MAX).typed_body().untraced();
+    action.errors(|_, error| error::render(error))
 }
 
 async fn serve(
@@ -84,8 +86,11 @@ async fn serve(
     let call = Call { state, streams, owner, database, revocation };
     let mut open = call.open(baton, pipeline.closes())?;
     // In a transaction, these are the revocations of this request and of the one that began it.
-    let run = open.revocation.guard(open.stream.run(pipeline.requests));
-    let output = call.revocation.guard(run).await??;
+    let output = {
+        // Pinned here, because each guard would hold several copies of a future that it owns.
+        let run = pin!(open.stream.run(pipeline.requests));
+        call.revocation.guard(pin!(open.revocation.guard(run))).await??
+    };
     if let (Some(denied), Caller::User(user)) = (output.denied, &caller) {
         // The daemon's own line has the status 200.
         call.state.write_audit_line(&json!({

@@ -44,6 +44,7 @@ pub struct Action {
     during_shutdown: bool,
     body_max: usize,
     has_typed_body: bool,
+    traced: bool,
     timeout: Option<Duration>,
     errors: Option<ErrorForm>,
     operation: Option<Arc<Operation>>,
@@ -155,6 +156,12 @@ impl Action {
         Action { has_typed_body: true, ..self }
     }
 
+    /// Gives a mutating request no tracing span, like the SDK's own SQL routes. Errors still name their request.
+    #[doc(hidden)]
+    pub fn untraced(self) -> Action {
+        Action { traced: false, ..self }
+    }
+
     /// Sets a timeout, after which the handler is cancelled and the client receives a 504. By default there is none,
     /// but a member that forwards the request waits at most ten minutes.
     pub fn timeout(self, timeout: Duration) -> Action {
@@ -194,6 +201,7 @@ impl Action {
             during_shutdown: false,
             body_max: BODY_MAX,
             has_typed_body: false,
+            traced: true,
             timeout: None,
             errors: None,
             operation: None,
@@ -227,7 +235,7 @@ impl Action {
             body_max: self.body_max,
             has_typed_body: self.has_typed_body,
             timeout: self.timeout,
-            traced: true,
+            traced: self.traced,
             has_secrets: false,
             handler: self.handler.clone(),
             errors: self.errors.clone(),
