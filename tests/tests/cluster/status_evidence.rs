@@ -49,6 +49,10 @@ async fn a_member_that_cannot_write_is_reported_by_one_that_can() {
     let cluster = TestCluster::on(&network).await;
     let leader = cluster.leader().await;
     let [cut_off, third] = [1, 2].map(|step| (leader + step) % 3);
+    // For a voter's sake, the third member would take over the leadership.
+    let member = &cluster.members[cut_off];
+    microctl(&cluster.members[leader], &["cluster", "role", member.name().as_str(), "--never-vote"]).await.done();
+    status_says(member, &format!("{} is a spare", member.name())).await;
     set_link(&network, cut_off, leader, false);
     let failed = format!("A test write through {} failed", cluster.members[cut_off].name());
     let status = status_says(&cluster.members[third], &failed).await;
