@@ -37,7 +37,7 @@ type Results = BTreeMap<(Workload, usize, &'static str), Vec<Measured>>;
 /// Benchmark of inserts, reads, contended transactions, failover and overload
 #[derive(Parser)]
 struct Arguments {
-    /// Directory with `microclusterd` and `kvd` of another version, to compare with
+    /// Directory with `microclusterd` and `kvd` of another version from 0.1.3 on, to compare with
     #[arg(long)]
     baseline: Option<PathBuf>,
     /// The program `etcd`, to compare inserts with its puts, and transactions with its read and compare-and-swap
@@ -170,10 +170,8 @@ async fn throughput(arguments: &Arguments, program: &str, workloads: &[(Workload
     let (mut results, duration) = (Results::new(), arguments.duration);
     for round in 0..arguments.rounds as usize {
         for &(workload, clients) in workloads {
-            // Earlier versions lack the route of the read-modify-write transactions.
-            let count = if matches!(workload, Workload::OwnRow | Workload::SameRow) { 1 } else { clusters.len() };
-            // The first to run meets what the previous workload has left, such as a checkpoint.
-            for (version, cluster) in clusters[..count].iter().cycle().skip(round % count).take(count) {
+            // Every version runs every workload, because each leaves work to the next, such as a checkpoint.
+            for (version, cluster) in clusters.iter().cycle().skip(round).take(clusters.len()) {
                 let load = Load::start(cluster, workload, clients);
                 tokio::time::sleep(duration).await;
                 results.entry((workload, clients, *version)).or_default().push(load.stop().await);
