@@ -21,6 +21,7 @@ mod memory_metering;
 mod mounted_service;
 mod openapi;
 mod permitted_routes;
+mod rare_headers;
 mod rbac;
 mod request_metrics;
 mod revocation;

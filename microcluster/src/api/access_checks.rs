@@ -17,6 +17,7 @@ use super::rbac::Users;
 use super::revocation::{RECHECK_INTERVAL, Revocation};
 use super::route::{Access, AccessCheck, Head, ListenerKind, Phase, Route};
 use super::{rbac, sql_access};
+use crate::api::rare_headers;
 use crate::cluster::Peers;
 use crate::error::Error;
 use crate::state::State;
@@ -33,7 +34,7 @@ pub(super) async fn check(route: &Route, context: &RequestContext, head: Head<'_
         Box::pin(wait_for_start(&context.state)).await;
     }
     check_access(route, context, headers).await?;
-    check_recovery(context, headers.get(Peers::RECOVERY))?;
+    check_recovery(context, rare_headers::find(headers, &Peers::RECOVERY))?;
     check_phase(route, context)?;
     if let Some(check) = &route.check {
         let caller = context.caller.clone().unwrap_or(Caller::Anonymous);

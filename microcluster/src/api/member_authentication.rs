@@ -6,6 +6,7 @@ use super::caller::{Caller, PASSED_ON};
 use super::context::RequestContext;
 use super::route::{Access, Connection, ListenerKind, Route};
 use super::user_authentication;
+use crate::api::rare_headers;
 use crate::cluster::Peers;
 use crate::error::Error;
 use crate::state::State;
@@ -30,7 +31,7 @@ impl Caller {
 /// The caller, for routes that need it and for forwarded requests. A member may name the caller for whom it forwards
 /// the request; from other clients that header is removed.
 pub(super) async fn find_caller(route: &Route, context: &RequestContext, headers: &mut HeaderMap) -> Option<Caller> {
-    let forwarded_for = headers.get(PASSED_ON).map(Caller::from_header);
+    let forwarded_for = rare_headers::find(headers, &PASSED_ON).map(Caller::from_header);
     if forwarded_for.is_none() && route.check.is_none() && !route.leader && !route.target {
         return None;
     }

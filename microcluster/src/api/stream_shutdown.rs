@@ -13,6 +13,8 @@ use http::HeaderName;
 use http::header::CONTENT_TYPE;
 use hyper::body::Frame;
 
+use super::rare_headers;
+
 /// The content type of server-sent events, which never end by themselves.
 const EVENTS: &[u8] = b"text/event-stream";
 
@@ -29,7 +31,7 @@ pub(super) fn is_endless(response: &Response) -> bool {
     let has_events = content_type
         .and_then(|value| value.get(..EVENTS.len()))
         .is_some_and(|value| value.eq_ignore_ascii_case(EVENTS));
-    has_events || response.headers().contains_key(ENDLESS)
+    has_events || rare_headers::find(response.headers(), &ENDLESS).is_some()
 }
 
 /// Closes a streaming response when `over` completes. To the client, the response looks complete.

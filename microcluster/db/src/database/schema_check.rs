@@ -6,7 +6,7 @@ use rusqlite::Connection;
 
 use super::{Consistency, Database};
 use crate::entry::{Error, Statement};
-use crate::sql::tokens;
+use crate::sql::{contains, tokens};
 
 /// Returns the reason to reject the schema behind a connection, if there is one.
 pub type SchemaCheck = Arc<dyn Fn(&Connection) -> Option<String> + Send + Sync>;
@@ -21,9 +21,8 @@ impl Database {
     /// Fails if the schema would violate the condition after these statements.
     #[doc(hidden)]
     pub async fn check_schema_change(&self, parts: &[Statement]) -> Result<(), Error> {
-        let is_definition =
-            |(_, token): (usize, &str)| ["CREATE", "DROP", "ALTER"].iter().any(|word| token.eq_ignore_ascii_case(word));
-        let defines = |part: &Statement| tokens(&part.sql).any(is_definition);
+        let has = |sql: &str, word| contains(sql, word) && tokens(sql).any(|(_, it)| it.eq_ignore_ascii_case(word));
+        let defines = |part: &Statement| ["CREATE", "DROP", "ALTER"].into_iter().any(|word| has(&part.sql, word));
         let check = self.inner.schema_check.get().filter(|_| parts.iter().any(defines));
         let Some(check) = check.cloned() else { return Ok(()) };
         // Boxed, so that all other requests have a small future and no allocation.

@@ -169,7 +169,7 @@ impl Executor {
 
     /// The text of one of the database's own statements in the statement cache.
     pub fn privileged(&self, sql: &str) -> String {
-        format!("{}{sql}", self.nonce)
+        [&self.nonce, sql].concat()
     }
 
     /// The text of a statement in the statement cache. It depends on the rights, because SQLite asks the authorizer

@@ -172,9 +172,13 @@ impl WalLimit {
         }
     }
 
-    /// Whether the last commit calls for a [`WalLimit::check`].
-    pub fn is_due(&self) -> bool {
-        self.checked_at.elapsed() >= CHECK_INTERVAL
+    /// Whether the last commit calls for a [`WalLimit::check`]. A small file that is being reused needs none.
+    pub fn is_due(&mut self, path: &Path) -> bool {
+        if self.checked_at.elapsed() < CHECK_INTERVAL {
+            return false;
+        }
+        self.checked_at = Instant::now();
+        self.shared.wal.oversize.borrow().is_some() || state_file::wal_bytes(path) != self.bytes
     }
 
     /// Takes the next step towards a reset, if the WAL needs one. With `needs_space`, it does at any size. The caller

@@ -2,12 +2,13 @@
 //!
 //! By default a write continues without its client, which may retry with an idempotency key to learn the outcome.
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 
 use super::Revocation;
+use crate::api::rare_headers;
 use crate::api::websocket_close::End;
 
-const HEADER: &str = "microcluster-cancel-on-disconnect";
+const HEADER: HeaderName = HeaderName::from_static("microcluster-cancel-on-disconnect");
 
 /// Revokes a request's access if it is dropped before the handler has returned.
 pub(in crate::api) struct CancelOnDisconnect<'a>(Option<&'a Revocation>);
@@ -15,8 +16,7 @@ pub(in crate::api) struct CancelOnDisconnect<'a>(Option<&'a Revocation>);
 impl CancelOnDisconnect<'_> {
     /// `None` unless the client has sent the header.
     pub fn of<'a>(headers: &HeaderMap, revocation: &'a Revocation) -> Option<CancelOnDisconnect<'a>> {
-        // Comparing a few names is faster than hashing this one.
-        headers.keys().any(|name| name.as_str() == HEADER).then(|| CancelOnDisconnect(Some(revocation)))
+        rare_headers::find(headers, &HEADER).map(|_| CancelOnDisconnect(Some(revocation)))
     }
 
     pub fn disarm(mut self) {

@@ -226,7 +226,7 @@ impl State {
             self.shared.waiters.answer(answered);
             self.follow_new_connection()?;
             self.checkpointer.after_commit(self.applier.connection(), &self.path)?;
-            if self.wal_limit.is_due() {
+            if self.wal_limit.is_due(&self.path) {
                 self.wal_limit.check(self.applier.connection(), &self.path, false)?;
             }
             self.shared.readers.resume_view();

@@ -8,6 +8,7 @@ use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::internal_error_mapping::of_given_sql;
 use crate::api::openapi::Describe;
+use crate::api::rare_headers;
 use crate::db::{self, Database, KeyReused, QueryResult, SentKey, Statement, WriteForm, WriteOptions};
 use crate::error::Error;
 
@@ -61,7 +62,7 @@ impl<S: Sync> OptionalFromRequestParts<S> for IdempotencyKey {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Option<Self>, Error> {
-        let Some(value) = parts.headers.get(HEADER) else { return Ok(None) };
+        let Some(value) = rare_headers::find(&parts.headers, &HEADER) else { return Ok(None) };
         let context = RequestContext::of(&parts.extensions)?;
         let owner = match context.caller() {
             Caller::User(user) => Box::pin(context.state.node()?.users.key_owner(&user)).await?,
