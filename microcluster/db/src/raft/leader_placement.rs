@@ -84,7 +84,7 @@ impl Consensus {
             self.leave_if_unreachable(&status, &mut unreachable).await;
             let is_stuck = is_short || matches!(speed.lag, Some(Lag::Stalled(_)));
             if short.is_due(status.is_leader() && is_stuck && !faster.is_empty(), SHORT_FOR, Instant::now()) {
-                tracing::warn!(to = ?faster, "transferring leadership, because this member cannot store or apply writes");
+                tracing::warn!(to = ?faster, "transferring leadership, because this member cannot serve writes");
                 self.transfer(Successor::OneOf(&faster)).await;
             }
             self.leave_if_worse(&status, &speed, &mut worse).await;

@@ -124,7 +124,8 @@ impl Network {
 
 fn replied(result: Result<Reply, CallError>) -> Result<Reply, RpcError> {
     match result {
-        Ok(Reply::Failed(reason)) => Err(RPCError::Network(NetworkError::new(&AnyError::error(reason)))),
+        // Without a pause, openraft would retry in a busy loop until a member whose Raft has stopped exits.
+        Ok(Reply::Failed(reason)) => Err(RPCError::Unreachable(Unreachable::new(&AnyError::error(reason)))),
         Ok(reply) => Ok(reply),
         Err(error) => Err(sort(&error)),
     }
@@ -146,7 +147,7 @@ fn appended(reply: Reply) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
 }
 
 fn unexpected(reply: &Reply) -> RpcError {
-    RPCError::Network(NetworkError::new(&AnyError::error(format!("unexpected reply: {reply:?}"))))
+    RPCError::Unreachable(Unreachable::new(&AnyError::error(format!("unexpected reply: {reply:?}"))))
 }
 
 impl RaftNetwork<TypeConfig> for Network {
