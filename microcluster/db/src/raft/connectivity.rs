@@ -87,8 +87,9 @@ impl Consensus {
     /// Probes this member's peers concurrently. Yields each peer, with its response time if it is reachable.
     pub(super) fn probe_all(&self) -> FuturesUnordered<impl Future<Output = (NodeId, Option<Duration>)> + use<'_>> {
         let status = self.status_watch.borrow().clone();
-        let is_voter = status.voters.contains(&self.node_id);
-        let is_probed = |id: NodeId| if is_voter { status.voters.contains(&id) } else { status.leader == Some(id) };
+        // openraft lets a leader continue after it has lost its vote, and it needs the reports to find a successor.
+        let needs_all = status.voters.contains(&self.node_id) || status.is_leader();
+        let is_probed = |id: NodeId| if needs_all { status.voters.contains(&id) } else { status.leader == Some(id) };
         self.connectivity.0.lock().retain(|id, _| is_probed(*id));
         let peers = status.nodes.iter().filter(|(id, _)| **id != self.node_id && is_probed(**id));
         let probes = peers.map(|(&id, peer)| {

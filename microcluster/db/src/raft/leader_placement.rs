@@ -2,6 +2,7 @@
 //!
 //! - **Most voters cannot connect to the leader**, for example because of a firewall. It still commits, so no election
 //!   starts, but the others cannot forward requests to it.
+//! - **The leader is no longer a voter.**
 //! - **The leader cannot serve writes**, because it lacks disk space or memory or has stalled, and another voter can.
 //! - **Another voter is much faster**, or is connected to more voters, whose clients the leader cannot serve.
 //! - **The leader is not a preferred voter**, and one of those has been fit to lead for some time.
@@ -106,10 +107,11 @@ impl Consensus {
         let successors = self.voters_where(status, |report| is_unreachable && report.quorum_round_trip.is_some());
         self.leadership.is_poorly_connected.store(!successors.is_empty(), Ordering::Relaxed);
         if hysteresis.is_due(status.is_leader() && !successors.is_empty(), UNREACHABLE_FOR, Instant::now()) {
-            tracing::warn!(
-                "transferring leadership, because most voters cannot connect to this member; check its firewall and \
-                 its cluster address"
-            );
+            let cause = match status.voters.contains(&self.node_id) {
+                true => "most voters cannot connect to this member; check its firewall and its cluster address",
+                false => "this member is no longer a voter",
+            };
+            tracing::warn!("transferring leadership, because {cause}");
             self.transfer(Successor::Preferably(&successors)).await;
         }
     }
