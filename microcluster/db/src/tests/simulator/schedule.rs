@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use rand::{random_range, random_ratio};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Tally;
 use super::clients::{Client, KINDS};
@@ -78,17 +78,16 @@ impl World {
         self.count("checks of progress", 1);
         for _ in 0..2 {
             self.supervise();
-            let calls = healthy.iter().map(|id| timeout(PROGRESS_BOUND, call_each_kind(self.client(*id, false))));
-            let started = Instant::now();
-            let ended = healthy.iter().zip(join_all(calls).await);
-            let stuck: Vec<NodeId> = ended.filter(|(_, ended)| ended.is_err()).map(|(id, _)| *id).collect();
+            let waits = join_all(healthy.iter().map(|id| call_each_kind(self.client(*id, false)))).await;
+            let stuck =
+                Vec::from_iter(healthy.iter().zip(&waits).filter(|(_, wait)| wait.is_none()).map(|(id, _)| *id));
             if !stuck.is_empty() {
                 let is_excused = stuck.iter().all(|id| self.is_outside_the_best_majority(*id, &healthy));
                 assert!(is_excused, "no progress on {stuck:?} of {healthy:?}\n{}", self.describe());
                 return self.count("checks in which another connected majority was served", 1);
             }
             let longest = self.tally.entry("longest wait for progress, in ms".to_owned()).or_default();
-            *longest = (started.elapsed().as_millis() as u64).max(*longest);
+            *longest = waits.iter().flatten().map(|wait| wait.as_millis() as u64).fold(*longest, u64::max);
             sleep(Duration::from_millis(random_range(0..2_000))).await;
         }
     }
@@ -140,11 +139,19 @@ impl World {
 }
 
 /// Repeats each call until it succeeds.
-async fn call_each_kind(client: Client) {
+/// Returns the longest time that one kind took with its retries, or `None` if one exceeded [`PROGRESS_BOUND`].
+async fn call_each_kind(client: Client) -> Option<Duration> {
+    let mut longest = Duration::ZERO;
     for kind in KINDS {
-        while let Err(error) = client.call(kind).await {
+        let started = Instant::now();
+        while let Err(error) = timeout_at(started + PROGRESS_BOUND, client.call(kind)).await.ok()? {
             tracing::info!(member = client.member, ?kind, %error, "a call fails on a healthy member");
             sleep(Duration::from_millis(random_range(20..200))).await;
+            if started.elapsed() > PROGRESS_BOUND {
+                return None;
+            }
         }
+        longest = longest.max(started.elapsed());
     }
+    Some(longest)
 }
