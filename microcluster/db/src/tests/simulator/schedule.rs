@@ -18,7 +18,7 @@ use crate::harness::{number, until};
 use crate::state::state_file;
 use crate::{Consistency, NodeId};
 
-/// Within this time, a client of a healthy majority completes one call of each kind.
+/// Within this time, a client of a healthy majority completes a call of any kind.
 const PROGRESS_BOUND: Duration = Duration::from_secs(32);
 
 pub(super) async fn run(duration: Duration) -> Tally {
