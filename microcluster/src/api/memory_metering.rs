@@ -5,10 +5,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
+use futures_util::future::BoxFuture;
 use http::StatusCode;
 use hyper::body::{Frame, SizeHint};
 
@@ -58,8 +60,9 @@ struct Outgoing {
     body: Body,
     memory: RequestMemory,
     client: Option<ClientKey>,
-    /// The first frame, if it was read before the response started, or an error that waits for a flush.
+    /// The first frame, if it was read before the response started.
     first: Option<Result<Frame<Bytes>, axum::Error>>,
+    failure: Option<BoxFuture<'static, axum::Error>>,
 }
 
 impl Metered {
@@ -123,7 +126,7 @@ impl Metered {
             Some(Poll::Pending) | None => None,
         };
         let (memory, client) = (self.memory.clone(), self.client);
-        Response::from_parts(head, Body::new(Outgoing { body, memory, client, first }))
+        Response::from_parts(head, Body::new(Outgoing { body, memory, client, first, failure: None }))
     }
 
     fn hold_first(&self, data: Bytes, status: StatusCode) -> Result<Bytes, Error> {
@@ -199,7 +202,12 @@ impl HttpBody for Outgoing {
     type Error = axum::Error;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let Outgoing { body, memory, client, first } = self.get_mut();
+        let Outgoing { body, memory, client, first, failure } = self.get_mut();
+        if let Some(delayed) = failure {
+            let error = ready!(delayed.as_mut().poll(context));
+            *failure = None;
+            return Poll::Ready(Some(Err(error)));
+        }
         if let Some(first) = first.take() {
             return Poll::Ready(Some(first));
         }
@@ -209,23 +217,28 @@ impl HttpBody for Outgoing {
         // The head is sent, so an error can only abort the response. The client sees that it is incomplete.
         let hold = |data| memory.hold(Bound::Share, data).map_err(axum::Error::new);
         let frame = ready!(polled).map(|frame| map_data(frame?, hold));
-        if matches!(frame, Some(Err(_))) {
-            // hyper discards its buffer at an error, possibly with the head. It flushes while a body is pending.
-            *first = frame;
-            context.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        Poll::Ready(frame)
+        let Some(Err(error)) = frame else { return Poll::Ready(frame) };
+        *failure = Some(Box::pin(after_flush(error)));
+        context.waker().wake_by_ref();
+        Poll::Pending
     }
 
     fn is_end_stream(&self) -> bool {
-        self.first.is_none() && self.body.is_end_stream()
+        self.first.is_none() && self.failure.is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
         let first = self.first.iter().flatten().find_map(Frame::data_ref).map_or(0, Bytes::len);
         self.body.size_hint() + SizeHint::with_exact(first as u64)
     }
+}
+
+/// At an error, hyper discards its buffer, which may hold the head. It flushes while the body is pending, but a socket
+/// that has just moved to this runtime becomes writable only after the next poll of the I/O driver.
+async fn after_flush(error: axum::Error) -> axum::Error {
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    tokio::task::yield_now().await;
+    error
 }
 
 fn map_data(
