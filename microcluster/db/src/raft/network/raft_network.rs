@@ -141,6 +141,10 @@ fn sort(error: &CallError) -> RpcError {
 
 fn appended(reply: Reply) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
     match reply {
+        // From an empty member that accepts no entries. openraft asserts that a success matches at least one.
+        Reply::Append(AppendEntriesResponse::PartialSuccess(None)) => {
+            Err(RPCError::Unreachable(Unreachable::new(&AnyError::error("the member accepts no entries"))))
+        }
         Reply::Append(response) => Ok(response),
         reply => Err(unexpected(&reply)),
     }
