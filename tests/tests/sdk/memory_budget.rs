@@ -194,6 +194,8 @@ async fn encoded_rows_count_and_a_committed_write_is_never_reported_as_rejected(
         assert_eq!(sql(format!("INSERT INTO t VALUES (zeroblob({MIB}))")).await.0, 200);
     }
     assert_over_budget(fixture.json("GET /core/internal/sql", "").await, 507);
+    // The thread of the rejected dump releases its memory after the response.
+    fixture.expect_used(0).await;
     let streamed = fixture.send("GET /core/internal/sql?stream=1", "", "").await.body;
     assert!(streamed.len() > 16 * MIB && streamed.ends_with(b"COMMIT;\n"));
 }
