@@ -62,7 +62,7 @@ impl Speed {
 }
 
 impl Lag {
-    /// The error of a request that has waited for this member in vain.
+    /// The error of a request that has timed out waiting for this member.
     pub(crate) fn error(self) -> Error {
         let detail = match self {
             Lag::LongWrite => "this member is applying a long write",

@@ -184,7 +184,7 @@ impl Forwarder {
         self.shared.has_version(Level::FAIR_LOCK)
     }
 
-    /// The error of a write that has waited for the lock in vain.
+    /// The error of a write that has timed out waiting for the lock.
     pub fn busy(&self) -> Error {
         match self.consensus().awaits_long_write() {
             true => Error::Busy { detail: "other members are applying a long write" },
