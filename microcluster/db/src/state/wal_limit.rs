@@ -12,11 +12,12 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rusqlite::Connection;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::activity::Activity;
 use super::corruption::means_corruption;
@@ -26,6 +27,7 @@ use super::state_machine::{ENOUGH_BYTES, free_bytes};
 use super::wal_checkpoint::{Checkpointer, cut_unused, truncate};
 use super::writer::{Shared, WriterError};
 use crate::support::errors::chain;
+use crate::support::worker::wait_for_other_threads;
 
 /// Writes may wait for a read of this length. It is never held back.
 pub(crate) const BRIEF_READ: Duration = Duration::from_millis(100);
@@ -93,7 +95,7 @@ impl Wal {
         if let Some(until) = self.reads_held_until() {
             let mut oversize = self.oversize.subscribe();
             // The read starts in either case.
-            drop(tokio::time::timeout_at(until.into(), oversize.wait_for(Option::is_none)).await);
+            drop(tokio::time::timeout_at(until, oversize.wait_for(Option::is_none)).await);
         }
     }
 
@@ -270,7 +272,9 @@ impl WalLimit {
                     break Ok(false);
                 }
             }
-            std::thread::sleep(POLL_INTERVAL);
+            if !wait_for_other_threads(POLL_INTERVAL) {
+                break Ok(false);
+            }
             self.shared.readers.unpin_all();
         };
         if !matches!(is_reset, Ok(true)) && !patience.is_zero() {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::mpsc::Receiver;
 
@@ -73,6 +74,16 @@ pub(crate) fn step<S: Serve>(server: &mut Option<Box<S>>, job: S::Job, jobs: &mu
     if server.is_none() {
         jobs.close();
     }
+}
+
+/// Sleeps within a job. Returns `false` at once on virtual time, where nothing else runs until the job ends.
+pub(crate) fn wait_for_other_threads(time: Duration) -> bool {
+    #[cfg(test)]
+    if crate::tests::virtual_time::started().is_some() {
+        return false;
+    }
+    std::thread::sleep(time);
+    true
 }
 
 /// Runs `work` on a new thread that nobody joins.
