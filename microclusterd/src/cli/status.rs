@@ -39,6 +39,9 @@ impl Arguments {
         let (text, is_fine) = match client.daemon_report().await {
             Ok(report) => {
                 let (survey, now) = (Survey::take(client, report).await, Timestamp::now());
+                if let Some(error) = &survey.steps_error {
+                    note(&format!("Running and failing snapshots are not shown: {error}"));
+                }
                 let problems = problems::of(&survey, now);
                 let text = match format {
                     Some(format) => {

@@ -35,6 +35,8 @@ pub(in crate::cli) struct Survey {
     pub none_serves: bool,
     /// The long steps that are running or failing.
     pub steps: Vec<StepProgress>,
+    /// Why the steps could not be listed.
+    pub steps_error: Option<String>,
 }
 
 impl Survey {
@@ -64,7 +66,13 @@ impl Survey {
         {
             report.slow_writes = later.slow_writes;
         }
-        Survey { report, members, samples, probes, ending: Vec::new(), none_serves, steps: steps.unwrap_or_default() }
+        let (steps, steps_error) = match steps {
+            Ok(steps) => (steps, None),
+            // Before 0.1.8, a daemon reports no steps.
+            Err(error) if error.code() == Some(404) => (Vec::new(), None),
+            Err(error) => (Vec::new(), Some(one_line(&error.into()))),
+        };
+        Survey { report, members, samples, probes, ending: Vec::new(), none_serves, steps, steps_error }
     }
 }
 
@@ -161,6 +169,7 @@ impl Survey {
             ending: Vec::new(),
             none_serves: false,
             steps: Vec::new(),
+            steps_error: None,
         }
     }
 
