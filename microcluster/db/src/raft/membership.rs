@@ -104,8 +104,11 @@ impl Consensus {
     /// time.
     async fn when_free<T, F: Future<Output = Changed<T>>>(&self, change: impl Fn() -> F) -> Changed<T> {
         loop {
-            let turn = self.turn.lock().await;
+            let mut turn = self.turn.lock().await;
+            // Stays set if this future is dropped.
+            let was_pending = std::mem::replace(&mut turn.has_pending_entry, true);
             let changed = change().await;
+            turn.has_pending_entry = was_pending;
             drop(turn);
             match changed {
                 Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(

@@ -94,7 +94,9 @@ impl Consensus {
         let peers = Arc::new(Peers::new(connector, Arc::clone(&generation)));
         fetch_from_others(&state_machine, node_id, Arc::clone(&peers), cancelled.clone());
         let (transfers, replication) = (SnapshotTransfers::default(), Arc::new(DirectReplication::default()));
+        let leadership = Arc::new(Leadership::default());
         let network = NetworkFactory {
+            leadership: Arc::clone(&leadership),
             peers: Arc::clone(&peers),
             replication: Arc::clone(&replication),
             dir: state_machine.dir().to_owned(),
@@ -110,7 +112,6 @@ impl Consensus {
         state_machine.retry_until(cancelled.clone());
         state_machine.read_ahead_in(log.reader());
 
-        let leadership = Arc::new(Leadership::default());
         let (timeouts, stop) = (Arc::new(Timeouts::new(timings.clone())), || cancelled.clone());
         // Raft may be waiting in a purge for the state machine, and must get to see its error.
         let (failed, purging) = (state_machine.failed(), log.clone());

@@ -7,13 +7,20 @@ use tokio::sync::{Mutex, MutexGuard};
 /// A mutex that knows whether a task is waiting for it.
 #[derive(Default)]
 pub(crate) struct Turn {
-    mutex: Mutex<()>,
+    mutex: Mutex<Handover>,
     /// Each waiting task holds a clone.
     waiting: Arc<()>,
 }
 
+/// What one holder leaves to the next.
+#[derive(Default)]
+pub(crate) struct Handover {
+    /// A membership change was cancelled, and its entry may still be on its way.
+    pub has_pending_entry: bool,
+}
+
 impl Turn {
-    pub async fn lock(&self) -> MutexGuard<'_, ()> {
+    pub async fn lock(&self) -> MutexGuard<'_, Handover> {
         let _waiting = Arc::clone(&self.waiting);
         self.mutex.lock().await
     }

@@ -119,3 +119,34 @@ fn leadership_moves_to_the_voter_that_reaches_all_others() {
         assert_eq!(cluster.leader().await, 2);
     });
 }
+
+#[test]
+fn a_leader_without_space_for_a_snapshot_lets_its_receiver_elect_another() {
+    virtual_time::run(async || {
+        let links = Links::new(1);
+        let mut cluster = Cluster::on(3, &links).await;
+        cluster.kill(3).await;
+        script(&cluster.db(1), SCHEMA).await.unwrap();
+        cluster.shorten_log_now(1).await;
+        assert_eq!(cluster.leader().await, 1);
+        std::fs::write(cluster.dir(1).join("free-bytes"), (32 << 20).to_string()).unwrap();
+        cluster.start(3).await;
+        links.block(Blocked::Packets([(1, 2), (2, 1)].into()));
+        until("the healthy members write", async || write(&cluster.db(2), 0).await.is_ok()).await;
+    });
+}
+
+#[test]
+fn a_cancelled_membership_change_rolls_no_transaction_back() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(3, SCHEMA).await;
+        let leader = cluster.db(cluster.leader().await);
+        (1..=3).for_each(|id| set_latency(id, LOG, 50));
+        timeout(Duration::from_millis(10), leader.set_voters([1, 2, 3].into())).await.unwrap_err();
+        let mut session = leader.session();
+        session.execute_script("BEGIN IMMEDIATE; INSERT INTO t VALUES (1)", Vec::new()).await.unwrap();
+        sleep(Duration::from_millis(300)).await;
+        session.execute_script("INSERT INTO t VALUES (2); COMMIT", Vec::new()).await.unwrap();
+        assert_eq!(number(&leader, "SELECT sum(a) FROM t").await, 3);
+    });
+}

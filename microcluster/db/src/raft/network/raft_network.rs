@@ -22,6 +22,7 @@ use super::link::Link;
 use super::message::{Call, Reply};
 use super::send_snapshot::{self, SendError, SnapshotTransfers};
 use crate::entry::{LogId, NodeId, Peer, Snapshot, StorageError, StorageIOError, TypeConfig, Vote};
+use crate::raft::leader_tracking::Leadership;
 
 /// How long openraft waits before it tries an unreachable member again.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(50);
@@ -32,6 +33,7 @@ const SNAPSHOT_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration:
 /// Makes openraft's client for each member.
 #[derive(Clone)]
 pub(crate) struct NetworkFactory {
+    pub leadership: Arc<Leadership>,
     pub peers: Arc<Peers>,
     /// Sends entries that this member has not synced yet.
     pub replication: Arc<DirectReplication>,
@@ -47,6 +49,7 @@ pub(crate) struct NetworkFactory {
 
 /// openraft's client for one member.
 pub(crate) struct Network {
+    leadership: Arc<Leadership>,
     transfers: SnapshotTransfers,
     heartbeat: Duration,
     visible: Arc<AtomicU64>,
@@ -80,6 +83,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 
     async fn new_client(&mut self, target: NodeId, node: &Peer) -> Network {
         Network {
+            leadership: Arc::clone(&self.leadership),
             transfers: self.transfers.clone(),
             heartbeat: self.heartbeat,
             visible: Arc::clone(&self.visible),
@@ -109,7 +113,8 @@ impl Network {
         beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             beats.tick().await;
-            if self.lane.disk_hangs() {
+            // A successor may need this member's vote, which it gives only once the lease has expired.
+            if self.lane.disk_hangs() || self.leadership.transferring.load(Ordering::Acquire) {
                 continue;
             }
             let empty = AppendEntriesRequest { vote, prev_log_id: None, leader_commit: None, entries: Vec::new() };
@@ -358,6 +363,7 @@ mod tests {
 
     async fn network(connector: impl PeerConnector, dir: &std::path::Path) -> Network {
         let mut factory = NetworkFactory {
+            leadership: Arc::default(),
             peers: Arc::new(Peers::new(Arc::new(connector), Arc::default())),
             replication: Arc::default(),
             dir: dir.to_owned(),

@@ -101,7 +101,7 @@ impl SequencerTask {
         }
     }
 
-    /// Waits until this leader has applied the entries of earlier terms, and returns its term.
+    /// Waits until this leader has applied the entries that this task did not propose, and returns its term.
     ///
     /// This and the following methods return `None` if this member is no longer the leader.
     async fn settle(&mut self) -> Option<u64> {
@@ -119,7 +119,12 @@ impl SequencerTask {
     /// Grants the lock to a member, and logs its transactions.
     async fn serve_member(&mut self, term: u64, member: Member) -> Option<()> {
         let Sequencer { consensus, queue, shared, .. } = self.sequencer.clone();
-        let _turn = self.wait(Awaiting::Raft, consensus.turn.lock()).await?;
+        let mut turn = self.wait(Awaiting::Raft, consensus.turn.lock()).await?;
+        if turn.has_pending_entry {
+            self.settled_term = None;
+            self.settle().await.filter(|settled| *settled == term)?;
+            turn.has_pending_entry = false;
+        }
         // A flush and its retry can be waiting.
         let (id, (groups, mut committed)) = (rand::random(), mpsc::channel(2));
         queue.grant(Lease { id, term, renewed_at: Instant::now(), is_claimed: member.origin.is_some(), groups });
