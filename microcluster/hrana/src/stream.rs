@@ -2,6 +2,7 @@
 
 mod arguments;
 mod batch;
+mod dropped_parents;
 mod stored_sql;
 
 use microcluster::MemoryReservation;
@@ -12,6 +13,7 @@ use crate::baton::Counters;
 use crate::error::{Code, Error};
 use crate::request::{Request, Sql, Stmt};
 use crate::response::{DescribeResult, Reply, StmtResult};
+use dropped_parents::dropped_table;
 use stored_sql::StoredSql;
 
 /// An error message that does not fit into the memory budget is cut off after so many characters.
@@ -123,6 +125,9 @@ impl Stream {
     }
 
     async fn execute(&mut self, stmt: &Stmt) -> Result<StmtResult, Error> {
+        if let Some(table) = dropped_table(self.stored.text(&stmt.sql)?) {
+            Box::pin(self.protect_children(&table)).await?;
+        }
         let sql = self.stored.text(&stmt.sql)?;
         let outcome = self.session.execute(sql, arguments::bind(sql, stmt)?).await;
         let result = StmtResult::new(outcome.map_err(|error| self.failed(error))?, stmt.want_rows);
@@ -135,6 +140,9 @@ impl Stream {
         // One at a time, so that their rows do not accumulate.
         for statement in statements.map_err(|error| self.failed(error.into()))? {
             consume_budget().await;
+            if let Some(table) = dropped_table(&statement.sql) {
+                self.protect_children(&table).await?;
+            }
             let outcome = self.session.execute(&statement.sql, ()).await;
             outcome.map_err(|error| self.failed(error))?;
         }

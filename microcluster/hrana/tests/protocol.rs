@@ -391,3 +391,33 @@ async fn any_member_continues_a_stream() {
     assert_rolled_back(&cluster, others[0]).await;
     assert_eq!(scalar(&third.run(idle, &["SELECT last_insert_rowid()"]).await, 0), "7");
 }
+
+#[tokio::test]
+async fn dropping_a_table_keeps_the_rows_of_others() {
+    let cluster = start(1, patient(), |builder| builder).await;
+    let permissions = SqlPermissions::default().schema(["*".parse().unwrap()]);
+    cluster.member(0).client().grant_sql("shop", &permissions).await.unwrap();
+    let (driver, new) = (Driver::new(&cluster, 0, &token(&cluster, "ann").await), &Value::Null);
+    let create = r#"CREATE TABLE "pa""rent" (id INTEGER PRIMARY KEY, up REFERENCES "pa""rent" ON DELETE CASCADE)"#;
+    let (fill, drop) = (r#"INSERT INTO [pa"rent] VALUES (1, 1)"#, r#"/**/ drop table if exists main."PA""RENT";"#);
+
+    for action in ["CASCADE", "SET NULL", "SET DEFAULT"] {
+        let child = format!(r#"CREATE TABLE child (parent REFERENCES [pa"rent] ON DELETE {action})"#);
+        assert_eq!(codes(&driver.run(new, &[create, &child, fill, "INSERT INTO child VALUES (1)"]).await), ["ok"; 4]);
+        let response =
+            driver.send(new, json!([execute(drop), {"type": "sequence", "sql": drop}, atomic(&[drop])])).await;
+        assert_eq!(codes(&response), ["SQLITE_CONSTRAINT", "SQLITE_CONSTRAINT", "ok"], "{response}");
+        assert_eq!(step_codes(result(&response, 2)), ["ok", "SQLITE_CONSTRAINT", "skipped", "ok"], "{response}");
+
+        let rebuild = ["BEGIN", "PRAGMA foreign_keys=OFF", drop, create, fill, "COMMIT"];
+        assert_eq!(codes(&driver.run(new, &rebuild).await), ["ok"; 6]);
+        assert_eq!(scalar(&driver.run(new, &["SELECT count(parent) FROM child"]).await, 0), "1");
+
+        let deliberate = match action {
+            "CASCADE" => ["DROP TABLE child", drop, drop],
+            _ => [r#"DELETE FROM [pa"rent]"#, drop, "DROP TABLE child"],
+        };
+        let response = driver.send(new, json!([atomic(&deliberate)])).await;
+        assert_eq!(step_codes(result(&response, 0))[..5], ["ok"; 5], "{response}");
+    }
+}

@@ -42,6 +42,31 @@ def test_libsql(url):
     assert connection.execute("SELECT value FROM py ORDER BY rowid").fetchall() == rows
 
 
+def test_rebuild(url):
+    connection = libsql.connect(url, auth_token=os.environ["TOKEN"])
+    connection.execute("CREATE TABLE py_parent (id INTEGER PRIMARY KEY)")
+    connection.execute("CREATE TABLE py_child (parent REFERENCES py_parent ON DELETE CASCADE)")
+    for table in ("py_parent", "py_child"):
+        connection.execute(f"INSERT INTO {table} VALUES (1)")
+    connection.commit()
+    connection.execute("PRAGMA foreign_keys=OFF")
+    try:
+        connection.execute("DROP TABLE py_parent")
+        raise AssertionError("the table was dropped, although the driver has forgotten the pragma")
+    except ValueError as error:
+        assert "run the pragma after BEGIN" in str(error), error
+    for sql in (
+        "BEGIN",
+        "PRAGMA foreign_keys=OFF",
+        "DROP TABLE py_parent",
+        "CREATE TABLE py_parent (id INTEGER PRIMARY KEY, name TEXT)",
+        "INSERT INTO py_parent (id) VALUES (1)",
+    ):
+        connection.execute(sql)
+    connection.commit()
+    assert connection.execute("SELECT parent FROM py_child").fetchall() == [(1,)]
+
+
 def test_sqlalchemy(engine):
     for _ in range(2):
         Base.metadata.create_all(engine)
@@ -73,5 +98,6 @@ def write_ledger(engine):
 
 
 test_libsql(os.environ["MEMBER_URL"])
+test_rebuild(os.environ["MEMBER_URL"])
 test_sqlalchemy(engine_of(os.environ["MEMBER_URL"]))
 write_ledger(engine_of(os.environ["BALANCER_URL"]))

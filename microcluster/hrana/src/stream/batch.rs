@@ -8,7 +8,7 @@ use microcluster::MemoryReservation;
 use microcluster::db::{self, Statement, TransactionControl};
 use tokio::task::coop::consume_budget;
 
-use super::{COPIES, Stream, arguments};
+use super::{COPIES, Stream, arguments, dropped_table};
 use crate::error::Error;
 use crate::request::{Condition, Step};
 use crate::response::{BatchResult, StmtResult};
@@ -51,6 +51,11 @@ impl Stream {
     /// nothing was changed, and the steps have to run one by one.
     async fn try_atomic(&mut self, steps: &[Step], begin: usize) -> Result<Option<Vec<StmtResult>>, Error> {
         let Some(statements) = self.atomic_statements(steps, begin) else { return Ok(None) };
+        // What a `DROP TABLE` does to other tables depends on the steps before it.
+        let drops_table = statements.iter().any(|statement| dropped_table(&statement.sql).is_some());
+        if drops_table && Box::pin(self.has_foreign_keys()).await? {
+            return Ok(None);
+        }
         let results = match self.session.batch(statements).await {
             Ok(results) => results,
             // The client needs the results of the steps before the failed one.
