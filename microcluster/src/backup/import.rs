@@ -1,7 +1,10 @@
 //! Imports an application's SQLite file into a cluster that is being bootstrapped.
 
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+use percent_encoding::percent_decode_str;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags, ffi};
@@ -21,13 +24,13 @@ pub(crate) struct Import {
 impl Import {
     /// Restores the file, if it exists, and waits for its missing migrations.
     pub async fn run(&self, state: &State, node: &Node) -> Result<(), RestoreError> {
-        let file = self.file.display();
+        let from = path_of(&self.file).map_err(RestoreError::Copy)?;
+        let file = from.display().to_string();
         // After any other error, opening the file reports the cause.
-        if matches!(tokio::fs::try_exists(&self.file).await, Ok(false)) {
+        if matches!(tokio::fs::try_exists(&from).await, Ok(false)) {
             tracing::warn!(%file, "there is no file to import; the cluster starts empty");
             return Ok(());
         }
-        let from = self.file.clone();
         let copy = move |to: &Path| copy_sqlite_file(&from, to).map(|()| None).map_err(RestoreError::Copy);
         let versioning = Versioning { version: Some(self.version.clone()), may_assume: false };
         let report = restore_file(state, node, Takeover::Nothing, versioning, copy).await?;
@@ -38,6 +41,26 @@ impl Import {
         tracing::info!(%file, schema_version = report.schema_version, "imported the file, which is no longer used");
         Ok(())
     }
+}
+
+/// The file that a path, a `sqlite:` URL of sqlx or a `file:` URI of SQLite names.
+fn path_of(source: &Path) -> rusqlite::Result<PathBuf> {
+    let text = source.to_str().unwrap_or_default();
+    let location = match text.split_once(':') {
+        Some(("sqlite", rest)) => Some(rest.strip_prefix("//").unwrap_or(rest)),
+        Some(("file", rest)) => match rest.strip_prefix("//") {
+            Some(rest) => Some(rest.strip_prefix("localhost").unwrap_or(rest)).filter(|path| path.starts_with('/')),
+            None => Some(rest),
+        },
+        Some((scheme, rest)) if rest.starts_with("//") && !scheme.contains('/') => None,
+        _ => return Ok(source.to_owned()),
+    };
+    let Some(location) = location else {
+        let message = "the URL names no local file; pass a path, or a URL such as sqlite://app.db".to_owned();
+        return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_CANTOPEN), Some(message)));
+    };
+    let path = location.split_once('?').map_or(location, |(path, _options)| path);
+    Ok(OsString::from_vec(percent_decode_str(path).collect()).into())
 }
 
 /// Copies an SQLite database, including the changes in its write-ahead log, to a single new file.
@@ -57,4 +80,27 @@ pub fn copy_sqlite_file(from: &Path, to: &Path) -> rusqlite::Result<()> {
         return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_BUSY), Some(message)));
     }
     target.execute_batch("PRAGMA journal_mode = DELETE")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_names_a_file_or_is_rejected() {
+        for (source, path) in [
+            ("/data/a%20b?.db", Some("/data/a%20b?.db")),
+            ("backup-12:30.db", Some("backup-12:30.db")),
+            ("sqlite:app.db", Some("app.db")),
+            ("sqlite://data/app.db?mode=rwc", Some("data/app.db")),
+            ("sqlite:///data/a%20b.db", Some("/data/a b.db")),
+            ("file:app.db?cache=shared", Some("app.db")),
+            ("file:///data/app.db", Some("/data/app.db")),
+            ("file://localhost/data/app.db", Some("/data/app.db")),
+            ("file://host/app.db", None),
+            ("postgres://host/app", None),
+        ] {
+            assert_eq!(path_of(Path::new(source)).ok(), path.map(PathBuf::from), "{source}");
+        }
+    }
 }

@@ -48,6 +48,8 @@ impl Builder {
     ///     .auto_init("10.0.0.1:9000");
     /// ```
     ///
+    /// `file` is a path, or a URL such as `sqlite://app.db?mode=rwc` or `file:app.db`, whose options are ignored.
+    ///
     /// The import includes the file's write-ahead log and leaves the file unchanged. It finishes before
     /// [`Hooks::post_bootstrap`](crate::Hooks::post_bootstrap). If it or a migration fails, the bootstrap is rolled
     /// back. If the file does not exist, the cluster starts empty. A daemon that joins, or is already a member, does

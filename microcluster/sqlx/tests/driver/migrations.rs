@@ -30,7 +30,7 @@ fn write_old_file(dir: &Path, change: &str) {
 async fn start(dir: &Path, migrator: &Migrator) -> Result<(Handle, SqlitePool), Box<dyn Error>> {
     let daemon = Daemon::builder(dir.join("state"))
         .schema(sqlx::cluster::schema(migrator))
-        .import(dir.join("old.db"), sqlx::cluster::file_version(migrator))
+        .import(format!("sqlite://{}/old.db?mode=rwc", dir.display()), sqlx::cluster::file_version(migrator))
         .auto_init(address_free().to_string());
     let pool = sqlx::cluster::pool(daemon.lazy_database());
     Ok((daemon.start().await?, pool))
