@@ -17,6 +17,8 @@ use crate::error::Error;
 /// Timeouts for a member that stops answering while it runs a hook.
 const HOOK_TIMEOUT: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_secs(1), least: Duration::from_millis(250) };
+/// The time that a member gets to close all its connections.
+const SECOND_PING_DELAY: Duration = Duration::from_millis(500);
 /// Timeout of a request for the status of a member.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an answer may take in addition to the hook.
@@ -161,6 +163,15 @@ impl HookCalls {
         })
     }
 
+    /// Asks twice, because a member that is going down can still answer a ping after it has closed another connection.
+    async fn stays_alive(&self, row: &MemberRow) -> bool {
+        if !self.liveness.is_alive(row).await {
+            return false;
+        }
+        tokio::time::sleep(SECOND_PING_DELAY).await;
+        self.liveness.is_alive(row).await
+    }
+
     async fn call(&self, row: &MemberRow, hook: &Hook) -> Result<HookCall, HookError> {
         let client = self.local.peers.client_of(&row.identity.name, row.identity.address);
         let client = client.timeout(self.runner.timeout() + RESPONSE_TIMEOUT).notification();
@@ -169,7 +180,7 @@ impl HookCalls {
             match client.run_hook(hook, Some(&row.identity.name)).await {
                 Ok(()) => return Ok(HookCall::Ran),
                 // The member has died, which is not a failure of the hook.
-                Err(e) if e.code().is_none() && !self.liveness.is_alive(row).await => {
+                Err(e) if e.code().is_none() && !self.stays_alive(row).await => {
                     return Ok(skipped(row, hook));
                 }
                 // The member may still be joining or starting. If it was up before the request, the 503 comes from its
