@@ -9,6 +9,8 @@ use microcluster::db::{Parameters, Value};
 use super::Stream;
 use crate::error::{Code, Error};
 
+/// Bounds the memory for an invalid statement. A valid one has seven tokens, plus one for each quote in the name.
+const TOKENS_MAX: usize = 10_000;
 /// For each foreign key that acts when the table `?1` is dropped: its table, and a query for an affected row.
 const CHILDREN: &str = r#"
     SELECT child.name, format('SELECT 1 FROM "%w" WHERE %s AND EXISTS (SELECT 1 FROM "%w") LIMIT 1',
@@ -57,5 +59,7 @@ pub(super) fn dropped_table(sql: &str) -> Option<String> {
     if !["DROP", "TABLE"].iter().all(|word| words.next().is_some_and(|token| token.eq_ignore_ascii_case(word))) {
         return None;
     }
-    unquoted(statement_tokens(sql).last()?)
+    let mut numbered = tokens(sql).skip_while(|(_, token)| *token == ";").enumerate();
+    let end = numbered.find_map(|(number, (at, token))| (token == ";" || number == TOKENS_MAX).then_some(at));
+    unquoted(statement_tokens(&sql[..end.unwrap_or(sql.len())]).last()?)
 }
