@@ -95,7 +95,7 @@ pub type RawResponse = Response<Incoming>;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Client {
-    shared: Arc<Shared>,
+    shared: Arc<ConnectionPool>,
     /// For a client with several addresses.
     servers: Option<Arc<Servers>>,
     target: Option<Name>,
@@ -114,7 +114,7 @@ pub struct Client {
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ConnectionPool {
     http: legacy::Client<Connector, RequestBody>,
     #[cfg(feature = "websocket")]
     connector: Connector,
@@ -262,7 +262,7 @@ impl Client {
             .http2_keep_alive_while_idle(true)
             .build(connector.clone());
         Client {
-            shared: Arc::new(Shared {
+            shared: Arc::new(ConnectionPool {
                 http,
                 #[cfg(feature = "websocket")]
                 connector,

@@ -22,10 +22,10 @@ const UNAUTHENTICATED_CLIENTS_MAX: u32 = 10;
 
 /// The audit log of a daemon. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct AuditLog(Arc<Shared>);
+pub(crate) struct AuditLog(Arc<AuditQueue>);
 
 #[derive(Debug)]
-struct Shared {
+struct AuditQueue {
     lines: SyncSender<Message>,
     thread: Mutex<Option<JoinHandle<()>>>,
     unauthenticated_clients: Mutex<UnauthenticatedRequests>,
@@ -55,7 +55,7 @@ impl AuditLog {
         let thread = thread::Builder::new().name("audit".to_owned()).spawn(move || write(file, &received))?;
         let unauthenticated_clients = UnauthenticatedRequests { since: Instant::now(), written: 0, left_out: 0 };
         let (thread, unauthenticated_clients) = (Mutex::new(Some(thread)), Mutex::new(unauthenticated_clients));
-        Ok(AuditLog(Arc::new(Shared { lines, thread, unauthenticated_clients, lost: AtomicU64::new(0) })))
+        Ok(AuditLog(Arc::new(AuditQueue { lines, thread, unauthenticated_clients, lost: AtomicU64::new(0) })))
     }
 
     /// Writes a line. Does not wait for the disk.

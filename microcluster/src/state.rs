@@ -59,7 +59,7 @@ pub(crate) use user_removal::UserCleanup;
 /// }
 /// ```
 #[derive(Clone)]
-pub struct State(Arc<Shared>, Option<Arc<HookCall>>);
+pub struct State(Arc<DaemonParts>, Option<Arc<HookCall>>);
 
 /// The additional state of a running hook or job.
 struct HookCall {
@@ -73,7 +73,7 @@ struct HookCall {
     fence: Option<Fence>,
 }
 
-struct Shared {
+struct DaemonParts {
     settings: Settings,
     values: SharedValues,
     /// The path prefixes of the APIs.
@@ -104,7 +104,7 @@ impl State {
         commands: mpsc::Sender<Command>,
         audit: Option<AuditLog>,
     ) -> State {
-        let shared = Shared {
+        let shared = DaemonParts {
             request_slots: FairShare::new(settings.requests_max),
             budgets: settings.budgets.budgets(),
             settings,

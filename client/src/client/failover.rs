@@ -12,7 +12,7 @@ use http_body_util::{Either, Full};
 
 #[cfg(feature = "websocket")]
 use super::transport::Stream;
-use super::{Client, RawResponse, Shared};
+use super::{Client, ConnectionPool, RawResponse};
 use crate::tls::client_config;
 use crate::{Address, Error, Identity, Server, ServerTrust};
 
@@ -22,7 +22,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The members that a client can use.
 #[derive(Debug)]
 pub(super) struct Servers {
-    all: Vec<Arc<Shared>>,
+    all: Vec<Arc<ConnectionPool>>,
     /// The member that responded last. The next request goes there first.
     current: AtomicUsize,
 }
@@ -114,7 +114,7 @@ impl Client {
     /// A connection for a websocket, to the first member that accepts one.
     #[cfg(feature = "websocket")]
     pub(super) async fn connect_http1(&self) -> Result<Stream, Error> {
-        let connect = async |shared: &Shared| {
+        let connect = async |shared: &ConnectionPool| {
             shared.connector.connect_http1().await.map_err(|e| e.to_error(shared.server.clone()))
         };
         let Some(servers) = &self.servers else { return connect(&self.shared).await };
@@ -132,7 +132,7 @@ impl Client {
     }
 
     /// The member that the next request goes to first.
-    pub(super) fn current(&self) -> &Shared {
+    pub(super) fn current(&self) -> &ConnectionPool {
         match &self.servers {
             Some(servers) => servers.in_turn().next().map_or(&self.shared, |(_, shared)| shared),
             None => &self.shared,
@@ -140,7 +140,7 @@ impl Client {
     }
 
     /// A client of one member alone.
-    fn of(&self, shared: &Arc<Shared>) -> Client {
+    fn of(&self, shared: &Arc<ConnectionPool>) -> Client {
         Client { shared: shared.clone(), servers: None, ..self.clone() }
     }
 
@@ -159,7 +159,7 @@ impl Client {
 
 impl Servers {
     /// All members with their indexes, the current one first.
-    fn in_turn(&self) -> impl Iterator<Item = (usize, &Arc<Shared>)> {
+    fn in_turn(&self) -> impl Iterator<Item = (usize, &Arc<ConnectionPool>)> {
         let begin = self.current.load(Ordering::Relaxed) % self.all.len().max(1);
         let all = self.all.iter().enumerate();
         all.clone().skip(begin).chain(all.take(begin))

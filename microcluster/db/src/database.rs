@@ -41,7 +41,7 @@ use super::rpc_server::{self, Service};
 use super::sql::prepare_one;
 use super::state::activity::{Kind, Listing};
 use super::state::operation::Operation;
-use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Shared, Shortage, Watch, Writer, level, reserve_row};
+use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level, reserve_row};
 use super::timeouts::{Timings, WriteTimeouts};
 use super::write::{Caller, Fence, Forwarder, Transactions, client};
 use crate::support::tasks;
@@ -96,7 +96,7 @@ pub(super) struct Inner {
     pub(super) consensus: Arc<Consensus>,
     pub(super) timings: Timings,
     pub(super) log: LogStore,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<Replica>,
     writer: Arc<Writer>,
     forwarder: Arc<Forwarder>,
     pub(super) transactions: Arc<Transactions>,
@@ -350,7 +350,7 @@ impl Database {
 
     /// Marks this member for a rebuild: persists the reason and disables elections.
     #[doc(hidden)]
-    pub async fn condemn_own(&self, reason: String) {
+    pub async fn mark_for_rebuild(&self, reason: String) {
         let inner = Arc::clone(&self.inner);
         let _ = tasks::caught(move || inner.service.condemn(&reason)).await;
     }
@@ -374,7 +374,7 @@ impl Database {
     /// Whether this database belongs to the recovery generation `other` of a request's sender. If not, and the sender
     /// `is_member`, logs once how to resolve the mismatch.
     #[doc(hidden)]
-    pub fn stems_from(&self, other: RecoveryId, is_member: bool) -> bool {
+    pub fn is_of_generation(&self, other: RecoveryId, is_member: bool) -> bool {
         let generation = &self.inner.consensus.generation;
         if is_member { generation.check(Some(other)).is_ok() } else { generation.is_same(Some(other)) }
     }

@@ -86,7 +86,7 @@ use crate::support::pace::Pace;
 use crate::support::tasks;
 use files::Directory;
 use format::Mark;
-use state::{Shared, State};
+use state::{LogInMemory, SharedLog};
 use writer::{Change, Done, Request, WriterThread};
 
 /// Size limits of the log. The defaults are suitable for production.
@@ -143,7 +143,7 @@ pub(crate) struct LogStore {
 /// Reads entries. Cheap to clone, and does not keep the writer thread running.
 #[derive(Clone)]
 pub(crate) struct LogReader {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
     read_bytes_max: u64,
 }
 
@@ -185,7 +185,7 @@ impl LogStore {
         let segment_bytes = options.segment_bytes.min(1 << 30);
         let options = LogOptions { segment_bytes, ..options };
         let scanned = startup_scan::scan_log(&*storage)?;
-        let shared = Arc::new(Shared::new(storage, scanned.index, options.cache_bytes));
+        let shared = Arc::new(SharedLog::new(storage, scanned.index, options.cache_bytes));
         let reader = LogReader { shared: Arc::clone(&shared), read_bytes_max: options.read_bytes };
         let newest = {
             let state = shared.lock();
@@ -265,7 +265,7 @@ impl LogStore {
         &self.shared().sync_times
     }
 
-    fn shared(&self) -> &Shared {
+    fn shared(&self) -> &SharedLog {
         &self.reader.shared
     }
 
@@ -277,7 +277,7 @@ impl LogStore {
     /// ticket, or `None` if `make` finds nothing to change.
     async fn queue(
         &self,
-        make: impl FnOnce(&mut State) -> Result<Option<(Change, u64, Done)>, LogError>,
+        make: impl FnOnce(&mut LogInMemory) -> Result<Option<(Change, u64, Done)>, LogError>,
     ) -> Result<Option<u64>, LogError> {
         let slot = self.owner.requests.reserve().await;
         let mut state = self.shared().lock();
@@ -293,7 +293,7 @@ impl LogStore {
     /// Like [`queue`](Self::queue), but returns a [`Durable`] that waits until the change is durable.
     async fn queue_mark(
         &self,
-        make: impl FnOnce(&mut State) -> Result<Option<(Mark, u64)>, LogError>,
+        make: impl FnOnce(&mut LogInMemory) -> Result<Option<(Mark, u64)>, LogError>,
     ) -> Result<Option<(u64, Durable)>, LogError> {
         let (sender, receiver) = oneshot::channel();
         let queued = self.queue(|state| {
@@ -306,7 +306,7 @@ impl LogStore {
     /// Makes a change and returns when it is durable.
     async fn change(
         &self,
-        make: impl FnOnce(&mut State) -> Result<Option<(Mark, u64)>, LogError>,
+        make: impl FnOnce(&mut LogInMemory) -> Result<Option<(Mark, u64)>, LogError>,
     ) -> Result<(), LogError> {
         match self.queue_mark(make).await? {
             Some((_, durable)) => durable.wait().await,

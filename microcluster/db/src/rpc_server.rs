@@ -22,7 +22,7 @@ use super::log::LogStore;
 use super::raft::network::connection::{batch_delay, next_frame};
 use super::raft::network::message::{self, Call, Frame, Hello, Pong, Reply, VERSION, Welcome, kind};
 use super::raft::{Consensus, PeerStream, Route};
-use super::state::{DiskSpace, Shared, corruption};
+use super::state::{DiskSpace, Replica, corruption};
 use super::write::{IN_FLIGHT_MAX, Sequencer};
 
 /// How many calls of one connection run at once. Further ones wait unread. A member seldom has more in flight,
@@ -44,7 +44,7 @@ pub(crate) struct Service {
     pub consensus: Arc<Consensus>,
     pub log: LogStore,
     pub sequencer: Sequencer,
-    pub shared: Arc<Shared>,
+    pub shared: Arc<Replica>,
 }
 
 impl Service {

@@ -60,4 +60,4 @@ pub(crate) use state_machine::{OwnState, PinnedSnapshot, StateMachine, free_byte
 pub use table_watch::Watch;
 pub(crate) use waiters::ResponseSender;
 pub(crate) use wal_limit::{BRIEF_READ, Holder};
-pub(crate) use writer::{Shared, Writer, WriterError};
+pub(crate) use writer::{Replica, Writer, WriterError};

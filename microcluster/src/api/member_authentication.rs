@@ -83,7 +83,7 @@ pub(super) fn check_recovery(context: &RequestContext, header: Option<&HeaderVal
     let recovery = header.to_str().ok().and_then(|text| text.parse().ok());
     let recovery = recovery.ok_or_else(|| Error::bad_request(format!("the header {} is invalid", Peers::RECOVERY)))?;
     let is_member = context.connection.certificate.is_some_and(|certificate| node.trust.is_trusted(&certificate));
-    if node.system_db.stems_from(recovery, is_member) {
+    if node.system_db.is_of_generation(recovery, is_member) {
         return Ok(());
     }
     let message = format!(

@@ -62,7 +62,7 @@ impl Core {
         shared.is_rebuilding.store(true, Ordering::Relaxed);
         self.shared.changes.spawn("rebuild", async move {
             // On disk before the others are asked, because this id is invalid as soon as they agree.
-            node.system_db.condemn_own(reason).await;
+            node.system_db.mark_for_rebuild(reason).await;
             shared.rebuild(corrupt).await;
         });
     }

@@ -21,9 +21,9 @@ const GRACE: Duration = Duration::from_millis(500);
 
 /// The hooks of this member. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Runner(Arc<Shared>);
+pub(crate) struct Runner(Arc<HookQueue>);
 
-struct Shared {
+struct HookQueue {
     hooks: ApplicationHooks,
     timeout: Duration,
     /// Held by the running hook.
@@ -35,7 +35,7 @@ struct Shared {
 impl Runner {
     pub fn new(hooks: ApplicationHooks, timeout: Duration) -> Self {
         let latest = Mutex::new("another hook");
-        Runner(Arc::new(Shared { hooks, timeout, turn: tokio::sync::Mutex::default(), latest }))
+        Runner(Arc::new(HookQueue { hooks, timeout, turn: tokio::sync::Mutex::default(), latest }))
     }
 
     /// Runs the hook of an event. `node` is this daemon as a member, if the lifecycle does not have it.
@@ -63,7 +63,7 @@ impl Runner {
     }
 }
 
-impl Shared {
+impl HookQueue {
     async fn run(
         &self,
         state: &State,

@@ -20,10 +20,10 @@ const WINDOW: Duration = Duration::from_micros(100);
 
 /// Counts the requests of a listener, and polls for the next one. Clones share the counts.
 #[derive(Clone, Debug, Default)]
-pub(super) struct BusyPoll(Arc<Shared>);
+pub(super) struct BusyPoll(Arc<RequestCounts>);
 
 #[derive(Debug, Default)]
-struct Shared {
+struct RequestCounts {
     /// All requests so far.
     begun: AtomicU64,
     /// Requests without an answer.

@@ -82,7 +82,7 @@ struct Held {
     _memory: MemoryReservation,
 }
 
-struct Shared(Arc<Held>);
+struct HeldBytes(Arc<Held>);
 
 /// The address and the length of a chunk.
 type HeldKey = (usize, usize);
@@ -210,7 +210,7 @@ impl RequestMemory {
         let key = Held::key(&data);
         let known = key.and_then(|key| HELD.lock().get(&key)?.upgrade());
         if let Some(held) = known {
-            return Ok(Bytes::from_owner(Shared(held)));
+            return Ok(Bytes::from_owner(HeldBytes(held)));
         }
         let mut memory = MemoryReservation { request: Some(self.clone()), bytes: 0 };
         memory.grow_within(bound, data.len())?;
@@ -218,7 +218,7 @@ impl RequestMemory {
         let Some(key) = key else { return Ok(Bytes::from_owner(held)) };
         let held = Arc::new(held);
         HELD.lock().insert(key, Arc::downgrade(&held));
-        Ok(Bytes::from_owner(Shared(held)))
+        Ok(Bytes::from_owner(HeldBytes(held)))
     }
 }
 
@@ -266,7 +266,7 @@ impl AsRef<[u8]> for Held {
     }
 }
 
-impl AsRef<[u8]> for Shared {
+impl AsRef<[u8]> for HeldBytes {
     fn as_ref(&self) -> &[u8] {
         &self.0.data
     }

@@ -47,10 +47,10 @@ const COMPLETION_TIME: Duration = Duration::from_secs(900);
 const FIRST_CONTACT_RETRIES: u32 = 1;
 
 #[derive(Clone, Debug)]
-pub(super) struct Transport(Arc<Shared>);
+pub(super) struct Transport(Arc<BucketLink>);
 
 #[derive(Debug)]
-struct Shared {
+struct BucketLink {
     settings: Settings,
     address: S3Address,
     skew: ClockSkew,
@@ -60,7 +60,7 @@ struct Shared {
 
 impl Transport {
     pub fn new(address: &S3Address, settings: Settings) -> Transport {
-        Transport(Arc::new(Shared {
+        Transport(Arc::new(BucketLink {
             settings,
             address: address.clone(),
             skew: ClockSkew::default(),
@@ -93,7 +93,7 @@ pub(super) fn http_error(is_retried: bool, error: S3Error) -> HttpError {
     HttpError::new(if is_retried { HttpErrorKind::Request } else { HttpErrorKind::Unknown }, error)
 }
 
-impl Shared {
+impl BucketLink {
     async fn exchange(&self, mut head: Parts, body: Bytes) -> Result<Response<Bytes>, S3Error> {
         let credential = credentials::current(&self.settings.credentials).await?;
         if is_listing(&head) && !head.uri.path().ends_with('/') {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use tokio::sync::watch;
 
-use super::{HookCall, Lifecycle, LifecycleError, Shared, State};
+use super::{DaemonParts, HookCall, Lifecycle, LifecycleError, State};
 use crate::db::Database;
 use crate::error::Error;
 
@@ -31,13 +31,13 @@ use crate::error::Error;
 #[derive(Clone)]
 pub struct LazyDatabase {
     /// Weak, because the daemon may own this handle through its routes or shared values.
-    daemon: watch::Receiver<Option<Weak<Shared>>>,
+    daemon: watch::Receiver<Option<Weak<DaemonParts>>>,
     call: Option<Arc<HookCall>>,
 }
 
 /// Connects the [`LazyDatabase`]s of a builder to the daemon that it starts.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DaemonSlot(watch::Sender<Option<Weak<Shared>>>);
+pub(crate) struct DaemonSlot(watch::Sender<Option<Weak<DaemonParts>>>);
 
 impl LazyDatabase {
     /// Returns the member's current database, without waiting.

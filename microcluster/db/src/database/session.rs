@@ -16,7 +16,7 @@ use crate::sql::{Directive, Pragma, TransactionControl, Verb};
 use crate::timeouts::WriteTimeouts;
 use counters::Counters;
 use settings::{Setting, Settings};
-use transaction::State;
+use transaction::TransactionState;
 
 pub use error::SessionError;
 
@@ -58,7 +58,7 @@ pub struct Session {
     rows_max: usize,
     settings: Settings,
     counters: Counters,
-    state: State,
+    state: TransactionState,
 }
 
 /// How a session handles a statement.
@@ -81,7 +81,7 @@ impl Database {
             rows_max: usize::MAX,
             settings: Settings::default(),
             counters: Counters::default(),
-            state: State::default(),
+            state: TransactionState::default(),
         }
     }
 }
@@ -155,7 +155,7 @@ impl Session {
 
     /// Whether the session is outside a transaction.
     pub fn is_autocommit(&self) -> bool {
-        matches!(self.state, State::Autocommit { .. })
+        matches!(self.state, TransactionState::Autocommit { .. })
     }
 
     /// The rowid of the row that this session inserted last, or 0.

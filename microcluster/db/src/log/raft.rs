@@ -8,7 +8,7 @@ use openraft::{AnyError, OptionalSend, RaftLogReader};
 
 use super::error::LogError;
 use super::format::Mark;
-use super::state::State;
+use super::state::LogInMemory;
 use super::writer::{Change, Done};
 use super::{LogReader, LogStore};
 use crate::entry::{Entry, LogId, StorageError, StorageIOError, TypeConfig, Vote};
@@ -52,7 +52,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let change = |state: &mut State| Ok(Some((Mark::Vote(*vote), state.ticket())));
+        let change = |state: &mut LogInMemory| Ok(Some((Mark::Vote(*vote), state.ticket())));
         Ok(self.change(change).await.map_err(|error| StorageIOError::write_vote(AnyError::new(&error)))?)
     }
 
@@ -96,7 +96,7 @@ impl LogStore {
         // openraft may purge the log while a snapshot is still being installed. Without this wait, a crash could lose
         // both the entries and the state.
         self.wait_applied(log_id.index).await.map_err(write_error)?;
-        let purge = |state: &mut State| Ok(state.purge(log_id).map(|ticket| (Mark::Purge(log_id), ticket)));
+        let purge = |state: &mut LogInMemory| Ok(state.purge(log_id).map(|ticket| (Mark::Purge(log_id), ticket)));
         let Some((ticket, durable)) = self.queue_mark(purge).await.map_err(write_error)? else { return Ok(()) };
         on_queued(ticket);
         Ok(durable.wait().await.map_err(write_error)?)

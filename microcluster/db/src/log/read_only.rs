@@ -10,14 +10,14 @@ use std::sync::Arc;
 use super::error::LogError;
 use super::files::{Directory, LogFile, Storage};
 use super::startup_scan;
-use super::state::Shared;
+use super::state::SharedLog;
 use crate::entry::{Entry, LogId, Vote};
 
 /// How often a log is read that looks corrupt, because a write at the same time can look so.
 const TRIES: u32 = 4;
 
 /// The content of a log at the moment of [`LogView::open`].
-pub(crate) struct LogView(Shared);
+pub(crate) struct LogView(SharedLog);
 
 impl LogView {
     /// Reads the log in `dir`. Blocks.
@@ -26,7 +26,7 @@ impl LogView {
         loop {
             let storage = Box::new(ReadOnly(Directory::at(dir)));
             match startup_scan::scan_log(&*storage) {
-                Ok(scanned) => return Ok(LogView(Shared::new(storage, scanned.index, 0))),
+                Ok(scanned) => return Ok(LogView(SharedLog::new(storage, scanned.index, 0))),
                 Err(error) if tries == TRIES => return Err(error),
                 Err(_) => tries += 1,
             }

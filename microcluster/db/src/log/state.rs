@@ -24,9 +24,9 @@ use crate::support::pace::Pace;
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
 /// What the handles, the readers and the writer thread share.
-pub(super) struct Shared {
+pub(super) struct SharedLog {
     storage: Box<dyn Storage>,
-    state: Mutex<State>,
+    state: Mutex<LogInMemory>,
     /// How long the syncs took.
     pub(super) sync_times: RawHistogram,
     /// See [`LogStore::stop_waiting`](super::LogStore::stop_waiting).
@@ -38,9 +38,9 @@ pub(super) struct Shared {
     pub(super) committed: AtomicU64,
 }
 
-impl Shared {
+impl SharedLog {
     pub(super) fn new(storage: Box<dyn Storage>, index: Index, cache_bytes_max: u64) -> Self {
-        let state = State {
+        let state = LogInMemory {
             purged: index.summary().purged,
             last: index.summary().last,
             cache: VecDeque::new(),
@@ -69,7 +69,7 @@ impl Shared {
     }
 
     /// Locks the state. Callers do no I/O while they hold the lock.
-    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, LogInMemory> {
         self.state.lock()
     }
 }
@@ -77,7 +77,7 @@ impl Shared {
 /// The log in memory.
 ///
 /// Has a change as soon as it is queued. The index has it once it is on stable storage.
-pub(super) struct State {
+pub(super) struct LogInMemory {
     purged: Option<LogId>,
     last: Option<LogId>,
     /// The newest entries, without a gap up to `last`.
@@ -101,7 +101,7 @@ struct Cached {
     ticket: u64,
 }
 
-impl State {
+impl LogInMemory {
     /// The last purged log id, and the last log id.
     pub(super) fn ends(&self) -> (Option<LogId>, Option<LogId>) {
         (self.purged, self.last)
@@ -125,7 +125,7 @@ impl State {
         self.stopped.as_ref().map_or(Ok(()), |reason| Err(LogError::Stopped(Arc::clone(reason))))
     }
 
-    /// From now on, [`State::check`] fails.
+    /// From now on, [`LogInMemory::check`] fails.
     pub(super) fn stop(&mut self, reason: Arc<str>) {
         self.stopped.get_or_insert(reason);
     }

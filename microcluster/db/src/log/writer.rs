@@ -16,7 +16,7 @@ use super::error::LogError;
 use super::format::{GroupEncoder, Mark, Record};
 use super::index::Discontinuity;
 use super::startup_scan::{FIRST, Tail, remove_segments, segment_name};
-use super::state::Shared;
+use super::state::SharedLog;
 use crate::entry::{Entry, TypeConfig};
 use crate::support::pace::Pace;
 use crate::support::worker::{Serve, Worker};
@@ -64,7 +64,7 @@ impl Done {
 }
 
 /// The handle of the writer thread. Dropping it joins the thread, so the sender of the queue must be dropped first.
-pub(super) struct WriterThread(Worker, Arc<Shared>);
+pub(super) struct WriterThread(Worker, Arc<SharedLog>);
 
 impl WriterThread {
     /// Waits until the thread has ended.
@@ -82,7 +82,7 @@ impl Drop for WriterThread {
 
 /// Starts the writer thread at the end of the log.
 pub(super) fn spawn(
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
     options: LogOptions,
     tail: Option<Tail>,
     last_group: u64,
@@ -104,7 +104,7 @@ pub(super) fn spawn(
 }
 
 struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
     options: LogOptions,
     /// The end of the newest segment; `None` for an empty log.
     tail: Option<Tail>,
@@ -120,8 +120,8 @@ struct Writer {
     waiting: Vec<Done>,
     /// The ticket of the last change in the group.
     ticket: u64,
-    /// Why the thread rejects all changes after a failed write. [`State`](super::state::State) has the same reason, but
-    /// a caller that queues a change often holds its lock.
+    /// Why the thread rejects all changes after a failed write. [`LogInMemory`](super::state::LogInMemory) has the same
+    /// reason, but a caller that queues a change often holds its lock.
     stopped: Option<Arc<str>>,
 }
 
@@ -279,7 +279,7 @@ impl Writer {
                 newest.bytes = tail.position;
             }
         }
-        // Cannot happen, because `State::append` checks the order of entries.
+        // Cannot happen, because `LogInMemory::append` checks the order of entries.
         let gap = |gap: Discontinuity| LogError::NotConsecutive { expected: gap.expected, found: gap.found };
         state.flushed(&self.records).map_err(gap)?;
         state.settle(self.ticket)?;
@@ -305,7 +305,7 @@ impl Writer {
 }
 
 /// Repeats `write` while the disk is full. A transaction of the state machine may have filled it for a moment.
-fn with_space<T>(shared: &Shared, write: impl Fn() -> io::Result<T>) -> io::Result<T> {
+fn with_space<T>(shared: &SharedLog, write: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let (mut backoff, mut has_waited) = (FULL_DISK_BACKOFF, false);
     loop {
         match write() {

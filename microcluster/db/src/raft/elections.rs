@@ -41,7 +41,7 @@ use super::version_floor::VersionFloor;
 use crate::entry::{LogId, NOBODY, NodeId, Peer, Vote};
 use crate::log::LogStore;
 use crate::raft::Raft;
-use crate::state::Shared;
+use crate::state::Replica;
 use crate::timeouts::Timings;
 
 /// How long votes may take, and how long a candidate blocks other elections on this member.
@@ -57,7 +57,7 @@ pub(crate) struct Elections {
     raft: Raft,
     log: LogStore,
     peers: Arc<Peers>,
-    shared: Arc<Shared>,
+    shared: Arc<Replica>,
     leadership: Arc<Leadership>,
     timeouts: Arc<Timeouts>,
     /// How long a voter on a LAN may take to respond to a PreVote.

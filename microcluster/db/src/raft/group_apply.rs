@@ -19,10 +19,10 @@ const INTERVAL: Duration = Duration::from_millis(5);
 const AFTER_CALL: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
-pub(crate) struct GroupApply(Mutex<State>);
+pub(crate) struct GroupApply(Mutex<CommitPacing>);
 
 #[derive(Default)]
-struct State {
+struct CommitPacing {
     passed: Option<LogId>,
     passed_at: Option<Instant>,
     called_at: Option<Instant>,

@@ -31,7 +31,7 @@ use super::turn::Turn;
 use super::{AppendRequest, Raft, log_compaction};
 use crate::entry::{Command, Error, LogId, NodeId, Peer, Snapshot, Vote};
 use crate::log::LogStore;
-use crate::state::{Shared, StateMachine};
+use crate::state::{Replica, StateMachine};
 use crate::timeouts::Timings;
 
 /// The most entries in one call. A follower gets one call per round trip, so this bounds the rate of entries that a
@@ -63,7 +63,7 @@ pub(crate) struct Consensus {
     /// Held during a leadership transfer.
     pub(super) transfer: tokio::sync::Mutex<()>,
     pub(super) log: LogStore,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<Replica>,
     replication: Arc<DirectReplication>,
     /// Applies backpressure while the state machine cannot keep up with the log.
     backlog: Backlog,

@@ -27,7 +27,7 @@ use super::network::{Call, Follower, Peers, Reply};
 use crate::entry::{NodeId, Peer, SubmitError, Vote};
 use crate::log::LogStore;
 use crate::raft::Raft;
-use crate::state::Shared;
+use crate::state::Replica;
 
 /// How many reads may wait for one confirmation.
 const WAITING_MAX: usize = 4_096;
@@ -146,7 +146,7 @@ pub(crate) struct Quorum {
     pub raft: Raft,
     pub log: LogStore,
     pub peers: Arc<Peers>,
-    pub shared: Arc<Shared>,
+    pub shared: Arc<Replica>,
     pub timeouts: Arc<Timeouts>,
 }
 

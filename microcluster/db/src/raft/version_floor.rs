@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use super::network::{AtAddress, Call, CallError, Peers, Reply};
 use super::read_index::{Quorum, is_majority};
 use crate::entry::{NodeId, Peer};
-use crate::state::{Level, Shared};
+use crate::state::{Level, Replica};
 
 /// A member on a LAN that does not respond within this time counts as stopped.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -64,7 +64,7 @@ impl VersionFloor {
 }
 
 /// Checks that this member may send a write to its leader. Bound it with a timeout.
-pub(crate) async fn check_leader(shared: &Shared, peers: &Peers, id: NodeId, leader: &Peer) -> Result<(), CallError> {
+pub(crate) async fn check_leader(shared: &Replica, peers: &Peers, id: NodeId, leader: &Peer) -> Result<(), CallError> {
     if shared.has_version(Level::FLOOR) {
         return Ok(());
     }

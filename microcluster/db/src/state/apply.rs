@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use openraft::EntryPayload;
 use rusqlite::Connection;
 
-use super::deduplication::{self, Sessions};
+use super::deduplication::{self, Deduplication};
 use super::determinism::mend_checks;
 use super::executor::Executor;
 use super::idempotency;
@@ -77,7 +77,7 @@ struct Place {
 pub(crate) struct Applier {
     path: PathBuf,
     executor: Executor,
-    sessions: Sessions,
+    sessions: Deduplication,
     position: Position,
     has_deferred_keys: bool,
     /// The request that rolled back its group's transaction, and its failure.
@@ -105,7 +105,7 @@ impl Applier {
             deduplication::TABLE
         ))?;
         let position = read_position(connection)?;
-        let sessions = Sessions::load(connection)?;
+        let sessions = Deduplication::load(connection)?;
         let has_deferred_keys = has_deferred_keys(connection)?;
         executor.set_rules(Rules::of(connection)?)?;
         let path = path.to_owned();
@@ -339,7 +339,7 @@ impl Applier {
         self.needs_reopening = false;
         self.executor.set_rules(Rules::of(self.executor.engine())?)?;
         self.has_deferred_keys = has_deferred_keys(self.executor.engine())?;
-        self.sessions = Sessions::load(self.executor.engine())?;
+        self.sessions = Deduplication::load(self.executor.engine())?;
         Ok(())
     }
 

@@ -30,7 +30,7 @@ const KEPT_BYTES_MAX: usize = 4096;
 pub(super) const NUMBER_USED: &str =
     "this client has used this number for other statements; give a new write a higher number";
 
-/// The sessions' table; `state` is a [`Session`].
+/// The sessions' table; `state` is an [`OriginOutcomes`].
 pub(crate) const TABLE: &str =
     "CREATE TABLE IF NOT EXISTS microcluster_sessions(origin INTEGER PRIMARY KEY, state BLOB NOT NULL) STRICT";
 
@@ -38,7 +38,7 @@ const SAVE: &str = "INSERT OR REPLACE INTO microcluster_sessions(origin, state) 
 const FORGET: &str = "DELETE FROM microcluster_sessions WHERE origin = ?1";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-struct Session {
+struct OriginOutcomes {
     answered_below: u64,
     last_request_ms: i64,
     /// The log index of the last request.
@@ -46,16 +46,16 @@ struct Session {
     outcomes: BTreeMap<u64, Outcome>,
 }
 
-/// All sessions, in memory; [`Sessions::save`] brings what changed into the open transaction.
+/// All sessions, in memory; [`Deduplication::save`] brings what changed into the open transaction.
 #[derive(Debug, Default)]
-pub(crate) struct Sessions {
-    sessions: HashMap<u64, Session>,
+pub(crate) struct Deduplication {
+    sessions: HashMap<u64, OriginOutcomes>,
     changed: BTreeSet<u64>,
 }
 
-impl Sessions {
+impl Deduplication {
     /// Reads the sessions from their table.
-    pub fn load(connection: &Connection) -> rusqlite::Result<Sessions> {
+    pub fn load(connection: &Connection) -> rusqlite::Result<Deduplication> {
         let mut sessions = HashMap::new();
         let mut statement = connection.prepare("SELECT origin, state FROM microcluster_sessions")?;
         let mut rows = statement.query([])?;
@@ -66,7 +66,7 @@ impl Sessions {
             })?;
             sessions.insert(row.get::<_, i64>(0)?.cast_unsigned(), session);
         }
-        Ok(Sessions { sessions, changed: BTreeSet::new() })
+        Ok(Deduplication { sessions, changed: BTreeSet::new() })
     }
 
     /// The outcome of an earlier attempt, if there was one.
@@ -83,7 +83,7 @@ impl Sessions {
         })
     }
 
-    /// Like [`Sessions::earlier_outcome`], if the origin's last request is recent at `now_ms`.
+    /// Like [`Deduplication::earlier_outcome`], if the origin's last request is recent at `now_ms`.
     pub fn recent_outcome(&self, id: RequestId, now_ms: i64) -> Option<Outcome> {
         let session = self.sessions.get(&id.origin)?;
         if now_ms.saturating_sub(session.last_request_ms) > SESSION_MS_MAX { None } else { self.earlier_outcome(id) }
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_retry_gets_the_first_outcome_until_it_was_answered() {
-        let mut sessions = Sessions::default();
+        let mut sessions = Deduplication::default();
         sessions.remember(&request(1, 5, 5, 0), 1, &done(7));
         assert_eq!(sessions.earlier_outcome(RequestId { origin: 1, sequence: 5 }), Some(done(7)));
         assert_eq!(sessions.earlier_outcome(RequestId { origin: 1, sequence: 6 }), None);
@@ -186,16 +186,16 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let executor = Executor::open(&dir.path().join("state.db")).unwrap();
         executor.engine().execute_batch(TABLE).unwrap();
-        let mut sessions = Sessions::default();
+        let mut sessions = Deduplication::default();
         sessions.remember(&request(1, 1, 1, 1_000), 10, &done(1));
         sessions.remember(&request(u64::MAX, 1, 1, 2_000), 11, &done(2));
         sessions.save(&executor).unwrap();
-        let mut loaded = Sessions::load(executor.engine()).unwrap();
+        let mut loaded = Deduplication::load(executor.engine()).unwrap();
         assert_eq!(loaded.sessions, sessions.sessions);
         let mut origins_after = |request: Request, index| {
             loaded.remember(&request, index, &done(3));
             loaded.save(&executor).unwrap();
-            Sessions::load(executor.engine()).unwrap().sessions.into_keys().collect::<BTreeSet<_>>()
+            Deduplication::load(executor.engine()).unwrap().sessions.into_keys().collect::<BTreeSet<_>>()
         };
         let clock_ahead = request(3, 1, 1, 1_500 + SESSION_MS_MAX);
         assert_eq!(origins_after(clock_ahead, 12), BTreeSet::from([1, 3, u64::MAX]), "one wrong clock ends no session");
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn a_retry_reports_a_result_that_was_too_large_to_keep() {
-        let mut sessions = Sessions::default();
+        let mut sessions = Deduplication::default();
         let rows = vec![vec![crate::entry::Value::Blob(vec![0; KEPT_BYTES_MAX])]];
         sessions.remember(&request(1, 1, 1, 0), 1, &Outcome::Done(vec![QueryResult::Rows { columns: vec![], rows }]));
         assert_eq!(

@@ -20,12 +20,12 @@ pub trait Preemptible: Send + Sync {
 
 #[derive(Default)]
 pub struct FileLock {
-    state: Mutex<State>,
+    state: Mutex<Ownership>,
     released: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct Ownership {
     holder: Option<Holder>,
     /// Counts the holders, so that a guard releases only its own lock.
     entered: u64,
@@ -69,7 +69,7 @@ impl FileLock {
                 continue;
             };
             let (transaction, ticket) = (Arc::clone(transaction), state.entered);
-            let is_held = |state: &mut State| state.holder.is_some() && state.entered == ticket;
+            let is_held = |state: &mut Ownership| state.holder.is_some() && state.entered == ticket;
             self.released.wait_while_for(&mut state, is_held, GRACE);
             if is_held(&mut state) {
                 drop(state);

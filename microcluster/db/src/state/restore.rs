@@ -25,7 +25,7 @@ use openraft::EntryPayload;
 use rusqlite::{Connection, OptionalExtension};
 
 use super::apply::{Applier, ApplyError, is_sound, read_position};
-use super::deduplication::Sessions;
+use super::deduplication::Deduplication;
 use super::executor::{cut, is_of_machine};
 use super::operation::attempt;
 use super::reader_pool::open_read_only;
@@ -114,7 +114,7 @@ pub(crate) fn apply(
     let new = Connection::open(file)?;
     new.execute_batch("PRAGMA journal_mode = DELETE")?;
     let missing = || ApplyError::Entry { index: entry.log_id.index, source: DecodeError::Empty };
-    let outcome = Sessions::load(&new)?.earlier_outcome(request.id).ok_or_else(missing)?;
+    let outcome = Deduplication::load(&new)?.earlier_outcome(request.id).ok_or_else(missing)?;
     match outcome {
         Outcome::Done(_) => Ok((vec![(request.id, entry.log_id.index, outcome)], true)),
         Outcome::Failed(failure) => Ok((vec![applier.reject(entry, &request, failure)?], false)),

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::budgets::Budgets;
 use super::shortage::Retry;
-use super::writer::{Shared, Writer, WriterError};
+use super::writer::{Replica, Writer, WriterError};
 use crate::entry::{
     Applied, Entry, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, SnapshotMeta, StorageError,
     StorageIOError, StoredMembership, TypeConfig,
@@ -42,7 +42,7 @@ pub(crate) type FetchState =
 #[derive(Clone)]
 pub(crate) struct StateMachine {
     writer: Arc<Writer>,
-    shared: Arc<Shared>,
+    shared: Arc<Replica>,
     dir: PathBuf,
     applied_at_start: Option<LogId>,
     fetch: Arc<OnceLock<Box<FetchState>>>,
@@ -69,7 +69,7 @@ impl StateMachine {
     }
 
     /// The data that the writer thread shares.
-    pub fn shared(&self) -> &Arc<Shared> {
+    pub fn shared(&self) -> &Arc<Replica> {
         &self.shared
     }
 

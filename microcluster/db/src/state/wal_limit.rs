@@ -25,7 +25,7 @@ use super::operation::Stopped;
 use super::state_file;
 use super::state_machine::{ENOUGH_BYTES, free_bytes};
 use super::wal_checkpoint::{Checkpointer, cut_unused, truncate};
-use super::writer::{Shared, WriterError};
+use super::writer::{Replica, WriterError};
 use crate::support::errors::chain;
 use crate::support::worker::wait_for_other_threads;
 
@@ -146,7 +146,7 @@ impl Drop for Hold {
 
 /// Enforces the limit, on the writer thread.
 pub(super) struct WalLimit {
-    shared: Arc<Shared>,
+    shared: Arc<Replica>,
     checkpointer: Arc<Checkpointer>,
     checked_at: Instant,
     /// The size of the file at the last check.
@@ -161,7 +161,7 @@ pub(super) struct WalLimit {
 }
 
 impl WalLimit {
-    pub fn new(shared: Arc<Shared>, checkpointer: Arc<Checkpointer>) -> WalLimit {
+    pub fn new(shared: Arc<Replica>, checkpointer: Arc<Checkpointer>) -> WalLimit {
         WalLimit {
             shared,
             checkpointer,

@@ -31,7 +31,7 @@ use crate::entry::{ClusterClock, Command, Entry, NodeId, RecoveryId};
 use crate::support::pace::Pace;
 use crate::support::progress::Steps;
 use crate::support::worker::Worker;
-use thread::State;
+use thread::WriterThread;
 
 /// How many jobs may wait. openraft sends one at a time; snapshots use the others.
 const JOBS_MAX: usize = 16;
@@ -41,7 +41,7 @@ const WAL_INTERVAL: Duration = Duration::from_millis(100);
 const VERSION_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the writer thread shares with the rest of the database.
-pub struct Shared {
+pub struct Replica {
     pub budgets: Budgets,
     pub quotas: Arc<Quotas>,
     pub waiters: Waiters,
@@ -75,7 +75,7 @@ pub struct Shared {
     known_version: AtomicU64,
 }
 
-impl Shared {
+impl Replica {
     /// Whether this member waits for disk space or memory, and applies no entries meanwhile.
     pub fn has_shortage(&self) -> bool {
         self.shortage.borrow().is_some()
@@ -180,7 +180,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Opens the state in `dir` and starts the thread.
-    pub fn start(dir: &Path, budgets: Budgets) -> Result<(Writer, Arc<Shared>, Position), WriterError> {
+    pub fn start(dir: &Path, budgets: Budgets) -> Result<(Writer, Arc<Replica>, Position), WriterError> {
         let path = state_file::current(dir)?;
         state_file::remove_others(dir)?;
         super::determinism::check_build().map_err(ApplyError::from)?;
@@ -191,7 +191,7 @@ impl Writer {
         let position = applier.position().clone();
         let applied = position.last_applied.map_or(0, |log_id| log_id.index);
         let corruption = watch::Sender::new(None);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(Replica {
             quotas: Arc::new(Quotas::new(&budgets, dir)),
             budgets,
             waiters: Waiters::default(),
@@ -215,7 +215,7 @@ impl Writer {
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
         let checkpointer = Arc::new(Checkpointer::start(shared.corruption.clone())?);
         checkpointer.follow(applier.connection_mut())?;
-        let state = State::new(dir, path, applier, &shared, &checkpointer);
+        let state = WriterThread::new(dir, path, applier, &shared, &checkpointer);
         // A crash may have left a write-ahead log that fills the disk.
         drop(jobs.try_send(Job::CheckWal { done: oneshot::channel().0 }));
         Ok((Writer { jobs, _thread: Worker::spawn(state, receiver)?, checkpointer }, shared, position))
@@ -261,7 +261,7 @@ impl Writer {
     }
 
     /// Shrinks the write-ahead log of `shared` also while no entries are applied, until the thread ends.
-    pub async fn keep_wal_small(&self, shared: &Shared) {
+    pub async fn keep_wal_small(&self, shared: &Replica) {
         loop {
             shared.wal.oversized().await;
             tokio::time::sleep(WAL_INTERVAL).await;

@@ -22,7 +22,7 @@ use crate::entry::{
     Scope, Shares, Submission, TransactionGroup,
 };
 use crate::raft::{Consensus, Peers, ReadIndex, Status};
-use crate::state::{DiskSpace, Level, Shared};
+use crate::state::{DiskSpace, Level, Replica};
 pub(super) use forward_to_leader::BUSY;
 use forward_to_leader::{Leader, Locking, ReadingIndex, Submitting};
 use read_index_batch::ReadIndexBatch;
@@ -42,7 +42,7 @@ pub(crate) struct Forwarder {
     peers: Arc<Peers>,
     read_index_batch: ReadIndexBatch,
     status: watch::Receiver<Status>,
-    shared: Arc<Shared>,
+    shared: Arc<Replica>,
     timeout: Duration,
 }
 
@@ -74,7 +74,7 @@ impl Forwarder {
         read_index: ReadIndex,
         peers: Arc<Peers>,
         status: watch::Receiver<Status>,
-        shared: Arc<Shared>,
+        shared: Arc<Replica>,
         timeout: Duration,
         cancelled: CancellationToken,
     ) -> (Forwarder, impl Future<Output = ()> + Send) {

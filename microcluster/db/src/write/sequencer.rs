@@ -19,7 +19,7 @@ use super::disk_reserve::may_use_reserve;
 use crate::entry::{Body, Claimant, LockCall, LockReply, Scope, Submission, SubmitError, Terms, WriteResponse};
 use crate::raft::Consensus;
 use crate::state::operation::TIMEOUT_MAX;
-use crate::state::{DiskSpace, Shared, Writer};
+use crate::state::{DiskSpace, Replica, Writer};
 use lock_queue::Queue;
 use task::SequencerTask;
 
@@ -34,7 +34,7 @@ const NOT_LEADER: SubmitError = SubmitError::NotLeader { leader: None };
 pub(crate) struct Sequencer {
     queue: Arc<Queue>,
     pub(super) consensus: Arc<Consensus>,
-    shared: Arc<Shared>,
+    shared: Arc<Replica>,
     /// How many more bytes of plain writes may wait or be in flight.
     bytes: Arc<Semaphore>,
 }
@@ -43,7 +43,7 @@ impl Sequencer {
     /// The handle, and its task for the database to spawn.
     pub fn new(
         consensus: Arc<Consensus>,
-        shared: Arc<Shared>,
+        shared: Arc<Replica>,
         writer: Arc<Writer>,
         cancelled: CancellationToken,
     ) -> (Sequencer, impl Future<Output = ()> + Send) {

@@ -34,11 +34,11 @@ use tokio_util::sync::CancellationToken;
 use super::caller::Caller;
 use super::forwarder::Forwarder;
 use crate::entry::{Error, Scope};
-use crate::state::Shared;
+use crate::state::Replica;
 use crate::state::activity::Kind;
 use crate::state::operation::{CancelOnDrop, Operation, Stopped};
 use crate::write::client;
-use connection::{Connections, Session};
+use connection::{ConnectionSlot, Connections};
 use queue::{Queue, Work};
 use run::{Access, Run};
 use thread_pool::Attempts;
@@ -83,7 +83,7 @@ struct Returned {
 
 /// The transactions of one member.
 pub(crate) struct Transactions {
-    shared: Arc<Shared>,
+    shared: Arc<Replica>,
     forwarder: Arc<Forwarder>,
     connections: Connections,
     attempts: Arc<Attempts>,
@@ -99,7 +99,7 @@ pub(crate) struct Transactions {
 impl Transactions {
     /// The handle, and its task for the database to spawn.
     pub fn new(
-        shared: Arc<Shared>,
+        shared: Arc<Replica>,
         forwarder: Arc<Forwarder>,
         cancelled: CancellationToken,
     ) -> (Arc<Transactions>, impl Future<Output = ()> + Send) {
@@ -189,7 +189,7 @@ impl Transactions {
         let (this, body, running) = (Arc::clone(self), Arc::clone(body), Arc::clone(&operation));
         let (scope, permissions) = (caller.scope, caller.permissions.clone());
         let running = self.attempts.run(move || {
-            let (_permit, _listing, session) = (permit, listing, Arc::new(Session::default()));
+            let (_permit, _listing, session) = (permit, listing, Arc::new(ConnectionSlot::default()));
             let ran = session.open(&this.connections, &this.shared, "BEGIN").and_then(|index| {
                 let run = Run::start(&session, &this.shared, &running, scope, permissions, Access::ReadOnly, None)?;
                 Ok((body(&Transaction::new(&run)), index))

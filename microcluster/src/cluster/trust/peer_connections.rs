@@ -38,13 +38,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Opens connections to other members as this member. Clones share their connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<PeerClients>>,
     pub(super) trust: Trust,
     pub locations: Arc<Locations>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct PeerClients {
     identity: Identity,
     /// The server name for which members show their own certificates.
     name: ServerName<'static>,
@@ -74,7 +74,8 @@ impl Peers {
         let config = client_config_with_verifier(Some(identity), verifier(&trust, None))?;
         let name =
             ServerName::try_from(MEMBER_SERVER_NAME).map_err(|_| TlsError::Name { name: MEMBER_SERVER_NAME.into() })?;
-        let shared = Shared { identity: identity.clone(), name, config, clients: HashMap::new(), era: Arc::default() };
+        let shared =
+            PeerClients { identity: identity.clone(), name, config, clients: HashMap::new(), era: Arc::default() };
         Ok(Peers { shared: Arc::new(Mutex::new(shared)), trust, locations: Arc::default() })
     }
 
@@ -127,7 +128,7 @@ impl Peers {
     pub fn client_at(&self, member: Option<&Name>, address: Address) -> Client {
         let (client, recovery) = {
             let mut shared = self.shared.lock();
-            let Shared { name, config, clients, era, .. } = &mut *shared;
+            let PeerClients { name, config, clients, era, .. } = &mut *shared;
             let new = || Client::tls_with_name(address, name.clone(), self.accepting(config, member));
             (clients.entry((member.cloned(), address)).or_insert_with(new).clone(), era.own())
         };

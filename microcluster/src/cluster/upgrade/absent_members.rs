@@ -144,7 +144,7 @@ impl Upgrades {
     pub async fn distrust_entries_of_old_version(&self) -> Result<(), db::Error> {
         let view = self.view().await?;
         if view.row(self.local.id).is_some_and(|row| row.versions.schema_internal < view.cluster.internal) {
-            self.system_db.condemn_own(APPLIED_BY_OLD_RULES.to_owned()).await;
+            self.system_db.mark_for_rebuild(APPLIED_BY_OLD_RULES.to_owned()).await;
         }
         Ok(())
     }

@@ -131,7 +131,7 @@ impl Coordinator {
             upgrades.system_db.stand_back(false);
         }
         if matches!(standing, Standing::Waits(_)) && upgrades.is_left_out().await? {
-            upgrades.system_db.condemn_own(LEFT_OUT.to_owned()).await;
+            upgrades.system_db.mark_for_rebuild(LEFT_OUT.to_owned()).await;
         } else if standing.due().is_some() && !upgrades.system_db.status().is_leader() {
             upgrades.count_returned(&upgrades.view().await?).await?;
             upgrades.set_error(upgrades.error_of_leader().await);

@@ -9,13 +9,13 @@ use crate::database::{Consistency, Database};
 use crate::entry::{Description, Error, Statement, StatementResult};
 use crate::sql::{TransactionControl, Verb};
 use crate::state::local_queries::Limits;
-use crate::state::{ReadTransaction, Shared, local_queries};
+use crate::state::{ReadTransaction, Replica, local_queries};
 use crate::write::AsyncTransaction;
 
 /// The name of the savepoint around a batch. SQL cannot contain it.
 const BATCH: &str = "\0batch";
 
-pub(super) enum State {
+pub(super) enum TransactionState {
     Autocommit {
         /// The last statement was a failed `COMMIT`. Drivers then send `ROLLBACK`, which SQLite would accept.
         follows_failed_commit: bool,
@@ -46,37 +46,37 @@ enum Access {
 /// stopping a slow one there could make SQLite roll the transaction back.
 struct Snapshot {
     reads: Arc<ReadTransaction>,
-    shared: Arc<Shared>,
+    shared: Arc<Replica>,
     is_started: bool,
 }
 
-impl Default for State {
-    fn default() -> State {
-        State::Autocommit { follows_failed_commit: false }
+impl Default for TransactionState {
+    fn default() -> TransactionState {
+        TransactionState::Autocommit { follows_failed_commit: false }
     }
 }
 
-impl State {
+impl TransactionState {
     /// A batch whose future was dropped may have run in part, so its transaction must not commit.
     pub fn fail_unfinished_batch(&mut self) {
-        if matches!(self, State::Open(open) if open.is_in_batch) {
-            *self = State::Failed { reason: "a batch in it was cancelled".to_owned() };
+        if matches!(self, TransactionState::Open(open) if open.is_in_batch) {
+            *self = TransactionState::Failed { reason: "a batch in it was cancelled".to_owned() };
         }
     }
 
     pub fn forget_failed_commit(&mut self) {
-        if let State::Autocommit { follows_failed_commit } = self {
+        if let TransactionState::Autocommit { follows_failed_commit } = self {
             *follows_failed_commit = false;
         }
     }
 
     fn open(&mut self) -> Result<&mut Open, SessionError> {
         match self {
-            State::Open(open) => Ok(open),
-            State::Failed { reason } => {
+            TransactionState::Open(open) => Ok(open),
+            TransactionState::Failed { reason } => {
                 Err(Error::RolledBack { reason: format!("{reason} (send ROLLBACK to continue)") }.into())
             }
-            State::Autocommit { .. } => Err(SessionError::sql("no transaction is active")),
+            TransactionState::Autocommit { .. } => Err(SessionError::sql("no transaction is active")),
         }
     }
 }
@@ -123,7 +123,7 @@ impl Session {
             ended = self.carry_out(step(TransactionControl::RollbackTo)).await;
         }
         ended = ended.and(self.carry_out(step(TransactionControl::Release)).await);
-        if let State::Open(open) = &mut self.state {
+        if let TransactionState::Open(open) = &mut self.state {
             open.is_in_batch = false;
         }
         results.and_then(|results| ended.map(|()| results))
@@ -163,7 +163,7 @@ impl Session {
     /// Returns to autocommit, and returns the transaction that held the write lock.
     pub(super) fn end_transaction(&mut self) -> Option<AsyncTransaction> {
         self.settings.set(Setting::DeferForeignKeys, false);
-        let State::Open(open) = std::mem::take(&mut self.state) else { return None };
+        let TransactionState::Open(open) = std::mem::take(&mut self.state) else { return None };
         match open.access {
             Access::Locked(transaction) => Some(transaction),
             Access::Reading(_) => None,
@@ -218,7 +218,7 @@ impl Session {
 
     /// Finds out whether the transaction has survived an error.
     async fn checked<T>(&mut self, result: Result<T, SessionError>) -> Result<T, SessionError> {
-        let (Err(error), State::Open(open)) = (&result, &self.state) else { return result };
+        let (Err(error), TransactionState::Open(open)) = (&result, &self.state) else { return result };
         let failure = match (&open.access, error.error()) {
             (Access::Reading(_), Error::Conflict { .. }) => SessionError::outdated(),
             (Access::Reading(_), _) => return result,
@@ -235,7 +235,7 @@ impl Session {
             Error::RolledBack { reason } => reason.clone(),
             other => other.to_string(),
         };
-        self.state = State::Failed { reason };
+        self.state = TransactionState::Failed { reason };
         Err(failure)
     }
 
@@ -250,7 +250,7 @@ impl Session {
     }
 
     async fn control(&mut self, control: TransactionControl) -> Result<(), SessionError> {
-        let State::Autocommit { follows_failed_commit } = self.state else {
+        let TransactionState::Autocommit { follows_failed_commit } = self.state else {
             return match control {
                 TransactionControl::Commit => self.commit().await,
                 TransactionControl::Rollback => match self.end_transaction() {
@@ -280,7 +280,13 @@ impl Session {
             TransactionControl::Release(name) | TransactionControl::RollbackTo(name) => return Err(missing(&name)),
         };
         let is_savepoint = !savepoints.is_empty();
-        self.state = State::Open(Box::new(Open { access, savepoints, is_savepoint, is_read_only, is_in_batch: false }));
+        self.state = TransactionState::Open(Box::new(Open {
+            access,
+            savepoints,
+            is_savepoint,
+            is_read_only,
+            is_in_batch: false,
+        }));
         Ok(())
     }
 
@@ -304,9 +310,9 @@ impl Session {
 
     async fn commit(&mut self) -> Result<(), SessionError> {
         let prepared = match &self.state {
-            State::Open(open) => open.prepare_commit(&self.database).await,
-            State::Failed { reason } => Err(Error::RolledBack { reason: reason.clone() }),
-            State::Autocommit { .. } => Ok(()),
+            TransactionState::Open(open) => open.prepare_commit(&self.database).await,
+            TransactionState::Failed { reason } => Err(Error::RolledBack { reason: reason.clone() }),
+            TransactionState::Autocommit { .. } => Ok(()),
         };
         // As in SQLite, the caller may still repair a deferred foreign key.
         if let Err(error @ Error::Constraint { .. }) = prepared {
@@ -316,7 +322,7 @@ impl Session {
             (Some(transaction), Ok(())) => transaction.commit().await,
             (_, prepared) => prepared,
         };
-        self.state = State::Autocommit { follows_failed_commit: committed.is_err() };
+        self.state = TransactionState::Autocommit { follows_failed_commit: committed.is_err() };
         Ok(committed?)
     }
 }

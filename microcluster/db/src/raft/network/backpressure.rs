@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::entry::{Entry, NodeId, TypeConfig, payload_bytes};
 use crate::raft::Raft;
-use crate::state::{DiskSpace, Shared};
+use crate::state::{DiskSpace, Replica};
 
 /// How many committed entries may wait to be applied.
 pub(crate) const ENTRIES_MAX: u64 = 1_024;
@@ -30,11 +30,11 @@ const STUCK_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Backlog {
     /// How long new entries wait.
     hold: Duration,
-    state: Mutex<State>,
+    state: Mutex<Unapplied>,
 }
 
 #[derive(Default)]
-struct State {
+struct Unapplied {
     /// Index and bytes of the entries, in order, without those from before a restart.
     entries: VecDeque<(u64, usize)>,
     bytes: usize,
@@ -67,7 +67,7 @@ impl Backlog {
     pub async fn append(
         &self,
         raft: &Raft,
-        shared: &Shared,
+        shared: &Replica,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<NodeId>, BacklogError> {
         let (vote, leader_commit) = (request.vote, request.leader_commit);

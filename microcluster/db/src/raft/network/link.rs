@@ -19,10 +19,10 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 
 /// The link to one peer. It outlives connections and changes of address.
 #[derive(Debug, Default)]
-pub(crate) struct Link(Mutex<State>);
+pub(crate) struct Link(Mutex<Observations>);
 
 #[derive(Debug, Default)]
-struct State {
+struct Observations {
     samples: VecDeque<Duration>,
     sampled_at: Option<Instant>,
     /// When the peer last accepted this member as its leader.

@@ -21,10 +21,10 @@ pub struct ResponseTimeout {
 
 /// Since when a member has been silent.
 #[derive(Debug, Default)]
-pub(super) struct PeerTimeout(Mutex<State>);
+pub(super) struct PeerTimeout(Mutex<CallTimes>);
 
 #[derive(Debug, Default)]
-struct State {
+struct CallTimes {
     /// The first call since the member's last message.
     called_at: Option<Instant>,
     /// The last timeout since then.
@@ -39,7 +39,7 @@ impl PeerTimeout {
 
     /// Notes a message of the member.
     pub fn note_message(&self) {
-        *self.0.lock() = State::default();
+        *self.0.lock() = CallTimes::default();
     }
 
     /// Notes that a caller's wait for the member timed out.

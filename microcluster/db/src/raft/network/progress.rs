@@ -8,7 +8,7 @@ use super::client::Peers;
 use super::message::{Call, Reply};
 use super::peer_timeout::ResponseTimeout;
 use crate::entry::NodeId;
-use crate::state::{Level, Shared, check_space};
+use crate::state::{Level, Replica, check_space};
 use crate::support::progress::{Progress, Step};
 
 /// How long a call about a transfer waits for an unresponsive member.
@@ -16,7 +16,7 @@ pub(crate) const PATIENCE: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(250) };
 
 /// The steps of another member. Empty if it does not respond, or may not know the call.
-pub(crate) async fn steps_of(peers: &Peers, shared: &Shared, id: NodeId, address: &str) -> Vec<Progress> {
+pub(crate) async fn steps_of(peers: &Peers, shared: &Replica, id: NodeId, address: &str) -> Vec<Progress> {
     if shared.has_version(Level::FAIR_LOCK)
         && let Ok(Reply::Progress(steps)) = peers.ask(id, address, Call::Progress, PATIENCE).await
     {
@@ -26,7 +26,7 @@ pub(crate) async fn steps_of(peers: &Peers, shared: &Shared, id: NodeId, address
 }
 
 /// Starts the step that receives a snapshot into `dir`. A lack of disk space is listed instead.
-pub(crate) fn start_receiving(shared: &Shared, dir: &Path, bytes: u64) -> io::Result<Step> {
+pub(crate) fn start_receiving(shared: &Replica, dir: &Path, bytes: u64) -> io::Result<Step> {
     let step = shared.steps.start("receiving a snapshot", bytes);
     let space = check_space(dir, bytes);
     let notice = space.as_ref().err().map(|error| Progress { error: Some(error.to_string()), ..step.progress() });

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::entry::RecoveryId;
-use crate::state::Shared;
+use crate::state::Replica;
 
 /// The recovery that a member's database stems from.
 #[derive(Default)]
@@ -30,7 +30,7 @@ enum Source {
     Unknown,
     /// The state, which can change.
     State {
-        state: Arc<Shared>,
+        state: Arc<Replica>,
         /// Whether the state or its log had any content when they were opened.
         has_begun: bool,
     },
@@ -40,7 +40,7 @@ enum Source {
 
 impl RecoveryGeneration {
     /// For a state. `has_begun` says whether the state or its log has any content.
-    pub fn new(state: Arc<Shared>, has_begun: bool) -> RecoveryGeneration {
+    pub fn new(state: Arc<Replica>, has_begun: bool) -> RecoveryGeneration {
         RecoveryGeneration { source: Source::State { state, has_begun }, is_told: AtomicBool::default() }
     }
 

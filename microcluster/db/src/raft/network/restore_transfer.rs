@@ -14,7 +14,7 @@ use super::progress::{start_receiving, steps_of};
 use super::receive_file::receive_file;
 use super::send_snapshot::{SendError, transmit};
 use crate::entry::{IncomingSnapshot, NodeId, Peer};
-use crate::state::Shared;
+use crate::state::Replica;
 use crate::support::progress::{done_bytes, unless_stalled};
 
 /// How long a member may show no progress while it copies its state.
@@ -40,7 +40,7 @@ pub(crate) async fn send_file(
 /// Gets the state of the first of these members that has applied the log up to `least`. Asks until one has.
 pub(crate) async fn fetch_state(
     peers: &Peers,
-    shared: &Shared,
+    shared: &Replica,
     nodes: &BTreeMap<NodeId, Peer>,
     least: u64,
     dir: PathBuf,
@@ -58,7 +58,7 @@ pub(crate) async fn fetch_state(
 
 async fn fetch_from(
     peers: &Peers,
-    shared: &Shared,
+    shared: &Replica,
     target: NodeId,
     address: &str,
     least: u64,

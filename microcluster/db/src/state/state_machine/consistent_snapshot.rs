@@ -14,7 +14,7 @@ use crate::state::apply::{ApplyError, Position, read_position};
 use crate::state::feature_level::Level;
 use crate::state::reader_pool::{Readers, open_read_only};
 use crate::state::wal_limit::Holder;
-use crate::state::writer::Shared;
+use crate::state::writer::Replica;
 use crate::support::progress::Meter;
 
 /// The number of pages in one step of the copy: 1 MiB.
@@ -42,10 +42,10 @@ pub enum SnapshotError {
 /// The state of this member as a source of snapshots. Pins a view only during the copy, because a view stops SQLite's
 /// write-ahead log from starting again.
 #[derive(Clone)]
-pub(crate) struct OwnState(Arc<Shared>);
+pub(crate) struct OwnState(Arc<Replica>);
 
 impl OwnState {
-    pub(crate) fn new(shared: Arc<Shared>) -> OwnState {
+    pub(crate) fn new(shared: Arc<Replica>) -> OwnState {
         OwnState(shared)
     }
 

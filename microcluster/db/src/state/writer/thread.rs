@@ -11,7 +11,7 @@ use rusqlite::Connection;
 use rusqlite::config::DbConfig;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Executed, Job, Shared, WriterError, last_recovery};
+use super::{Executed, Job, Replica, WriterError, last_recovery};
 use crate::entry::{Entry, NodeId, is_mark, is_restore};
 use crate::state::activity::Kind;
 use crate::state::apply::{Applier, ApplyError, Candidate, Position};
@@ -31,11 +31,11 @@ use crate::support::tasks::panic_message;
 use crate::support::test_breakpoints;
 use crate::support::worker::Serve;
 
-pub(super) struct State {
+pub(super) struct WriterThread {
     dir: PathBuf,
     path: PathBuf,
     applier: Applier,
-    shared: Arc<Shared>,
+    shared: Arc<Replica>,
     checkpointer: Arc<Checkpointer>,
     wal_limit: WalLimit,
     /// A job has failed, and the connection has not been replaced since.
@@ -46,7 +46,7 @@ pub(super) struct State {
     staged_from: Option<PathBuf>,
 }
 
-impl Serve for State {
+impl Serve for WriterThread {
     type Job = Job;
     const NAME: &'static str = "sqlite-writer";
 
@@ -67,7 +67,7 @@ impl Serve for State {
                 self.check_wal();
                 drop(done.send(Ok(())));
             }
-            Job::FreeSpace { done } => drop(done.send(self.attempt(State::free_space))),
+            Job::FreeSpace { done } => drop(done.send(self.attempt(WriterThread::free_space))),
             Job::Position { done } => drop(done.send(Ok((self.applier.position().clone(), self.path.clone())))),
             Job::Close { done } => {
                 self.close();
@@ -79,15 +79,15 @@ impl Serve for State {
     }
 }
 
-impl State {
+impl WriterThread {
     pub fn new(
         dir: &Path,
         path: PathBuf,
         applier: Applier,
-        shared: &Arc<Shared>,
+        shared: &Arc<Replica>,
         checkpointer: &Arc<Checkpointer>,
-    ) -> State {
-        State {
+    ) -> WriterThread {
+        WriterThread {
             dir: dir.to_owned(),
             path,
             applier,
@@ -101,7 +101,7 @@ impl State {
     }
 
     /// Runs a job on a usable connection. After a failure, rolls back and frees what it can.
-    fn attempt<T>(&mut self, job: impl FnOnce(&mut State) -> Result<T, WriterError>) -> Result<T, WriterError> {
+    fn attempt<T>(&mut self, job: impl FnOnce(&mut WriterThread) -> Result<T, WriterError>) -> Result<T, WriterError> {
         let result = self.caught(|state| state.recover().and_then(|()| job(state)));
         match &result {
             Ok(_) | Err(WriterError::LacksFile { .. }) => {}
@@ -118,7 +118,7 @@ impl State {
     }
 
     /// Turns a panic into an error. Notes corruption before the caller gets the error, so that it already finds it.
-    fn caught<T>(&mut self, work: impl FnOnce(&mut State) -> Result<T, WriterError>) -> Result<T, WriterError> {
+    fn caught<T>(&mut self, work: impl FnOnce(&mut WriterThread) -> Result<T, WriterError>) -> Result<T, WriterError> {
         let result = catch_unwind(AssertUnwindSafe(|| work(self))).unwrap_or_else(|panic| {
             // So nothing is used that the panic has left half changed.
             self.needs_reset = true;
@@ -237,7 +237,7 @@ impl State {
     /// Pins the state for a digest, if `entry` is a mark. It must be the last applied entry.
     fn start_digest(&self, entry: &Entry) {
         if is_mark(entry) {
-            let Shared { digests, readers, wal, steps, .. } = &*self.shared;
+            let Replica { digests, readers, wal, steps, .. } = &*self.shared;
             let step = steps.start("verifying its database", 0);
             digests.start(entry.log_id.index, readers, wal.hold(Holder::Verification), step);
         }

@@ -83,9 +83,9 @@ impl Forwarder {
         let reply = match leader {
             Leader::Here(_) => {
                 is_sent.store(true, Ordering::Relaxed);
-                ask.here(self).await
+                ask.run_locally(self).await
             }
-            Leader::There(id, peer) => match ask.there(self, *id, peer, is_sent).await {
+            Leader::There(id, peer) => match ask.run_remotely(self, *id, peer, is_sent).await {
                 Ok(reply) => reply,
                 Err(error @ CallError::Broken { .. }) => return Err(Failed::Disconnected(no_quorum(error))),
                 Err(error) => return Err(Failed::NotDone(no_quorum(error))),
@@ -253,9 +253,9 @@ pub(super) trait LeaderRequest {
     }
     /// Called before each attempt that may be a repetition.
     fn again(&mut self) {}
-    async fn here(&self, forwarder: &Forwarder) -> Reply;
+    async fn run_locally(&self, forwarder: &Forwarder) -> Reply;
     /// Sets `is_sent` as soon as the leader may act on the call.
-    async fn there(
+    async fn run_remotely(
         &self,
         forwarder: &Forwarder,
         leader: NodeId,
@@ -292,11 +292,11 @@ impl LeaderRequest for Submitting {
         self.submission.resent = true;
     }
 
-    async fn here(&self, forwarder: &Forwarder) -> Reply {
+    async fn run_locally(&self, forwarder: &Forwarder) -> Reply {
         Reply::Submit(forwarder.sequencer.submit(self.submission.clone(), Some(self.terms.clone())).await)
     }
 
-    async fn there(
+    async fn run_remotely(
         &self,
         forwarder: &Forwarder,
         leader: NodeId,
@@ -344,11 +344,11 @@ impl LeaderRequest for Locking {
         }
     }
 
-    async fn here(&self, forwarder: &Forwarder) -> Reply {
+    async fn run_locally(&self, forwarder: &Forwarder) -> Reply {
         Reply::Lock(forwarder.sequencer.lock(self.call.clone(), None).await)
     }
 
-    async fn there(
+    async fn run_remotely(
         &self,
         forwarder: &Forwarder,
         leader: NodeId,
@@ -373,11 +373,11 @@ impl LeaderRequest for ReadingIndex {
         false
     }
 
-    async fn here(&self, forwarder: &Forwarder) -> Reply {
+    async fn run_locally(&self, forwarder: &Forwarder) -> Reply {
         Reply::ReadIndex(forwarder.read_index.on_leader().await)
     }
 
-    async fn there(
+    async fn run_remotely(
         &self,
         forwarder: &Forwarder,
         leader: NodeId,
@@ -422,7 +422,7 @@ mod tests {
             DEADLINE
         }
 
-        async fn here(&self, forwarder: &Forwarder) -> Reply {
+        async fn run_locally(&self, forwarder: &Forwarder) -> Reply {
             if self.has_waited.swap(true, Ordering::Relaxed) {
                 return Reply::ReadIndex(self.later.clone());
             }
@@ -430,8 +430,14 @@ mod tests {
             Reply::ReadIndex(Err(self.first.clone()))
         }
 
-        async fn there(&self, forwarder: &Forwarder, _: NodeId, _: &Peer, _: &AtomicBool) -> Result<Reply, CallError> {
-            Ok(self.here(forwarder).await)
+        async fn run_remotely(
+            &self,
+            forwarder: &Forwarder,
+            _: NodeId,
+            _: &Peer,
+            _: &AtomicBool,
+        ) -> Result<Reply, CallError> {
+            Ok(self.run_locally(forwarder).await)
         }
 
         fn answer(leader: &Leader, reply: Reply) -> Option<Result<u64, SubmitError>> {

@@ -29,12 +29,12 @@ const OVERTAKEN_MAX: u64 = IN_FLIGHT_MAX as u64 / 4;
 
 #[derive(Default)]
 pub(super) struct Queue {
-    state: Mutex<State>,
+    state: Mutex<Contenders>,
     pushed: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct Contenders {
     members: VecDeque<Member>,
     /// The plain writes. They share one place in the queue.
     writes: VecDeque<Write>,
@@ -302,7 +302,7 @@ impl Write {
     }
 }
 
-impl State {
+impl Contenders {
     /// The rank of the next turn, and the position of its member unless it is that of the plain writes.
     fn first(&self, now: Instant) -> Option<(Rank, Option<usize>)> {
         let members = self.members.iter().enumerate().map(|(position, member)| {

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::entry::{Error, Permissions, Scope};
 use crate::state::operation::{Operation, attempt, explain};
-use crate::state::{Analysis, Executor, Rules, Shared, read_applied_index};
+use crate::state::{Analysis, Executor, Replica, Rules, read_applied_index};
 
 /// How many idle connections are kept.
 const IDLE_MAX: usize = 8;
@@ -26,7 +26,7 @@ pub(super) struct Connections(Mutex<Vec<Connection>>);
 /// The connection is locked for each statement, and never while application code runs under the write lock. So another
 /// thread can roll the transaction back.
 #[derive(Default)]
-pub(super) struct Session(pub Mutex<Option<Connection>>);
+pub(super) struct ConnectionSlot(pub Mutex<Option<Connection>>);
 
 pub(super) struct Connection {
     pub executor: Executor,
@@ -41,9 +41,9 @@ pub(super) struct Connection {
     pub is_spent: bool,
 }
 
-impl Session {
+impl ConnectionSlot {
     /// Takes a connection and runs `begin` on it. Returns the log index of the state that it sees.
-    pub fn open(&self, connections: &Connections, shared: &Shared, begin: &str) -> Result<u64, Error> {
+    pub fn open(&self, connections: &Connections, shared: &Replica, begin: &str) -> Result<u64, Error> {
         let mut slot = self.0.lock();
         let operation = Operation::unlimited().charged_to(&shared.quotas, None);
         let opened = operation.enter(|| {
@@ -143,7 +143,7 @@ impl Connection {
 }
 
 /// If a transaction finds the state file corrupt, the file is checked and the member rebuilt, as after such a read.
-pub(super) fn note_corruption(shared: &Shared, error: Error) -> Error {
+pub(super) fn note_corruption(shared: &Replica, error: Error) -> Error {
     if let Error::Damaged { .. } = error {
         shared.readers.suspect();
     }

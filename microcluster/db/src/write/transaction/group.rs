@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::interactive::Interactive;
-use super::connection::Session;
+use super::connection::ConnectionSlot;
 use super::contention::Contention;
 use super::queue::{Job, Work};
 use super::run::{self, Run};
@@ -48,13 +48,13 @@ thread_local! {
 
 pub(super) struct Group {
     transactions: Arc<Transactions>,
-    session: Arc<Session>,
-    state: Mutex<State>,
+    session: Arc<ConnectionSlot>,
+    state: Mutex<GroupJobs>,
     pub contention: Contention,
 }
 
 #[derive(Default)]
-struct State {
+struct GroupJobs {
     current: Option<(Job, Listing)>,
     finished: Vec<Finished>,
     /// The job that was running when the lock was lost.
@@ -253,7 +253,7 @@ impl Drop for Open {
     }
 }
 
-impl State {
+impl GroupJobs {
     fn take_current(&mut self) -> Option<(Job, Listing)> {
         let (job, listing) = self.current.take()?;
         add_usage(&mut self.usage, job.claimant, listing.operation.elapsed());

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-use super::connection::{Connection, Session, note_corruption};
+use super::connection::{Connection, ConnectionSlot, note_corruption};
 use super::rows::Rows;
 use super::savepoint::Mark;
 use super::trial::Trial;
@@ -12,7 +12,7 @@ use crate::sql::{Script, TransactionControl, Verb, tokens};
 use crate::state::determinism::Hazard;
 use crate::state::local_queries::Limits;
 use crate::state::operation::{Operation, Stopped, allocated_bytes};
-use crate::state::{Analysis, Queried, Shared, run_query};
+use crate::state::{Analysis, Queried, Replica, run_query};
 use crate::write::forwarder::Recorded;
 
 /// The size limit of the rows of one query under the write lock.
@@ -28,8 +28,8 @@ pub(super) enum Access {
 }
 
 pub(super) struct Run {
-    session: Arc<Session>,
-    pub shared: Arc<Shared>,
+    session: Arc<ConnectionSlot>,
+    pub shared: Arc<Replica>,
     pub operation: Arc<Operation>,
     pub access: Access,
     scope: Scope,
@@ -53,8 +53,8 @@ pub(super) struct Run {
 
 impl Run {
     pub fn start(
-        session: &Arc<Session>,
-        shared: &Arc<Shared>,
+        session: &Arc<ConnectionSlot>,
+        shared: &Arc<Replica>,
         operation: &Arc<Operation>,
         scope: Scope,
         permissions: Option<Arc<Permissions>>,

@@ -24,10 +24,10 @@ type Work = Box<dyn FnOnce() + Send>;
 pub(super) struct Attempts {
     /// How many threads are started without waiting: half of the CPU cores.
     eager_threads: usize,
-    state: Mutex<State>,
+    state: Mutex<PoolQueue>,
 }
 
-struct State {
+struct PoolQueue {
     waiting: VecDeque<(u64, Work)>,
     next_id: u64,
     threads: usize,
@@ -44,7 +44,7 @@ struct Waiting<'a> {
 impl Attempts {
     pub fn new() -> Arc<Attempts> {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-        let state = State { waiting: VecDeque::new(), next_id: 0, threads: 0, progress_at: Instant::now() };
+        let state = PoolQueue { waiting: VecDeque::new(), next_id: 0, threads: 0, progress_at: Instant::now() };
         Arc::new(Attempts { eager_threads: (cores / 2).max(1), state: Mutex::new(state) })
     }
 
