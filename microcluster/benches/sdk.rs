@@ -101,7 +101,7 @@ async fn select(db: Database, consistency: Consistency, turn: u64) {
 }
 
 async fn transact(db: Database, task: usize, _: u64) {
-    db.transaction(move |tx| {
+    db.local_transaction(move |tx| {
         let n: i64 = tx.query_row(&format!("SELECT n FROM counter_{task}"), (), |row| row.get(0))?;
         tx.execute(&format!("UPDATE counter_{task} SET n = ?1"), [n + 1])
     })

@@ -2,40 +2,37 @@
 //! failover, mTLS and join tokens, without an external etcd or PostgreSQL. The API follows Canonical's microcluster
 //! (Go); this is an independent implementation.
 //!
-//! This is a complete clustered service, with a table, a transaction and a route:
+//! This is a complete service with a replicated table and ordinary axum handlers:
 //!
 //! ```no_run
-//! use microcluster::{Daemon, Endpoint, Error, Json, Resources, Result, RunError, Server, State};
+//! use microcluster::axum::{Json, Router, extract::State, routing::get};
+//! use microcluster::{Daemon, LazyDatabase, Result, RunError, db::Consistency};
 //!
-//! /// POST /1.0/notes: stores a note and returns its ID. The limit holds across the whole cluster.
-//! async fn note_add(state: State, Json(text): Json<String>) -> Result<Json<i64>> {
-//!     let database = state.database()?;
-//!     let id = database.try_transaction(move |tx| {
-//!         let count: i64 = tx.query_row("SELECT count(*) FROM notes", (), |row| row.get(0))?;
-//!         if count >= 100 {
-//!             return Err(Error::conflict("the notebook is full"));
-//!         }
-//!         tx.execute("INSERT INTO notes (text) VALUES (?1)", (&text,))?;
-//!         Ok(tx.last_insert_rowid())
-//!     });
-//!     Ok(Json(id.await?))
+//! async fn add(State(database): State<LazyDatabase>, text: String) -> Result<()> {
+//!     database.get()?.execute("INSERT INTO notes (text) VALUES (?1)", [text]).await?;
+//!     Ok(())
+//! }
+//!
+//! async fn list(State(database): State<LazyDatabase>) -> Result<Json<Vec<String>>> {
+//!     // Sees every acknowledged write, whichever member received it.
+//!     let sql = "SELECT text FROM notes ORDER BY id";
+//!     Ok(Json(database.get()?.query_as(Consistency::Linearizable, sql, ()).await?))
 //! }
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), RunError> {
-//!     let routes = Resources::at("1.0").endpoint(Endpoint::new("notes").post(note_add));
-//!     Daemon::builder("/tmp/notes")
-//!         .version(env!("CARGO_PKG_VERSION"))
-//!         .schema(["CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT NOT NULL) STRICT"])
-//!         .server("notes", Server::core_api().serve_unix().resources(routes))
-//!         .run()
-//!         .await
+//!     let daemon = Daemon::builder("notes-data")
+//!         .schema(["CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT NOT NULL)"])
+//!         // The first start creates a cluster. Other members reach this one at this address.
+//!         .auto_init("127.0.0.1:9000");
+//!     let routes = Router::new().route("/notes", get(list).post(add)).with_state(daemon.lazy_database());
+//!     daemon.router("127.0.0.1:3000", routes).run().await
 //! }
 //! ```
 //!
-//! Bootstrap the cluster and add members with `microctl`, from the crate `microclusterd`. Every member serves the route
-//! and holds a full replica of the database. The handbook is in the repository's `doc/` directory; start with
-//! `doc/tutorial.md`.
+//! Further members [join](Builder::join_token) with a token from `microctl`, in the crate `microclusterd`. Every member
+//! serves the routes and holds a full replica of the database. The handbook is in the repository's `doc/` directory;
+//! start with `doc/tutorial.md`.
 //!
 //! # Where to look
 //!
@@ -61,17 +58,13 @@
 //!
 //! | To | Use | Otherwise |
 //! |---|---|---|
-//! | write | [`execute`] for one statement, [`try_transaction`] for more | [`begin`], to await between statements |
-//! | read | [`query_as`] | [`query`], to map rows by hand; [`sql`], for SQL that a user typed |
+//! | use the database | [`query_as`], [`execute`], [`try_transaction`] | [other ways](db::Database#other-ways) |
 //! | react to changes | a [feed](Builder::feed) | [`watch`], if it is enough to know that a table changed |
 //! | work in the background | [`Builder::job`] | [`Builder::leader_task`], for a loop that must run on the leader |
 //!
 //! [`execute`]: db::Database::execute
 //! [`try_transaction`]: db::Database::try_transaction
-//! [`begin`]: db::Database::begin
 //! [`query_as`]: db::Database::query_as
-//! [`query`]: db::Database::query
-//! [`sql`]: db::Database::sql
 //! [`watch`]: db::Database::watch
 //!
 //! # Features

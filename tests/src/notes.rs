@@ -44,7 +44,7 @@ async fn note_add(state: State, Path(id): Path<i64>) -> Result<Response> {
     let database = state.database()?;
     match id % 2 {
         0 => database.execute(sql, [id]).await?,
-        _ => database.transaction(move |tx| tx.execute(sql, [id])).await?,
+        _ => database.local_transaction(move |tx| tx.execute(sql, [id])).await?,
     };
     Ok(Response::empty())
 }

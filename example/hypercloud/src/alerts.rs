@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use microcluster::axum::Json;
 use microcluster::axum::body::Bytes;
-use microcluster::db::{Consistency, Statement};
+use microcluster::db::Consistency;
 use microcluster::{Result as SdkResult, State};
 use microcluster_apiserver::LabelSelector;
 use serde::Deserialize;
@@ -119,15 +119,14 @@ pub(crate) async fn alerts_list(state: State, person: Person, parameters: Parame
 pub(crate) async fn alerts_add(state: State, body: Bytes) -> Result<()> {
     let alerts = read(body::json(&body)?)?;
     let sql = "INSERT INTO alerts (namespace, name, alert, message, labels, subject) VALUES (?1, ?2, ?3, ?4, ?5, ?2)";
-    let statements = alerts.into_iter().map(|alert| {
-        let labels = json!(alert.labels).to_string();
-        Statement::new(sql).bind(alert.namespace).bind(alert.name).bind(alert.alert).bind(alert.message).bind(labels)
+    let database = state.database()?;
+    let added = database.try_transaction(move |tx| {
+        alerts.iter().try_for_each(|alert| {
+            let labels = json!(alert.labels).to_string();
+            tx.execute(sql, (&alert.namespace, &alert.name, &alert.alert, &alert.message, labels)).map(drop)
+        })
     });
-    let statements: Vec<_> = statements.collect();
-    if !statements.is_empty() {
-        state.database()?.batch(statements).await?;
-    }
-    Ok(())
+    Ok(added.await?)
 }
 
 fn read(mut body: Value) -> Result<Vec<NewAlert>> {

@@ -102,25 +102,12 @@ pub(crate) async fn metering_list(state: State, person: Person, parameters: Para
     let zone = buckets::zone(&database).await?;
     let consistency = Consistency::AtLeast(database.seen_index());
     let (sql, values) = request.select(visible.as_deref());
-    let rows = database.query(consistency, &sql, values, move |row| {
-        let amount = |place| row.get(place).map(Amount);
-        Ok(Metering {
-            id: row.get(0)?,
-            metering_time: local_time(row.get(1)?, &zone),
-            namespace: row.get(2)?,
-            usage: Usage {
-                cpu: amount(3)?,
-                memory: amount(4)?,
-                storage: amount(5)?,
-                gpu: amount(6)?,
-                public_ip: amount(7)?,
-                private_ip: amount(8)?,
-                traffic_in: amount(9)?,
-                traffic_out: amount(10)?,
-            },
-        })
-    });
-    Ok(Json(rows.await?))
+    let rows = database.query_as(consistency, &sql, values).await?;
+    let bucket = |(id, at, namespace, cpu, memory, storage, gpu, public_ip, private_ip, traffic_in, traffic_out)| {
+        let usage = Usage { cpu, memory, storage, gpu, public_ip, private_ip, traffic_in, traffic_out };
+        Metering { id, namespace, usage, metering_time: local_time(at, &zone) }
+    };
+    Ok(Json(rows.into_iter().map(bucket).collect()))
 }
 
 /// POST `/metering`: one sample or an array.

@@ -75,7 +75,7 @@ pub(crate) async fn machines_labelled(
 /// GET `/1.0/machines/{name}`
 pub(crate) async fn machine_show(state: State, Path(name): Path<Name>) -> Result<Json<Machine>> {
     let sql = format!("{MACHINES} WHERE name = ?1");
-    let machine = state.database()?.query_row_as(Consistency::Linearizable, &sql, (name.as_str(),)).await?;
+    let machine = state.database()?.query_as(Consistency::Linearizable, &sql, (name.as_str(),)).await?.pop();
     Ok(Json(machine.or_not_found("machine", &name)?))
 }
 
@@ -105,11 +105,11 @@ pub(crate) async fn machine_beat(
 ) -> Result<Json<Empty>> {
     let database = state.database()?;
     let status = async |consistency| {
-        database.query_row_as(consistency, "SELECT status FROM machines WHERE name = ?1", (name.as_str(),)).await
+        database.query_as(consistency, "SELECT status FROM machines WHERE name = ?1", (name.as_str(),)).await
     };
     // The own replica costs nothing, but it may lack a new machine. So only the cluster can say that there is none.
-    let status: Option<Status> = match status(Consistency::Local).await? {
-        None => status(Consistency::Linearizable).await?,
+    let status: Option<Status> = match status(Consistency::Local).await?.pop() {
+        None => status(Consistency::Linearizable).await?.pop(),
         outcome => outcome,
     };
     let status = status.or_not_found("machine", &name)?;
@@ -134,7 +134,8 @@ pub(crate) async fn measure(state: State, metrics: Metrics) -> Result<()> {
     for (status, count) in database.query_as::<(String, f64)>(Consistency::Local, sql, ()).await? {
         metrics.gauge("inventory_machines", "Machines").with("status", status).set(count);
     }
-    let count: Option<f64> = database.query_row_as(Consistency::Local, "SELECT count(*) FROM reservations", ()).await?;
+    let count: Option<f64> =
+        database.query_as(Consistency::Local, "SELECT count(*) FROM reservations", ()).await?.pop();
     metrics.gauge("inventory_reservations", "Reserved machines").set(count.unwrap_or_default());
     Ok(())
 }

@@ -57,7 +57,7 @@ pub(crate) async fn expire(state: State) -> Result<()> {
     let database = state.database()?;
     // A look at the own replica is free. A write costs each member a sync of its disk.
     let sql = "SELECT count(*) FROM reservations WHERE until <= strftime('%FT%TZ')";
-    if database.query_row_as::<u64>(Consistency::Local, sql, ()).await? != Some(0) {
+    if database.query_as::<u64>(Consistency::Local, sql, ()).await? != [0] {
         database.execute("DELETE FROM reservations WHERE until <= strftime('%FT%TZ')", ()).await?;
     }
     Ok(())

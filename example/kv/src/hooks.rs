@@ -14,7 +14,7 @@ impl Hooks for KvHooks {
     async fn post_bootstrap(&self, state: &State, config: &InitConfig) -> Result<()> {
         let name = state.name().map(|name| name.to_string()).unwrap_or_default();
         let owner = config.get("owner").cloned().unwrap_or(name);
-        state.database()?.transaction(move |tx| store::write(tx, CREATED, Some(&owner))).await?;
+        state.database()?.try_transaction(move |tx| store::write(tx, CREATED, Some(&owner))).await?;
         Ok(())
     }
 

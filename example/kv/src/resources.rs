@@ -41,13 +41,13 @@ pub(crate) struct Prefix {
 /// GET `/1.0/kv?prefix=`
 pub(crate) async fn items_list(state: State, Query(Prefix { prefix }): Query<Prefix>) -> Result<Json<Vec<Item>>> {
     let sql = "SELECT key, value, revision FROM kv WHERE substr(key, 1, length(?1)) = ?1 ORDER BY key";
-    Ok(Json(state.database()?.query(Consistency::Linearizable, sql, (prefix,), item).await?))
+    Ok(Json(state.database()?.query_as(Consistency::Linearizable, sql, (prefix,)).await?))
 }
 
 /// GET `/1.0/kv/{key}`
 pub(crate) async fn item_show(state: State, Path(key): Path<String>) -> Result<Json<Item>> {
     let sql = "SELECT key, value, revision FROM kv WHERE key = ?1";
-    let stored = state.database()?.query_row(Consistency::Linearizable, sql, (key.clone(),), item).await?;
+    let stored = state.database()?.query_as(Consistency::Linearizable, sql, (&key,)).await?.pop();
     stored.map(Json).ok_or_else(|| store::unknown(&key))
 }
 
@@ -64,8 +64,4 @@ pub(crate) async fn item_delete(
 ) -> Result<Response> {
     store::change(&state.database()?, key, None, condition.if_revision).await?;
     Ok(Response::empty())
-}
-
-fn item(row: &microcluster::db::rusqlite::Row<'_>) -> microcluster::db::rusqlite::Result<Item> {
-    Ok(Item { key: row.get(0)?, value: row.get(1)?, revision: row.get(2)? })
 }

@@ -1,6 +1,6 @@
 //! The store: keys, values and their revisions, as transactions on the database.
 
-use microcluster::db::{self, Consistency, Database, Transaction, TransactionBehavior};
+use microcluster::db::{self, Consistency, Database, Transaction};
 use microcluster::{Error, Metrics, Result, State};
 
 /// The most bytes of a value.
@@ -17,9 +17,9 @@ pub async fn change(database: &Database, key: String, value: Option<String>, exp
     if value.as_ref().is_some_and(|value| value.len() > VALUE_BYTES_MAX) {
         return Err(Error::too_large(format!("a value has at most {VALUE_BYTES_MAX} bytes")));
     }
-    // The closure holds the cluster's write lock, so the revision cannot change between the read and the write. It runs
-    // again after a failover, so it only borrows its values.
-    let change = database.transaction_with_behavior(TransactionBehavior::Immediate, move |tx| {
+    // The revision cannot change between the read and the write. The closure can run more than once, so it only borrows
+    // its values.
+    let change = database.try_transaction(move |tx| {
         let sql = "SELECT coalesce(max(revision), 0) FROM kv WHERE key = ?1";
         let revision: i64 = tx.query_row(sql, [&key], |row| row.get(0))?;
         if expected.is_some_and(|expected| expected != revision) {
@@ -52,7 +52,7 @@ pub fn write(tx: &Transaction<'_>, key: &str, value: Option<&str>) -> Result<i64
 /// Counts the keys on the replica of this member, so that it also works without a quorum.
 pub async fn measure(state: State, metrics: Metrics) -> Result<()> {
     let sql = "SELECT count(*) FROM kv";
-    let keys = state.database()?.query_row(Consistency::Local, sql, (), |row| row.get(0)).await?;
+    let keys = state.database()?.query_as(Consistency::Local, sql, ()).await?.pop();
     metrics.gauge("kv_keys", "Keys in the store").set(keys.unwrap_or_default());
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The example from the README: a table, a transaction and a route.
+//! A small application on the cluster's own API: a table, a transaction and a route.
 
 use std::path::PathBuf;
 
@@ -23,7 +23,6 @@ pub fn daemon(state_dir: PathBuf) -> Builder {
     let routes = Resources::at("1.0").endpoint(Endpoint::new("notes").post(note_add));
     Daemon::builder(state_dir)
         .version(env!("CARGO_PKG_VERSION"))
-        .serves_sqlite_since(3_054_001)
         .schema(["CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT NOT NULL) STRICT"])
         .server("notes", Server::core_api().serve_unix().resources(routes))
 }

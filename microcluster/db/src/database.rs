@@ -75,6 +75,9 @@ pub use vacuum::StateSize;
 /// A handle to the replicated SQLite database. Get one from `State::database`; the daemon
 /// opens and closes the database. Cheap to clone.
 ///
+/// Read with [`query_as`](Self::query_as), write with [`execute`](Self::execute), and combine statements with
+/// [`try_transaction`](Self::try_transaction).
+///
 /// ```
 /// # mod microcluster { pub use microcluster_db as db; }
 /// use microcluster::db::{Consistency, Database, Error};
@@ -83,9 +86,24 @@ pub use vacuum::StateSize;
 ///     let add = "INSERT INTO visits VALUES (?1, 1) ON CONFLICT DO UPDATE SET count = count + 1";
 ///     database.execute(add, (name,)).await?;
 ///     let sql = "SELECT count FROM visits WHERE name = ?1";
-///     database.query_row(Consistency::Linearizable, sql, (name,), |row| row.get(0)).await
+///     Ok(database.query_as(Consistency::Linearizable, sql, (name,)).await?.pop())
 /// }
 /// ```
+///
+/// # Other ways
+///
+/// | To | Use |
+/// |---|---|
+/// | read only the first row | [`query_row_as`](Self::query_row_as) |
+/// | convert rows by hand | [`query`](Self::query), [`query_row`](Self::query_row) |
+/// | use rusqlite on one snapshot | [`read`](Self::read) |
+/// | get the rows of `RETURNING` | [`execute_as`](Self::execute_as), [`execute_row_as`](Self::execute_row_as) |
+/// | send a fixed list of writes in one round trip | [`batch`](Self::batch) |
+/// | run a script that a user typed | [`sql`](Self::sql) |
+/// | await inside a transaction | [`begin`](Self::begin) |
+/// | take the write lock before a closure starts | [`transaction_with_behavior`](Self::transaction_with_behavior) |
+/// | let a closure read stale data without a quorum | [`local_transaction`](Self::local_transaction) |
+/// | write a database driver | [`session`](Self::session) |
 #[derive(Clone)]
 pub struct Database {
     pub(super) inner: Arc<Inner>,
@@ -188,7 +206,7 @@ impl Database {
         F: FnOnce(&rusqlite::Connection) -> Result<T, rusqlite::Error> + Send + 'static,
     {
         if self.is_restricted() {
-            let message = "SQL permissions cannot be enforced on a raw connection; use query, sql or transaction";
+            let message = "SQL permissions cannot be enforced on a raw connection; use query_as or try_transaction";
             return Err(Error::Forbidden { message: message.to_owned() });
         }
         self.reach(consistency).await?;
@@ -291,8 +309,14 @@ impl Database {
     }
 
     /// Subscribes to the applied log index, which advances whenever a write becomes visible on the local replica.
-    pub fn changes(&self) -> watch::Receiver<u64> {
+    pub fn applied_index_watch(&self) -> watch::Receiver<u64> {
         self.inner.shared.applied.subscribe()
+    }
+
+    /// The former name of [`Database::applied_index_watch`].
+    #[deprecated(since = "0.1.9", note = "use `watch` for changes of tables, or `applied_index_watch`, its new name")]
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.applied_index_watch()
     }
 
     /// Watches tables for changes. The watch is notified of every committed write to one of them, from any member,
@@ -305,9 +329,8 @@ impl Database {
     ///
     /// let mut watch = database.watch(["kv"]);
     /// loop {
-    ///     let count: Option<i64> =
-    ///         database.query_row(Consistency::Local, "SELECT count(*) FROM kv", (), |row| row.get(0)).await?;
-    ///     println!("{count:?}");
+    ///     let keys: Vec<String> = database.query_as(Consistency::Local, "SELECT key FROM kv", ()).await?;
+    ///     println!("{keys:?}");
     ///     watch.changed().await?;
     /// }
     /// # }
@@ -315,7 +338,7 @@ impl Database {
     pub fn watch<T: AsRef<str>>(&self, tables: impl IntoIterator<Item = T>) -> Watch {
         let tables = tables.into_iter().map(|table| table.as_ref().to_lowercase()).collect();
         let clock = Arc::clone(&self.inner.shared.tables);
-        Watch::new(tables, clock, self.changes(), self.inner.cancelled.clone())
+        Watch::new(tables, clock, self.applied_index_watch(), self.inner.cancelled.clone())
     }
 
     /// Why Raft has stopped.
@@ -428,8 +451,12 @@ impl Database {
                 _ => shared.activity.start(Kind::Read, client, operation),
             }
         };
-        let shared = Arc::clone(shared);
-        reads.blocking(timings.read, start, move |operation| read(&shared.readers, operation)).await
+        let (shared, span) = (Arc::clone(shared), tracing::Span::current());
+        let read = move |operation: &Operation| {
+            let _entered = span.enter();
+            read(&shared.readers, operation)
+        };
+        reads.blocking(timings.read, start, read).await
     }
 }
 

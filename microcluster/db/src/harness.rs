@@ -376,7 +376,7 @@ impl Cluster {
 
     pub async fn wait_applied(&self, id: NodeId, index: u64) {
         let db = self.db(id);
-        until("the entries are applied", || async { *db.changes().borrow() >= index }).await;
+        until("the entries are applied", || async { *db.applied_index_watch().borrow() >= index }).await;
     }
 
     pub async fn dump(&self, id: NodeId) -> String {
@@ -408,7 +408,7 @@ impl Cluster {
     #[cfg(test)]
     pub async fn shorten_log_now(&self, id: NodeId) -> u64 {
         let db = self.db(id);
-        let applied = *db.changes().borrow();
+        let applied = *db.applied_index_watch().borrow();
         let raft = db.inner.consensus.openraft();
         raft.trigger().snapshot().await.unwrap();
         let synced = || raft.metrics().borrow().snapshot.map_or(0, |log_id| log_id.index);

@@ -77,7 +77,7 @@ async fn parameters_have_names_everywhere() {
     assert_eq!(db.execute("INSERT INTO t(b, a) VALUES (:b, :a)", values(1, "x")).await.unwrap(), 1);
     let second = Statement::with("INSERT INTO t VALUES (:a, :b)", values(2, "y")).unwrap();
     db.batch(vec![second]).await.unwrap();
-    let added = db.transaction(|tx| {
+    let added = db.local_transaction(|tx| {
         let b: String = tx.query_row("SELECT b FROM t WHERE a = :a", named_params! {":a": 2}, |row| row.get(0))?;
         tx.execute("INSERT INTO t VALUES (@a, $b)", named_params! {"$b": b, "@a": 3})
     });
@@ -100,7 +100,7 @@ async fn a_strict_table_can_have_more_columns() {
     let script =
         "ALTER TABLE t ADD COLUMN c INTEGER NOT NULL DEFAULT 3 CHECK (c > 2); INSERT INTO t VALUES (2, 'x', 4)";
     db.sql(script, vec![], Consistency::Linearizable).await.unwrap();
-    db.transaction(|tx| tx.execute("ALTER TABLE t ADD COLUMN d REAL", ())).await.unwrap();
+    db.local_transaction(|tx| tx.execute("ALTER TABLE t ADD COLUMN d REAL", ())).await.unwrap();
     let wrong = db.execute("ALTER TABLE t ADD COLUMN e INTEGER NOT NULL DEFAULT 'text'", ()).await.unwrap_err();
     assert!(matches!(wrong, Error::Sql { .. } | Error::Constraint { .. }), "{wrong:?}");
     for rejected in ["PRAGMA quick_check(t)", "PRAGMA quick_check"] {
@@ -267,7 +267,7 @@ async fn transactions_of_one_member_wait_for_each_other() {
         tasks.push(tokio::spawn(async move {
             for _ in 0..40 {
                 // The closure reads before it writes. SQLite would then fail instead of waiting for the write lock.
-                db.transaction(|tx| {
+                db.local_transaction(|tx| {
                     let n: i64 = tx.query_row("SELECT count(*) FROM c", (), |row| row.get(0))?;
                     tx.execute("INSERT INTO c(n) VALUES (?1)", [n])
                 })
@@ -291,7 +291,7 @@ async fn a_closure_whose_transaction_was_rolled_back_is_over() {
     cluster.db(1).sql(schema, vec![], Consistency::Linearizable).await.unwrap();
     for id in 1..=3 {
         let db = cluster.db(id);
-        let error = db.transaction(|tx| {
+        let error = db.local_transaction(|tx| {
             tx.execute("INSERT INTO other VALUES (1)", ())?;
             tx.execute("INSERT INTO t VALUES (7)", ()).unwrap_err();
             // The closure ignores the error.
@@ -316,7 +316,7 @@ async fn a_closure_that_fails_or_panics_changes_nothing() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
     db.execute("CREATE TABLE t(a UNIQUE)", ()).await.unwrap();
-    let error = db.transaction(|tx| {
+    let error = db.local_transaction(|tx| {
         tx.execute("INSERT INTO t VALUES (1)", ())?;
         Err::<(), _>(Error::other(Enough))
     });
@@ -324,7 +324,7 @@ async fn a_closure_that_fails_or_panics_changes_nothing() {
     let panicking = db.clone();
     let panicked = tokio::spawn(async move {
         panicking
-            .transaction(|tx| {
+            .local_transaction(|tx| {
                 tx.execute("INSERT INTO t VALUES (2)", ())?;
                 if true {
                     panic!("on purpose");
@@ -335,7 +335,7 @@ async fn a_closure_that_fails_or_panics_changes_nothing() {
     });
     assert!(panicked.await.unwrap_err().is_panic());
     // A failed statement changes nothing, and the closure may go on.
-    db.transaction(|tx| {
+    db.local_transaction(|tx| {
         tx.execute("INSERT INTO t VALUES (3)", ())?;
         assert!(matches!(tx.execute("INSERT INTO t VALUES (3)", ()), Err(Error::Constraint { unique: true, .. })));
         assert!(matches!(tx.execute("DELETE FROM core_schema", ()), Err(Error::Refused { .. })));
@@ -392,7 +392,7 @@ async fn a_value_that_is_too_large_is_refused_wherever_it_is_made() {
             let select = format!("SELECT length({value})");
             let read = db.query_row(Consistency::Local, &select, (), |row| row.get::<_, i64>(0)).await;
             assert!(is_told(read.unwrap_err()), "{value}");
-            let closure = db.transaction(move |tx| tx.query_row(&select, (), |row| row.get::<_, i64>(0))).await;
+            let closure = db.local_transaction(move |tx| tx.query_row(&select, (), |row| row.get::<_, i64>(0))).await;
             assert!(is_told(closure.unwrap_err()), "{value}");
         }
         db.execute("INSERT INTO t VALUES (zeroblob(33000000))", ()).await.unwrap();

@@ -431,9 +431,9 @@ pub(crate) mod tests {
             [RowRole::Pending, RowRole::Rebuilding, RowRole::Voter, RowRole::StandBy, RowRole::Spare, RowRole::Leaving];
         for (number, role) in (2..).zip(roles) {
             let new = new_member(number, role);
-            assert!(db.transaction(move |tx| mark_leaving(tx, insert(tx, &new)?)).await.unwrap(), "{role:?}");
+            assert!(db.local_transaction(move |tx| mark_leaving(tx, insert(tx, &new)?)).await.unwrap(), "{role:?}");
         }
-        assert!(!db.transaction(|tx| mark_leaving(tx, 1)).await.unwrap());
+        assert!(!db.local_transaction(|tx| mark_leaving(tx, 1)).await.unwrap());
         let rows = db.read(crate::db::Consistency::Local, all).await.unwrap();
         assert!(rows.len() == roles.len() && rows.iter().all(|row| row.role == RowRole::Leaving), "{rows:?}");
     }

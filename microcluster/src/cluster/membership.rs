@@ -104,7 +104,7 @@ impl MembershipChanges {
         let (id, from) = (row.id, row.role);
         // A joiner spends its token itself, after `post_join`. The token of a member that is rebuilt is spent here.
         let (token_id, spends_token) = (row.token_id, from == RowRole::Rebuilding);
-        let changed = self.system_db.transaction(move |tx| {
+        let changed = self.system_db.local_transaction(move |tx| {
             if !members::change_role(tx, id, from, role)? {
                 return Err(db::Error::Busy { detail: "the row of the joining member has changed" });
             }
@@ -128,7 +128,7 @@ impl MembershipChanges {
         if self.system_db.status().voters.contains(&id) {
             return Ok(false);
         }
-        let dropped = self.system_db.transaction(move |tx| members::delete_joining(tx, id)).await?;
+        let dropped = self.system_db.local_transaction(move |tx| members::delete_joining(tx, id)).await?;
         // If no row was deleted, another leader may have made the joiner a member.
         if dropped && self.system_db.status().learners.contains(&id) {
             self.system_db.remove_node(id).await?;

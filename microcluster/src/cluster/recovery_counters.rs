@@ -46,7 +46,7 @@ async fn record(system_db: &Database, counters: &BTreeSet<String>) -> Result<(),
         let insert = "INSERT INTO core_cluster_counters VALUES (?1)";
         counters.iter().try_for_each(|counter| tx.execute(insert, [counter.as_str()]).map(drop))
     };
-    system_db.transaction(note).await
+    system_db.local_transaction(note).await
 }
 
 const SELECT: &str = "SELECT counter FROM core_cluster_counters";

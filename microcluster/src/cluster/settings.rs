@@ -157,7 +157,7 @@ impl SettingsStore {
             return Err(SettingsError::EmptyDomain { domain });
         }
         let flags = self.role_flags;
-        let changed = self.system_db.transaction(move |tx| {
+        let changed = self.system_db.local_transaction(move |tx| {
             set_first(tx, flags.counts())?;
             for (name, value) in [
                 (VOTERS, update.voters),
@@ -197,7 +197,7 @@ impl SettingsStore {
         if !stored.is_whole() {
             if leads {
                 let counts = flags.counts();
-                self.system_db.transaction(move |tx| set_first(tx, counts)).await?;
+                self.system_db.local_transaction(move |tx| set_first(tx, counts)).await?;
                 let RoleCounts { voters, stand_bys } = counts;
                 tracing::info!(voters, stand_bys, "initialised the cluster settings from the leader's flags");
             }

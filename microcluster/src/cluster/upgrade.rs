@@ -167,7 +167,7 @@ impl Upgrades {
             looking: tokio::sync::Mutex::new(()),
             upgraded: Notify::new(),
             // Not from the status, which Raft has not filled yet.
-            applied_at_start: (*parts.app_db.changes().borrow()).max(1),
+            applied_at_start: (*parts.app_db.applied_index_watch().borrow()).max(1),
             serves_since: parts.serves_since.clone(),
             external_schema: parts.external_schema.clone(),
             module_schemas: parts.module_schemas.clone(),

@@ -144,7 +144,7 @@ impl Users {
             CredentialRow { access_until: Some(access_until), ..invitation }
         };
         let grant = Grant { user: name.clone(), groups, credential };
-        self.system_db.transaction(move |tx| table::grant(tx, &grant, now)).await?;
+        self.system_db.local_transaction(move |tx| table::grant(tx, &grant, now)).await?;
         tracing::info!(user = %name, is_token, "a user was granted access");
         self.notify_members().await;
         if is_token {
@@ -161,7 +161,7 @@ impl Users {
     /// Removes a user with all credentials.
     pub async fn remove(&self, name: Name) -> Result<(), UserError> {
         let user_name = name.clone();
-        let write = self.system_db.transaction(move |tx| table::remove(tx, &user_name));
+        let write = self.system_db.local_transaction(move |tx| table::remove(tx, &user_name));
         self.revoking(Some(Revoked::User(name.clone())), write).await?;
         tracing::info!(user = %name, "a user was removed");
         self.notify_members().await;
@@ -171,7 +171,7 @@ impl Users {
     /// Revokes one credential of a user.
     pub async fn revoke_credential(&self, name: Name, fingerprint: Fingerprint) -> Result<(), UserError> {
         let user_name = name.clone();
-        let write = self.system_db.transaction(move |tx| table::revoke(tx, &user_name, fingerprint));
+        let write = self.system_db.local_transaction(move |tx| table::revoke(tx, &user_name, fingerprint));
         self.revoking(Some(Revoked::Credential(fingerprint)), write).await?;
         tracing::info!(user = %name, %fingerprint, "a credential was revoked");
         self.notify_members().await;
@@ -196,7 +196,7 @@ impl Users {
         }
         let now = self.local.now();
         let accept = move |tx: &Transaction<'_>| table::accept(tx, invitation, certificate, now);
-        let user = self.system_db.transaction(accept).await?;
+        let user = self.system_db.local_transaction(accept).await?;
         tracing::info!(user = %user.name, fingerprint = %certificate, "an invitation was accepted");
         self.notify_members().await;
         Ok(user)
@@ -210,7 +210,7 @@ impl Users {
         let mut session = CredentialRow::new(CredentialKind::Session, hash(&secret), now, expires_at);
         session.made_from = Some(token.fingerprint);
         let grant = Grant { user: token.user.name.clone(), groups: Vec::new(), credential: session };
-        self.system_db.transaction(move |tx| table::begin_session(tx, &grant, now)).await?;
+        self.system_db.local_transaction(move |tx| table::begin_session(tx, &grant, now)).await?;
         self.notify_members().await;
         let User { name, groups, .. } = token.user.clone();
         Ok((secret, SignedIn::new(name, groups, expires_at)))

@@ -183,7 +183,7 @@ impl CoreShared {
         };
         let cluster = CertificateRow::new(CLUSTER, &SharedPair::own(node.cluster_certificate.current()));
         let counts = self.state.settings().role_flags.counts();
-        let entry = node.system_db.transaction(move |tx| {
+        let entry = node.system_db.local_transaction(move |tx| {
             settings::set_first(tx, counts)?;
             certificates::put(tx, &cluster)?;
             owner.iter().try_for_each(|owner| owner.insert(tx))?;

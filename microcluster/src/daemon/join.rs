@@ -246,7 +246,7 @@ impl Joining<'_> {
     async fn await_membership(&self) -> Result<(), InitError> {
         let node = self.node()?;
         let (id, begun) = (self.record.id, Instant::now());
-        let mut changes = node.system_db.changes();
+        let mut changes = node.system_db.applied_index_watch();
         loop {
             let is_member = match node.system_db.linearize().await {
                 Ok(()) => {

@@ -140,7 +140,7 @@ async fn tasks(state: State, Json(request): Json<Tasks>) -> Result<Json<Vec<(i64
         async move {
             let (mut latencies, mut failed) = (Vec::new(), 0);
             let increment = async |row: i64| {
-                let increment = database.transaction(move |tx| {
+                let increment = database.local_transaction(move |tx| {
                     let n: i64 = tx.query_row("SELECT n FROM microctl_bench WHERE id = ?1", [row], |row| row.get(0))?;
                     tx.execute("UPDATE microctl_bench SET n = ?1 WHERE id = ?2", [n + 1, row])
                 });
@@ -236,7 +236,7 @@ async fn increment(state: State, Path(row): Path<i64>) -> Result<Response> {
 /// Counts the rows of `items`, holds the write lock for some time, and inserts the count.
 async fn hold(state: State, Path(ms): Path<u64>) -> Result<Response> {
     let database = state.database()?;
-    let held = database.transaction(move |tx| {
+    let held = database.local_transaction(move |tx| {
         let count: i64 = tx.query_row("SELECT count(*) FROM items", (), |row| row.get(0))?;
         tx.execute("INSERT INTO items (value) VALUES (?1)", [format!("held after {count}")])?;
         std::thread::sleep(Duration::from_millis(ms));
@@ -249,7 +249,7 @@ async fn hold(state: State, Path(ms): Path<u64>) -> Result<Response> {
 /// Inserts rows into `items` one by one, each after a read of the same table.
 async fn import(state: State, Path(rows): Path<u64>) -> Result<Response> {
     let database = state.database()?;
-    let imported = database.transaction(move |tx| {
+    let imported = database.local_transaction(move |tx| {
         for _ in 0..rows {
             let last: Option<i64> = tx.query_row("SELECT max(id) FROM items", (), |row| row.get(0))?;
             tx.execute("INSERT INTO items VALUES (?1, 'imported')", [last.unwrap_or(0) + 1])?;

@@ -114,7 +114,7 @@ async fn a_member_behind_a_partition_cannot_write_after_its_successor_has_begun(
     })
     .await;
     assert!(matches!(old.batch(vec![Statement::new(insert)]).await, Err(Error::Fenced { .. })));
-    assert!(matches!(old.transaction(move |tx| tx.execute(insert, ())).await, Err(Error::Fenced { .. })));
+    assert!(matches!(old.local_transaction(move |tx| tx.execute(insert, ())).await, Err(Error::Fenced { .. })));
     new.execute("INSERT INTO t VALUES ('new')", ()).await.unwrap();
     let rows = new.query(Consistency::Linearizable, "SELECT a FROM t", (), |row| row.get::<_, String>(0));
     assert_eq!(rows.await.unwrap(), ["before", "new"]);

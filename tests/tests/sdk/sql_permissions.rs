@@ -215,7 +215,7 @@ async fn other_methods(state: State, caller: Caller, Json(sql): Json<String>) ->
         database.query(Consistency::Local, &sql, (), |_| Ok(())).await.map(drop),
         database.query_row(Consistency::Local, &sql, (), |_| Ok(())).await.map(drop),
         database.execute(&sql, ()).await.map(drop),
-        database.transaction(move |tx| tx.query(&text, (), |_| Ok(()))).await.map(drop),
+        database.local_transaction(move |tx| tx.query(&text, (), |_| Ok(()))).await.map(drop),
         database.read(Consistency::Local, |_| Ok(())).await,
     ];
     Ok(Json(results.iter().map(|result| matches!(result, Err(db::Error::Forbidden { .. }))).collect()))
@@ -296,7 +296,7 @@ async fn no_way_around_the_permissions_works() {
                 drop(send(&admin, Way::Query, sql).await);
                 drop(send(&all, Way::Query, sql).await);
                 drop(database.execute(sql, ()).await);
-                drop(database.transaction(move |tx| tx.query(sql, (), |_| Ok(()))).await);
+                drop(database.local_transaction(move |tx| tx.query(sql, (), |_| Ok(()))).await);
             }
             // A query that starts with one of these goes to the leader as a batch does.
             let is_definition = ["CREATE", "ALTER", "DROP"].iter().any(|verb| sql.starts_with(verb));

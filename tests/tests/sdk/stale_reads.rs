@@ -14,7 +14,7 @@ async fn who(caller: Caller) -> Json<String> {
 /// Deletes the only row, or refuses.
 async fn take(state: State) -> Result<Json<bool>> {
     let database = state.database()?;
-    let taken = database.transaction(|tx| match tx.execute("DELETE FROM t", ())? {
+    let taken = database.local_transaction(|tx| match tx.execute("DELETE FROM t", ())? {
         0 => Err(Error::not_found("there is no row").into()),
         _ => Ok(true),
     });

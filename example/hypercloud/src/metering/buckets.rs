@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::tz::TimeZone;
-use microcluster::db::{Consistency, Database, Statement};
+use microcluster::db::{Consistency, Database};
 use microcluster::{Error, Result, State};
 use serde_json::{Value, json};
 
@@ -36,7 +36,7 @@ pub(crate) fn schema() -> String {
 
 /// The zone in which the buckets begin.
 pub(super) async fn zone(database: &Database) -> Result<TimeZone> {
-    let name: Option<String> = database.query_row_as(Consistency::Local, "SELECT name FROM metering_zone", ()).await?;
+    let name: Option<String> = database.query_as(Consistency::Local, "SELECT name FROM metering_zone", ()).await?.pop();
     parse_zone(&name.unwrap_or_default())
 }
 
@@ -66,7 +66,7 @@ pub(super) async fn add(database: &Database, zone: &TimeZone, samples: &[Sample]
         "INSERT INTO metering_minutes (at, namespace, {columns}) SELECT {values} FROM json_each(?1) WHERE true {upsert}"
     );
     let rows: Vec<Value> = samples.iter().map(Sample::row).collect();
-    let mut statements = vec![Statement::new(minutes).bind(json!(rows).to_string())];
+    let (rows, mut buckets) = (json!(rows).to_string(), Vec::new());
 
     let averages = AMOUNTS.map(|column| format!("avg({column})")).join(", ");
     for unit in Unit::ALL {
@@ -80,22 +80,26 @@ pub(super) async fn add(database: &Database, zone: &TimeZone, samples: &[Sample]
         for sample in samples {
             touched.entry(unit.start(sample.at, zone)).or_default().insert(&sample.namespace);
         }
-        statements.extend(touched.into_iter().map(|(start, namespaces)| {
+        buckets.extend(touched.into_iter().map(|(start, namespaces)| {
             let parts = json!(unit.parts(start, zone)).to_string();
-            Statement::new(sql.as_str()).bind(start).bind(parts).bind(json!(namespaces).to_string())
+            (sql.clone(), start, parts, json!(namespaces).to_string())
         }));
     }
-    database.batch(statements).await?;
-    Ok(())
+    let added = database.try_transaction(move |tx| {
+        tx.execute(&minutes, [&rows])?;
+        for (sql, start, parts, namespaces) in &buckets {
+            tx.execute(sql, (start, parts, namespaces))?;
+        }
+        Ok(())
+    });
+    added.await
 }
 
 /// The job that deletes old buckets.
 pub(crate) async fn expire(state: State) -> Result<()> {
     let kept = Unit::ALL.map(|unit| (unit.table(), unit.seconds_kept()));
-    let kept = kept.into_iter().chain([("metering_minutes", SECONDS_MINUTES_KEPT)]);
-    let deletions = kept.map(|(table, seconds)| {
-        Statement::new(format!("DELETE FROM {table} WHERE at < unixepoch() - ?1")).bind(seconds)
-    });
-    state.database()?.batch(deletions.collect()).await?;
+    for (table, seconds) in kept.into_iter().chain([("metering_minutes", SECONDS_MINUTES_KEPT)]) {
+        state.database()?.execute(&format!("DELETE FROM {table} WHERE at < unixepoch() - ?1"), (seconds,)).await?;
+    }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan as _};
 use microcluster::Result;
-use microcluster::db::{Database, Statement};
+use microcluster::db::Database;
 use serde_json::json;
 
 use super::buckets::{self, AMOUNTS};
@@ -31,7 +31,7 @@ pub async fn invent_metering(database: &Database, namespaces: &[String], days: u
         );
         for starts in starts.chunks((BUCKETS_AT_ONCE / namespaces.len().max(1)).max(1)) {
             let (starts, namespaces) = (json!(starts).to_string(), json!(namespaces).to_string());
-            database.batch(vec![Statement::new(sql.as_str()).bind(starts).bind(namespaces)]).await?;
+            database.execute(&sql, (starts, namespaces)).await?;
         }
     }
     Ok(())

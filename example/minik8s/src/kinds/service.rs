@@ -111,7 +111,7 @@ async fn free_address(state: &State, taken: &BTreeSet<&str>) -> microcluster::Re
     let database = state.database()?;
     loop {
         let last: u32 = database
-            .transaction(|transaction| {
+            .try_transaction(|transaction| {
                 transaction.execute("UPDATE minik8s_cluster_ips SET last = (last + 1) % (1 << 20)", ())?;
                 transaction.query_row("SELECT last FROM minik8s_cluster_ips", (), |row| row.get(0))
             })

@@ -125,6 +125,6 @@ async fn a_rejected_request_stores_no_file() {
         assert!(ask(client, method, &path, file("BBBB")).await.0 >= 400, "{method} {path}");
     }
     let (database, sql) = (member.state().database().unwrap(), "SELECT count(*) FROM minik8s_files");
-    let count = database.query_row(Consistency::Linearizable, sql, (), |row| row.get::<_, i64>(0)).await.unwrap();
+    let count = database.query_as::<i64>(Consistency::Linearizable, sql, ()).await.unwrap().pop();
     assert_eq!(count, Some(1));
 }

@@ -321,7 +321,7 @@ impl Store {
 
     /// The state that reads of what this member has answered show now.
     pub fn read_point(&self) -> ReadPoint {
-        ReadPoint { index: self.database.seen_index(), database: self.database.changes() }
+        ReadPoint { index: self.database.seen_index(), database: self.database.applied_index_watch() }
     }
 
     /// The newest version on this member.

@@ -119,7 +119,7 @@ impl Database {
 /// use microcluster::db::{Database, Error, from_row};
 ///
 /// async fn oldest(database: &Database) -> Result<(String, i64), Error> {
-///     database.transaction(|tx| tx.query_row("SELECT name, min(at) FROM hosts", (), from_row)).await
+///     database.try_transaction(|tx| tx.query_row("SELECT name, min(at) FROM hosts", (), from_row)).await
 /// }
 /// ```
 ///

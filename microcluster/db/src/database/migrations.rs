@@ -170,7 +170,7 @@ impl Database {
         let (from, to) = (upgrade.from.clone(), upgrade.to.clone());
         let unless = format!("SELECT {}", upgrade.unless);
         let core = self.upgrader(upgrade);
-        let applied = core.transaction(move |tx| {
+        let applied = core.local_transaction(move |tx| {
             if level_in(tx)? != from || tx.query_row(&unless, (), |row| row.get::<_, bool>(0))? {
                 return Ok(false);
             }

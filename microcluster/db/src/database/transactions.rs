@@ -80,12 +80,28 @@ impl Database {
     ///
     /// # Panics
     /// If the closure panics. Then nothing is changed.
-    pub async fn transaction<T, F>(&self, body: F) -> Result<T, Error>
+    pub async fn local_transaction<T, F>(&self, body: F) -> Result<T, Error>
     where
         T: Send + 'static,
         F: Fn(&Transaction<'_>) -> Result<T, Error> + Send + Sync + 'static,
     {
         self.inner.transactions.run(&self.caller, Start::Local, body).await
+    }
+
+    /// The former name of [`Database::local_transaction`].
+    ///
+    /// # Errors
+    /// As [`Database::try_transaction`].
+    #[deprecated(
+        since = "0.1.9",
+        note = "can return stale reads; use `try_transaction`, or `local_transaction` to keep this behaviour"
+    )]
+    pub async fn transaction<T, F>(&self, body: F) -> Result<T, Error>
+    where
+        T: Send + 'static,
+        F: Fn(&Transaction<'_>) -> Result<T, Error> + Send + Sync + 'static,
+    {
+        self.local_transaction(body).await
     }
 
     /// Waits for the cluster's write lock and starts a transaction, like `BEGIN IMMEDIATE`.

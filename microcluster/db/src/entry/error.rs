@@ -28,7 +28,7 @@ pub enum Error {
         /// The leader, if this member knows it.
         leader: Option<Peer>,
     },
-    /// The transaction must be retried. [`Database::transaction`](crate::Database::transaction) retries
+    /// The transaction must be retried. [`Database::try_transaction`](crate::Database::try_transaction) retries
     /// automatically, so its caller does not see this error.
     #[error("the transaction conflicted with other writers {attempts} times and was aborted")]
     Conflict {
@@ -135,7 +135,7 @@ pub enum Error {
         reason: String,
     },
     /// A transaction from [`Database::begin`](crate::Database::begin) lost the write lock. Nothing was changed,
-    /// and it is safe to run the transaction again.
+    /// and it is safe to run the transaction again. Inside a closure, it ends a run that is repeated automatically.
     #[error("the transaction was rolled back: {reason}")]
     RolledBack {
         /// Why it lost the lock.

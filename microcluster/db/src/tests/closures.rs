@@ -16,14 +16,14 @@ async fn a_closure_sees_of_the_connection_what_apply_sees() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
     db.script("CREATE TABLE t(id INTEGER PRIMARY KEY); CREATE TABLE u(a, b)".to_owned()).await.unwrap();
-    db.transaction(|tx| tx.execute("INSERT INTO t VALUES (70), (71)", ())).await.unwrap();
-    let told = db.transaction(|tx| {
+    db.local_transaction(|tx| tx.execute("INSERT INTO t VALUES (70), (71)", ())).await.unwrap();
+    let told = db.local_transaction(|tx| {
         tx.execute("INSERT INTO u VALUES (last_insert_rowid(), changes())", ())?;
         tx.query_row("SELECT a, b FROM u", (), |row| Ok((row.get::<_, i64>(0)?, row.get::<_, i64>(1)?)))
     });
     let told = told.await.unwrap();
     assert_eq!(told, (number(&db, "SELECT a FROM u").await, number(&db, "SELECT b FROM u").await));
-    let rowid = db.transaction(|tx| {
+    let rowid = db.local_transaction(|tx| {
         tx.execute("UPDATE t SET id = 72 WHERE id = 71", ())?;
         Ok(tx.last_insert_rowid())
     });
@@ -118,8 +118,8 @@ async fn a_read_of_a_closure_sees_nothing_of_the_transaction_before() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
     db.execute("CREATE TABLE t(id INTEGER PRIMARY KEY)", ()).await.unwrap();
-    db.transaction(|tx| tx.execute("INSERT INTO t VALUES (70), (71)", ())).await.unwrap();
-    let rowid = db.transaction(|tx| tx.query_row("SELECT last_insert_rowid()", (), |row| row.get::<_, i64>(0)));
+    db.local_transaction(|tx| tx.execute("INSERT INTO t VALUES (70), (71)", ())).await.unwrap();
+    let rowid = db.local_transaction(|tx| tx.query_row("SELECT last_insert_rowid()", (), |row| row.get::<_, i64>(0)));
     assert_eq!(rowid.await.unwrap(), 0);
 }
 
@@ -132,7 +132,7 @@ async fn the_buffered_rows_of_a_full_text_table_do_not_show() {
     db.script("CREATE VIRTUAL TABLE f USING fts5(body); CREATE TABLE seen(what, rowid_seen, changes_seen)".to_owned())
         .await
         .unwrap();
-    let in_closure = db.transaction(|tx| {
+    let in_closure = db.local_transaction(|tx| {
         tx.execute("INSERT INTO f VALUES ('ant'), ('bee'), ('cat')", ())?;
         tx.execute(NOTE, ["after three rows"])?;
         tx.execute("INSERT INTO f VALUES ('dog'), ('eel')", ())?;
@@ -169,7 +169,7 @@ async fn defaults_and_checks_see_the_same_on_every_member() {
     for id in [leader, restarted] {
         let number = id.cast_signed();
         let db = cluster.db(id);
-        let seen = db.transaction(move |tx| {
+        let seen = db.local_transaction(move |tx| {
             tx.execute("INSERT INTO u VALUES (?1), (?1 + 1)", [10 * number])?;
             tx.execute("INSERT INTO u VALUES (7)", ()).unwrap_err();
             tx.execute("INSERT INTO t(a) VALUES (?1)", [number])?;
@@ -204,7 +204,7 @@ async fn a_transaction_sees_what_was_answered_on_its_member() {
         let (db, runs) = (follower.clone(), Arc::new(AtomicU32::new(0)));
         let counted = Arc::clone(&runs);
         let count = tokio::spawn(async move {
-            let count = db.transaction(move |tx| {
+            let count = db.local_transaction(move |tx| {
                 counted.fetch_add(1, Ordering::SeqCst);
                 tx.query_row("SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0))
             });
@@ -240,7 +240,7 @@ fn a_member_that_is_cut_off_does_not_refuse_by_its_old_rows() {
         cluster.db(leader).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
         let delete = async |id| {
             let db = cluster.db(id);
-            db.transaction(|tx| match tx.execute("DELETE FROM t", ())? {
+            db.local_transaction(|tx| match tx.execute("DELETE FROM t", ())? {
                 0 => Err(Error::other(io::Error::other("there is no row"))),
                 deleted => Ok(deleted),
             })

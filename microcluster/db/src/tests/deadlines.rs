@@ -46,8 +46,8 @@ async fn a_write_past_its_deadline_never_reaches_the_log() {
             patient.execute("INSERT INTO t VALUES (1)", ())
         );
         assert_eq!((before.unwrap(), after.unwrap()), (1, 1), "the neighbours in its batch are not affected");
-        let closure = db.transaction(move |tx| Ok(tx.execute(&in_closure, ()).unwrap_or_default())).await;
-        let read = db.transaction(|tx| tx.query_row(ENDLESS, (), |row| row.get::<_, i64>(0))).await;
+        let closure = db.local_transaction(move |tx| Ok(tx.execute(&in_closure, ()).unwrap_or_default())).await;
+        let read = db.local_transaction(|tx| tx.query_row(ENDLESS, (), |row| row.get::<_, i64>(0))).await;
         let many = db.script("INSERT INTO t VALUES (zeroblob(10) || 'RECURSIVE');".repeat(250_000)).await;
         for error in [plain.map(drop), closure.map(drop), read.map(drop), many.map(drop)].map(Result::unwrap_err) {
             assert!(matches!(error, Error::TooLong { limit: SHORT, .. }), "{error:?}");
@@ -77,7 +77,7 @@ async fn members_apply_an_executed_write_without_limits() {
     let insert = "INSERT INTO t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 400000) SELECT max(i) FROM n";
     let db = cluster.db(2).with_timeout(LONG);
     db.execute(insert, ()).await.unwrap();
-    db.transaction(move |tx| tx.execute(insert, ())).await.unwrap();
+    db.local_transaction(move |tx| tx.execute(insert, ())).await.unwrap();
     assert_eq!(number(&db, "SELECT sum(a) FROM t").await, 800_000);
     cluster.assert_verified().await;
 }
@@ -93,9 +93,9 @@ async fn a_closure_that_never_returns_loses_the_lock_at_its_deadline() {
         tx.query_row("SELECT a FROM t", (), |_| Ok(paused.lock().recv().is_ok()))?;
         tx.execute("INSERT INTO t VALUES (2)", ())
     };
-    let error = db.with_timeout(SHORT).transaction(stuck).await.unwrap_err();
+    let error = db.with_timeout(SHORT).local_transaction(stuck).await.unwrap_err();
     assert!(matches!(error, Error::TooLong { .. }), "{error:?}");
-    db.transaction(|tx| tx.execute("INSERT INTO t VALUES (3)", ())).await.unwrap();
+    db.local_transaction(|tx| tx.execute("INSERT INTO t VALUES (3)", ())).await.unwrap();
     db.execute("INSERT INTO t VALUES (4)", ()).await.unwrap();
     drop(resume);
     assert_eq!(number(&db, "SELECT sum(a) FROM t").await, 7);
@@ -121,12 +121,12 @@ fn only_the_queue_timeout_ends_the_wait_for_the_lock() {
         let holder = cluster.db(1).with_timeout(LONG).begin().await.unwrap();
         let insert = |tx: &Transaction<'_>| tx.execute("INSERT INTO t VALUES (1)", ());
         let db = cluster.db(2);
-        let patient = async { tokio::join!(db.execute("INSERT INTO t VALUES (1)", ()), db.transaction(insert)) };
+        let patient = async { tokio::join!(db.execute("INSERT INTO t VALUES (1)", ()), db.local_transaction(insert)) };
         let impatient = async {
             // Longer than a call waits for a quorum.
             let db = db.with_timeouts(WriteTimeouts::default().queue(db.inner.timings.request + SHORT));
             let (plain, closure, begun) =
-                tokio::join!(db.execute("DELETE FROM t", ()), db.transaction(insert), db.begin());
+                tokio::join!(db.execute("DELETE FROM t", ()), db.local_transaction(insert), db.begin());
             drop(holder);
             [plain.map(drop), closure.map(drop), begun.map(drop)]
         };
@@ -146,7 +146,7 @@ async fn any_member_lists_and_cancels_a_running_statement() {
         let statement = tokio::spawn(with_client(Arc::new("the test"), async move {
             match kind {
                 Kind::Write => db.execute(&insert, ()).await.map(drop),
-                Kind::Transaction => db.transaction(move |tx| tx.execute(&insert, ())).await.map(drop),
+                Kind::Transaction => db.local_transaction(move |tx| tx.execute(&insert, ())).await.map(drop),
                 _ => db.sql(ENDLESS, vec![], Consistency::Local).await.map(drop),
             }
         }));

@@ -38,7 +38,7 @@ async fn deep_sql_is_rejected_in_reads_writes_and_transactions() {
         assert_too_deep(what, db.read(Consistency::Local, move |connection| connection.prepare(&text).map(drop)).await);
         assert_too_deep(what, db.script(format!("CREATE TABLE copy AS {query}")).await);
         let text = query.clone();
-        assert_too_deep(what, db.transaction(move |tx| tx.query(&text, (), |_| Ok(()))).await);
+        assert_too_deep(what, db.local_transaction(move |tx| tx.query(&text, (), |_| Ok(()))).await);
         assert_too_deep(what, db.begin().await.unwrap().execute(&format!("INSERT INTO t {query}"), ()).await);
     }
     assert_too_deep("columns", db.script(generated_columns(100, 900)).await);

@@ -22,7 +22,7 @@ async fn random_column_names_and_locale_values_are_rejected() {
         // Twice, because SQLite does not authorize a cached statement again.
         for _ in 0..2 {
             let text = sql.clone();
-            let in_closure = db.transaction(move |tx| tx.execute(&text, ())).await;
+            let in_closure = db.local_transaction(move |tx| tx.execute(&text, ())).await;
             for result in [db.execute(&sql, ()).await, in_closure] {
                 let is_explained = matches!(&result, Err(Error::Refused { message }) if message.contains(expected));
                 assert!(is_explained, "{sql}: {result:?}");
@@ -52,7 +52,7 @@ async fn the_cursor_ids_of_a_full_text_table_are_equal_after_a_restart() {
             cluster.restart(cluster.leader().await % 3 + 1).await;
             let db = cluster.db(1);
             let done = if in_closure {
-                db.transaction(move |tx| tx.execute(sql, ())).await
+                db.local_transaction(move |tx| tx.execute(sql, ())).await
             } else {
                 db.execute(sql, ()).await
             };
@@ -74,7 +74,7 @@ async fn a_table_that_already_has_the_largest_rowid_gets_no_random_ones() {
     drop(file);
     cluster.start(1).await;
     let (db, insert) = (cluster.db(1), "INSERT INTO t VALUES (NULL)");
-    for result in [db.execute(insert, ()).await, db.transaction(move |tx| tx.execute(insert, ())).await] {
+    for result in [db.execute(insert, ()).await, db.local_transaction(move |tx| tx.execute(insert, ())).await] {
         assert!(matches!(&result, Err(Error::Refused { message }) if message.contains("random rowids")), "{result:?}");
     }
     script(&db, &format!("UPDATE t SET id = 1 << 50; {insert}")).await.unwrap();
@@ -102,7 +102,7 @@ async fn writes_cannot_use_scores_or_the_other_unlisted_parts_of_sqlite() {
         let sql = format!("INSERT INTO t {query}");
         for _ in 0..2 {
             let text = sql.clone();
-            let in_closure = db.transaction(move |tx| {
+            let in_closure = db.local_transaction(move |tx| {
                 tx.execute("DELETE FROM t", ())?;
                 tx.query_row(query, (), |_| Ok(())).unwrap();
                 tx.execute(&text, ())
@@ -143,9 +143,9 @@ async fn registered_functions_serve_reads_and_declared_ones_also_writes() {
     let cluster = Cluster::with_schema(2, schema).await;
     let db = cluster.db(2);
     let view = "CREATE VIEW v AS SELECT doubled(a) AS a FROM t ORDER BY tripled(t.a) || '' COLLATE descending";
-    db.transaction(move |tx| tx.execute(view, ())).await.unwrap();
+    db.local_transaction(move |tx| tx.execute(view, ())).await.unwrap();
     assert_eq!(number(&db, "SELECT a FROM v LIMIT 1").await, 6);
-    let copied = db.transaction(|tx| {
+    let copied = db.local_transaction(|tx| {
         tx.execute("INSERT INTO t VALUES (tripled(0))", ())?;
         let first: i64 = tx.query_row("SELECT a FROM v", (), |row| row.get(0))?;
         tx.execute("INSERT INTO t VALUES (?1)", [first])
@@ -156,7 +156,7 @@ async fn registered_functions_serve_reads_and_declared_ones_also_writes() {
         "INSERT INTO t SELECT a FROM v",
         "CREATE INDEX j ON t(a COLLATE descending)",
     ] {
-        for result in [db.execute(sql, ()).await, db.transaction(move |tx| tx.execute(sql, ())).await] {
+        for result in [db.execute(sql, ()).await, db.local_transaction(move |tx| tx.execute(sql, ())).await] {
             let message = result.unwrap_err().to_string();
             assert!(message.contains("declare_deterministic(\"d"), "{sql}: {message}");
         }

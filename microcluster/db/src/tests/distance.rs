@@ -32,7 +32,7 @@ fn a_distant_member_runs_transactions_next_to_busy_writers() {
             }
         };
         let transactions = async {
-            let added = far.transaction(|tx| {
+            let added = far.local_transaction(|tx| {
                 let n: i64 = tx.query_row("SELECT n FROM n", (), |row| row.get(0))?;
                 tx.execute("UPDATE n SET n = ?1", [n + 1])
             });

@@ -79,7 +79,7 @@ impl<R: AsyncFn(Database) -> Result<String, Error>> Trial<R> {
         let db = self.cluster.db(member);
         db.inner.shared.quotas.faults.arm(fault, n);
         let result = (self.request)(db.with_timeout(DEADLINE)).await;
-        let applied = *self.cluster.db(leader).changes().borrow();
+        let applied = *self.cluster.db(leader).applied_index_watch().borrow();
         self.cluster.wait_applied(member, applied).await;
         let rest = db.inner.shared.quotas.faults.disarm();
 

@@ -53,7 +53,7 @@ async fn temporary_objects_end_with_their_request() {
     ];
     for _ in 0..2 {
         db.batch(batch.map(Statement::new).to_vec()).await.unwrap();
-        db.transaction(move |tx| tx.execute_batch(&batch.join(";"))).await.unwrap();
+        db.local_transaction(move |tx| tx.execute_batch(&batch.join(";"))).await.unwrap();
         assert_fails(&db, &format!("{}; DELETE FROM missing", batch.join(";")), "missing").await;
         assert_fails(&db, "INSERT INTO a VALUES (9, 9)", "no such table").await;
         cluster.restart(2).await;
@@ -104,7 +104,7 @@ async fn settings_have_an_effect_or_are_rejected() {
     }
     script(&db, "").await.unwrap();
     assert_eq!(db.execute("-- nothing", ()).await.unwrap(), 0);
-    assert_eq!(db.transaction(|tx| tx.execute("-- nothing", ())).await.unwrap(), 0);
+    assert_eq!(db.local_transaction(|tx| tx.execute("-- nothing", ())).await.unwrap(), 0);
     cluster.wait_same().await;
 }
 

@@ -146,7 +146,7 @@ fn a_transaction_waits_for_a_write_that_is_in_flight_for_long() {
         db.execute("CREATE TABLE t(a)", ()).await.unwrap();
         virtual_time::slow_down_log(1, Duration::from_secs(2));
         let add = || {
-            db.transaction(|tx| {
+            db.local_transaction(|tx| {
                 let rows: i64 = tx.query_row("SELECT count(*) FROM t", (), |row| row.get(0))?;
                 tx.execute("INSERT INTO t VALUES (?1)", [rows])
             })
@@ -228,7 +228,7 @@ async fn slow_member_is_held_back() -> bool {
     }
     let behind = || {
         let last = slow.inner.consensus.openraft().metrics().borrow().last_log_index.unwrap_or(0);
-        last - *slow.changes().borrow()
+        last - *slow.applied_index_watch().borrow()
     };
     until("the member has what may wait", || async { behind() >= BACKLOG_ENTRIES_MAX }).await;
     // The entries of one message are accepted together.

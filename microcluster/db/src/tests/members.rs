@@ -155,7 +155,7 @@ fn without_a_quorum_writes_fail_and_local_reads_go_on() {
         let (write, read, transaction, verification) = tokio::join!(
             answered(db.execute("INSERT INTO t VALUES (5)", ())),
             answered(db.linearize()),
-            answered(db.transaction(|tx| tx.execute("INSERT INTO t VALUES (6)", ()))),
+            answered(db.local_transaction(|tx| tx.execute("INSERT INTO t VALUES (6)", ()))),
             answered(db.verify()),
         );
         let errors =
@@ -211,7 +211,7 @@ async fn a_member_that_was_away_for_long_comes_back_by_snapshot() {
         written
     });
     cluster.start(away).await;
-    let state = cluster.db(away).changes();
+    let state = cluster.db(away).applied_index_watch();
     until("it has what was written", async || *state.borrow() > purged).await;
     assert!(count(&cluster, away, "t").await >= 160);
     is_back.cancel();
@@ -301,7 +301,7 @@ async fn transactions_on_all_members_count_without_a_lost_update() {
         tasks.push(tokio::spawn(async move {
             for _ in 0..20 {
                 let runs = Arc::clone(&runs);
-                db.transaction(move |tx| {
+                db.local_transaction(move |tx| {
                     runs.fetch_add(1, Ordering::Relaxed);
                     let n: i64 = tx.query_row("SELECT n FROM c", (), |row| row.get(0))?;
                     tx.execute("UPDATE c SET n = ?1", [n + 1])?;
@@ -369,7 +369,7 @@ fn a_transaction_is_applied_once_when_leaders_change() {
             tokio::spawn(async move {
                 let mut unknown = 0;
                 for _ in 0..150 {
-                    let added = db.transaction(|tx| {
+                    let added = db.local_transaction(|tx| {
                         let n: i64 = tx.query_row("SELECT n FROM n", (), |row| row.get(0))?;
                         tx.execute("UPDATE n SET n = ?1", [n + 1])
                     });

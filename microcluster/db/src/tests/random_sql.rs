@@ -45,7 +45,7 @@ async fn members_stay_equal_with_restarts_between_statements() {
                 let result = match rng.random_range(0..10) {
                     0..2 => db.sql(&generator::script(&mut rng), vec![], Consistency::Linearizable).await.map(|_| 0),
                     2..7 => db.execute(&sql, ()).await,
-                    _ => db.transaction(move |tx| tx.execute(&sql, ())).await,
+                    _ => db.local_transaction(move |tx| tx.execute(&sql, ())).await,
                 };
                 let is_outcome =
                     matches!(result, Ok(_) | Err(Error::Sql { .. } | Error::Constraint { .. } | Error::Refused { .. }));
@@ -86,7 +86,7 @@ async fn round(seed: u64) {
                 writers.spawn(writer.run(StdRng::seed_from_u64(rng.random())));
             }
         }
-        let begun = *cluster.db(follower).changes().borrow();
+        let begun = *cluster.db(follower).applied_index_watch().borrow();
         cluster.wait_applied(follower, begun + 10).await;
         match event {
             0 => {}
@@ -221,6 +221,6 @@ impl Writer {
             tx.execute(&insert, (id, seen))?;
             tx.query_row("SELECT r, at FROM receipt WHERE id = ?1", [id], |row| Ok((id, row.get(0)?, row.get(1)?)))
         };
-        self.db.transaction(body).await
+        self.db.local_transaction(body).await
     }
 }

@@ -91,7 +91,7 @@ async fn reads_and_transactions_that_only_read_wait_for_no_writer() {
     let write = tokio::spawn(async move { writing.execute("INSERT INTO t VALUES (1)", ()).await });
     let local = db.query_row(Consistency::Local, "SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0));
     assert_eq!(tokio::time::timeout(SOON, local).await.expect("a read waits").unwrap(), Some(0));
-    let closure = db.transaction(|tx| tx.query_row("SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0)));
+    let closure = db.local_transaction(|tx| tx.query_row("SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0)));
     assert_eq!(tokio::time::timeout(SOON, closure).await.expect("a closure that reads waits").unwrap(), 0);
     assert!(!write.is_finished(), "the writer was busy all the time");
     drop(busy);

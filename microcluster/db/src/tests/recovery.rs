@@ -42,7 +42,7 @@ async fn uncommitted_entries_count_and_earlier_members_are_kept_out() {
     let before = end(&cluster);
     let pending = tokio::spawn(async move { db.execute("INSERT INTO t VALUES (7)", ()).await });
     until("the write is in its log", || async { end(&cluster) > before }).await;
-    let applied = *cluster.db(1).changes().borrow();
+    let applied = *cluster.db(1).applied_index_watch().borrow();
     assert!(applied < end(&cluster), "it is not committed");
     // Member 2 still runs with the former cluster, and member 3 starts again.
     cluster.kill(1).await;

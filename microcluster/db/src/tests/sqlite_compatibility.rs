@@ -192,14 +192,14 @@ async fn a_table_is_rebuilt_and_its_children_stay() {
     db.batch(batch.to_vec()).await.unwrap();
     db.batch(batch.to_vec()).await.unwrap();
     assert_eq!(count(&cluster, 1, "child").await, 0);
-    db.transaction(|tx| {
+    db.local_transaction(|tx| {
         tx.execute("PRAGMA foreign_keys = OFF", ())?;
         tx.execute("INSERT INTO child VALUES (1, 5)", ())?;
         tx.execute("INSERT INTO parent VALUES (5, 'late')", ())
     })
     .await
     .unwrap();
-    db.transaction(|tx| tx.execute("INSERT INTO child VALUES (2, 6)", ())).await.unwrap_err();
+    db.local_transaction(|tx| tx.execute("INSERT INTO child VALUES (2, 6)", ())).await.unwrap_err();
     members_agree(&cluster).await;
 }
 
@@ -437,9 +437,9 @@ async fn a_text_of_thousands_of_statements_runs_or_is_refused() {
     several(db.execute(&rows, ()).await.unwrap_err());
     several(db.query_row(Consistency::Local, &"SELECT 1;".repeat(ROWS), (), |_| Ok(())).await.unwrap_err());
     let text = rows.clone();
-    several(db.transaction(move |tx| tx.execute(&text, ())).await.unwrap_err());
+    several(db.local_transaction(move |tx| tx.execute(&text, ())).await.unwrap_err());
     // A schema update that shares a transaction with a function.
     let few: String = rows.lines().take(500).collect();
-    db.transaction(move |tx| tx.execute_batch(&few)).await.unwrap();
+    db.local_transaction(move |tx| tx.execute_batch(&few)).await.unwrap();
     assert_eq!(count(&cluster, 1, "t").await, ROWS as i64);
 }

@@ -19,7 +19,7 @@ async fn join_on_members_that_differ_in_age(cluster: &mut Cluster, what: &str) {
     cluster.restart(restarted).await;
     cluster.leader().await;
     let db = cluster.db(leader);
-    let seen = db.transaction(|tx| {
+    let seen = db.local_transaction(|tx| {
         tx.execute("DELETE FROM joined", ())?;
         tx.execute(JOIN, ())?;
         tx.query("SELECT a FROM joined ORDER BY n", (), |row| row.get::<_, i64>(0))
@@ -71,14 +71,14 @@ async fn a_closure_that_was_given_up_leaves_no_statistics() {
     let leader = cluster.leader().await;
     let db = cluster.db(leader);
     db.script(format!("{SCHEMA}; ANALYZE")).await.unwrap();
-    let given_up = db.transaction(|tx| {
+    let given_up = db.local_transaction(|tx| {
         tx.execute("DELETE FROM a WHERE y > 3", ())?;
         tx.execute("ANALYZE", ())?;
         tx.execute("INSERT INTO nowhere VALUES (1)", ())
     });
     given_up.await.unwrap_err();
     join_on_members_that_differ_in_age(&mut cluster, "given up").await;
-    cluster.db(leader).transaction(|tx| tx.execute("ANALYZE", ())).await.unwrap();
+    cluster.db(leader).local_transaction(|tx| tx.execute("ANALYZE", ())).await.unwrap();
     join_on_members_that_differ_in_age(&mut cluster, "analyzed in a closure").await;
 }
 
@@ -92,7 +92,7 @@ async fn pragmas_about_statistics_do_nothing() {
     db.execute("INSERT INTO t(x) SELECT id FROM t", ()).await.unwrap();
     for pragma in ["PRAGMA optimize", "PRAGMA optimize = 65538", "PRAGMA analysis_limit = 10"] {
         db.script(pragma.to_owned()).await.unwrap();
-        db.transaction(move |tx| tx.execute(pragma, ())).await.unwrap();
+        db.local_transaction(move |tx| tx.execute(pragma, ())).await.unwrap();
     }
     let statistics = "SELECT stat FROM sqlite_stat1 WHERE idx = 'i'";
     let found = db.query_row(Consistency::Local, statistics, (), |row| row.get::<_, String>(0)).await.unwrap();

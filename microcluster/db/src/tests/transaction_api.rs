@@ -59,7 +59,7 @@ async fn a_closure_has_the_methods_of_rusqlite() {
 async fn members_store_what_a_closure_saw_after_its_savepoints() {
     let cluster = Cluster::with_schema(2, SCHEMA).await;
     let db = cluster.db(2);
-    let seen = db.transaction(|tx| {
+    let seen = db.local_transaction(|tx| {
         let add =
             |name: &str| tx.execute("INSERT INTO t(name) VALUES (?1 || last_insert_rowid() || changes())", [name]);
         let dropped = tx.savepoint()?;
@@ -127,4 +127,30 @@ async fn rolling_back_or_dropping_an_open_transaction_releases_the_lock() {
     }
     assert_eq!(number(&cluster.db(1), "SELECT count(*) FROM t WHERE name IS NULL").await, 2);
     assert_eq!(number(&cluster.db(1), "SELECT count(*) FROM t").await, 2);
+}
+
+#[tokio::test]
+async fn each_run_of_a_closure_has_the_callers_span_and_a_truthful_error() {
+    use tracing::instrument::{Instrument, WithSubscriber};
+
+    let cluster = Cluster::with_schema(1, SCHEMA).await;
+    let dispatch = tracing::Dispatch::new(tracing_subscriber::registry());
+    let span = tracing::dispatcher::with_default(&dispatch, || tracing::error_span!("request"));
+    let (id, subscriber) = (span.id().unwrap(), dispatch.clone());
+    let is_in_span = move || subscriber.current_span().id() == Some(&id);
+    let (sender, runs) = std::sync::mpsc::channel();
+    let calls = async {
+        let (db, check) = (cluster.db(1), is_in_span.clone());
+        assert!(db.read(Consistency::Local, move |_| Ok(check())).await.unwrap());
+        let write = db.try_transaction(move |tx| {
+            let result = tx.execute("INSERT INTO t (name) VALUES ('a')", ());
+            sender.send((is_in_span(), result.as_ref().err().map(Error::to_string))).unwrap();
+            result
+        });
+        write.await.unwrap();
+    };
+    calls.instrument(span).with_subscriber(dispatch).await;
+    let runs: Vec<_> = runs.try_iter().collect();
+    assert!(runs[0].0 && runs[0].1.as_ref().unwrap().contains("first run has no write lock"), "{runs:?}");
+    assert_eq!(runs.last(), Some(&(true, None)));
 }

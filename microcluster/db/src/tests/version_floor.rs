@@ -33,7 +33,7 @@ async fn transactions_lose_no_update_before_during_and_after_the_conversion() {
         script(&db, "CREATE TABLE c(n INTEGER, at); INSERT INTO c VALUES (0, NULL)").await.unwrap();
         let increment = |db: Database| async move {
             for _ in 0..20 {
-                let increment = db.transaction(|tx| {
+                let increment = db.local_transaction(|tx| {
                     let n: i64 = tx.query_row("SELECT n FROM c", (), |row| row.get(0))?;
                     tx.execute("UPDATE c SET n = ?1, at = datetime('now')", [n + 1])
                 });
@@ -94,7 +94,7 @@ fn a_leader_of_an_earlier_version_gets_writes_only_from_the_floor_on() {
 async fn a_transaction_that_0_1_6_ran_without_the_lock_is_a_conflict() {
     let cluster = Cluster::with_schema(2, "CREATE TABLE t(a)").await;
     let leader = cluster.leader().await;
-    let unlocked = Some((*cluster.db(leader).changes().borrow(), AccessedTables::default()));
+    let unlocked = Some((*cluster.db(leader).applied_index_watch().borrow(), AccessedTables::default()));
     let call = Call::Submit(Submission { unlocked, ..Submission::new(request("INSERT INTO t VALUES (1)".to_owned())) });
     let reply = cluster.db(3 - leader).inner.consensus.peers.call(leader, &address(leader), call).await;
     let Ok(Reply::Submit(Ok(response))) = reply else { panic!("{reply:?}") };

@@ -46,7 +46,7 @@ async fn contended_transactions_all_commit_and_share_entries() {
         tokio::spawn(async move {
             let mut seen = Vec::new();
             for _ in 0..10 {
-                seen.push(db.transaction(increment).await.unwrap());
+                seen.push(db.local_transaction(increment).await.unwrap());
             }
             seen
         })
@@ -66,7 +66,7 @@ async fn a_slow_transaction_commits_next_to_a_stream_of_writes() {
     let stream = tokio::spawn(async move { while other.execute("UPDATE c SET n = n + 1", ()).await.is_ok() {} });
     for id in 1..=3_i64 {
         let db = cluster.db(id.cast_unsigned());
-        let slow = db.transaction(move |tx| {
+        let slow = db.local_transaction(move |tx| {
             let before = increment(tx)?;
             std::thread::sleep(Duration::from_millis(200));
             (0..500).try_for_each(|row| tx.execute("INSERT INTO t VALUES (?1)", [id * 1_000 + row]).map(drop))?;
@@ -100,11 +100,11 @@ async fn the_lock_is_granted_in_the_order_of_the_calls() {
 async fn what_a_closure_makes_of_its_abandoned_run_is_ignored() {
     let cluster = Cluster::with_schema(1, COUNTER).await;
     let db = cluster.db(1);
-    let swallowed = db.transaction(|tx| Ok(tx.execute("INSERT INTO t VALUES (1)", ()).is_ok()));
+    let swallowed = db.local_transaction(|tx| Ok(tx.execute("INSERT INTO t VALUES (1)", ()).is_ok()));
     assert!(swallowed.await.unwrap());
-    let wrapped = db.transaction(|tx| tx.execute("INSERT INTO t VALUES (2)", ()).map_err(Error::other));
+    let wrapped = db.local_transaction(|tx| tx.execute("INSERT INTO t VALUES (2)", ()).map_err(Error::other));
     assert_eq!(wrapped.await.unwrap(), 1);
-    let unwrapped = db.transaction(|tx| Ok(tx.execute("INSERT INTO t VALUES (3)", ()).unwrap()));
+    let unwrapped = db.local_transaction(|tx| Ok(tx.execute("INSERT INTO t VALUES (3)", ()).unwrap()));
     assert_eq!(unwrapped.await.unwrap(), 1);
     assert_eq!(number(&db, "SELECT count(*) FROM t").await, 3);
 }
@@ -130,7 +130,7 @@ fn a_transaction_that_decides_not_to_write_can_be_fresh() {
         cluster.isolate(leader % 3 + 1);
         cluster.db(leader).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
         let count = |tx: &Transaction<'_>| tx.query_row("SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0));
-        assert_eq!(behind.transaction(count).await.unwrap(), 0, "the released method reads the local replica");
+        assert_eq!(behind.local_transaction(count).await.unwrap(), 0, "the released method reads the local replica");
         let (confirmed, begun) = tokio::join!(behind.try_transaction(count), behind.begin());
         assert!(matches!(confirmed, Err(Error::NoQuorum { .. })), "{confirmed:?}");
         assert!(matches!(begun, Err(Error::NoQuorum { .. })));
@@ -199,7 +199,7 @@ fn writes_resume_when_the_holder_is_cut_off_and_its_transaction_fails() {
             let holder = cluster.db(id).with_timeout(Duration::from_secs(60)).begin().await.unwrap();
             holder.execute("UPDATE c SET n = 100", ()).await.unwrap();
             cluster.isolate(id);
-            assert_eq!(cluster.db(id % 3 + 1).transaction(increment).await.unwrap(), 0);
+            assert_eq!(cluster.db(id % 3 + 1).local_transaction(increment).await.unwrap(), 0);
             cluster.heal();
             let error = holder.commit().await.unwrap_err();
             assert!(matches!(error, Error::RolledBack { .. }), "{error:?}");
@@ -222,7 +222,7 @@ async fn a_closure_runs_again_after_it_has_lost_the_lock() {
             }
             Ok(n)
         };
-        db.with_timeout(Duration::from_secs(60)).transaction(closure).await
+        db.with_timeout(Duration::from_secs(60)).local_transaction(closure).await
     });
     until("the closure holds the lock", || async { runs.load(Ordering::SeqCst) == 1 }).await;
     cluster.cut_pipes();
@@ -286,7 +286,7 @@ fn a_membership_change_waits_for_the_holder() {
 async fn a_closure_cannot_wait_for_another_write() {
     let cluster = Cluster::with_schema(1, COUNTER).await;
     let (db, other, runtime) = (cluster.db(1), cluster.db(1), tokio::runtime::Handle::current());
-    let nested = db.transaction(move |tx| {
+    let nested = db.local_transaction(move |tx| {
         increment(tx)?;
         let plain = runtime.block_on(script(&other, "DELETE FROM t"));
         Ok([

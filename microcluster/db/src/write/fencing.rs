@@ -73,7 +73,7 @@ mod tests {
     async fn write(db: &Database) -> Vec<Result<u64, Error>> {
         let insert = || Statement::new("INSERT INTO t (a) VALUES (random())");
         let twice = db.batch(vec![insert(), insert()]).await.map(|results| results.len() as u64);
-        let closure = db.transaction(|tx| {
+        let closure = db.local_transaction(|tx| {
             tx.execute("INSERT INTO t (a) VALUES (1)", ())?;
             // The next statement depends on the one before it.
             tx.execute("INSERT INTO t (a) VALUES (last_insert_rowid())", ())

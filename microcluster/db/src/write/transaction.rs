@@ -150,6 +150,9 @@ impl Transactions {
         start: Start,
         body: Body,
     ) -> BoxFuture<'a, Result<Returned, Error>> {
+        // The closure runs on other threads, but its log lines belong to the caller.
+        let span = tracing::Span::current();
+        let body: Body = Arc::new(move |transaction| span.in_scope(|| body(transaction)));
         Box::pin(async move {
             if start != Start::Locked {
                 self.see_own_writes().await;

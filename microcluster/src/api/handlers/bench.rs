@@ -14,7 +14,7 @@ pub async fn bench_increment(state: State, flags: Flags) -> Result<ApiResponse<E
     let row =
         flags.number("row")?.ok_or_else(|| Error::bad_request("the query parameter row is missing"))?.cast_signed();
     let node = state.node()?;
-    let increment = node.app_db.transaction(move |tx| {
+    let increment = node.app_db.local_transaction(move |tx| {
         let n: i64 = tx.query_row("SELECT n FROM microctl_bench WHERE id = ?1", [row], |row| row.get(0))?;
         tx.execute("UPDATE microctl_bench SET n = ?1 WHERE id = ?2", [n.wrapping_add(1), row])
     });

@@ -46,7 +46,7 @@ impl Shipping {
     async fn ship_now(&self, node: &Node) -> Result<(), Error> {
         let mut statuses = node.system_db.status_watch();
         node.system_db.linearize().await?;
-        let applied = *node.system_db.changes().borrow();
+        let applied = *node.system_db.applied_index_watch().borrow();
         let (request, mut updates) = (self.request(), self.known.subscribe());
         let is_done = |known: &Known| known.has_full && known.shipped.0 >= applied && known.shipped.1 >= request;
         let outcome = async {
@@ -96,7 +96,7 @@ impl Shipping {
 
     /// Returns whether the bucket has all entries of this member.
     async fn ship_rest(&self, node: &Node) -> Result<bool, ShipError> {
-        let applied = *node.system_db.changes().borrow();
+        let applied = *node.system_db.applied_index_watch().borrow();
         let is_shipped = |known: &Known| known.has_full && known.shipped.0 >= applied;
         if is_shipped(&self.known.borrow()) {
             return Ok(true);

@@ -84,14 +84,14 @@ impl Shipper<'_> {
 
     async fn send_due(&self, sent: &mut Sent, is_requested: bool) -> Result<Next, ShipError> {
         let db = &self.node.system_db;
-        let is_idle = *db.changes().borrow() == sent.index && !is_requested;
+        let is_idle = *db.applied_index_watch().borrow() == sent.index && !is_requested;
         if is_idle && sent.at.is_some_and(|at| at.elapsed() < IDLE_INTERVAL) {
             return Ok(Next::Wait);
         }
         // In this order, so that the entries include all writes that were acknowledged before this time.
         let now_ms = db.now_ms();
         db.linearize().await?;
-        let applied = *db.changes().borrow();
+        let applied = *db.applied_index_watch().borrow();
         self.shipping.send_part(self.node, self.run, sent, applied, Some(now_ms)).await
     }
 

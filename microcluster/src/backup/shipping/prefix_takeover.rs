@@ -78,7 +78,7 @@ impl Shipping {
         }
         let (run, shipped) = match survey.fit {
             Fit::Follows(run, shipped) => (run, shipped),
-            _ => (Run::new(next.max(owner.first_run)), *node.system_db.changes().borrow()),
+            _ => (Run::new(next.max(owner.first_run)), *node.system_db.applied_index_watch().borrow()),
         };
         let writer = ledger.add_writer(run, owner.writer.as_ref());
         if ledger.save(node, &self.bucket).await {
@@ -137,7 +137,7 @@ impl Shipping {
     }
 
     async fn fit(&self, node: &Node, run: Run, full: &Full, last: Option<Part>) -> Result<Fit, ShipError> {
-        let applied = *node.system_db.changes().borrow();
+        let applied = *node.system_db.applied_index_watch().borrow();
         if last.as_ref().map_or(0, |part| part.last).max(full.index) > applied {
             return Ok(Fit::Diverged);
         }

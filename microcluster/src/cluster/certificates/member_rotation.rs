@@ -208,7 +208,10 @@ impl Certificates {
 
     async fn record(&self, new: String, replaced: Option<String>) -> Result<(), RenewalError> {
         let id = self.local.id;
-        Ok(self.system_db.transaction(move |tx| members::set_certificates(tx, id, &new, replaced.as_deref())).await?)
+        Ok(self
+            .system_db
+            .local_transaction(move |tx| members::set_certificates(tx, id, &new, replaced.as_deref()))
+            .await?)
     }
 }
 

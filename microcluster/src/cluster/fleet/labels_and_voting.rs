@@ -84,7 +84,7 @@ impl Fleet {
             let sql = "UPDATE core_cluster_members SET labels = ?2 WHERE id = ?1";
             tx.execute(sql, (row.id.cast_signed(), labels_json(&labels))).map(drop)
         };
-        Ok(self.system_db.transaction(change).await?)
+        Ok(self.system_db.local_transaction(change).await?)
     }
 
     /// Decides whether a member may vote. The reconciler then changes the roles.
@@ -98,7 +98,7 @@ impl Fleet {
             let sql = "UPDATE core_cluster_members SET never_votes = ?2 WHERE id = ?1";
             tx.execute(sql, (row.id.cast_signed(), never_votes)).map(drop)
         };
-        self.system_db.transaction(change).await?;
+        self.system_db.local_transaction(change).await?;
         tracing::info!(%member, never_votes, "an operator changed whether a member may vote");
         self.local.wake_reconciler();
         Ok(())

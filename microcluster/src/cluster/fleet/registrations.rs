@@ -235,7 +235,7 @@ impl Fleet {
                 let was_removed = table::was_removed(tx, machine)?;
                 (approves && !was_removed).then(|| approve(tx, machine, None, now)).transpose()
             };
-            approved = self.system_db.transaction(record).await?;
+            approved = self.system_db.local_transaction(record).await?;
             self.local.reached("machine registered");
             tracing::info!(
                 machine = %wanted.fingerprint, name = %wanted.name, address = %wanted.address, ticket = %wanted.ticket,
@@ -266,7 +266,7 @@ impl Fleet {
             approve(tx, machine, given.name.clone(), now)?;
             table::find(tx, machine, now)
         };
-        let row = self.system_db.transaction(approve).await?.ok_or(RegisterError::NotFound { machine })?;
+        let row = self.system_db.local_transaction(approve).await?.ok_or(RegisterError::NotFound { machine })?;
         self.local.reached("machine approved");
         tracing::info!(%machine, joins_as = ?row.record.joins_as, "a machine was approved");
         Ok(row.record)
@@ -284,7 +284,7 @@ impl Fleet {
                 false => Err(db::Error::other(RegisterError::NotFound { machine })),
             }
         };
-        self.system_db.transaction(reject).await?;
+        self.system_db.local_transaction(reject).await?;
         self.local.wake_reconciler();
         tracing::info!(%machine, "a machine was rejected");
         Ok(())
@@ -304,7 +304,7 @@ impl Fleet {
             );
             let forget =
                 move |tx: &Transaction<'_>| unresponsive.iter().try_for_each(|machine| table::forget(tx, *machine));
-            self.system_db.transaction(forget).await?;
+            self.system_db.local_transaction(forget).await?;
         }
         Ok(())
     }

@@ -131,7 +131,7 @@ impl Fleet {
             )?;
             Ok(certificate)
         };
-        let certificate = self.system_db.transaction(add).await?;
+        let certificate = self.system_db.local_transaction(add).await?;
         self.refresh_ticket_key().await?;
         let fingerprint = Fingerprint::of_pem(&certificate).map_err(db::Error::other)?;
         let mut addresses = request.addresses;
@@ -155,7 +155,7 @@ impl Fleet {
                 _ => Ok(()),
             }
         };
-        self.system_db.transaction(revoke).await?;
+        self.system_db.local_transaction(revoke).await?;
         tracing::info!(ticket = %name, "a ticket was revoked");
         Ok(())
     }

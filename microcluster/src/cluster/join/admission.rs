@@ -158,7 +158,7 @@ impl Joins {
         let _membership = self.membership.turn.lock().await;
         let raft = self.system_db.status();
         let (local, now) = (self.local.versions.clone(), self.local.now());
-        let admitted = self.system_db.transaction(move |tx| {
+        let admitted = self.system_db.local_transaction(move |tx| {
             let (tokens, members, cluster) = (tokens::all_in(tx)?, members::all_in(tx)?, db::level_in(tx)?);
             let situation = Situation { tokens: &tokens, members: &members, leader: &local, cluster, now };
             let Admission { token_id, earlier } = eligibility::admit(&situation, &joiner)
@@ -293,7 +293,7 @@ impl Joins {
         let database = |source| ConfirmError::Database { name: name.clone(), source };
         let membership = self.membership.turn.lock().await;
         let (leader_id, joiner) = (self.local.id, name.clone());
-        let marked = self.system_db.transaction(move |tx| {
+        let marked = self.system_db.local_transaction(move |tx| {
             let row = members::all_in(tx)?.into_iter().find(|row| row.id == id && row.identity.name == joiner);
             let Some(row) = row else { return Ok(None) };
             let token = tokens::find(&tokens::all_in(tx)?, &secret).map(|token| token.id);
@@ -322,7 +322,7 @@ impl Joins {
         let id = self.local.id;
         // A closure that finds no row on an old replica writes nothing, and succeeds.
         self.system_db.linearize().await?;
-        let spent = self.system_db.transaction(move |tx| {
+        let spent = self.system_db.local_transaction(move |tx| {
             let token_id = members::all_in(tx)?.iter().find(|row| row.id == id).and_then(|row| row.token_id);
             token_id.map_or(Ok(()), |token| tokens::spend(tx, token))
         });

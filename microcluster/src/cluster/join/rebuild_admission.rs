@@ -56,7 +56,7 @@ impl Joins {
         let (leader_id, joiner) = (self.local.id, name.clone());
         let in_raft: BTreeSet<NodeId> = self.system_db.status().nodes.into_keys().collect();
         let new_secret = join_token::new_secret();
-        let replaced = self.system_db.transaction(move |tx| {
+        let replaced = self.system_db.local_transaction(move |tx| {
             let rows = members::all_in(tx)?;
             let claimed = request.member_id;
             let row = replaceable(&rows, &joiner, claimed, leader_id, &in_raft).map_err(db::Error::other)?;

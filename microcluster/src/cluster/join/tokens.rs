@@ -180,7 +180,7 @@ impl JoinTokens {
         };
         let secret = join_token::new_secret();
         let (token_name, key) = (name.clone(), secret.clone());
-        let added = self.system_db.transaction(move |tx| add(tx, &token_name, &key, expires_at, now)).await;
+        let added = self.system_db.local_transaction(move |tx| add(tx, &token_name, &key, expires_at, now)).await;
         match added {
             Ok(()) => {}
             Err(db::Error::Constraint { unique: true, .. }) => return Err(AddError::NameTaken { name }),
@@ -252,7 +252,7 @@ mod tests {
         let (_cluster, db) = schema::database().await;
         let roles =
             [RowRole::Pending, RowRole::Rebuilding, RowRole::Voter, RowRole::StandBy, RowRole::Spare, RowRole::Leaving];
-        let added = db.transaction(move |tx| {
+        let added = db.local_transaction(move |tx| {
             replace(tx, &"unused".parse().unwrap(), &join_token::new_secret())?;
             for (number, role) in (2..).zip(roles) {
                 let new = new_member(number, role);

@@ -81,7 +81,7 @@ impl HealthProbe {
     /// because the cluster's own writes are exempt from some limits.
     async fn write_and_apply(&self) -> Result<(), db::Error> {
         db::periodic(self.app_db.batch(vec![Statement::new("SELECT 1")])).await?;
-        let (index, mut applied) = (self.app_db.seen_index(), self.app_db.changes());
+        let (index, mut applied) = (self.app_db.seen_index(), self.app_db.applied_index_watch());
         applied.wait_for(|applied| *applied >= index).await.map(drop).map_err(|_| db::Error::ShuttingDown)
     }
 

@@ -149,7 +149,7 @@ impl MembershipChanges {
             }
         }
         self.local.reached("moved in Raft");
-        self.system_db.transaction(move |tx| members::set_address(tx, id, address)).await?;
+        self.system_db.local_transaction(move |tx| members::set_address(tx, id, address)).await?;
         self.trust_refresher.refresh().await?;
         self.local.wake_reconciler();
         let displaced = displaced.map(|other| other.identity.name.as_str());

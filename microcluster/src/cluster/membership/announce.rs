@@ -96,7 +96,7 @@ impl Announcer {
 
     /// Returns when the cluster has this member's address.
     async fn announce(&self) -> Result<(), Fatal> {
-        let (mut changes, mut backoff) = (self.system_db.changes(), Backoff::new(PAUSE.0, PAUSE.1));
+        let (mut changes, mut backoff) = (self.system_db.applied_index_watch(), Backoff::new(PAUSE.0, PAUSE.1));
         loop {
             changes.mark_unchanged();
             let news = self.news();
@@ -200,7 +200,7 @@ impl Announcer {
         if !self.system_db.has_version(Level::FLOOR) {
             return Ok(false);
         }
-        self.system_db.transaction(move |tx| members::set_host(tx, id, host.as_ref())).await?;
+        self.system_db.local_transaction(move |tx| members::set_host(tx, id, host.as_ref())).await?;
         Ok(true)
     }
 

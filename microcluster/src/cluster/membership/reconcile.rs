@@ -203,7 +203,7 @@ impl MembershipChanges {
                 let change = move |tx: &db::Transaction<'_>| {
                     changes.iter().try_for_each(|(id, (from, to))| members::change_role(tx, *id, *from, *to).map(drop))
                 };
-                self.system_db.transaction(change).await
+                self.system_db.local_transaction(change).await
             }
         }
     }

@@ -139,7 +139,7 @@ impl MembershipChanges {
         }
         let (id, leader_id, removed) = (row.id, self.local.id, name.clone());
         let note_deletion = *delete_data;
-        let marked = self.system_db.transaction(move |tx| {
+        let marked = self.system_db.local_transaction(move |tx| {
             // Checked again with all committed entries, because a former leader may be removing other members.
             let rows = members::all_in(tx)?;
             let row = removable(&rows, &removed, Some(id), leader_id).map_err(db::Error::other)?;
@@ -173,7 +173,7 @@ impl MembershipChanges {
             registrations::remember_removed(tx, &marks, now)?;
             members::delete(tx, id, RowRole::Leaving)
         };
-        self.system_db.transaction(forget).await?;
+        self.system_db.local_transaction(forget).await?;
         self.local.reached("row deleted");
         self.trust_refresher.refresh().await?;
         self.local.wake_reconciler();

@@ -55,7 +55,7 @@ struct Postponed {
 
 /// Runs until the member stops. Once the member has the versions of its cluster, they change only with a restore.
 pub(crate) async fn keep_upgraded(upgrades: Arc<Upgrades>, tasks: Tasks) -> Result<(), TooOld> {
-    let (mut changes, mut restores) = (upgrades.system_db.changes(), upgrades.system_db.watch([TABLE]));
+    let (mut changes, mut restores) = (upgrades.system_db.applied_index_watch(), upgrades.system_db.watch([TABLE]));
     let (mut deciding, mut raft) = (upgrades.system_db.watch(DECIDING_TABLES), upgrades.system_db.status_watch());
     let mut keeper = Coordinator {
         upgrades: upgrades.clone(),
@@ -296,7 +296,7 @@ impl Upgrades {
             return Ok(is_complete);
         }
         let since = self.applied_at_start;
-        let recorded = self.system_db.transaction(move |tx| {
+        let recorded = self.system_db.local_transaction(move |tx| {
             // The cluster may have been upgraded meanwhile.
             if local.level().is_behind(&level_in(tx)?) {
                 return Ok(false);

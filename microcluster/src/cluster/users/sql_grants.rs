@@ -104,7 +104,7 @@ impl Users {
         check(&grant, modules)?;
         let (group, json) = (grant.group.clone(), serde_json::to_string(&grant.permissions).map_err(db::Error::other)?);
         let revoked = self.narrowed(&group, &grant.permissions);
-        self.revoking(revoked, self.system_db.transaction(move |tx| put(tx, &group, &json))).await?;
+        self.revoking(revoked, self.system_db.local_transaction(move |tx| put(tx, &group, &json))).await?;
         tracing::info!(group = grant.group, "a group was granted SQL permissions");
         self.notify_members().await;
         Ok(())

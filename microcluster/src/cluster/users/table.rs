@@ -268,7 +268,7 @@ mod tests {
     async fn granted(db: &Database, user: &str, groups: &[&str], credential: CredentialRow) -> Result<(), String> {
         let groups = groups.iter().map(|group| name(group)).collect();
         let wanted = Grant { user: name(user), groups, credential };
-        db.transaction(move |tx| grant(tx, &wanted, Timestamp::now())).await.map_err(|e| e.to_string())
+        db.local_transaction(move |tx| grant(tx, &wanted, Timestamp::now())).await.map_err(|e| e.to_string())
     }
 
     async fn rows(db: &Database) -> Rows {
@@ -308,7 +308,7 @@ mod tests {
         }
         let accepted = async |invitation: &str, certificate: &str, now: Timestamp| {
             let (invitation, certificate) = (fingerprint(invitation), fingerprint(certificate));
-            db.transaction(move |tx| accept(tx, invitation, certificate, now)).await.map_err(|e| e.to_string())
+            db.local_transaction(move |tx| accept(tx, invitation, certificate, now)).await.map_err(|e| e.to_string())
         };
         let now = Timestamp::now();
         let user = accepted("one", "certificate", now).await.unwrap();
@@ -331,14 +331,14 @@ mod tests {
             let session = credential(CredentialKind::Session, &format!("session {number}"));
             let credential = CredentialRow { made_from: Some(token.fingerprint), ..session };
             let session = Grant { user: name("alice"), groups: Vec::new(), credential };
-            db.transaction(move |tx| begin_session(tx, &session, Timestamp::now())).await
+            db.local_transaction(move |tx| begin_session(tx, &session, Timestamp::now())).await
         };
         for number in 0..OWN_CREDENTIALS_MAX {
             begin(number).await.unwrap();
         }
         assert_eq!(rows(&db).await.1.len() as i64, OWN_CREDENTIALS_MAX / 2 + 1);
         let (alice, fingerprint) = (name("alice"), token.fingerprint);
-        db.transaction(move |tx| revoke(tx, &alice, fingerprint)).await.unwrap();
+        db.local_transaction(move |tx| revoke(tx, &alice, fingerprint)).await.unwrap();
         assert_eq!(rows(&db).await.1, []);
         assert!(begin(0).await.is_err(), "the token is not valid any more");
     }

@@ -86,7 +86,7 @@ async fn hold_lock(state: State, Shared(product): Shared<Product>) -> Result<Res
 
 async fn write_in_closure(state: State, Shared(product): Shared<Product>) -> Result<Response> {
     product.started.fetch_add(1, Ordering::SeqCst);
-    state.database()?.transaction(|tx| tx.execute(INSERT, ())).await?;
+    state.database()?.local_transaction(|tx| tx.execute(INSERT, ())).await?;
     Ok(Response::empty())
 }
 

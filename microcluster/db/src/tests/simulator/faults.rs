@@ -99,7 +99,7 @@ impl World {
                 tokio::spawn(async move { leader.make_leader(id).await });
             }
             Compaction => drop(tokio::spawn(async move {
-                let applied = *db.changes().borrow();
+                let applied = *db.applied_index_watch().borrow();
                 timeout(Duration::from_secs(10), crate::raft::purge(db.inner.consensus.openraft(), applied)).await
             })),
             NewVoters if self.operator.is_idle() => {

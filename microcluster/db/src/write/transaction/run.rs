@@ -253,10 +253,15 @@ pub(super) fn affected(result: &QueryResult) -> u64 {
 pub(super) fn error(operation: &Operation, reason: Stopped) -> Error {
     match reason {
         Stopped::LockLost => lock_lost(),
+        Stopped::NeedsLock => Error::RolledBack {
+            reason: "a closure's first run has no write lock; return this error, and it runs again with the lock"
+                .to_owned(),
+        },
         Stopped::Idle(timeout) => Error::RolledBack {
             reason: format!(
                 "it was idle for {timeout:?} while it held the write lock; do slow work, and writes through other \
-                 handles, before or after the transaction"
+                 handles, before or after the transaction, or raise the idle timeout (WriteTimeouts::idle, \
+                 --transaction-idle-timeout)"
             ),
         },
         reason => operation.error("the transaction", reason),
