@@ -17,6 +17,8 @@
 //!   would run none of the application's actions, one that cannot apply an entry would serve no writes, a slow one
 //!   would slow all writes down, and one that most voters cannot connect to would get no requests.
 
+mod demoted_voter;
+
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
@@ -159,7 +161,7 @@ impl Elections {
     }
 
     /// Whether this member would vote for a candidate whose log ends with `last`.
-    pub fn would_vote(&self, last: Option<LogId>) -> bool {
+    pub async fn would_vote(&self, last: Option<LogId>) -> bool {
         self.vote_and_state();
         let now = Instant::now();
         let leads = {
@@ -168,15 +170,20 @@ impl Elections {
             metrics.state == ServerState::Leader
                 && quorum_age(&metrics, &self.peers).is_some_and(|age| age <= self.timeouts.leader_lease())
         };
-        !leads && self.vote.lock().is_free() && self.lease_ends() <= now && last >= self.log.ends().1
+        let is_free = !leads && self.vote.lock().is_free() && self.lease_ends() <= now;
+        is_free && (last >= self.log.ends().1 || self.accepts_shorter_log(last).await)
     }
 
     /// Raft's answer to a candidate. This member denies its vote while it is a candidate with a greater one.
     ///
     /// # Errors
     /// Raft's, when it has stopped.
-    pub async fn vote(&self, request: VoteRequest<NodeId>) -> Result<VoteResponse<NodeId>, RaftError<NodeId>> {
+    pub async fn vote(&self, mut request: VoteRequest<NodeId>) -> Result<VoteResponse<NodeId>, RaftError<NodeId>> {
         let (stored_vote, last) = (self.log.vote(), self.log.ends().1);
+        if request.last_log_id < last && self.accepts_shorter_log(request.last_log_id).await {
+            // openraft still denies the vote if the log has grown since.
+            request.last_log_id = last;
+        }
         let is_synced = stored_vote.is_some_and(|stored_vote| stored_vote >= request.vote);
         let _grant = {
             let mut state = self.vote.lock();

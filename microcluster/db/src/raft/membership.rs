@@ -104,6 +104,7 @@ impl Consensus {
     /// time.
     async fn when_free<T, F: Future<Output = Changed<T>>>(&self, change: impl Fn() -> F) -> Changed<T> {
         loop {
+            self.first_entry_applied().await;
             let mut turn = self.turn.lock().await;
             // Stays set if this future is dropped.
             let was_pending = std::mem::replace(&mut turn.has_pending_entry, true);
@@ -119,6 +120,19 @@ impl Consensus {
                 changed => return changed,
             }
         }
+    }
+
+    /// A leader that inherits a joint configuration leaves it only once the remaining voters have one of its entries.
+    /// A demoted voter recognises by that entry which candidates it may vote for.
+    async fn first_entry_applied(&self) {
+        let mut metrics = self.raft.metrics();
+        let applied = metrics.wait_for(|now| {
+            now.membership_config.membership().get_joint_config().len() < 2
+                || !now.state.is_leader()
+                || now.last_applied.is_some_and(|applied| applied.leader_id == now.vote.leader_id)
+        });
+        // If Raft has stopped, the change reports that.
+        drop(applied.await);
     }
 
     async fn changed<T>(&self, change: impl Future<Output = Changed<T>>) -> Result<(), Error> {

@@ -334,8 +334,8 @@ impl Consensus {
     }
 
     /// PreVote: whether this member would vote for a candidate whose last log id is `last`.
-    pub fn would_vote(&self, last: Option<LogId>) -> bool {
-        self.elections.would_vote(last)
+    pub async fn would_vote(&self, last: Option<LogId>) -> bool {
+        self.elections.would_vote(last).await
     }
 
     /// Starts an election because the leader is transferring leadership to this member.

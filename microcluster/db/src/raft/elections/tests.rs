@@ -20,14 +20,17 @@ async fn refuses_a_pre_vote_during_the_lease_and_for_a_shorter_log() {
     let follower = cluster.db(leader % 3 + 1).inner.clone();
     let (elections, last) = (&follower.consensus.elections, follower.log.ends().1);
     // After a pause of the machine, one answer may be wrong.
-    until("the leader is heard of", async || !elections.would_vote(last)).await;
-    until("the leader leads", async || !cluster.db(leader).inner.consensus.elections.would_vote(last)).await;
+    until("the leader is heard of", async || !elections.would_vote(last).await).await;
+    until("the leader leads", async || !cluster.db(leader).inner.consensus.elections.would_vote(last).await).await;
     let other = (leader + 1) % 3 + 1;
     cluster.kill(leader).await;
     cluster.isolate(other);
-    until("the lease is over", async || elections.would_vote(follower.log.ends().1)).await;
-    assert!(!elections.would_vote(None));
-    assert!(!elections.would_vote(Some(LogId::new(CommittedLeaderId::new(0, 9), u64::MAX))), "of an earlier term");
+    until("the lease is over", async || elections.would_vote(follower.log.ends().1).await).await;
+    assert!(!elections.would_vote(None).await);
+    assert!(
+        !elections.would_vote(Some(LogId::new(CommittedLeaderId::new(0, 9), u64::MAX))).await,
+        "of an earlier term"
+    );
 }
 
 /// Otherwise they would vote for each other, and both wait for the result.

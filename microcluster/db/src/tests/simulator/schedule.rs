@@ -81,9 +81,6 @@ impl World {
             let waits = join_all(healthy.iter().map(|id| call_each_kind(self.client(*id, false)))).await;
             let stuck =
                 Vec::from_iter(healthy.iter().zip(&waits).filter(|(_, wait)| wait.is_none()).map(|(id, _)| *id));
-            if !stuck.is_empty() && self.waits_for_a_demoted_voter(&healthy) {
-                return self.count("checks without progress, because a demoted voter had the longest log", 1);
-            }
             if !stuck.is_empty() {
                 let is_excused = stuck.iter().all(|id| self.is_outside_the_best_majority(*id, &healthy));
                 assert!(is_excused, "no progress on {stuck:?} of {healthy:?}\n{}", self.describe());
@@ -93,17 +90,6 @@ impl World {
             *longest = waits.iter().flatten().map(|wait| wait.as_millis() as u64).fold(*longest, u64::max);
             sleep(Duration::from_millis(random_range(0..2_000))).await;
         }
-    }
-
-    /// A known gap: of the healthy members, only a demoted voter has the entry that demotes it. It denies its vote to
-    /// the others, whose logs are shorter, and openraft lets no learner campaign.
-    fn waits_for_a_demoted_voter(&self, healthy: &BTreeSet<NodeId>) -> bool {
-        let all = Vec::from_iter(healthy.iter().map(|id| self.cluster.db(*id).status()));
-        let (voters, learners): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.voters.contains(&it.node_id));
-        let is_blocked = learners.iter().any(|demoted| {
-            voters.iter().all(|it| it.voters.contains(&demoted.node_id) && it.last_log_index < demoted.last_log_index)
-        });
-        is_blocked && !voters.is_empty() && all.iter().all(|it| it.leader.is_none())
     }
 
     /// Members do not relay for each other, so with overlapping majorities, every leader may leave a member out. That
