@@ -9,16 +9,26 @@ use std::path::{Path, PathBuf};
 use mdbook_driver::MDBook;
 
 const SUMMARY: &str = "SUMMARY.md";
+/// The book has no preprocessor for these, and would show their source text.
+const DIAGRAM_LANGUAGES: [&str; 8] = ["mermaid", "dot", "graphviz", "plantuml", "puml", "d2", "svgbob", "bob"];
 
 #[test]
-fn the_book_builds_with_every_page() {
+fn the_book_builds_with_every_page_and_diagram() {
     let built = tempfile::tempdir().unwrap();
     let mut book = MDBook::load(doc()).expect("the book is readable");
     book.config.build.build_dir = built.path().into();
     book.build().expect("the book builds");
     for page in pages() {
-        let page = built.path().join(page).with_extension("html");
-        assert!(fs::metadata(&page).is_ok_and(|page| page.len() > 1000), "{} is missing or empty", page.display());
+        let html = read(&built.path().join(&page).with_extension("html"));
+        assert!(html.len() > 1000, "{page} is empty");
+        for language in DIAGRAM_LANGUAGES {
+            let is_source = html.contains(&format!("class=\"language-{language}\""));
+            assert!(!is_source, "{page} shows a {language} diagram as source text; draw it as an SVG in doc/diagrams");
+        }
+        for image in html.split("<img ").skip(1) {
+            let source = image.split_once("src=\"").unwrap().1.split_once('"').unwrap().0;
+            assert!(built.path().join(source).is_file(), "{page}: the image {source} is not part of the book");
+        }
     }
 }
 
