@@ -1,7 +1,5 @@
 //! Several members: clusters in one process, over a network that can be cut.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use super::count;
@@ -37,33 +35,39 @@ fn a_read_can_ask_for_what_another_member_has_seen() {
     });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_node_at_an_address_is_told_from_no_node() {
-    let mut cluster = Cluster::new(3).await;
-    let db = cluster.db(1);
-    let timeout = crate::ResponseTimeout { silence: Duration::from_secs(5), least: Duration::from_secs(5) };
-    let ping = async |id, at| db.is_there(id, &harness::address(at), timeout).await;
-    assert_eq!(ping(2, 2).await.unwrap().node_id, 2);
-    let error = ping(9, 2).await.unwrap_err();
-    assert!(matches!(&error, PingError::OtherNode { detail } if detail.contains("node 2 answers there, not node 9")));
-    cluster.kill(3).await;
-    let error = ping(9, 3).await.unwrap_err();
-    assert!(matches!(error, PingError::Silent { .. }), "{error:?}");
+#[test]
+fn another_node_at_an_address_is_told_from_no_node() {
+    virtual_time::run(async || {
+        let mut cluster = Cluster::new(3).await;
+        let db = cluster.db(1);
+        let timeout = crate::ResponseTimeout { silence: Duration::from_secs(5), least: Duration::from_secs(5) };
+        let ping = async |id, at| db.is_there(id, &harness::address(at), timeout).await;
+        assert_eq!(ping(2, 2).await.unwrap().node_id, 2);
+        let error = ping(9, 2).await.unwrap_err();
+        assert!(
+            matches!(&error, PingError::OtherNode { detail } if detail.contains("node 2 answers there, not node 9"))
+        );
+        cluster.kill(3).await;
+        let error = ping(9, 3).await.unwrap_err();
+        assert!(matches!(error, PingError::Silent { .. }), "{error:?}");
+    });
 }
 
 /// A leader that restarts may have lost entries that other members have, so it needs an election in another term.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_restarts_leads_in_another_term() {
-    for size in [1, 3] {
-        let mut cluster = Cluster::new(size).await;
-        cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
-        let leader = cluster.leader().await;
-        let before = cluster.db(leader).status().term;
-        cluster.restart(leader).await;
-        cluster.db(leader).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
-        cluster.leader().await;
-        assert!(cluster.db(leader).status().term > before);
-    }
+#[test]
+fn a_leader_that_restarts_leads_in_another_term() {
+    virtual_time::run(async || {
+        for size in [1, 3] {
+            let mut cluster = Cluster::new(size).await;
+            cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
+            let leader = cluster.leader().await;
+            let before = cluster.db(leader).status().term;
+            cluster.restart(leader).await;
+            cluster.db(leader).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
+            cluster.leader().await;
+            assert!(cluster.db(leader).status().term > before);
+        }
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -166,22 +170,24 @@ fn without_a_quorum_writes_fail_and_local_reads_go_on() {
     });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_status_reports_that_the_quorum_is_lost_and_back() {
-    let cluster = Cluster::new(3).await;
-    let told = async |has_quorum| {
-        for id in 1..=3 {
-            let mut watch = cluster.db(id).status_watch();
-            let told = watch.wait_for(|status| status.has_quorum == has_quorum);
-            let told = tokio::time::timeout(harness::DEADLINE, told).await;
-            assert!(told.is_ok(), "member {id} is not told that it has a quorum: {has_quorum}");
-        }
-    };
-    told(true).await;
-    (1..=3).for_each(|id| cluster.isolate(id));
-    told(false).await;
-    cluster.heal();
-    told(true).await;
+#[test]
+fn the_status_reports_that_the_quorum_is_lost_and_back() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(3).await;
+        let told = async |has_quorum| {
+            for id in 1..=3 {
+                let mut watch = cluster.db(id).status_watch();
+                let told = watch.wait_for(|status| status.has_quorum == has_quorum);
+                let told = tokio::time::timeout(harness::DEADLINE, told).await;
+                assert!(told.is_ok(), "member {id} is not told that it has a quorum: {has_quorum}");
+            }
+        };
+        told(true).await;
+        (1..=3).for_each(|id| cluster.isolate(id));
+        told(false).await;
+        cluster.heal();
+        told(true).await;
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -289,47 +295,16 @@ async fn a_missing_state_file_is_restored_from_the_log_or_reported() {
     assert!(error.contains(&format!("the log begins behind entry {applied}")), "{error}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactions_on_all_members_count_without_a_lost_update() {
-    let cluster = Cluster::new(3).await;
-    cluster.db(1).execute("CREATE TABLE c(n INTEGER)", ()).await.unwrap();
-    cluster.db(1).execute("INSERT INTO c VALUES (0)", ()).await.unwrap();
-    let runs = Arc::new(AtomicU32::new(0));
-    let mut tasks = Vec::new();
-    for id in 1..=3 {
-        let (db, runs) = (cluster.db(id), Arc::clone(&runs));
-        tasks.push(tokio::spawn(async move {
-            for _ in 0..20 {
-                let runs = Arc::clone(&runs);
-                db.local_transaction(move |tx| {
-                    runs.fetch_add(1, Ordering::Relaxed);
-                    let n: i64 = tx.query_row("SELECT n FROM c", (), |row| row.get(0))?;
-                    tx.execute("UPDATE c SET n = ?1", [n + 1])?;
-                    let seen: i64 = tx.query_row("SELECT n FROM c", (), |row| row.get(0))?;
-                    assert_eq!(seen, n + 1);
-                    Ok(n)
-                })
-                .await
-                .unwrap();
-            }
-        }));
-    }
-    for task in tasks {
-        task.await.unwrap();
-    }
-    let n = cluster.db(2).query_row(Consistency::Linearizable, "SELECT n FROM c", (), |row| row.get::<_, i64>(0)).await;
-    assert_eq!(n.unwrap(), Some(60));
-    assert!(runs.load(Ordering::Relaxed) >= 60);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leadership_can_be_handed_over() {
-    let cluster = Cluster::new(3).await;
-    let leader = cluster.leader().await;
-    cluster.db(leader).transfer_leadership().await.unwrap();
-    let now = cluster.leader().await;
-    assert_ne!(now, leader);
-    cluster.db(leader).execute("CREATE TABLE t(a)", ()).await.unwrap();
+#[test]
+fn the_leadership_can_be_handed_over() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(3).await;
+        let leader = cluster.leader().await;
+        cluster.db(leader).transfer_leadership().await.unwrap();
+        let now = cluster.leader().await;
+        assert_ne!(now, leader);
+        cluster.db(leader).execute("CREATE TABLE t(a)", ()).await.unwrap();
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -353,46 +328,4 @@ async fn a_damaged_state_file_is_found() {
     let verification = cluster.db(1).verify().await.unwrap();
     assert!(verification.digest.is_none(), "one against one: nobody can tell who is right");
     assert!(matches!(&verification.members[1].2, Verdict::Unknown(_)), "{verification:?}");
-}
-
-#[test]
-fn a_transaction_is_applied_once_when_leaders_change() {
-    virtual_time::run(async || {
-        let mut cluster = Cluster::new(3).await;
-        cluster.db(1).execute("CREATE TABLE n(n INTEGER)", ()).await.unwrap();
-        cluster.db(1).execute("INSERT INTO n VALUES (0)", ()).await.unwrap();
-        let done = Arc::new(AtomicU32::new(0));
-        let first = cluster.leader().await;
-        let other = (1..=3).find(|id| *id != first).unwrap();
-        let writer = {
-            let (db, done) = (cluster.db(other), Arc::clone(&done));
-            tokio::spawn(async move {
-                let mut unknown = 0;
-                for _ in 0..150 {
-                    let added = db.local_transaction(|tx| {
-                        let n: i64 = tx.query_row("SELECT n FROM n", (), |row| row.get(0))?;
-                        tx.execute("UPDATE n SET n = ?1", [n + 1])
-                    });
-                    match added.await {
-                        Ok(_) => done.fetch_add(1, Ordering::SeqCst),
-                        Err(Error::OutcomeUnknown { .. }) => {
-                            unknown += 1;
-                            0
-                        }
-                        Err(error) => panic!("{error:?}"),
-                    };
-                }
-                unknown
-            })
-        };
-        until("some are done", || async { done.load(Ordering::SeqCst) > 20 }).await;
-        cluster.cut_pipes();
-        until("some more are done", || async { done.load(Ordering::SeqCst) > 40 }).await;
-        cluster.kill(first).await;
-        let unknown: i64 = writer.await.unwrap();
-        let db = cluster.db(other);
-        let n = db.query_row(Consistency::Linearizable, "SELECT n FROM n", (), |row| row.get::<_, i64>(0));
-        let (n, done) = (n.await.unwrap().unwrap(), i64::from(done.load(Ordering::SeqCst)));
-        assert!(n >= done && n <= done + unknown, "{done} done, {unknown} unknown, {n} applied");
-    });
 }

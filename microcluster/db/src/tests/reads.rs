@@ -42,42 +42,45 @@ async fn a_leader_that_shuts_down_sends_reads_to_its_successor() {
 }
 
 /// The follower and the leader are a majority of three voters.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_reads_confirms_its_leader_itself() {
-    let cluster = Cluster::new(3).await;
-    let leader = cluster.leader().await;
-    let id = (1..=3).find(|id| *id != leader).unwrap();
-    let (leader, follower) = (cluster.db(leader), cluster.db(id));
-    follower.execute("CREATE TABLE t(a)", ()).await.unwrap();
-    let vote = || (leader.inner.log.vote(), follower.inner.log.vote());
-    until("it follows", async || vote().0 == vote().1).await;
-    let rounds = || leader.inner.consensus.leadership.read_rounds.load(Ordering::Relaxed);
-    let before = rounds();
-    for rows in 0..20 {
-        let count =
-            follower.query_row(Consistency::Linearizable, "SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0));
-        assert_eq!(count.await.unwrap(), Some(rows));
-        leader.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
-    }
-    // A change of the leader can cost some rounds.
-    assert!(rounds() - before < 5, "{} rounds for 20 reads: nobody else is to be asked", rounds() - before);
-    // An earlier version sends no vote, and a follower of another leader sends one that does not help. Then the leader
-    // asks the other voters.
-    let said = follower.inner.consensus.read_index.follower().unwrap();
-    let stale = Follower { vote: Vote::new(99, id), ..said };
-    until("only what helps is taken", async || {
-        let node_id = leader.inner.service.node_id;
-        let (before, applied) = (rounds(), *leader.inner.shared.applied.borrow());
-        for (asking, more) in [(Some(said), 0), (None, 1), (Some(stale), 2)] {
-            let asked = follower.inner.consensus.peers.call(node_id, &address(node_id), Call::ReadIndex(asking)).await;
-            // The leader may have changed twice meanwhile.
-            if !matches!(asked, Ok(Reply::ReadIndex(Ok(index))) if index >= applied) || rounds() != before + more {
-                return false;
-            }
+#[test]
+fn a_follower_that_reads_confirms_its_leader_itself() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(3).await;
+        let leader = cluster.leader().await;
+        let id = (1..=3).find(|id| *id != leader).unwrap();
+        let (leader, follower) = (cluster.db(leader), cluster.db(id));
+        follower.execute("CREATE TABLE t(a)", ()).await.unwrap();
+        let vote = || (leader.inner.log.vote(), follower.inner.log.vote());
+        until("it follows", async || vote().0 == vote().1).await;
+        let rounds = || leader.inner.consensus.leadership.read_rounds.load(Ordering::Relaxed);
+        let before = rounds();
+        for rows in 0..20 {
+            let count =
+                follower.query_row(Consistency::Linearizable, "SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0));
+            assert_eq!(count.await.unwrap(), Some(rows));
+            leader.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
         }
-        true
-    })
-    .await;
+        // A change of the leader can cost some rounds.
+        assert!(rounds() - before < 5, "{} rounds for 20 reads: nobody else is to be asked", rounds() - before);
+        // An earlier version sends no vote, and a follower of another leader sends one that does not help. Then the leader
+        // asks the other voters.
+        let said = follower.inner.consensus.read_index.follower().unwrap();
+        let stale = Follower { vote: Vote::new(99, id), ..said };
+        until("only what helps is taken", async || {
+            let node_id = leader.inner.service.node_id;
+            let (before, applied) = (rounds(), *leader.inner.shared.applied.borrow());
+            for (asking, more) in [(Some(said), 0), (None, 1), (Some(stale), 2)] {
+                let asked =
+                    follower.inner.consensus.peers.call(node_id, &address(node_id), Call::ReadIndex(asking)).await;
+                // The leader may have changed twice meanwhile.
+                if !matches!(asked, Ok(Reply::ReadIndex(Ok(index))) if index >= applied) || rounds() != before + more {
+                    return false;
+                }
+            }
+            true
+        })
+        .await;
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -204,23 +207,25 @@ async fn a_linearizable_read_of_the_only_member_sees_what_was_answered() {
 }
 
 /// A replaced leader may not know its successor. A voter that follows another vote does not confirm the old leader.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_confirms_the_vote_that_it_follows_and_no_other() {
-    let cluster = Cluster::new(3).await;
-    let old = cluster.leader().await;
-    let vote_of = |id: NodeId| cluster.db(id).inner.log.vote().unwrap();
-    let vote = vote_of(old);
-    let voters: Vec<NodeId> = (1..=3).filter(|id| *id != old).collect();
-    let confirms = async |from: NodeId, to: NodeId| {
-        let peers = Arc::clone(&cluster.db(from).inner.consensus.peers);
-        match peers.call(to, &address(to), Call::Confirm(vote)).await.unwrap() {
-            Reply::Confirmed(confirmed) => confirmed,
-            reply => panic!("{reply:?}"),
-        }
-    };
-    until("all follow", async || vote_of(voters[0]) == vote && vote_of(voters[1]) == vote).await;
-    assert!(confirms(old, voters[0]).await && confirms(old, voters[1]).await);
-    cluster.db(voters[0]).inner.consensus.openraft().trigger().elect().await.unwrap();
-    until("another vote", async || vote_of(voters[0]) != vote && vote_of(voters[1]) != vote).await;
-    assert!(!confirms(old, voters[0]).await && !confirms(old, voters[1]).await);
+#[test]
+fn a_voter_confirms_the_vote_that_it_follows_and_no_other() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(3).await;
+        let old = cluster.leader().await;
+        let vote_of = |id: NodeId| cluster.db(id).inner.log.vote().unwrap();
+        let vote = vote_of(old);
+        let voters: Vec<NodeId> = (1..=3).filter(|id| *id != old).collect();
+        let confirms = async |from: NodeId, to: NodeId| {
+            let peers = Arc::clone(&cluster.db(from).inner.consensus.peers);
+            match peers.call(to, &address(to), Call::Confirm(vote)).await.unwrap() {
+                Reply::Confirmed(confirmed) => confirmed,
+                reply => panic!("{reply:?}"),
+            }
+        };
+        until("all follow", async || vote_of(voters[0]) == vote && vote_of(voters[1]) == vote).await;
+        assert!(confirms(old, voters[0]).await && confirms(old, voters[1]).await);
+        cluster.db(voters[0]).inner.consensus.openraft().trigger().elect().await.unwrap();
+        until("another vote", async || vote_of(voters[0]) != vote && vote_of(voters[1]) != vote).await;
+        assert!(!confirms(old, voters[0]).await && !confirms(old, voters[1]).await);
+    });
 }
