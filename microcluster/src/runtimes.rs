@@ -1,6 +1,8 @@
 //! The daemon's Tokio runtimes. Raft and the health checks have their own threads, so that neither a flood of requests
 //! nor a handler that blocks can cause an election or fail a liveness probe.
 
+mod log_limit;
+
 use std::io;
 use std::time::Duration;
 
@@ -31,6 +33,8 @@ impl Runtimes {
     pub fn start() -> io::Result<(Runtimes, ReservedThreads)> {
         let (app, mut threads) = (Handle::current(), ReservedThreads(Vec::new()));
         let raft = threads.add("raft", 1)?;
+        // The first task of the only worker. It returns immediately, so it needs no owner.
+        raft.spawn(async { log_limit::install() });
         let control = threads.add("control", app.metrics().num_workers().min(CONTROL_WORKERS_MAX))?;
         Ok((Runtimes { app, raft, control }, threads))
     }
