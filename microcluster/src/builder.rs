@@ -345,6 +345,15 @@ impl Builder {
         daemon::start(self.application).await
     }
 
+    /// Like [`Builder::start`], but returns only when the database is usable: the daemon is a member, the cluster has a
+    /// quorum, and the migrations are applied. During an upgrade, that can require the other members to be upgraded.
+    ///
+    /// # Errors
+    /// Fails if the daemon cannot start or stops meanwhile. If a migration fails, this stops the daemon.
+    pub async fn start_ready(self) -> Result<Handle, RunError> {
+        daemon::start_ready(self.application).await
+    }
+
     /// Runs the daemon until a [signal](Builder::stop_signals) or `/core/control/shutdown` stops it. A second TERM, INT
     /// or QUIT makes the process exit immediately with code 1. HUP reloads the certificates. Notifies systemd when the
     /// daemon is ready.

@@ -30,6 +30,7 @@ mod upgrade_hook;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -53,6 +54,8 @@ pub use error::{RunError, StartError};
 
 /// Most commands that wait for the main loop.
 const COMMANDS_MAX: usize = 16;
+/// How often a start that waits for its database checks for a failed migration.
+const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A handle to a daemon that runs in this process. Dropping the handle does not stop the daemon.
 ///
@@ -112,6 +115,34 @@ pub(crate) fn run(application: Application) -> BoxFuture<'static, Result<(), Run
 pub(crate) fn start(application: Application) -> BoxFuture<'static, Result<Handle, StartError>> {
     // Boxed, like `run`: otherwise the crate of every application would compile the whole daemon again.
     Box::pin(start::start(application))
+}
+
+/// Starts a daemon, and returns when the application can use its database.
+pub(crate) fn start_ready(application: Application) -> BoxFuture<'static, Result<Handle, RunError>> {
+    Box::pin(async move {
+        let handle = start(application).await?;
+        let database = handle.state.lazy_database();
+        let error = tokio::select! {
+            usable = database.wait() => if usable.is_ok() { None } else { Some(StartError::Stopped) },
+            reason = migration_failure(&handle.state) => Some(StartError::Migration { reason }),
+        };
+        let Some(error) = error else { return Ok(handle) };
+        handle.shutdown().await;
+        handle.wait().await?;
+        Err(error.into())
+    })
+}
+
+/// Polls, because a join or a rebuild replaces the node.
+async fn migration_failure(state: &State) -> String {
+    loop {
+        if let Lifecycle::Member(node) = state.lifecycle()
+            && let Some(reason) = node.upgrades.failure()
+        {
+            return reason;
+        }
+        tokio::time::sleep(FAILURE_CHECK_INTERVAL).await;
+    }
 }
 
 async fn run_until_ended(application: Application) -> Result<(), RunError> {

@@ -17,6 +17,6 @@ pub use microcluster_db::{
     Verdict, Verification, Watch, WriteTimeouts, declare_deterministic, from_row, params, register_functions,
 };
 #[doc(hidden)]
-pub use microcluster_db::{Pragma, Verb, internal::periodic};
+pub use microcluster_db::{Journal, JournalReport, Pragma, Verb, internal::periodic};
 pub use rusqlite;
 pub use rusqlite::{TransactionBehavior, params_from_iter};

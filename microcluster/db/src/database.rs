@@ -54,6 +54,7 @@ pub use migrations::ModuleSchemas;
 pub use migrations::SchemaUpdate;
 pub use migrations::Upgrade;
 pub use migrations::level_in;
+pub use migrations::{Journal, JournalReport};
 pub use open::OpenError;
 pub use ping::PingError;
 pub use read_consistency::Consistency;

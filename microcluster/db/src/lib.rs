@@ -35,6 +35,8 @@ pub(crate) mod tests;
 pub use database::{
     Consistency, Database, OpenError, SchemaUpdate, Session, SessionError, Verdict, Verification, from_row,
 };
+#[doc(hidden)]
+pub use database::{Journal, JournalReport};
 pub use entry::{
     Column, Counter, Description, Error, Named, NodeId, Parameters, Params, Peer, QueryResult, Statement,
     StatementResult, Value,

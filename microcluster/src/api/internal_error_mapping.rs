@@ -389,6 +389,7 @@ impl From<InitError> for Error {
             | InitError::Host(_)
             | InitError::Listen { .. }
             | InitError::Import { .. }
+            | InitError::Migration { .. }
             | InitError::CertificateName { .. }
             | InitError::CertificateDates { .. } => Error::bad_request(message),
             InitError::OtherCluster { .. } => Error::forbidden(message),

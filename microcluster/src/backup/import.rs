@@ -22,19 +22,24 @@ pub(crate) struct Import {
 }
 
 impl Import {
-    /// Restores the file, if it exists, and waits for its missing migrations.
+    /// False, with a warning, if the file does not exist. After any other error, [`Import::run`] reports the cause.
+    pub async fn has_file(&self) -> bool {
+        let Ok(file) = path_of(&self.file) else { return true };
+        let exists = tokio::fs::try_exists(&file).await.unwrap_or(true);
+        if !exists {
+            tracing::warn!(file = %file.display(), "there is no file to import; the cluster starts empty");
+        }
+        exists
+    }
+
+    /// Restores the file, and waits for its missing migrations.
     pub async fn run(&self, state: &State, node: &Node) -> Result<(), RestoreError> {
         let from = path_of(&self.file).map_err(RestoreError::Copy)?;
         let file = from.display().to_string();
-        // After any other error, opening the file reports the cause.
-        if matches!(tokio::fs::try_exists(&from).await, Ok(false)) {
-            tracing::warn!(%file, "there is no file to import; the cluster starts empty");
-            return Ok(());
-        }
         let copy = move |to: &Path| copy_sqlite_file(&from, to).map(|()| None).map_err(RestoreError::Copy);
         let versioning = Versioning { version: Some(self.version.clone()), may_assume: false };
         let report = restore_file(state, node, Takeover::Nothing, versioning, copy).await?;
-        node.upgrades.due_migrations().await?.map_err(|reason| RestoreError::Migration { reason })?;
+        node.upgrades.finish_import().await?.map_err(|reason| RestoreError::Migration { reason })?;
         for warning in &report.warnings {
             tracing::warn!(%file, warning, "the imported file has a problem");
         }

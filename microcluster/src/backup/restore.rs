@@ -215,7 +215,10 @@ pub(super) async fn restore_file(
     let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
     // A dump has no credentials to take over.
     let takes_credentials = if file_level.is_some() { takeover } else { Takeover::Nothing };
-    let cluster = node.system_db.read(Consistency::Local, level).await?;
+    let cluster = match node.upgrades.awaits_import() {
+        true => node.upgrades.restorable_level().await?,
+        false => node.system_db.read(Consistency::Local, level).await?,
+    };
     let (file_level, schema_version) = match file_level {
         // The cluster's own tables stay, and so do their versions.
         Some(Level { external, modules, .. }) => (Level { external, modules, ..cluster }, None),

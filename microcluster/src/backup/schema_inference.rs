@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::changes::schema_alone;
-use crate::db::SchemaUpdate;
 use crate::db::rusqlite::{self, Connection};
+use crate::db::{SchemaUpdate, created_tables};
 
 /// How the operator or the application states a file's version.
 const STATE_IT: &str = "state how many migrations it has, with --schema-version or the application's FileVersion";
@@ -64,6 +64,21 @@ impl Objects {
         Ok(Objects { columns: names(columns)?, others: names(others)? })
     }
 
+    /// Whether the file has a module's tables. If only a cluster can run its migrations, the names in their SQL decide.
+    pub fn has_module(&self, updates: &[SchemaUpdate]) -> Result<bool, SchemaError> {
+        let versions = Versions::of(updates);
+        let tables: Vec<_> = updates.iter().filter_map(SchemaUpdate::text).flat_map(created_tables).collect();
+        let has = |name: &String| {
+            let (column, other) = (format!("{name}."), format!(" {name}"));
+            self.columns.iter().any(|own| own.starts_with(&column))
+                || self.others.iter().any(|own| own.ends_with(&other))
+        };
+        match versions.at(versions.newest) {
+            Some(schema) => self.has_tables_of(schema),
+            None => Ok(tables.is_empty() || tables.iter().any(has)),
+        }
+    }
+
     /// Whether the file has the tables of a schema: either all their columns or none.
     fn has_tables_of(&self, schema: &Objects) -> Result<bool, SchemaError> {
         match schema.columns.difference(&self.columns).next() {
@@ -87,7 +102,7 @@ impl Versions {
     }
 
     /// Whether the file has the tables of the newest version. True if only a cluster can know them.
-    pub fn has_newest(&self, file: &Objects) -> Result<bool, SchemaError> {
+    fn has_newest(&self, file: &Objects) -> Result<bool, SchemaError> {
         self.at(self.newest).map_or(Ok(true), |schema| file.has_tables_of(schema))
     }
 

@@ -22,14 +22,19 @@ impl Builder {
         self.application.slot.lazy_database()
     }
 
-    /// Serves an [`axum::Router`] over plain HTTP at this address (`ip:port`), in place of `axum::serve`. The router
-    /// does its own authentication and sets its own body limits. Requests receive a 503 while the daemon is not a
-    /// member or is waiting for an upgrade.
+    /// Serves an [`axum::Router`] over plain HTTP at this address (`ip:port`, or `localhost:port` for 127.0.0.1), in
+    /// place of `axum::serve`. The router does its own authentication and sets its own body limits. Requests receive a
+    /// 503 while the daemon is not a member or is waiting for an upgrade.
     ///
     /// This adds a [server](Builder::server) named `http`. An address other than loopback needs
     /// [`Builder::allow_plain_http`]. For TLS or a second router, use [`Resources::mount`].
     #[doc(alias("serve", "axum"))]
     pub fn router(self, address: impl Into<String>, router: Router) -> Self {
+        let address = address.into();
+        let address = match address.split_once(':') {
+            Some((host, port)) if host.eq_ignore_ascii_case("localhost") => format!("127.0.0.1:{port}"),
+            _ => address,
+        };
         let router = router.layer(DefaultBodyLimit::max(AXUM_BODY_LIMIT));
         let routes = service(router).access(Access::Open).body_limit(usize::MAX);
         let resources = Resources::at("").mount("", routes).allowed_during_shutdown();

@@ -10,6 +10,7 @@ mod absent_members;
 mod conversion;
 mod coordinator;
 mod feed_triggers;
+mod journals;
 mod migration_readiness;
 mod report;
 mod sqlite_row_reconciliation;
@@ -17,6 +18,7 @@ mod version_compatibility;
 mod versions;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use microcluster_client::{Name, UpgradeStatus};
@@ -59,6 +61,10 @@ pub(crate) struct Upgrades {
     cluster: Mutex<Level>,
     /// The running members of an earlier version that keep this member from converting its cluster.
     earlier_members: Mutex<Vec<String>>,
+    /// The tolerated differences between this release's migrations and the applied ones.
+    journal_warnings: Mutex<Vec<String>>,
+    /// Holds the migrations of a new cluster back until it has the imported tables.
+    awaits_import: AtomicBool,
     /// Held while `standing` is updated.
     looking: tokio::sync::Mutex<()>,
     /// Wakes the upgrade coordinator after another member was upgraded.
@@ -84,6 +90,8 @@ pub(crate) enum Standing {
     Waits(WaitsForUpgrade),
     /// The member is older.
     TooOld(TooOld),
+    /// The member's migrations contradict the applied ones, for this reason. It neither serves nor migrates.
+    Mismatch(String),
 }
 
 /// A member with older versions than its cluster.
@@ -164,6 +172,8 @@ impl Upgrades {
             standing: watch::Sender::new(Standing::Waits(WaitsForUpgrade::default())),
             cluster: Mutex::default(),
             earlier_members: Mutex::default(),
+            journal_warnings: Mutex::default(),
+            awaits_import: AtomicBool::new(false),
             looking: tokio::sync::Mutex::new(()),
             upgraded: Notify::new(),
             // Not from the status, which Raft has not filled yet.
@@ -193,6 +203,11 @@ impl Upgrades {
         let _looking = self.looking.lock().await;
         let (view, level) = (self.view().await?, self.local.versions.level());
         let mut standing = view.standing(self.local.id, &level, &self.serves_since);
+        if !matches!(standing, Standing::TooOld(_))
+            && let Some(reason) = self.migration_mismatch().await?
+        {
+            standing = Standing::Mismatch(reason);
+        }
         if standing.serves() && sqlite_row_reconciliation::has_unchecked_rows(&view, self.local.id, &level) {
             standing = Standing::Waits(WaitsForUpgrade::default());
         }
@@ -227,7 +242,14 @@ impl Upgrades {
             Standing::Current | Standing::Ahead(_) => Ok(()),
             Standing::Waits(waits) => Err(waits.clone()),
             Standing::TooOld(_) => Err(WaitsForUpgrade::default()),
+            Standing::Mismatch(reason) => Err(WaitsForUpgrade { members: Vec::new(), error: Some(reason.clone()) }),
         }
+    }
+
+    /// Why this member cannot serve with its migrations, if waiting for the other members will not help.
+    pub fn failure(&self) -> Option<String> {
+        // Below the floor, the error is advice for a conversion that needs this member.
+        self.check_serving().err()?.error.filter(|_| self.cluster().internal >= Level::FLOOR)
     }
 
     /// Waits until the application can use the database after all committed entries. The member that completes an
@@ -243,7 +265,7 @@ impl Upgrades {
                 match self.refresh().await {
                     Ok(Standing::Ahead(waits)) if is_patient && waits.error.is_none() && is_last(&waits.members) => {}
                     Ok(Standing::Current | Standing::Ahead(_)) => return,
-                    Ok(Standing::Waits(_) | Standing::TooOld(_)) | Err(_) => {}
+                    Ok(Standing::Waits(_) | Standing::TooOld(_) | Standing::Mismatch(_)) | Err(_) => {}
                 }
             }
             tokio::time::sleep(CONFIRM_PAUSE).await;
@@ -284,6 +306,9 @@ impl Upgrades {
         self.refresh().await?;
         loop {
             let mut now = standing.borrow_and_update().clone();
+            if let Standing::Mismatch(reason) = now {
+                return Ok(Err(reason));
+            }
             match now.due().map(|waits| waits.error.take()) {
                 None => return Ok(Ok(())),
                 Some(Some(error)) => return Ok(Err(error.trim_end_matches(coordinator::ROLL_BACK).to_owned())),
@@ -304,6 +329,34 @@ impl Upgrades {
         self.system_db.upgrade(self.updates(Level { internal: to.internal, ..Level::default() }, to)).await?;
         self.create_feeds().await?;
         self.refresh().await.map(|_| ())
+    }
+
+    /// Prepares a new cluster for an import, in place of [`Upgrades::apply_first_migrations`]. The application's
+    /// migrations wait for [`Upgrades::finish_import`], because the cluster may reject those that the file has.
+    pub async fn prepare_import(&self) -> Result<(), db::Error> {
+        self.awaits_import.store(true, Ordering::Release);
+        let to = Level { external: 0, ..self.local.versions.level() };
+        let from = Level { internal: to.internal, ..Level::default() };
+        // A restore keeps the modules' credentials, so their tables come first, unless they need the application's.
+        match self.system_db.upgrade(self.updates(from.clone(), to.clone())).await {
+            Err(db::Error::Sql { .. }) => {
+                let to = Level { modules: from.modules.clone(), ..to };
+                self.system_db.upgrade(self.updates(from, to)).await?
+            }
+            applied => applied?,
+        };
+        self.refresh().await.map(|_| ())
+    }
+
+    pub fn awaits_import(&self) -> bool {
+        self.awaits_import.load(Ordering::Acquire)
+    }
+
+    /// Applies the migrations that the imported tables lack. The inner error is why they fail.
+    pub async fn finish_import(&self) -> Result<Result<(), String>, db::Error> {
+        self.awaits_import.store(false, Ordering::Release);
+        self.wake();
+        self.due_migrations().await
     }
 
     /// The updates of this member between two levels.
@@ -327,6 +380,7 @@ fn log(standing: &Standing, daemon: &Level, cluster: &Level) {
         Standing::Waits(WaitsForUpgrade { members, .. }) if !members.is_empty() => {
             tracing::warn!(own = %daemon, %cluster, ?members, "this member is waiting for an upgrade");
         }
+        Standing::Mismatch(reason) => tracing::error!(reason, "this member's migrations differ from its cluster's"),
         // The leader or a bootstrap is about to apply the updates, or the daemon logs that it is too old.
         Standing::Ahead(_) | Standing::Waits(_) | Standing::TooOld(_) => {}
     }

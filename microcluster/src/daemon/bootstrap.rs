@@ -152,9 +152,17 @@ impl CoreShared {
         self.serve(&node, tcp).await?;
         node.system_db.initialise(Peer { name: name.to_string(), address: address.to_string() }).await?;
         self.reached("Raft begun");
+        let import = match &self.application.import {
+            Some(import) if import.has_file().await => Some(import),
+            _ => None,
+        };
+        match import {
+            Some(_) => node.upgrades.prepare_import().await?,
+            None => node.upgrades.apply_first_migrations().await?,
+        }
         self.first_entries(&node, me, request.owner.clone()).await?;
         self.reached("first entries");
-        if let Some(import) = &self.application.import {
+        if let Some(import) = import {
             let path = import.file.display().to_string();
             let imported = Box::pin(import.run(&self.state, &node)).await;
             imported.map_err(|e| InitError::Import { path, reason: Chain(&e).to_string() })?;
@@ -169,9 +177,8 @@ impl CoreShared {
         Ok(())
     }
 
-    /// Writes the schema, the settings, the cluster's certificate and the row of the first member.
+    /// Writes the settings, the cluster's certificate and the row of the first member.
     async fn first_entries(&self, node: &Node, me: MemberLocal, owner: Option<Owner>) -> Result<(), InitError> {
-        node.upgrades.apply_first_migrations().await?;
         let first = NewMember {
             id: Some(node.id),
             identity: me,

@@ -112,6 +112,12 @@ pub enum StartError {
         /// What failed, and why.
         reason: String,
     },
+    /// This release's migrations contradict those that the cluster has applied, or one of them fails.
+    #[error("{reason}")]
+    Migration {
+        /// Which migration, and what is wrong with it.
+        reason: String,
+    },
     /// The daemon was stopped during startup.
     #[error("the daemon was stopped during startup")]
     Stopped,

@@ -178,7 +178,7 @@ impl Joining<'_> {
                 let outcome = match e {
                     InitError::Gone | InitError::NotTakenIn { .. } => Outcome::Gone,
                     InitError::Hook(HookError::Stopped { .. }) => Outcome::Failed,
-                    InitError::Hook(_) => Outcome::Rejected,
+                    InitError::Hook(_) | InitError::Migration { .. } => Outcome::Rejected,
                     _ => Outcome::Failed,
                 };
                 // An error of the withdrawal does not replace its cause.
@@ -277,6 +277,9 @@ impl Joining<'_> {
         let node = self.node()?;
         node.upgrades.refresh().await?;
         if !self.record.is_agreed && !self.record.is_rebuild {
+            if let Some(reason) = node.upgrades.migration_mismatch().await? {
+                return Err(InitError::Migration { reason });
+            }
             // The hook needs a database with the application's schema.
             tokio::select! {
                 () = self.core.changes.stopping() => return Err(InitError::NotNow(LifecycleError::ShuttingDown)),
@@ -346,8 +349,10 @@ impl Joining<'_> {
     /// Asks the members to drop this joiner, unless the cluster has done so already, and removes what the join has made
     /// here.
     async fn undo(&self) {
-        let is_dropped =
-            matches!(self.cause, Some(InitError::Gone | InitError::NotTakenIn { .. } | InitError::Hook(_)));
+        let is_dropped = matches!(
+            self.cause,
+            Some(InitError::Gone | InitError::NotTakenIn { .. } | InitError::Hook(_) | InitError::Migration { .. })
+        );
         if !is_dropped && let Some(node) = &self.node {
             let path = format!("/core/internal/cluster/{}/drop", self.record.name);
             let mut calls = HedgedCalls::new(&self.record.members);

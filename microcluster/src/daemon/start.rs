@@ -237,10 +237,18 @@ impl CoreShared {
             }
             opened => opened.map_err(failed)?,
         };
-        if let Ok(Standing::TooOld(too_old)) = node.upgrades.refresh().await {
+        let standing = node.upgrades.refresh().await;
+        if let Ok(Standing::Mismatch(reason)) = standing {
+            node.system_db.shutdown().await;
+            return Err(StartError::Migration { reason });
+        }
+        if let Ok(Standing::TooOld(too_old)) = standing {
+            // Squashed migrations make a new release look old.
+            let mismatch = node.upgrades.migration_mismatch().await.ok().flatten();
             node.system_db.shutdown().await;
             if !too_old.is_left_behind {
-                return Err(StartError::TooOld { reason: too_old.to_string() });
+                let reason = mismatch.map_or_else(|| too_old.to_string(), |mismatch| format!("{too_old} ({mismatch})"));
+                return Err(StartError::TooOld { reason });
             }
             self.wait_for_new_version(&node, &too_old);
             return Ok(());

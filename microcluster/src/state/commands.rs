@@ -215,6 +215,8 @@ pub(crate) enum InitError {
     Gone,
     #[error("cannot import {path}: {reason}")]
     Import { path: String, reason: String },
+    #[error("this daemon's migrations differ from the cluster's: {reason}")]
+    Migration { reason: String },
     #[error("the join is still in progress; see `microctl status`")]
     StillJoining,
     #[error("cannot open the database: {0}")]

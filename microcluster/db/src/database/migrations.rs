@@ -1,6 +1,10 @@
 //! Schema migrations. They form append-only lists, and a list's length is the schema version. The cluster's version is
 //! stored in the replicated state, so it changes atomically with the migrations.
 
+mod errors;
+mod journal;
+mod pragmas;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -14,6 +18,8 @@ use crate::entry::{Error, Statement};
 use crate::state::feature_level::{SELECT, from_row};
 use crate::state::{Level, ModuleVersions, SchemaCopy};
 use crate::write::Transaction;
+
+pub use journal::{Journal, JournalReport};
 
 const TABLE: &str =
     "CREATE TABLE IF NOT EXISTS core_schema(kind TEXT PRIMARY KEY, version INTEGER NOT NULL) STRICT, WITHOUT ROWID";
@@ -40,33 +46,51 @@ const UPDATE_END: &str = "\n;\n";
 /// ];
 /// ```
 #[derive(Clone)]
-pub struct SchemaUpdate(Update);
+pub struct SchemaUpdate {
+    update: Update,
+    /// Follows the word "migration" in errors.
+    name: Option<String>,
+    /// The journal that records this migration, and the migration's index there.
+    entry: Option<(Arc<dyn Journal>, usize)>,
+}
 
 type Function = dyn Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync;
 
 #[derive(Clone)]
 enum Update {
-    Sql(String),
+    Sql(Arc<str>),
     Function(Arc<Function>),
 }
 
 impl SchemaUpdate {
     /// Creates a migration from one or more SQL statements.
     pub fn sql(text: impl Into<String>) -> Self {
-        SchemaUpdate(Update::Sql(text.into()))
+        SchemaUpdate { update: Update::Sql(text.into().into()), name: None, entry: None }
     }
 
     /// Creates a migration from a function, for changes that SQL alone cannot express. The function runs in a
     /// transaction on the leader, possibly more than once, and its writes are replicated to all members. The [migration
     /// timeout](crate::WriteTimeouts::migration) applies.
     pub fn function(update: impl Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync + 'static) -> Self {
-        SchemaUpdate(Update::Function(Arc::new(update)))
+        SchemaUpdate { update: Update::Function(Arc::new(update)), name: None, entry: None }
+    }
+
+    /// Declares that this migration records itself in a journal, which knows it by `index`. Errors use `name`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recorded_in(self, journal: Arc<dyn Journal>, index: usize, name: String) -> Self {
+        SchemaUpdate { name: Some(name), entry: Some((journal, index)), ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn has_journal(&self) -> bool {
+        self.entry.is_some()
     }
 
     /// The SQL of this update; `None` for a function.
     #[doc(hidden)]
     pub fn text(&self) -> Option<&str> {
-        match &self.0 {
+        match &self.update {
             Update::Sql(text) => Some(text),
             Update::Function(_) => None,
         }
@@ -87,7 +111,7 @@ impl From<String> for SchemaUpdate {
 
 impl fmt::Debug for SchemaUpdate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
+        match &self.update {
             Update::Sql(text) => f.debug_tuple("SchemaUpdate").field(text).finish(),
             Update::Function(_) => f.write_str("SchemaUpdate(..)"),
         }
@@ -153,17 +177,36 @@ impl Database {
     /// Applies updates in one log entry if the cluster is still at their first level. Returns whether it was.
     #[doc(hidden)]
     pub async fn upgrade(&self, upgrade: Upgrade<'_>) -> Result<bool, Error> {
-        let updates = upgrade.updates();
+        let updates = upgrade.around(self.pending(&upgrade).await?);
         // Texts are applied as they are, for as long as that takes. The writes of a function are recorded first.
         let texts: Option<Vec<&str>> = updates.iter().map(SchemaUpdate::text).collect();
         match texts {
             Some(texts) => match self.upgrader(&upgrade).script(script(&upgrade, &texts)).await {
                 Ok(_) => Ok(true),
                 Err(Error::Constraint { message, .. }) if message.ends_with(GUARDED) => Ok(false),
-                Err(e) => Err(e),
+                Err(e) => Err(errors::in_script(e, &updates, 1 + guard(&upgrade).matches('\n').count())),
             },
             None => self.upgrade_by_functions(&upgrade, updates).await,
         }
+    }
+
+    /// The SQL with which an upgrade migrates the application's tables, excluding function migrations.
+    #[doc(hidden)]
+    pub async fn application_texts(&self, upgrade: Upgrade<'_>) -> Result<Vec<String>, Error> {
+        let pending = self.pending(&upgrade).await?;
+        let updates = Upgrade { internal: &[], finally: "", ..upgrade }.around(pending);
+        // As in the log entry, because SQLite stores the text of an index up to its semicolon.
+        let end = if updates.iter().all(|update| update.text().is_some()) { UPDATE_END } else { "" };
+        Ok(updates.iter().filter_map(SchemaUpdate::text).map(|text| format!("{text}{end}")).collect())
+    }
+
+    /// A local read is enough, because the upgrade applies only at the level that the caller has read before.
+    async fn pending(&self, upgrade: &Upgrade<'_>) -> Result<Vec<SchemaUpdate>, Error> {
+        let lists = upgrade.lists();
+        if lists.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.read(Consistency::Local, move |connection| pending(connection, &lists)).await
     }
 
     async fn upgrade_by_functions(&self, upgrade: &Upgrade<'_>, updates: Vec<SchemaUpdate>) -> Result<bool, Error> {
@@ -174,11 +217,12 @@ impl Database {
             if level_in(tx)? != from || tx.query_row(&unless, (), |row| row.get::<_, bool>(0))? {
                 return Ok(false);
             }
-            for SchemaUpdate(update) in &updates {
-                match update {
-                    Update::Sql(text) => tx.execute_batch(text)?,
-                    Update::Function(update) => update(tx)?,
-                }
+            for step in &updates {
+                let ran = match &step.update {
+                    Update::Sql(text) => tx.execute_batch(text),
+                    Update::Function(update) => update(tx),
+                };
+                ran.map_err(|error| errors::in_any(error, std::slice::from_ref(step)))?;
             }
             tx.execute_batch(&arrived(&to))?;
             Ok(true)
@@ -193,36 +237,53 @@ impl Database {
 }
 
 impl Upgrade<'_> {
-    /// The SQL that migrates the application's tables, excluding function migrations.
-    pub fn application_texts(&self) -> Vec<String> {
-        let updates = Upgrade { internal: &[], finally: "", ..self.clone() }.updates();
-        // As in the log entry, because SQLite stores the text of an index up to its semicolon.
-        let end = if updates.iter().all(|update| update.text().is_some()) { UPDATE_END } else { "" };
-        updates.iter().filter_map(SchemaUpdate::text).map(|text| format!("{text}{end}")).collect()
+    /// The lists of the application and its modules that get a higher version: each with its current version, and its
+    /// named migrations up to the new one.
+    fn lists(&self) -> Vec<(u64, Vec<SchemaUpdate>)> {
+        let external = (self.from.external, self.to.external, self.external, String::new());
+        let modules = self.to.modules.versions().map(|(module, to)| {
+            let list = self.modules.get(module).map_or(&[][..], Vec::as_slice);
+            (self.from.modules.version(module), to, list, format!(" of the module {module}"))
+        });
+        let lists = std::iter::once(external).chain(modules).filter(|(from, to, ..)| from < to);
+        let named = lists.map(|(from, to, list, owner)| {
+            let name = |(number, update): (u64, &SchemaUpdate)| {
+                let name = update.name.clone().unwrap_or_else(|| number.to_string()) + &owner;
+                SchemaUpdate { name: Some(name), ..update.clone() }
+            };
+            (from, (1..=to).zip(list).map(name).collect())
+        });
+        named.collect()
     }
 
-    /// The updates between the two levels, in their order.
-    fn updates(&self) -> Vec<SchemaUpdate> {
-        let between = |from: u64, to: u64| {
-            let index = |version| usize::try_from(version).unwrap_or(usize::MAX);
-            index(from)..index(to)
-        };
-        let internal = self.internal.get(between(self.from.internal, self.to.internal)).unwrap_or_default();
-        let external = self.external.get(between(self.from.external, self.to.external)).unwrap_or_default();
+    /// All steps of the upgrade, given the pending migrations of the application.
+    fn around(&self, pending: Vec<SchemaUpdate>) -> Vec<SchemaUpdate> {
+        let index = |version| usize::try_from(version).unwrap_or(usize::MAX);
+        let internal = self.internal.get(index(self.from.internal)..index(self.to.internal)).unwrap_or_default();
         let internal = internal.iter().map(|text| SchemaUpdate::sql(*text));
-        let modules = self.to.modules.versions().flat_map(|(module, to)| {
-            let updates = self.modules.get(module).map_or(&[][..], Vec::as_slice);
-            updates.get(between(self.from.modules.version(module), to)).unwrap_or_default()
-        });
         let [first, finally] = [self.first, self.finally].map(|sql| (!sql.is_empty()).then(|| SchemaUpdate::sql(sql)));
-        let of_application = external.iter().chain(modules).cloned();
-        first.into_iter().chain(internal).chain(of_application).chain(finally).collect()
+        first.into_iter().chain(internal).chain(pragmas::confine(pending)).chain(finally).collect()
     }
+}
+
+/// The migrations of [`Upgrade::lists`] that a database lacks.
+fn pending(connection: &Connection, lists: &[(u64, Vec<SchemaUpdate>)]) -> rusqlite::Result<Vec<SchemaUpdate>> {
+    let mut report = JournalReport::default();
+    lists.iter().try_for_each(|(version, list)| report.add(connection, list, *version))?;
+    let all = lists.iter().flat_map(|(_, list)| list).zip(report.applied);
+    Ok(all.filter(|(_, is_applied)| !is_applied).map(|(update, _)| update.clone()).collect())
 }
 
 /// The updates as one script. It runs with the cluster's rights, because an application's update is as trusted as the
 /// daemon.
 fn script(upgrade: &Upgrade<'_>, updates: &[&str]) -> String {
+    let mut script = guard(upgrade);
+    script.extend(updates.iter().flat_map(|update| [*update, UPDATE_END]));
+    script + &arrived(&upgrade.to)
+}
+
+/// The start of the script, which fails unless the upgrade is due.
+fn guard(upgrade: &Upgrade<'_>) -> String {
     let Upgrade { from, to, unless, .. } = upgrade;
     let mut script = format!("{TABLE};\n");
     // Checked when the entry is applied, because another leader may have been faster, or a row may have changed. The
@@ -238,11 +299,6 @@ fn script(upgrade: &Upgrade<'_>, updates: &[&str]) -> String {
         "INSERT INTO core_schema (kind, version) SELECT 'guard', NULL WHERE {} OR ({unless});\n",
         elsewhere.join(" OR ")
     ));
-    for update in updates {
-        script.push_str(update);
-        script.push_str(UPDATE_END);
-    }
-    script.push_str(&arrived(to));
     script
 }
 
@@ -281,7 +337,7 @@ mod tests {
             first: "",
             finally: "",
         };
-        let updates = upgrade.updates();
+        let updates = upgrade.around(pending(db, &upgrade.lists())?);
         let texts: Vec<&str> = updates.iter().map(|update| update.text().unwrap()).collect();
         // As on the writer thread: all or nothing.
         db.execute_batch("SAVEPOINT s")?;

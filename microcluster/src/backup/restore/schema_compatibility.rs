@@ -60,7 +60,7 @@ pub(super) async fn level_of_tables(
         }
         let mut modules = BTreeMap::new();
         for (module, version) in cluster.modules.versions() {
-            if Versions::of(module_schemas.get(module).map_or(&[][..], Vec::as_slice)).has_newest(&objects)? {
+            if objects.has_module(module_schemas.get(module).map_or(&[][..], Vec::as_slice))? {
                 modules.insert(module.to_owned(), Some(version));
             }
         }

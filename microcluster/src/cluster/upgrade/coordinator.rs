@@ -113,7 +113,7 @@ impl Coordinator {
             standing = upgrades.refresh().await?;
         }
         let serving = match standing {
-            Standing::TooOld(_) => return Ok(standing),
+            Standing::TooOld(_) | Standing::Mismatch(_) => return Ok(standing),
             Standing::Current | Standing::Ahead(_) => BTreeSet::new(),
             Standing::Waits(_) => upgrades.serving_voters().await?,
         };
@@ -196,6 +196,9 @@ impl Coordinator {
     /// Applies the updates that all members have, in one log entry, which checks the rows again.
     async fn apply_due_updates(&mut self) -> Result<(), db::Error> {
         let upgrades = &self.upgrades;
+        if upgrades.awaits_import() {
+            return Ok(());
+        }
         let mut view = upgrades.view().await?;
         if upgrades.drop_unresponsive_joiners(&view).await? {
             view = upgrades.view().await?;

@@ -75,7 +75,7 @@ impl Upgrades {
         loop {
             let mut finally = upgrade.finally.to_owned();
             if plans_triggers {
-                let texts = Upgrade { first: &first, ..upgrade.clone() }.application_texts();
+                let texts = self.system_db.application_texts(Upgrade { first: &first, ..upgrade.clone() }).await?;
                 let triggers = self.feeds.triggers_after(&self.app_db, texts, reached.updates()).await?;
                 finally.extend(triggers.map(|triggers| format!(";\n{triggers}")));
             }

@@ -38,8 +38,9 @@ impl Upgrades {
         let mut report = report(&view.cluster, &target, view.rows.iter().map(member).collect());
         let has_started = statuses.get(&self.local.id).is_some_and(|status| status.ready);
         let is_settled = is_settled && self.announcer.check_recorded().await.is_ok();
-        report.is_settled = is_settled && (has_started || matches!(standing, Standing::Waits(_)));
-        report.error = standing.due().and_then(|waits| waits.error.take());
+        report.is_settled =
+            is_settled && (has_started || matches!(standing, Standing::Waits(_) | Standing::Mismatch(_)));
+        report.error = standing.due().and_then(|waits| waits.error.take()).or_else(|| self.failure());
         if let Some(advice) = self.floor_advice(&view.cluster) {
             // The steps of a rolling upgrade do not apply.
             (report.error, report.next, report.pauses) = (Some(advice), None, Vec::new());

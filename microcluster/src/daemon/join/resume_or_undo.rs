@@ -37,7 +37,7 @@ pub(crate) enum Step {
     Confirm,
     Await,
     Commit,
-    /// The hook `post_join` has failed: have the leader remove this member.
+    /// The commit was rejected: have the leader remove this member.
     Withdraw,
     /// Tell the leader, and delete all files of the join.
     Undo,
@@ -55,7 +55,7 @@ pub(crate) enum Outcome {
     Done,
     /// The leader says that this daemon is not joining.
     Gone,
-    /// A hook of the application has failed.
+    /// A hook of the application has failed, or its migrations differ from the cluster's.
     Rejected,
     /// The step has failed, or its outcome is still unknown after the timeout.
     Failed,
