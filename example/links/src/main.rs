@@ -13,6 +13,10 @@ async fn main() -> anyhow::Result<()> {
         .auto_init(env::var("CLUSTER_ADDRESS")?)
         .member_name(env::var("MEMBER_NAME")?)
         .join_token(env::var("JOIN_TOKEN").ok());
-    let pool = sqlx::cluster::pool(daemon.lazy_database());
-    Ok(daemon.router(env::var("LISTEN")?, routes::router(pool)).run().await?)
+    let (daemon, pool) = sqlx::cluster::start(daemon).await?;
+    let listener = tokio::net::TcpListener::bind(env::var("LISTEN")?).await?;
+    tokio::select! {
+        served = axum::serve(listener, routes::router(pool)) => Ok(served?),
+        stopped = daemon.wait() => Ok(stopped?),
+    }
 }

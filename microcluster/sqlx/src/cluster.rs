@@ -4,13 +4,24 @@
 mod migrations;
 
 #[cfg(feature = "migrate")]
-pub use migrations::{file_version, schema};
+pub use migrations::{SchemaOptions, file_version, schema, schema_with};
+
+use microcluster::{Builder, Handle, RunError};
 
 use crate::sqlite::{SqliteConnectOptions, SqlitePool, SqlitePoolOptions};
 
 /// A connection is only a handle, and the cluster commits concurrent writes together, so a small pool would only
 /// limit the throughput.
 const CONNECTIONS_MAX: u32 = 1024;
+
+/// Starts a daemon, and returns it with a pool that is [ready for queries](Builder::start_ready).
+///
+/// # Errors
+/// Fails if the daemon cannot start, or a migration fails.
+pub async fn start(daemon: Builder) -> Result<(Handle, SqlitePool), RunError> {
+    let pool = pool(daemon.lazy_database());
+    Ok((daemon.start_ready().await?, pool))
+}
 
 /// Creates a pool for a [`LazyDatabase`](microcluster::LazyDatabase), a [`Database`](microcluster::db::Database) or
 /// [`SqliteConnectOptions`].

@@ -28,11 +28,11 @@ pub mod sqlite;
 pub use ::sqlx::*;
 #[cfg(feature = "migrate")]
 #[doc(hidden)]
-pub use ::sqlx_macros::migrate as __migrate;
+pub use ::sqlx_macros::{migrate as __migrate, test};
 pub use sqlite::{Sqlite, SqliteConnection, SqliteExecutor, SqlitePool, SqliteTransaction};
 #[cfg(feature = "migrate")]
 #[doc(no_inline)]
-pub use sqlx_core::migrate;
+pub use sqlx_core::{migrate, testing};
 
 /// Embeds a folder of migrations, by default `migrations`, as a [`Migrator`](migrate::Migrator). Pass it to
 /// [`cluster::schema`].

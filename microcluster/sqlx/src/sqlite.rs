@@ -3,10 +3,13 @@
 mod arguments;
 mod connection;
 mod error;
+#[cfg(feature = "migrate")]
+pub(crate) mod migration_sql;
 mod options;
 mod query_result;
 mod row;
 mod statement;
+mod temporary;
 mod type_info;
 pub mod types;
 mod value;
@@ -19,7 +22,7 @@ use sqlx_core::transaction::Transaction;
 pub use arguments::{SqliteArguments, SqliteArgumentsBuffer};
 pub use connection::{SqliteConnection, SqliteTransactionManager};
 pub use error::SqliteError;
-pub use options::SqliteConnectOptions;
+pub use options::{SqliteAutoVacuum, SqliteConnectOptions, SqliteJournalMode, SqliteLockingMode, SqliteSynchronous};
 pub use query_result::SqliteQueryResult;
 pub use row::{SqliteColumn, SqliteRow};
 pub use statement::SqliteStatement;

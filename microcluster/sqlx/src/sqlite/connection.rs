@@ -1,6 +1,8 @@
 //! A connection: a session of the SDK, and the state of sqlx's transactions on it.
 
 mod executor;
+#[cfg(feature = "migrate")]
+mod migrate;
 mod transaction;
 
 use futures_util as futures_core;

@@ -1,6 +1,9 @@
 //! The settings of a connection, and the database that it uses.
 
-use std::str::FromStr;
+mod file;
+
+use std::borrow::Cow;
+use std::path::PathBuf;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -10,7 +13,10 @@ use microcluster::db::{Consistency, Database};
 use sqlx_core::connection::{ConnectOptions, LogSettings};
 use sqlx_core::{Error, Url};
 
-use super::SqliteConnection;
+use super::temporary::TemporaryCluster;
+use super::{SqliteConnection, SqliteError};
+
+pub use file::{SqliteAutoVacuum, SqliteJournalMode, SqliteLockingMode, SqliteSynchronous};
 
 /// How long a statement waits for the daemon to start. The SDK waits equally long for a quorum.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,6 +25,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// - a [`LazyDatabase`] works for the whole life of the daemon;
 /// - a [`Database`] keeps that handle's timeouts and permissions, but closes if the member leaves or is rebuilt.
+///
+/// Options from a URL or a file name get their database from [`cluster`](Self::cluster).
 ///
 /// ```
 /// # use microcluster_sqlx as sqlx;
@@ -32,6 +40,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone)]
 pub struct SqliteConnectOptions {
     source: Source,
+    filename: PathBuf,
+    pragmas: Vec<(String, Cow<'static, str>)>,
     pub(super) consistency: Consistency,
     pub(super) is_deferred: bool,
     pub(super) log: LogSettings,
@@ -41,12 +51,23 @@ pub struct SqliteConnectOptions {
 enum Source {
     Daemon(LazyDatabase),
     Handle(Database),
+    Temporary(TemporaryCluster),
+    /// Cannot connect. If every file name meant the cluster, an application's two files would become one.
+    File,
 }
 
 impl SqliteConnectOptions {
     fn of(source: Source) -> Self {
         let consistency = Consistency::Linearizable;
-        SqliteConnectOptions { source, consistency, is_deferred: false, log: LogSettings::default() }
+        let (filename, pragmas) = (PathBuf::new(), Vec::new());
+        SqliteConnectOptions { source, filename, pragmas, consistency, is_deferred: false, log: LogSettings::default() }
+    }
+
+    /// Connects to a daemon's database instead of the file. Pass its `Builder`, `State` or [`LazyDatabase`].
+    #[must_use]
+    pub fn cluster(mut self, daemon: impl Into<LazyDatabase>) -> Self {
+        self.source = Source::Daemon(daemon.into());
+        self
     }
 
     /// Sets the consistency of reads. The default is [`Consistency::Linearizable`].
@@ -69,6 +90,12 @@ impl SqliteConnectOptions {
     pub(super) async fn database(&self) -> Result<Database, Error> {
         match &self.source {
             Source::Handle(database) => Ok(database.clone()),
+            Source::Temporary(cluster) => cluster.database().await,
+            Source::File => {
+                let message = "the driver opens no file: get the pool from `sqlx::cluster::start` or \
+                               `sqlx::cluster::pool`, or add `.cluster(&daemon)` to the options";
+                Err(Error::Configuration(message.into()))
+            }
             Source::Daemon(daemon) => match daemon.get() {
                 Ok(database) => Ok(database),
                 // Boxed, so that the future of every statement stays small.
@@ -100,17 +127,9 @@ impl fmt::Debug for Source {
         f.write_str(match self {
             Source::Daemon(_) => "LazyDatabase",
             Source::Handle(_) => "Database",
+            Source::Temporary(_) => "Temporary",
+            Source::File => "File",
         })
-    }
-}
-
-/// Always fails, because the database is in this process.
-impl FromStr for SqliteConnectOptions {
-    type Err = Error;
-
-    fn from_str(_url: &str) -> Result<Self, Error> {
-        let message = "the replicated database has no URL: use `sqlx::cluster::pool(daemon.lazy_database())`";
-        Err(Error::Configuration(message.into()))
     }
 }
 
@@ -127,7 +146,11 @@ impl ConnectOptions for SqliteConnectOptions {
     }
 
     async fn connect(&self) -> Result<SqliteConnection, Error> {
-        Ok(SqliteConnection::new(self.database().await?.session(), self.clone()))
+        let mut session = self.database().await?.session();
+        for (name, value) in &self.pragmas {
+            Box::pin(session.execute(&format!("PRAGMA {name} = {value}"), ())).await.map_err(SqliteError::wrap)?;
+        }
+        Ok(SqliteConnection::new(session, self.clone()))
     }
 
     fn log_statements(mut self, level: LevelFilter) -> Self {

@@ -4,7 +4,11 @@
 extern crate microcluster_sqlx as sqlx;
 
 mod guide;
+mod log;
+mod migration_checks;
 mod migrations;
+mod migrator;
+mod options;
 mod queries;
 mod transactions;
 mod types;
@@ -14,6 +18,7 @@ use std::time::Duration;
 use microcluster::db::WriteTimeouts;
 use microcluster::testing::Cluster;
 use sqlx::SqlitePool;
+use sqlx::migrate::{Migration, MigrationType, Migrator};
 
 const SCHEMA: &str = "
     CREATE TABLE hosts (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE CHECK (name <> ''), is_up BOOLEAN);
@@ -28,6 +33,21 @@ async fn start(members: usize) -> (Cluster, SqlitePool) {
     let cluster = Cluster::start(members, move |builder| builder.schema([SCHEMA]).write_timeouts(timeouts)).await;
     let pool = pool_of(&cluster, 0);
     (cluster, pool)
+}
+
+/// The version and the text of a migration.
+type File = (i64, &'static str);
+
+fn folder(files: &[File]) -> Migrator {
+    let migration = |&(version, sql): &File| {
+        let no_tx = sql.starts_with("-- no-transaction");
+        Migration::new(version, "step".into(), MigrationType::Simple, sqlx::SqlStr::from_static(sql), no_tx)
+    };
+    Migrator::with_migrations(files.iter().map(migration).collect())
+}
+
+async fn count(pool: &SqlitePool, table: &str) -> i64 {
+    sqlx::query_scalar(sqlx::AssertSqlSafe(format!("SELECT count(*) FROM {table}"))).fetch_one(pool).await.unwrap()
 }
 
 fn pool_of(cluster: &Cluster, member: usize) -> SqlitePool {

@@ -4,12 +4,12 @@ use std::error::Error;
 use std::path::Path;
 
 use microcluster::db::rusqlite::Connection;
-use microcluster::testing::address_free;
-use microcluster::{Daemon, Handle};
+use microcluster::testing::{Cluster, address_free};
+use microcluster::{Daemon, Feed, Handle, Module};
 use sqlx::SqlitePool;
 use sqlx::migrate::{Migration, MigrationType, Migrator};
 
-use crate::names;
+use crate::{count, folder, names, pool_of};
 
 static MIGRATOR: Migrator = sqlx::migrate!("tests/migrations");
 
@@ -32,8 +32,7 @@ async fn start(dir: &Path, migrator: &Migrator) -> Result<(Handle, SqlitePool), 
         .schema(sqlx::cluster::schema(migrator))
         .import(format!("sqlite://{}/old.db?mode=rwc", dir.display()), sqlx::cluster::file_version(migrator))
         .auto_init(address_free().to_string());
-    let pool = sqlx::cluster::pool(daemon.lazy_database());
-    Ok((daemon.start().await?, pool))
+    Ok(sqlx::cluster::start(daemon).await?)
 }
 
 async fn stop(daemon: Handle) {
@@ -59,6 +58,27 @@ async fn an_imported_file_gets_only_the_missing_migrations() {
     assert_eq!(sqlx::query_scalar::<_, String>("SELECT rack FROM hosts").fetch_one(&pool).await.unwrap(), "r1");
     assert_recorded(&pool, &MIGRATOR).await;
     stop(daemon).await;
+}
+
+#[tokio::test]
+async fn an_import_does_not_run_the_migrations_that_the_file_has() {
+    let files = [
+        (1, "CREATE TABLE users (name PRIMARY KEY, at DEFAULT (datetime('now', 'localtime')))"),
+        (2, "ALTER TABLE users DROP COLUMN at; INSERT INTO users VALUES ('u1')"),
+    ];
+    for module in ["CREATE TABLE m_copy AS SELECT 1", "CREATE TABLE m_copy AS SELECT * FROM users"] {
+        let (old, migrator) = (tempfile::NamedTempFile::new().unwrap(), folder(&files));
+        let (path, schema) = (old.path().to_owned(), sqlx::cluster::schema(&migrator));
+        for update in &schema {
+            Connection::open(&path).unwrap().execute_batch(update.text().unwrap()).unwrap();
+        }
+        let cluster = Cluster::start(1, move |builder| {
+            let builder = builder.schema(schema.clone()).import(&path, sqlx::cluster::file_version(&migrator));
+            builder.module(Module::new("m").schema([module])).feed("users", Feed::from(["users"]))
+        })
+        .await;
+        assert_eq!(count(&pool_of(&cluster, 0), "users, m_copy").await, 1);
+    }
 }
 
 #[tokio::test]
