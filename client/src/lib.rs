@@ -74,6 +74,8 @@ pub use tls::{
     Identity, PinnedVerifier, ServerTrust, TlsError, client_config, client_config_with_verifier, crypto_provider,
     install_crypto_provider, verify_server_certificate,
 };
+#[doc(hidden)]
+pub use tls::{as_version_3, verify_client_certificate};
 pub use types::{
     AddressRequest, Approval, BackupDescription, BackupGap, BackupIncident, BackupRange, BackupStatus,
     BootstrapOptions, BucketSettings, BucketStatus, CertificateExpiry, CertificateRenewal, Change, ChangeKind,

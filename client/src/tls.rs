@@ -1,6 +1,7 @@
 //! Client-side TLS 1.3, with certificate pinning or CA verification.
 
 mod ca_verification;
+mod certificate_forms;
 mod ecdsa;
 mod pinning;
 mod provider;
@@ -15,7 +16,8 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStor
 
 use crate::{Fingerprint, FingerprintError, Secret};
 
-pub use ca_verification::verify_server_certificate;
+pub use ca_verification::{verify_client_certificate, verify_server_certificate};
+pub use certificate_forms::as_version_3;
 pub use pinning::PinnedVerifier;
 pub use provider::{crypto_provider, install_crypto_provider};
 

@@ -1,22 +1,15 @@
-//! Verifies a server's certificate chain against CAs.
-//!
-//! webpki rejects a server certificate with `CA:TRUE`, and has no option for it. Go and OpenSSL accept one, and
-//! `openssl req -x509` sets the flag by default. So webpki validates a copy in which the flag is cleared, while the
-//! issuer's signature is verified on the original. All other checks, such as name constraints, remain webpki's.
+//! Verifies the certificate chain of a server or a client against CAs.
 
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::pki_types::{
-    AlgorithmIdentifier, CertificateDer, InvalidSignature, ServerName, SignatureVerificationAlgorithm, UnixTime,
-};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, Error, RootCertStore};
+use webpki::{EndEntityCert, KeyUsage};
 
-use super::crypto_provider;
+use super::certificate_forms::verify_adjusted;
 
-/// The DER encoding of the object identifier 2.5.29.19.
-const BASIC_CONSTRAINTS: &[u8] = &[0x06, 0x03, 0x55, 0x1d, 0x13];
-/// The DER encoding of the boolean `TRUE`.
-const TRUE: &[u8] = &[0x01, 0x01, 0xff];
+/// The object identifier 2.5.29.37.0, `anyExtendedKeyUsage`.
+const ANY_USAGE: &[u8] = &[0x55, 0x1d, 0x25, 0x00];
 
 /// Verifies that one of `roots` has issued a server's certificate for `name`, possibly through `intermediates`. Unlike
 /// the verifiers of rustls, this accepts a server certificate with `CA:TRUE`.
@@ -30,71 +23,49 @@ pub fn verify_server_certificate(
     name: &ServerName<'_>,
     now: UnixTime,
 ) -> Result<(), Error> {
-    let algorithms = crypto_provider().signature_verification_algorithms.all;
     let parsed = ParsedCertificate::try_from(certificate)?;
-    match verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms) {
-        Err(error) if is_ca_flag(&error) => {
-            let copy = CertificateDer::from(without_ca_flag(certificate).ok_or(error)?);
-            let wrap = |inner: &&'static dyn SignatureVerificationAlgorithm| OnOriginal {
-                inner: *inner,
-                original: certificate,
-                copy: &copy,
-            };
-            let wrapped: Vec<_> = algorithms.iter().map(wrap).collect();
-            let wrapped: Vec<&dyn SignatureVerificationAlgorithm> = wrapped.iter().map(|one| one as _).collect();
-            let copy = ParsedCertificate::try_from(&copy)?;
-            verify_server_cert_signed_by_trust_anchor(&copy, roots, intermediates, now, &wrapped)?;
-        }
-        verified => verified?,
-    }
+    verify_adjusted(certificate, is_ca_flag, |copy, algorithms| {
+        verify_server_cert_signed_by_trust_anchor(&copy.try_into()?, roots, intermediates, now, algorithms)
+    })?;
     verify_server_name(&parsed, name)
+}
+
+/// Verifies that one of `roots` has issued a client's certificate, possibly through `intermediates`. Like Go, this
+/// accepts X.509 version 1, `CA:TRUE` and `anyExtendedKeyUsage`.
+///
+/// # Errors
+/// Says why there is no valid chain at the time `now`, and what to change.
+pub fn verify_client_certificate(
+    certificate: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    roots: &RootCertStore,
+    now: UnixTime,
+) -> Result<(), String> {
+    use webpki::Error::*;
+    let is_ca_flag = |error: &webpki::Error| matches!(error, CaUsedAsEndEntity);
+    let verified = verify_adjusted(certificate, is_ca_flag, |copy, algorithms| {
+        let parsed = EndEntityCert::try_from(copy)?;
+        let verify = |usage: KeyUsage| {
+            parsed.verify_for_usage(algorithms, &roots.roots, intermediates, now, usage, None, None).map(drop)
+        };
+        match verify(KeyUsage::client_auth()) {
+            Err(RequiredEkuNotFoundContext(_)) => verify(KeyUsage::required_if_present(ANY_USAGE)),
+            verified => verified,
+        }
+    });
+    verified.map_err(|error| match error {
+        CertExpired { .. } | CertNotValidYet { .. } => "it has expired or is not valid yet; renew it".into(),
+        UnknownIssuer | InvalidSignatureForPublicKey => {
+            "no trusted CA has signed it; check the CA (an RSA key needs 2,048 bits), and send any intermediates".into()
+        }
+        RequiredEkuNotFoundContext(_) => "it is not for clients; issue it with extendedKeyUsage=clientAuth".into(),
+        other => format!("{:.80}; issue it with SHA-256 and without custom critical extensions", other.to_string()),
+    })
 }
 
 fn is_ca_flag(error: &Error) -> bool {
     let Error::InvalidCertificate(CertificateError::Other(other)) = error else { return false };
     matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
-}
-
-/// Changes exactly one byte. If the pattern matches anything but the real flag, webpki therefore rejects the copy too.
-fn without_ca_flag(certificate: &[u8]) -> Option<Vec<u8>> {
-    let after_flag = (0..certificate.len()).find_map(|start| {
-        let extension = certificate[start..].strip_prefix(BASIC_CONSTRAINTS)?;
-        // The optional `critical`, then an octet string that holds a sequence.
-        let [0x04, _, 0x30, _, fields @ ..] = extension.strip_prefix(TRUE).unwrap_or(extension) else { return None };
-        fields.strip_prefix(TRUE)
-    })?;
-    let mut copy = certificate.to_vec();
-    copy[certificate.len() - after_flag.len() - 1] = 0;
-    Some(copy)
-}
-
-/// Verifies a signature on the original certificate when it is asked about the copy.
-#[derive(Debug)]
-struct OnOriginal<'a> {
-    inner: &'static dyn SignatureVerificationAlgorithm,
-    original: &'a [u8],
-    copy: &'a [u8],
-}
-
-impl SignatureVerificationAlgorithm for OnOriginal<'_> {
-    fn verify_signature(&self, public_key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
-        // The signed part follows the certificate's tag and length.
-        let start = match self.copy.get(1) {
-            Some(length @ 0x80..) => 2 + usize::from(length & 0x7f),
-            _ => 2,
-        };
-        let signed = start..start + message.len();
-        let message = if self.copy.get(signed.clone()) == Some(message) { &self.original[signed] } else { message };
-        self.inner.verify_signature(public_key, message, signature)
-    }
-
-    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
-        self.inner.public_key_alg_id()
-    }
-
-    fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        self.inner.signature_alg_id()
-    }
 }
 
 #[cfg(test)]
@@ -107,6 +78,47 @@ mod tests {
     use rustls::pki_types::pem::PemObject;
 
     use super::*;
+    use crate::tls::certificate_forms::{as_version_3, without_ca_flag};
+
+    fn verify_client(certificate: &[u8], root: &CertificateDer<'_>, now_s: u64) -> Result<(), String> {
+        let mut roots = RootCertStore::empty();
+        roots.add(root.clone()).unwrap();
+        let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(now_s));
+        verify_client_certificate(&certificate.into(), &[], &roots, now)
+    }
+
+    /// The file has a CA, and its certificates for a P-256, an RSA and an Ed25519 key.
+    #[test]
+    fn client_certificates_of_version_1_pass_all_other_checks() {
+        let certificates = CertificateDer::pem_slice_iter(include_bytes!("version-1-samples.pem"));
+        let certificates: Vec<_> = certificates.map(Result::unwrap).collect();
+        let (root, now) = (&certificates[0], 1_900_000_000);
+        assert_eq!(certificates.len(), 4);
+        for certificate in &certificates[1..] {
+            verify_client(certificate, root, now).unwrap();
+            assert!(verify_client(certificate, root, now * 2).unwrap_err().contains("expired"));
+            assert!(verify_client(&as_version_3(certificate), root, now).is_err(), "the copy itself");
+        }
+        for position in 0..certificates[1].len() {
+            let mut changed = certificates[1].to_vec();
+            assert!(verify_client(&changed[..position], root, now).is_err(), "cut at {position}");
+            changed[position] ^= 1;
+            assert!(verify_client(&changed, root, now).is_err(), "changed at {position}");
+        }
+    }
+
+    #[test]
+    fn a_client_certificate_may_have_the_ca_flag_and_any_usage() {
+        use ExtendedKeyUsagePurpose::{Any, ClientAuth, ServerAuth};
+        let root = CertifiedIssuer::self_signed(ca("root.example"), KeyPair::generate().unwrap()).unwrap();
+        verify_client(root.der(), root.der(), 1_900_000_000).unwrap();
+        for (usage, is_accepted) in [(ClientAuth, true), (Any, true), (ServerAuth, false)] {
+            let mut client = ca("a.example");
+            client.extended_key_usages = vec![usage];
+            let client = client.signed_by(&KeyPair::generate().unwrap(), &root).unwrap();
+            assert_eq!(verify_client(client.der(), root.der(), 1_900_000_000).is_ok(), is_accepted);
+        }
+    }
 
     fn verify(chain: &[CertificateDer<'_>], root: &CertificateDer<'_>, name: &str) -> Result<(), Error> {
         let mut roots = RootCertStore::empty();
