@@ -23,6 +23,7 @@ mod openapi;
 mod permitted_routes;
 mod rare_headers;
 mod rbac;
+mod release_signal;
 mod request_metrics;
 mod revocation;
 mod route;
@@ -53,6 +54,7 @@ pub(crate) use openapi::tests as openapi_rules;
 pub use openapi::{Describe, IntoOperation};
 pub(crate) use openapi::{Description, Operation, Success, Types};
 pub(crate) use rbac::Users;
+pub(crate) use release_signal::ReleaseSignal;
 pub use revocation::Revocation;
 pub(crate) use route::Access as CoreAccess;
 pub(crate) use route::{

@@ -45,6 +45,7 @@ use crate::cluster::{HookError, TooOld};
 use crate::error::{Chain, Fatal};
 use crate::hooks::Event;
 use crate::listener::Listener;
+use crate::readiness::release_clients_while_unready;
 use crate::runtimes::ReservedThreads;
 use crate::state::{Command, InitError, InitRequest, Lifecycle, State};
 use crate::tasks::Tasks;
@@ -218,6 +219,8 @@ struct CoreShared {
 
 impl Core {
     async fn run(mut self, done: oneshot::Sender<Result<(), Fatal>>) {
+        let release = release_clients_while_unready(self.shared.state.clone());
+        self.shared.changes.spawn_until_stop("client release", release);
         let ended = loop {
             tokio::select! {
                 // Never closed, because `shared.state` holds a sender.

@@ -246,6 +246,7 @@ pub mod routing {
     };
     pub use crate::fair_share::{FairShare, Share};
     pub use crate::memory_budget::MemoryReservation;
+    pub use crate::tls::TlsVersion;
 }
 
 // Runs the example in the README as a doctest. The crate `cluster-tests` runs those of the handbook, because the

@@ -16,6 +16,7 @@ mod serve;
 mod stall_timeout;
 #[cfg(test)]
 mod tests;
+mod warning_limit;
 
 use std::io;
 use std::net::SocketAddr;
@@ -36,6 +37,8 @@ use crate::tasks::Tasks;
 
 /// How long the answer to a cancelled request may take to reach the client.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
+/// How many connections may wait to be accepted. The kernel drops or resets further ones, and tokio's default is 128.
+const BACKLOG: i32 = 4096;
 
 /// An open listener. Close it with [`Listener::close`].
 pub(crate) struct Listener {
@@ -50,20 +53,24 @@ impl Listener {
         Listener::unix_within(Limits::within(files_max()), path, group, api)
     }
 
+    /// Serves the cluster address or the pre-init address.
     pub fn tls(tcp: TcpListener, config: rustls::ServerConfig, kind: ListenerKind, api: Api) -> Listener {
-        let limits = match kind {
-            ListenerKind::Additional => Limits::within(files_max()),
-            ListenerKind::Unix | ListenerKind::Tls | ListenerKind::PreInit => Limits::of_members(files_max()),
-        };
-        Listener::tls_within(limits, tcp, config, kind, api)
+        Listener::tls_within(Limits::of_members(files_max()), tcp, config, kind, api)
+    }
+
+    /// Serves an additional server, with TLS if it has a configuration. `streams` overrides the HTTP/2 stream limit.
+    pub fn additional(tcp: TcpListener, config: Option<rustls::ServerConfig>, streams: Option<u32>, api: Api) -> Self {
+        let limits = Limits::within(files_max());
+        let limits = Limits { streams: streams.unwrap_or(limits.streams), ..limits };
+        match config {
+            Some(config) => Listener::tls_within(limits, tcp, config, ListenerKind::Additional, api),
+            None => Listener::plain_within(limits, tcp, Arc::default(), api),
+        }
     }
 
     /// A server without TLS. It skips the PROXY header of these proxies.
     pub fn plain(tcp: TcpListener, proxies: Arc<Proxies>, api: Api) -> Listener {
-        Listener::start("plain connections", Limits::within(files_max()), api, async |server| {
-            accept::plain_loop(TcpListener::from_std(tcp.into_std()?)?, proxies, server).await;
-            Ok(())
-        })
+        Listener::plain_within(Limits::within(files_max()), tcp, proxies, api)
     }
 
     /// Accepts no more connections, and waits for running requests up to `drain`. Then it cancels them, and their
@@ -85,6 +92,13 @@ impl Listener {
             Ok(())
         });
         Ok(Listener { socket: Some(path), ..listener })
+    }
+
+    fn plain_within(limits: Limits, tcp: TcpListener, proxies: Arc<Proxies>, api: Api) -> Listener {
+        Listener::start("plain connections", limits, api, async |server| {
+            accept::plain_loop(TcpListener::from_std(tcp.into_std()?)?, proxies, server).await;
+            Ok(())
+        })
     }
 
     fn tls_within(
@@ -121,7 +135,16 @@ impl Listener {
 /// Separate from [`Listener::tls`], so that the caller learns early whether the address is free.
 pub(crate) async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     // Tokio sets SO_REUSEADDR, so closing connections of an earlier listener do not block the address.
-    TcpListener::bind(address).await
+    let tcp = TcpListener::bind(address).await?;
+    rustix::net::listen(&tcp, BACKLOG)?;
+    Ok(tcp)
+}
+
+/// Another handle to a socket that the application has bound, so that its server can close and reopen.
+pub(crate) fn adopt(socket: &std::net::TcpListener) -> io::Result<TcpListener> {
+    socket.set_nonblocking(true)?;
+    rustix::net::listen(socket, BACKLOG)?;
+    TcpListener::from_std(socket.try_clone()?)
 }
 
 /// Raises the limit of open files to the maximum, because every connection is a file and the default limit is low.

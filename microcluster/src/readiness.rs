@@ -1,5 +1,7 @@
 //! Named readiness checks, which determine whether this daemon can accept requests.
 
+mod client_release;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
@@ -14,6 +16,9 @@ use crate::error::{Error, Result};
 use crate::runtimes::run_on;
 use crate::state::{Lifecycle, LifecycleError, State};
 use crate::tasks::panic_message;
+
+use client_release::ClientRelease;
+pub(crate) use client_release::{Held, KeepClients, release_clients_while_unready};
 
 /// How long a check may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,6 +47,7 @@ pub(crate) struct Outcome {
 pub(crate) struct Health {
     checks: Vec<Check>,
     last: Mutex<Option<(Instant, Vec<Outcome>)>>,
+    pub release: ClientRelease,
 }
 
 impl Check {
@@ -80,7 +86,7 @@ impl Health {
                 return Err(format!("there are two checks named {name:?}; rename one of them"));
             }
         }
-        Ok(Health { checks, last: Mutex::default() })
+        Ok(Health { checks, ..Health::default() })
     }
 
     /// The checks of the application and its modules that fail, with their reasons.

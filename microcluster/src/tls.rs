@@ -11,7 +11,9 @@ pub(crate) use former_pairs::FormerPairs;
 pub(crate) use key_pair::{Certificate, CertificateError, DateError, Generate, KeyPair, KeyPairError, SharedPair};
 pub(crate) use key_pair_files::{LoadError, finish_installs, install, load};
 pub(crate) use key_pair_validation::{PairError, check};
+pub use server::TlsVersion;
 pub(crate) use server::{
     CertificateCell, ClusterResolver, MEMBER_SERVER_NAME, TICKET_SERVER_NAME, TicketKey, server_config,
+    server_config_since,
 };
 pub(crate) use sni::{PairFiles, PairFilesError, for_server_name};

@@ -29,12 +29,14 @@ use super::body_limits::{BODY_MAX, drain_rejected};
 use super::context::{RequestContext, RequestId};
 use super::cors::{self, AllowedOrigin};
 use super::envelope::log_error;
+use super::release_signal::ReleaseSignal;
 use super::request_metrics::Meter;
 use super::route::{Access, Connection, ListenerKind, Route};
 use super::route_table::{health_routes, table};
 use crate::cluster::Credential;
 use crate::error::Error;
 use crate::metrics::Gauge;
+use crate::readiness::Held;
 use crate::runtimes::Runtimes;
 use crate::state::State;
 use crate::tasks::Tasks;
@@ -139,6 +141,11 @@ impl Api {
     /// The daemon's shared value of this type.
     pub fn shared<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
         self.state.shared()
+    }
+
+    /// Fires when the connection should close because this daemon is not ready.
+    pub fn release_signal(&self, connection: &Connection) -> ReleaseSignal {
+        ReleaseSignal::new(&self.state, connection, Held::Connection)
     }
 
     /// Whether the request may run on the control runtime.

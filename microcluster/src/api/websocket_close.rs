@@ -36,6 +36,8 @@ pub(crate) enum End {
     BrokenOff,
     /// The daemon stops, or the server is closed or gets another address.
     Stop,
+    /// The member is not ready, and its replica may be stale.
+    Unready,
     /// The member that opened the websocket was removed from the cluster.
     Removed,
     /// The credential of the user that opened the websocket was revoked or has expired.
@@ -86,6 +88,7 @@ impl End {
         match self {
             End::Done | End::BrokenOff => (1000, ""),
             End::Stop => (1001, "the daemon is shutting down"),
+            End::Unready => (1001, "this member is not ready; connect to another one"),
             End::Removed => (1008, "the member was removed from the cluster"),
             End::Revoked => (1008, "the credential was revoked or has expired"),
             End::Forbidden => (1008, "the client's access was revoked"),

@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use super::Builder;
 use crate::error::Result;
 use crate::metrics::Metrics;
-use crate::readiness::Check;
+use crate::readiness::{Check, KeepClients};
 use crate::state::{CpuProfiler, LogLevels, Measurement, State};
 
 impl Builder {
@@ -26,8 +26,9 @@ impl Builder {
     /// });
     /// ```
     ///
-    /// A check times out after two seconds. It runs when `/readyz` is requested, at most once per second. Members,
-    /// users and control socket clients see its error message; other clients see only its name.
+    /// A check times out after two seconds. It runs at most once per second: when `/readyz` is requested, and while
+    /// network clients are connected. Members, users and control socket clients see its error message; other clients
+    /// see only its name.
     #[doc(alias("health_check", "readiness"))]
     pub fn check<F, R>(mut self, name: &str, check: F) -> Self
     where
@@ -36,6 +37,14 @@ impl Builder {
     {
         self.application.checks.push(Check::new(name, check));
         self
+    }
+
+    /// Keeps the connections, endless streams and WebSockets of clients open while `/readyz` fails. By default the
+    /// daemon closes them, so that a load balancer can choose a healthy member. Use this if clients need this very
+    /// member, for example to stream local reads during a partition. Ordinary requests are served in either case.
+    #[doc(alias = "goaway")]
+    pub fn keep_clients_while_unready(self) -> Self {
+        self.shared(Arc::new(KeepClients))
     }
 
     /// Adds a collector that runs on each scrape of `/core/1.0/metrics`, for values such as a table's row count.

@@ -12,7 +12,7 @@ use microcluster_client::{Address, Name};
 use tokio::sync::Mutex;
 
 use crate::aligned_timers;
-use crate::api::{Api, ListenerKind};
+use crate::api::Api;
 use crate::backoff::Backoff;
 use crate::cluster::Node;
 use crate::config::Settings;
@@ -222,20 +222,22 @@ impl Servers {
         }
         check_plain_http(server, address, self.state.settings())?;
         let listen = |source| OpenServerError::Listen { name: name.clone(), address, source };
-        let tcp = listener::bind(address.socket_addr()).await.map_err(listen)?;
+        let tcp = match server.socket.as_ref().filter(|_| server.address == Some(address)) {
+            Some(socket) => listener::adopt(socket),
+            None => listener::bind(address.socket_addr()).await,
+        };
+        let tcp = tcp.map_err(listen)?;
         let certificate = match open.servers.get(name) {
             _ if server.without_tls => None,
             Some(present) => present.certificate.clone(),
             None => Some(Arc::new(ServerCertificate::open(&self.state, server, address).await?)),
         };
-        let config = certificate.clone().map(|certificate| tls::server_config(Resolver(certificate))).transpose();
+        let configure = |certificate| tls::server_config_since(server.min_tls_version, Resolver(certificate));
+        let config = certificate.clone().map(configure).transpose();
         let config = config.map_err(|source| OpenServerError::Tls { name: name.clone(), source })?;
         let requests = Tasks::new("requests of a server");
         let api = Api::of(server.routes.iter().cloned(), &self.state, &requests).with_origins(&server.origins);
-        let listener = match config {
-            Some(config) => Listener::tls(tcp, config, ListenerKind::Additional, api),
-            None => Listener::plain(tcp, Arc::default(), api),
-        };
+        let listener = Listener::additional(tcp, config, server.http2_streams_max, api);
         tracing::info!(server = %name, %address, "a server is open");
         Ok(open.servers.insert(name.clone(), Open { address, listener, requests, certificate }))
     }

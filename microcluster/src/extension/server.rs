@@ -1,11 +1,13 @@
 //! An application's servers: extensions of the Core API, and servers with their own listener.
 
+use std::net::TcpListener;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::resources::Resources;
 use crate::api::{ListenerKind, Route};
-use crate::tls::PairFiles;
+use crate::tls::{PairFiles, TlsVersion};
 
 /// An application's HTTP server. Create one with [`Server::core_api`] or [`Server::listen`].
 ///
@@ -44,6 +46,10 @@ pub(crate) enum Place {
 pub(crate) struct OwnListener {
     /// Parsed when the daemon starts.
     pub address: String,
+    /// The application's own socket for `address`.
+    pub socket: Option<Arc<TcpListener>>,
+    pub min_tls_version: TlsVersion,
+    pub http2_streams_max: Option<u32>,
     pub dedicated: bool,
     /// The server speaks plain HTTP.
     pub without_tls: bool,
@@ -64,7 +70,7 @@ pub struct CoreApiServer {
     resources: Vec<Resources>,
 }
 
-/// A server on its own address, over TLS 1.3 or [without TLS](AdditionalServer::without_tls).
+/// A server on its own address, over TLS or [without TLS](AdditionalServer::without_tls).
 ///
 /// ```
 /// use std::time::Duration;
@@ -121,6 +127,20 @@ impl Server {
         AdditionalServer { listener, pre_init: false, resources: Vec::new() }
     }
 
+    /// Like [`Server::listen`], on a socket that the application has bound: one from systemd, one with special options,
+    /// or one on port 0.
+    ///
+    /// The socket stays bound for the daemon's lifetime. So connections wait in its backlog while the server is closed:
+    /// before bootstrap or join, and after an operator has moved the server.
+    #[doc(alias = "socket_activation")]
+    pub fn listener(socket: TcpListener) -> AdditionalServer {
+        // An error is no address either, so the daemon reports it when it starts.
+        let address = socket.local_addr().map_or_else(|error| error.to_string(), |address| address.to_string());
+        let mut server = Server::listen(address);
+        server.listener.socket = Some(Arc::new(socket));
+        server
+    }
+
     /// The order does not matter, because the router chooses the most specific path.
     pub(super) fn routes(&self) -> Vec<Route> {
         let listeners = match self.place {
@@ -173,6 +193,20 @@ impl AdditionalServer {
         self
     }
 
+    /// Sets the oldest version of TLS that clients may use. Default: TLS 1.3.
+    pub fn min_tls_version(mut self, version: TlsVersion) -> AdditionalServer {
+        self.listener.min_tls_version = version;
+        self
+    }
+
+    /// Sets the maximum number of concurrent requests on one HTTP/2 connection. Default: 256. The daemon does not start
+    /// with 0.
+    #[doc(alias = "max_concurrent_streams")]
+    pub fn http2_streams_max(mut self, streams: u32) -> AdditionalServer {
+        self.listener.http2_streams_max = Some(streams);
+        self
+    }
+
     /// Lets web pages from this origin use the server (CORS): `https://ui.example.org`, or `https://*.example.org` for
     /// all subdomains. `*` allows every origin, but without the browser's cookies and client certificates.
     ///
@@ -183,7 +217,7 @@ impl AdditionalServer {
         self
     }
 
-    /// Serves plain HTTP, for a proxy or load balancer in front of the daemon, or for clients without TLS 1.3.
+    /// Serves plain HTTP, for a proxy or load balancer in front of the daemon.
     ///
     /// Without certificates the server cannot authenticate members, so each action needs
     /// [`Access::Open`](crate::Access) or a custom check. The server may listen only on loopback, such as

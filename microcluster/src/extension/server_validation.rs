@@ -1,6 +1,8 @@
 //! Validates the names, addresses and paths of an application's servers before the daemon opens a listener.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::TcpListener;
+use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster_client::{Address, AddressError, Name, NameError};
@@ -8,7 +10,7 @@ use microcluster_client::{Address, AddressError, Name, NameError};
 use super::server::{OwnListener, Place, Server};
 use crate::api::{AllowedOrigin, OriginError, Route};
 use crate::error::Chain;
-use crate::tls::{PairFiles, PairFilesError};
+use crate::tls::{PairFiles, PairFilesError, TlsVersion};
 
 /// Names that the daemon uses itself.
 const RESERVED: [&str; 4] = ["cluster", "core", "server", "unix"];
@@ -33,6 +35,10 @@ pub(crate) struct Additional {
     pub name: Name,
     /// `None`: the server is closed until an operator gives it an address.
     pub address: Option<Address>,
+    /// The application's own socket for `address`.
+    pub socket: Option<Arc<TcpListener>>,
+    pub min_tls_version: TlsVersion,
+    pub http2_streams_max: Option<u32>,
     pub dedicated: bool,
     /// The server speaks plain HTTP.
     pub without_tls: bool,
@@ -56,6 +62,8 @@ pub(crate) enum DescriptionError {
     Address { name: Name, address: String, source: AddressError },
     #[error("the server {name} needs a fixed port, not port 0")]
     PortZero { name: Name },
+    #[error("the server {name} must allow at least one HTTP/2 stream")]
+    NoStreams { name: Name },
     #[error(
         "the servers {one} on {one_address} and {other} on {address} cannot both listen, because their addresses \
          overlap"
@@ -135,6 +143,9 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
                 }
                 let address = check_address(&name, own)?;
                 address.map_or(Ok(()), |address| check_free(&name, address, &described))?;
+                if own.http2_streams_max == Some(0) {
+                    return Err(DescriptionError::NoStreams { name });
+                }
                 if let Some(error) = own.named.iter().find_map(|files| files.load().err()) {
                     return Err(DescriptionError::Named { name, error: Box::new(error) });
                 }
@@ -143,6 +154,9 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
                 described.additional.push(Additional {
                     name,
                     address,
+                    socket: own.socket.clone(),
+                    min_tls_version: own.min_tls_version,
+                    http2_streams_max: own.http2_streams_max,
                     dedicated: own.dedicated,
                     without_tls: own.without_tls,
                     pre_init: server.pre_init,

@@ -10,10 +10,11 @@ use http::request::Parts;
 use tokio::sync::oneshot;
 
 use super::response::Response;
-use crate::api::{End, READ_BUFFER_BYTES, RequestContext, Revocation, StreamOwner};
+use crate::api::{End, READ_BUFFER_BYTES, ReleaseSignal, RequestContext, Revocation, StreamOwner};
 use crate::error::{Chain, Error, Result};
 use crate::fair_share::ClientKey;
 use crate::memory_budget::{MemoryReservation, RequestMemory};
+use crate::readiness::Held;
 use crate::tasks::{Tasks, panic_message};
 
 /// The WebSocket library's limit on one frame.
@@ -38,12 +39,15 @@ pub struct WebSocketUpgrade {
     tasks: Tasks,
     stream_owner: StreamOwner,
     revocation: Revocation,
+    release: ReleaseSignal,
     breaks_off: bool,
 }
 
 impl WebSocketUpgrade {
     /// Completes the upgrade, then calls `run` with the WebSocket. `run` is cancelled when the daemon stops, when its
     /// additional server closes or moves to another address, or when the caller's access is [revoked](Revocation).
+    /// A member without a quorum closes it as on shutdown, unless the daemon
+    /// [keeps its clients](crate::Builder::keep_clients_while_unready).
     ///
     /// The client always receives a close frame: the one that `run` sends, or code 1000 when `run` returns, 1001 on
     /// shutdown, 1008 after a revocation, 1009 if its message exceeds the memory budget, and 1011 if `run` panics.
@@ -77,7 +81,7 @@ impl WebSocketUpgrade {
         F: FnOnce(WebSocket) -> R + Send + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        let WebSocketUpgrade { upgrade, tasks, stream_owner, revocation, breaks_off } = self;
+        let WebSocketUpgrade { upgrade, tasks, stream_owner, revocation, mut release, breaks_off } = self;
         let (ended, wait) = oneshot::channel::<()>();
         // A shutdown waits for this task. It ends when `ended` is dropped: with the websocket, or if the upgrade fails.
         tasks.spawn("websocket", async move { drop(wait.await) });
@@ -102,6 +106,7 @@ impl WebSocketUpgrade {
                     Err(revoked) => revoked,
                 },
                 () = tasks.stopping() => End::Stop,
+                () = release.released() => End::Unready,
             };
             closing.end(end).await;
             drop(ended);
@@ -134,6 +139,8 @@ impl<S: Send + Sync> FromRequestParts<S> for WebSocketUpgrade {
         let upgrade = upgrade.map_err(|e| Error::new(e.status(), e.body_text()))?;
         let context = RequestContext::of(&parts.extensions)?;
         let (tasks, stream_owner) = (context.tasks.clone(), context.connection.stream_owner.clone());
-        Ok(WebSocketUpgrade { upgrade, tasks, stream_owner, revocation: context.revocation()?, breaks_off: false })
+        let revocation = context.revocation()?;
+        let release = ReleaseSignal::new(&context.state, &context.connection, Held::Stream);
+        Ok(WebSocketUpgrade { upgrade, tasks, stream_owner, revocation, release, breaks_off: false })
     }
 }

@@ -20,6 +20,7 @@ use super::movable_socket::Movable;
 use super::proxy_protocol::Proxies;
 use super::reserved_descriptors::SpareFiles;
 use super::serve::Server;
+use super::warning_limit::WarningLimit;
 use crate::api::{ClientCertificates, Connection, ConnectionUser, ListenerKind, Peer, StreamOwner, user_key};
 use crate::fair_share::ClientKey;
 use crate::tasks::Tasks;
@@ -57,10 +58,10 @@ pub(super) async fn unix_loop(listener: UnixListener, server: Server) {
 
 pub(super) async fn tls_loop(listener: TcpListener, acceptor: TlsAcceptor, kind: ListenerKind, server: Server) {
     let (slots, handshakes) = (ConnectionSlots::new(server.limits), EvictingPool::new(server.limits.handshakes));
-    let (tasks, mut is_failing) = (&server.tasks, false);
+    let (tasks, mut is_failing, warning) = (&server.tasks, false, Arc::<WarningLimit>::default());
     while !tasks.is_stopping() {
         let Some((tcp, address)) = accept(listener.accept(), &mut is_failing, tasks).await else { continue };
-        let (acceptor, server, slots) = (acceptor.clone(), server.clone(), slots.clone());
+        let (acceptor, server, slots, warning) = (acceptor.clone(), server.clone(), slots.clone(), warning.clone());
         let (running, evicted) = (Running::default(), CancellationToken::new());
         let lease = handshakes.take(&running, &evicted);
         tasks.spawn("TLS connection", async move {
@@ -68,7 +69,7 @@ pub(super) async fn tls_loop(listener: TcpListener, acceptor: TlsAcceptor, kind:
             let listening = tcp.local_addr().ok();
             let (stream, address) = match handshake(acceptor, tcp, address, &evicted, &server).await {
                 Ok(accepted) => accepted,
-                Err(e) => return tracing::debug!(peer = %address, error = %e, "a TLS handshake failed"),
+                Err(e) => return log_failed_handshake(address, &e, &warning),
             };
             drop(lease);
             let certificate = certificate(&stream);
@@ -189,6 +190,19 @@ async fn handshake(
         done = tokio::time::timeout(server.limits.handshake, accepted) => {
             done.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         }
+    }
+}
+
+/// The client sees only a TLS alert, so an unusable certificate is worth a warning.
+fn log_failed_handshake(peer: SocketAddr, error: &io::Error, warning: &WarningLimit) {
+    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(_)) if warning.allows() => tracing::warn!(
+            %peer,
+            %error,
+            "rejected a client certificate; it needs an ECDSA, Ed25519 or RSA key (2,048 to 8,192 bits), and no custom \
+             critical extensions"
+        ),
+        _ => tracing::debug!(%peer, %error, "a TLS handshake failed"),
     }
 }
 

@@ -2,13 +2,15 @@
 //! open until it is idle.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
+use http::header::CONNECTION;
+use http::{HeaderValue, Version};
 use hyper::body::{Bytes, Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -32,6 +34,10 @@ struct Counts {
     /// Whether a write waits for the client to read.
     is_blocked: AtomicBool,
     last_response: Mutex<Option<Instant>>,
+    /// The HTTP version of the first request.
+    version: OnceLock<Version>,
+    /// Whether the next response closes this HTTP/1 connection.
+    is_closing: AtomicBool,
 }
 
 /// One request, until its answer is sent.
@@ -62,6 +68,23 @@ impl Running {
             busy_poll.begin();
         }
         Request(self.clone())
+    }
+
+    /// Notes the HTTP version of a request.
+    pub fn speaks(&self, version: Version) {
+        self.0.version.get_or_init(|| version);
+    }
+
+    /// Waits until a graceful shutdown is unlikely to lose a request. Returns false before the first request, which may
+    /// be on its way.
+    pub async fn prepare_to_close(&self) -> bool {
+        let Some(version) = self.0.version.get() else { return false };
+        // HTTP/1 has no GOAWAY. An active client learns from its next response that the connection closes.
+        if *version != Version::HTTP_2 && !self.is_busy() {
+            self.0.is_closing.store(true, Ordering::Relaxed);
+            self.idle_for(QUIET_TIME).await;
+        }
+        true
     }
 
     /// Notes a completed read or write.
@@ -111,7 +134,11 @@ impl Running {
 
 impl Request {
     /// Keeps the request counted until the answer is sent.
-    pub fn answered(self, response: Response) -> Response {
+    pub fn answered(self, mut response: Response) -> Response {
+        if self.0.0.is_closing.load(Ordering::Relaxed) {
+            // An upgrade has the header already.
+            response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
+        }
         response.map(|body| Body::new(Counted { body, rest: Bytes::new(), _request: self }))
     }
 }

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -12,11 +11,9 @@ use tokio_util::sync::CancellationToken;
 use super::connection_drain::Running;
 use super::idle_eviction::{EvictingPool, Lease};
 use super::limits::Limits;
+use super::warning_limit::WarningLimit;
 use crate::api::{Admission, ConnectionSlot};
 use crate::fair_share::{ClientKey, FairShare, Share};
-
-/// The minimum time between two warnings about a full pool.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What the listener knows about a client when it connects.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +35,7 @@ pub(super) struct ConnectionSlots {
     local: EvictingPool,
     anonymous: EvictingPool,
     reserve: EvictingPool,
-    last_warning: Mutex<Option<Instant>>,
+    full_warning: WarningLimit,
 }
 
 /// The slot of one connection. Dropping it frees the slot.
@@ -70,7 +67,7 @@ impl ConnectionSlots {
             local: EvictingPool::new(limits.connections),
             anonymous: EvictingPool::new(limits.unauthenticated_clients),
             reserve: EvictingPool::new(limits.reserve),
-            last_warning: Mutex::default(),
+            full_warning: WarningLimit::default(),
         })
     }
 
@@ -95,9 +92,7 @@ impl ConnectionSlots {
     }
 
     fn warn_of_full_pool(&self) {
-        let mut last = self.last_warning.lock();
-        if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
-            *last = Some(Instant::now());
+        if self.full_warning.allows() {
             tracing::warn!(
                 limit = self.limits.connections,
                 "rejecting requests because a client has too many connections; the limit depends on LimitNOFILE"

@@ -6,6 +6,9 @@ use std::time::Duration;
 const SHARE: u64 = 8;
 /// A listener has one connection for so many bytes of the memory budget. The buffers of TLS and HTTP need about half.
 const CONNECTION_BYTES: usize = 64 << 10;
+/// Clients with a token are unauthenticated until their first request. So many of them can connect at the same moment,
+/// however small the memory budget is.
+const BURST_MIN: usize = 512;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
@@ -17,7 +20,7 @@ pub(super) struct Limits {
     pub unauthenticated_clients: usize,
     /// Concurrent TLS handshakes. At the limit, a new handshake aborts the oldest one.
     pub handshakes: usize,
-    /// How long a TLS handshake may take.
+    /// How long a TLS handshake may take. In a burst, each waits for all the others, in the client and in the server.
     pub handshake: Duration,
     /// How long the head of a request may take, and how long a connection may be idle.
     pub head: Duration,
@@ -58,7 +61,14 @@ impl Limits {
 
     /// With no more connections than suit a memory budget of this size.
     pub fn for_memory(self, bytes: usize) -> Limits {
-        Limits { connections: self.connections.min(bytes / CONNECTION_BYTES), ..self }
+        let connections = bytes / CONNECTION_BYTES;
+        let burst = (connections / 4).max(BURST_MIN);
+        Limits {
+            connections: self.connections.min(connections),
+            unauthenticated_clients: self.unauthenticated_clients.min(burst),
+            handshakes: self.handshakes.min(burst),
+            ..self
+        }
     }
 }
 
@@ -67,9 +77,9 @@ impl Default for Limits {
         Limits {
             connections: 16_384,
             reserve: 64,
-            unauthenticated_clients: 256,
-            handshakes: 256,
-            handshake: Duration::from_secs(5),
+            unauthenticated_clients: 2048,
+            handshakes: 2048,
+            handshake: Duration::from_secs(30),
             head: Duration::from_secs(60),
             unauthenticated_head: Duration::from_secs(10),
             body: Duration::from_secs(30),
@@ -92,11 +102,12 @@ mod tests {
         };
         let within = |files| taken(Limits::within(files));
         assert_eq!(within(Some(1024)), (128, 128, 128));
-        assert_eq!(within(Some(1 << 20)), (16_384, 256, 256));
-        assert_eq!(within(None), (16_384, 256, 256), "there is no limit");
+        assert_eq!(within(Some(1 << 20)), (16_384, 2048, 2048));
+        assert_eq!(within(None), (16_384, 2048, 2048), "there is no limit");
         assert_eq!(within(Some(0)), (1, 1, 1));
         assert_eq!(taken(Limits::of_members(Some(1024))), (256, 128, 128));
-        assert_eq!(taken(Limits::within(None).for_memory(1 << 30)), (16_384, 256, 256));
-        assert_eq!(taken(Limits::within(None).for_memory(256 << 20)), (4096, 256, 256));
+        assert_eq!(taken(Limits::within(None).for_memory(1 << 30)), (16_384, 2048, 2048));
+        assert_eq!(taken(Limits::within(None).for_memory(256 << 20)), (4096, 1024, 1024));
+        assert_eq!(taken(Limits::within(None).for_memory(64 << 20)), (1024, 512, 512));
     }
 }

@@ -38,6 +38,15 @@ pub(super) struct Server {
     pub tasks: Tasks,
 }
 
+/// Why a connection accepts no more requests.
+#[derive(PartialEq, Eq)]
+enum Signal {
+    /// The daemon is not ready. Running requests may take as long as usual.
+    Release,
+    /// Running requests have a limited time.
+    Close,
+}
+
 /// Decides on which runtime a connection and its HTTP/2 streams run.
 #[derive(Clone)]
 struct Placement(Arc<PlacementState>);
@@ -90,7 +99,9 @@ impl Server {
             .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX))
             .keep_alive_interval(HTTP2_PING_INTERVAL);
         let (counting, has_moved) = (running.clone(), AtomicBool::new(false));
-        let service = service_fn(move |request| {
+        let mut release = api.release_signal(&connection);
+        let service = service_fn(move |request: http::Request<_>| {
+            counting.speaks(request.version());
             let counted = counting.begin();
             let stays = has_moved.load(Ordering::Relaxed) || api.is_reserved(&request, &connection);
             // Only the first request waits: by the time of the next one, the executor uses the application's runtime.
@@ -111,28 +122,39 @@ impl Server {
                 () = user.ended() => {}
             }
         };
-        // Polled only when one of these signals fires. Each takes a lock, which would cost every request.
-        let mut closing = FuturesUnordered::from_iter([closing]);
-        let ended = tokio::select! {
-            ended = serving.as_mut() => ended,
-            _ = closing.next() => {
-                serving.as_mut().graceful_shutdown();
-                let drained = async {
-                    if tasks.is_stopping() && slot.is_permanent() {
-                        running.quiet().await;
-                    } else if slot.evicted.is_cancelled() {
-                        // Its slot is gone, so a trickle of bytes must not keep the connection open.
-                        tokio::time::timeout(limits.stall, running.idle_for(QUIET_TIME)).await.ok();
-                    } else {
-                        tokio::time::timeout(limits.stall, running.quiet()).await.ok();
-                    }
-                };
-                tokio::select! {
-                    biased;
-                    ended = serving => ended,
-                    () = drained => Ok(()),
-                }
+        let released = async {
+            release.released().await;
+            while !running.prepare_to_close().await {
+                release.released().await;
             }
+        };
+        // Polled only when one of these signals fires. Each takes a lock, which would cost every request.
+        let signals = [closing.map(|()| Signal::Close).boxed(), released.map(|()| Signal::Release).boxed()];
+        let mut signals = FuturesUnordered::from_iter(signals);
+        let ended = loop {
+            let signal = tokio::select! {
+                ended = serving.as_mut() => break ended,
+                signal = signals.next() => signal,
+            };
+            serving.as_mut().graceful_shutdown();
+            if signal == Some(Signal::Release) {
+                continue;
+            }
+            let drained = async {
+                if tasks.is_stopping() && slot.is_permanent() {
+                    running.quiet().await;
+                } else if slot.evicted.is_cancelled() {
+                    // Its slot is gone, so a trickle of bytes must not keep the connection open.
+                    tokio::time::timeout(limits.stall, running.idle_for(QUIET_TIME)).await.ok();
+                } else {
+                    tokio::time::timeout(limits.stall, running.quiet()).await.ok();
+                }
+            };
+            break tokio::select! {
+                biased;
+                ended = serving => ended,
+                () = drained => Ok(()),
+            };
         };
         // After an upgrade, the stream lives on and keeps its slot.
         running.stay_busy();

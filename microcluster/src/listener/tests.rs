@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use microcluster_client::{ServerTrust, client_config};
 use rustls::pki_types::ServerName;
 use tempfile::TempDir;
@@ -58,10 +59,13 @@ impl Server {
     }
 
     async fn connect(&self, address: SocketAddr) -> TlsStream<TcpStream> {
+        self.handshake(TcpStream::connect(address).await.unwrap()).await
+    }
+
+    async fn handshake(&self, tcp: TcpStream) -> TlsStream<TcpStream> {
         let mut config = client_config(None, &ServerTrust::Pinned(self.pair.fingerprint())).unwrap();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        let tcp = TcpStream::connect(address).await.unwrap();
-        let name = ServerName::from(address.ip());
+        let name = ServerName::from(tcp.peer_addr().unwrap().ip());
         within(TlsConnector::from(Arc::new(config)).connect(name, tcp)).await.unwrap()
     }
 }
@@ -191,6 +195,20 @@ async fn stalled_handshakes_do_not_block_new_clients() {
         assert_eq!(rest(stream).await, "", "the oldest handshakes were ended");
     }
     drop((stream, stalled));
+    listener.close(DEADLINE).await;
+}
+
+/// All clients connect before the first handshake, and all handshakes finish before the first request.
+#[tokio::test]
+async fn a_burst_of_new_connections_is_served() {
+    super::raise_files_max();
+    let server = Server::new();
+    let limits = Limits { unauthenticated_head: DEADLINE, ..Limits::default() };
+    let (listener, address) = server.tls(ListenerKind::Tls, limits).await;
+    let sockets = within(join_all((0..300).map(|_| TcpStream::connect(address)))).await;
+    for mut stream in join_all(sockets.into_iter().map(|tcp| server.handshake(tcp.unwrap()))).await {
+        assert!(answered(&mut stream).await.starts_with("HTTP/1.1 200"));
+    }
     listener.close(DEADLINE).await;
 }
 

@@ -1,18 +1,18 @@
-//! Server-side TLS 1.3. The certificate can be replaced while connections are open, and client
+//! Server-side TLS. The certificate can be replaced while connections are open, and client
 //! certificates are requested but never required.
 
 use std::sync::Arc;
 
+use microcluster_client::as_version_3;
 use parking_lot::RwLock;
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible, ServerConfig, SignatureScheme,
-};
+use rustls::version::{TLS12, TLS13};
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme};
 
 use super::former_pairs::FormerPairs;
 use super::key_pair::KeyPair;
@@ -85,18 +85,42 @@ impl ResolvesServerCert for ClusterResolver {
     }
 }
 
-/// The TLS configuration of a listener that presents `certificate`.
+/// A version of TLS. See [`AdditionalServer::min_tls_version`](crate::AdditionalServer::min_tls_version).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TlsVersion {
+    /// TLS 1.2, with ECDHE and AEAD cipher suites only.
+    Tls12,
+    /// TLS 1.3.
+    #[default]
+    Tls13,
+}
+
+/// The TLS 1.3 configuration of a listener that presents `certificate`.
 pub(crate) fn server_config(certificate: impl ResolvesServerCert + 'static) -> Result<ServerConfig, Error> {
+    server_config_since(TlsVersion::Tls13, certificate)
+}
+
+/// Like [`server_config`], for this version of TLS and later ones.
+pub(crate) fn server_config_since(
+    version: TlsVersion,
+    certificate: impl ResolvesServerCert + 'static,
+) -> Result<ServerConfig, Error> {
+    let versions = match version {
+        TlsVersion::Tls12 => vec![&TLS13, &TLS12],
+        TlsVersion::Tls13 => vec![&TLS13],
+    };
     let provider = microcluster_client::crypto_provider();
     let verifier = AnyClientCertificate { algorithms: provider.signature_verification_algorithms };
     let mut config = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .with_protocol_versions(&versions)?
         .with_client_cert_verifier(Arc::new(verifier))
         .with_cert_resolver(Arc::new(certificate));
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     // No session resumption: a client has to prove on every connection that it has the key of its certificate. Members
     // keep their connections open, so this costs little.
     config.send_tls13_tickets = 0;
+    config.session_storage = Arc::new(NoServerSessionStorage {});
     Ok(config)
 }
 
@@ -122,18 +146,17 @@ impl ClientCertVerifier for AnyClientCertificate {
         _intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        rustls::server::ParsedCertificate::try_from(end_entity)
-            .map_err(|_| Error::InvalidCertificate(CertificateError::BadEncoding))?;
+        rustls::server::ParsedCertificate::try_from(&as_version_3(end_entity))?;
         Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
         &self,
-        _message: &[u8],
-        _cert: &CertificateDer<'_>,
-        _dss: &DigitallySignedStruct,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::PeerIncompatible(PeerIncompatible::ServerDoesNotSupportTls12Or13))
+        verify_tls12_signature(message, &as_version_3(cert), dss, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -142,7 +165,7 @@ impl ClientCertVerifier for AnyClientCertificate {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, dss, &self.algorithms)
+        verify_tls13_signature(message, &as_version_3(cert), dss, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -10,6 +10,7 @@ use cluster_tests::{
     Authority, Caller, DEADLINE, Daemon, Payload, Target, TestCluster, eventually, self_signed, stranger,
 };
 use microcluster_client::{Identity, KeyPair, Secret, client_config};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustls::pki_types::ServerName;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -17,8 +18,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// How many connections a cluster address accepts from clients that are no members.
-const STRANGERS_MAX: usize = 256;
+/// How many connections a cluster address accepts from clients that are no members, with a small memory budget.
+const STRANGERS_MAX: usize = 512;
 const REQUEST: &[u8] = b"GET /core/1.0 HTTP/1.1\r\nhost: x\r\n\r\n";
 
 /// Opens an HTTP/2 connection without sending a request; `None` if the daemon refuses it.
@@ -53,7 +54,11 @@ async fn served(daemon: &Daemon, identity: Option<&Identity>) -> Option<TlsStrea
 
 #[tokio::test]
 async fn strangers_cannot_starve_members() {
-    let cluster = TestCluster::start(2).await;
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
+    let mut small = Daemon::new("c1");
+    small.arguments(["--memory-budget", "128MiB"]);
+    let cluster = TestCluster::of(vec![small, Daemon::new("c2")]).await;
     let (daemon, other) = (&cluster.members[0], &cluster.members[1]);
     let identity = stranger("c1");
     let mut held = Vec::new();

@@ -16,11 +16,13 @@ use crate::api::context::RequestContext;
 use crate::api::custom_authenticator::Authenticator;
 use crate::api::leader_forwarding;
 use crate::api::member_authentication::find_caller;
+use crate::api::release_signal::ReleaseSignal;
 use crate::api::revocation::{CancelOnDisconnect, Revocation, cut_off_request, while_valid};
 use crate::api::route::{Access, AccessCheck, Head, Route, WhileStopping};
 use crate::api::stream_shutdown::{end_when, is_endless};
 use crate::api::user_authentication::{self, Authentication};
 use crate::error::Error;
+use crate::readiness::Held;
 use crate::state::LifecycleError;
 
 // The request and its context are borrowed, because taking them by value makes the future of every request larger.
@@ -156,8 +158,10 @@ impl PathRoutes {
             return response;
         }
         let tasks = context.tasks.clone();
+        let mut release = ReleaseSignal::new(&context.state, &context.connection, Held::Stream);
         end_when(response, async move {
             tokio::select! {
+                () = release.released() => {}
                 () = tasks.stopping() => {}
                 () = revocation.revoked() => {}
             }

@@ -1,0 +1,80 @@
+//! Makes the clients of an unready daemon reconnect. A load balancer routes only new connections by `/readyz`, so a
+//! client that keeps its connection would otherwise never reach a healthy member.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::{AGE_MAX, Health};
+use crate::aligned_timers;
+use crate::state::State;
+
+/// How long the checks have to fail, so that an election disconnects no client.
+const GRACE: Duration = Duration::from_millis(1500);
+/// Streams close this long after the GOAWAY, so that their clients do not reopen them on the same connection.
+const STREAM_DELAY: Duration = Duration::from_millis(200);
+/// While one of these checks fails, the replica may be stale, and a stream would silently miss changes.
+const REPLICA_CHECKS: [&str; 2] = ["member", "quorum"];
+
+/// The signals for which the connections and streams of clients wait.
+#[derive(Debug, Default)]
+pub(crate) struct ClientRelease {
+    connections: watch::Sender<()>,
+    streams: watch::Sender<()>,
+}
+
+/// Among a daemon's shared values if it keeps its clients while it is unready.
+pub(crate) struct KeepClients;
+
+/// What a client holds open.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Held {
+    Connection,
+    /// An endless response or a WebSocket.
+    Stream,
+}
+
+impl ClientRelease {
+    /// The receiver changes at each release.
+    pub fn subscribe(&self, held: Held) -> watch::Receiver<()> {
+        match held {
+            Held::Connection => self.connections.subscribe(),
+            Held::Stream => self.streams.subscribe(),
+        }
+    }
+
+    fn has_clients(&self) -> bool {
+        self.connections.receiver_count() + self.streams.receiver_count() > 0
+    }
+}
+
+/// Runs the readiness checks while clients are connected. Releases the clients repeatedly for as long as a check fails,
+/// because the load balancer may notice later than this daemon, and send them back.
+pub(crate) async fn release_clients_while_unready(state: State) {
+    let (Some(health), None) = (state.shared::<Health>(), state.shared::<KeepClients>()) else { return };
+    let release = &health.release;
+    let (mut unready_since, mut is_logged) = (None, false);
+    loop {
+        while !release.has_clients() {
+            unready_since = None;
+            aligned_timers::due(AGE_MAX).await;
+        }
+        let checks = state.checks().await;
+        let failed: Vec<String> = checks.into_iter().filter_map(|(name, failure)| failure.map(|_| name)).collect();
+        if failed.is_empty() {
+            (unready_since, is_logged) = (None, false);
+        } else if unready_since.get_or_insert_with(Instant::now).elapsed() >= GRACE {
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::warn!(?failed, "asking clients to reconnect, because this daemon is not ready");
+            }
+            release.connections.send_replace(());
+            if state.node().is_ok() && failed.iter().any(|name| REPLICA_CHECKS.contains(&name.as_str())) {
+                sleep(STREAM_DELAY).await;
+                release.streams.send_replace(());
+            }
+            unready_since = None;
+        }
+        sleep(AGE_MAX).await;
+    }
+}
