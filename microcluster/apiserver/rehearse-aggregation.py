@@ -1,15 +1,19 @@
 #!/usr/bin/env python3
 """Runs three members as an aggregated API server behind a real Kubernetes control plane, on loopback.
 
-Usage: rehearse-aggregation.py KUBERNETES MICROCLUSTER
+Usage: rehearse-aggregation.py KUBERNETES MICROCLUSTER [COMMAND...]
 
 KUBERNETES contains etcd, kube-apiserver, kube-controller-manager and kubectl, and MICROCLUSTER contains microclusterd
-and microctl. The script also needs openssl. A TCP proxy takes the place of the Service's load balancer.
+and microctl. The script also needs openssl and unshare. A TCP proxy takes the place of the Service's load balancer.
+The member c3 runs with `--host-cluster in-cluster`, in a mount namespace that has a pod's service account.
+
+COMMAND runs with a service account's kubeconfig in HOST_KUBECONFIG: `cargo test --workspace --test kube host_cluster::`
 """
 
 import contextlib
 import http.client
 import json
+import os
 import random
 import shlex
 import socket
@@ -27,6 +31,13 @@ from typing import Any
 WAIT_SECONDS = 240
 MEMBERS = ["c1", "c2", "c3"]
 HOSTS = "/apis/fleet.example/v1/namespaces/default/hosts"
+POD = """
+mount --no-mtab -t tmpfs tmpfs /var/run
+mkdir -p /var/run/secrets/kubernetes.io/serviceaccount
+ln -s "$PWD/host-ca.crt" /var/run/secrets/kubernetes.io/serviceaccount/ca.crt
+ln -s "$PWD/fleet.token" /var/run/secrets/kubernetes.io/serviceaccount/token
+exec env "$@"
+"""
 DEFINITION = {
     "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
     "metadata": {"name": "hosts.fleet.example"},
@@ -153,9 +164,9 @@ class Rehearsal:
         sign = f"x509 -req -CA {issuer}.crt -CAkey {issuer}.key -extfile extension -out {name}.crt"
         self.run("openssl", sign, self.run("openssl", f"req {key}"))
 
-    def kubeconfig(self, name: str, user: dict[str, str]) -> None:
+    def kubeconfig(self, name: str, user: dict[str, str], namespace: str = "default") -> None:
         cluster = {"server": f"https://127.0.0.1:{self.host_port}", "certificate-authority": "host-ca.crt"}
-        context = {"name": "host", "context": {"cluster": "host", "user": name}}
+        context = {"name": "host", "context": {"cluster": "host", "user": name, "namespace": namespace}}
         config = {"clusters": [{"name": "host", "cluster": cluster}], "users": [{"name": name, "user": user}]}
         (self.root / f"{name}.kc").write_text(json.dumps(config | {"contexts": [context], "current-context": "host"}))
 
@@ -175,8 +186,16 @@ class Rehearsal:
         until("kube-apiserver is ready", lambda: self.call("/readyz")[0] == 200)
 
     def start_member(self, name: str) -> None:
-        self.spawn(name, self.microcluster / "microclusterd", f"""
-            --state-dir {name} --apiserver 127.0.0.1:{self.api_ports[name]} --host-cluster fleet.kc""")
+        daemon = self.microcluster / "microclusterd"
+        flags = f"--state-dir {name} --apiserver 127.0.0.1:{self.api_ports[name]} --apiserver-audiences fleet"
+        if name == "c3":
+            (self.root / "pod.sh").write_text(POD)
+            self.spawn(name, Path("unshare"), f"""
+                --mount {"--map-root-user" if os.getuid() else ""} sh -e pod.sh
+                KUBERNETES_SERVICE_HOST=127.0.0.1 KUBERNETES_SERVICE_PORT={self.host_port}
+                {daemon} {flags} --host-cluster in-cluster""")
+        else:
+            self.spawn(name, daemon, f"{flags} --host-cluster fleet.kc")
         self.microctl(name, "waitready")
 
     def start(self) -> None:
@@ -187,7 +206,7 @@ class Rehearsal:
         self.run("openssl", "genrsa -out accounts.key 2048")
         self.kubeconfig("root", {"client-certificate": "root.crt", "client-key": "root.key"})
         # The account does not exist yet. The members pick up its token when the file changes.
-        self.kubeconfig("fleet", {"tokenFile": "fleet.token"})
+        self.kubeconfig("fleet", {"tokenFile": "fleet.token"}, "kube-public")
         (self.root / "fleet.token").write_text("none")
         client, peer = (f"http://127.0.0.1:{port}" for port in [self.etcd_port, self.peer_port])
         self.spawn("etcd", self.kubernetes / "etcd", f"""
@@ -223,9 +242,20 @@ class Rehearsal:
         self.kubectl("create serviceaccount bot")
         self.kubectl("create rolebinding hosts --role hosts --user ann --serviceaccount default:bot")
         until("a role of the host grants access", lambda: self.call(HOSTS, user="ann")[0] == 200)
+        queries = ["labelSelector=a%3Db&fieldSelector=metadata.name!%3Dc", "labelSelector=%28"]
+        statuses = [self.call(f"{HOSTS}?{query}", user="ann")[0] for query in queries]
+        expect("the host accepts reviews with selectors", statuses == [200, 400])
         token = self.kubectl("create token bot")
+        expect("a token for another audience is rejected", self.call(HOSTS, user=token, member="c3")[0] == 401)
+        token = self.kubectl("create token bot --audience fleet")
         expect("a token of the host works directly", self.call(HOSTS, user=token, member="c3")[0] == 200)
         expect("the host's admin cannot read local secrets", self.call("/api/v1/secrets", member="c1")[0] == 404)
+
+    def check_controller(self, command: list[str]) -> None:
+        self.kubectl("-n kube-public create role maps --verb list,watch,create,patch --resource configmaps")
+        self.kubectl("-n kube-public create rolebinding maps --role maps --serviceaccount default:fleet")
+        done = subprocess.run(command, env=os.environ | {"HOST_KUBECONFIG": str(self.root / "fleet.kc")}, check=False)
+        expect("a controller watches the host", done.returncode == 0 and self.kubectl("-n kube-public get cm h1"))
 
     def check_namespaces(self) -> None:
         expect("a missing namespace is rejected", self.create("a", namespace="missing")[0] == 404)
@@ -281,11 +311,13 @@ class Rehearsal:
         self.start_host("rotated-proxy")
         until("the host's new proxy CA is accepted", lambda: self.call(HOSTS, user="ann")[0] == 200)
 
-    def rehearse(self) -> None:
+    def rehearse(self, command: list[str]) -> None:
         self.start()
         self.register()
         self.create("kept", self.create_map("owner"))
         self.check_access()
+        if command:
+            self.check_controller(command)
         self.check_namespaces()
         self.check_collection("before")
         self.check_failover()
@@ -299,12 +331,12 @@ def reference(owner: Any) -> dict[str, Any]:
 
 
 def main() -> None:
-    if len(sys.argv) != 3:
+    if len(sys.argv) < 3:
         sys.exit(__doc__)
     with tempfile.TemporaryDirectory() as root:
         rehearsal = Rehearsal(Path(sys.argv[1]).resolve(), Path(sys.argv[2]).resolve(), Path(root))
         try:
-            rehearsal.rehearse()
+            rehearsal.rehearse(sys.argv[3:])
         except Failed as failure:
             for log in sorted(Path(root).glob("*.log")):
                 print(f"--- {log.name}", *log.read_text().splitlines()[-10:], sep="\n", file=sys.stderr)

@@ -38,6 +38,8 @@ pub use server::application_kinds::Kinds;
 pub use server::application_routes::by_roles;
 pub use server::builder::ApiServer;
 #[cfg(feature = "kube")]
+pub use server::host_kube_client::HostKube;
+#[cfg(feature = "kube")]
 pub use server::kube_client::Kube;
 pub use server::route_permissions::Permissions;
 pub use server::settings::ServerVersion;

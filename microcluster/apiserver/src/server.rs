@@ -11,6 +11,8 @@ pub(crate) mod endpoint;
 pub(crate) mod garbage_collector;
 pub(crate) mod health;
 #[cfg(feature = "kube")]
+pub(crate) mod host_kube_client;
+#[cfg(feature = "kube")]
 pub(crate) mod kube_client;
 pub(crate) mod member_tasks;
 pub(crate) mod role_controller;

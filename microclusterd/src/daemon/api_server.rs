@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, ValueEnum};
-use microcluster::Builder;
+use microcluster::{Builder, TlsVersion};
 use microcluster_apiserver::{ApiServer, AuditPolicy, HostCluster, HostClusterError, Limits};
 use microcluster_client::{Address, text};
 
@@ -47,6 +47,18 @@ pub(super) struct ApiServerOptions {
     #[arg(long, value_name = "CERT,KEY", env = "MICROCLUSTERD_APISERVER_SNI_CERTIFICATE", requires = "apiserver")]
     #[arg(value_parser = key_pair, value_delimiter = ';')]
     apiserver_sni_certificate: Vec<(PathBuf, PathBuf)>,
+    /// Oldest TLS version that clients of the API may use: 1.2 or 1.3 [default: 1.3]
+    #[arg(long, value_name = "VERSION", env = "MICROCLUSTERD_APISERVER_MIN_TLS_VERSION", requires = "apiserver")]
+    #[arg(value_parser = tls_version)]
+    apiserver_min_tls_version: Option<TlsVersion>,
+    /// Maximum number of concurrent requests on one HTTP/2 connection [default: 256]
+    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_APISERVER_HTTP2_STREAMS", requires = "apiserver")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    apiserver_http2_streams: Option<u32>,
+    /// Accept tokens of service accounts and of the host only for these audiences; use the same value on all members
+    #[arg(long, value_name = "NAME,…", env = "MICROCLUSTERD_APISERVER_AUDIENCES", requires = "apiserver")]
+    #[arg(value_delimiter = ',')]
+    apiserver_audiences: Vec<String>,
     /// Let web pages from these origins use the API (CORS): `https://HOST`, `https://*.DOMAIN` or `*`
     #[arg(long, value_name = "ORIGIN,…", env = "MICROCLUSTERD_APISERVER_CORS_ORIGINS", requires = "apiserver")]
     #[arg(value_delimiter = ',')]
@@ -100,13 +112,12 @@ impl ApiServerOptions {
             Some(KindSet::Kubernetes) => (ApiServer::new().kubernetes_kinds(), "kubernetes"),
             None => (ApiServer::new(), "none"),
         };
-        self.apiserver_disable.sort();
-        let disabled = if self.apiserver_disable.is_empty() { "none".into() } else { self.apiserver_disable.join(",") };
         let builder = builder
             .uniform_setting("--kinds", kinds)
             .uniform_setting("--graceful-deletion", if self.graceful_deletion { "set" } else { "none" })
             .uniform_setting("--host-cluster", if self.host_cluster.is_some() { "set" } else { "none" })
-            .uniform_setting("--apiserver-disable", disabled);
+            .uniform_setting("--apiserver-disable", sorted(&mut self.apiserver_disable))
+            .uniform_setting("--apiserver-audiences", sorted(&mut self.apiserver_audiences));
         api = api.listen(address.to_string()).limits(self.limits()).audit_policy(self.audit_policy.unwrap_or_default());
         if self.graceful_deletion {
             api = api.graceful_deletion();
@@ -114,6 +125,9 @@ impl ApiServerOptions {
         api = self.host_cluster.into_iter().fold(api, ApiServer::aggregated);
         api = self.apiserver_client_ca.into_iter().fold(api, ApiServer::client_ca);
         api = self.apiserver_sni_certificate.into_iter().fold(api, |api, (cert, key)| api.sni_certificate(cert, key));
+        api = self.apiserver_min_tls_version.into_iter().fold(api, ApiServer::min_tls_version);
+        api = self.apiserver_http2_streams.into_iter().fold(api, ApiServer::http2_streams_max);
+        api = self.apiserver_audiences.into_iter().fold(api, ApiServer::audience);
         api = self.apiserver_cors_origins.into_iter().fold(api, ApiServer::cors_origin);
         api = self.apiserver_disable.into_iter().fold(api, ApiServer::disable);
         builder.module(self.apiserver_advertise.into_iter().fold(api, ApiServer::advertise))
@@ -130,6 +144,21 @@ impl ApiServerOptions {
             watch_time: self.apiserver_watch_timeout.unwrap_or(limits.watch_time),
             history: limits.history,
         }
+    }
+}
+
+/// A list in the form in which members compare it.
+fn sorted(names: &mut [String]) -> String {
+    names.sort();
+    if names.is_empty() { "none".into() } else { names.join(",") }
+}
+
+/// Also accepts the names that Kubernetes uses.
+fn tls_version(value: &str) -> Result<TlsVersion, &'static str> {
+    match value {
+        "1.2" | "VersionTLS12" => Ok(TlsVersion::Tls12),
+        "1.3" | "VersionTLS13" => Ok(TlsVersion::Tls13),
+        _ => Err("expected 1.2 or 1.3"),
     }
 }
 

@@ -5,13 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster::ClientCertificates;
-use microcluster::client::{crypto_provider, text};
+use microcluster::client::{text, verify_client_certificate};
 use parking_lot::RwLock;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
-use rustls::server::danger::ClientCertVerifier;
 
 use crate::auth::decision_cache::{Cache, Key};
 use crate::auth::requester::Requester;
@@ -26,7 +24,7 @@ type Verdict = Result<Option<Requester>, String>;
 #[derive(Debug)]
 pub(crate) struct ClientCa {
     pem: String,
-    verifier: Arc<dyn ClientCertVerifier>,
+    roots: RootCertStore,
     verdicts: Cache<Verdict>,
 }
 
@@ -43,9 +41,7 @@ impl ClientCa {
         for certificate in parse_certificates(pem)? {
             roots.add(certificate).map_err(|error| format!("it contains an invalid certificate: {error}"))?;
         }
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), crypto_provider()).build();
-        let verifier = verifier.map_err(|error| error.to_string())?;
-        Ok(ClientCa { pem: pem.to_owned(), verifier, verdicts: Cache::new(VERDICT_LIFETIME) })
+        Ok(ClientCa { pem: pem.to_owned(), roots, verdicts: Cache::new(VERDICT_LIFETIME) })
     }
 
     /// Checks the issuers, the dates and the key usage of a client's certificate.
@@ -61,7 +57,7 @@ impl ClientCa {
     fn verify_chain(&self, chain: &[Vec<u8>]) -> Verdict {
         let chain: Vec<CertificateDer<'_>> = chain.iter().map(|der| der.as_slice().into()).collect();
         let (own, intermediates) = chain.split_first().ok_or("the client has no certificate")?;
-        self.verifier.verify_client_cert(own, intermediates, UnixTime::now()).map_err(|error| error.to_string())?;
+        verify_client_certificate(own, intermediates, &self.roots, UnixTime::now())?;
         let (_, parsed) = x509_parser::parse_x509_certificate(own).map_err(|error| error.to_string())?;
         Ok(Requester::of_subject(parsed.subject()))
     }

@@ -22,7 +22,7 @@ use crate::auth::requester::{MASTERS, Requester};
 use crate::kind::crd::Builtin;
 use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::wire::name_syntax::is_dns_label;
-use crate::wire::object::is_deleting;
+use crate::wire::object::{is_deleting, items};
 use authentication::{Authentication, CONFIG_MAP};
 use client::{Client, Purpose};
 use credentials::{Connection, Source};
@@ -34,6 +34,8 @@ const CACHE_TIME: Duration = Duration::from_secs(10);
 const NAMESPACE_TIME: Duration = Duration::from_secs(1);
 /// The shortest time between two reads of the host's CAs, because any unknown certificate causes one.
 const REFRESH_PAUSE: Duration = Duration::from_secs(1);
+/// The shortest time between two warnings about a rejected front proxy, because any client can cause one.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The groups of the reviews, which have no stored kinds.
 const REVIEW_GROUPS: [&str; 2] = ["authentication.k8s.io", "authorization.k8s.io"];
 
@@ -100,6 +102,7 @@ pub(crate) struct Host {
     tokens: Cache<Option<Requester>>,
     verdicts: Cache<bool>,
     active_namespaces: Cache<()>,
+    recent_warnings: Cache<()>,
 }
 
 /// The user in a `TokenReview`.
@@ -121,12 +124,13 @@ impl Host {
             tokens: Cache::new(cluster.cache_time),
             verdicts: Cache::new(cluster.cache_time),
             active_namespaces: Cache::new(NAMESPACE_TIME),
+            recent_warnings: Cache::new(WARNING_INTERVAL),
         }
     }
 
-    /// The URL of the host's API server.
-    pub fn server(&self) -> String {
-        self.client.server()
+    /// The host's address, with this member's current credentials.
+    pub fn connection(&self) -> Arc<Connection> {
+        self.client.connection()
     }
 
     /// Reads this member's credentials and the host's authentication settings again, unless that has just happened.
@@ -158,6 +162,14 @@ impl Host {
             return Ok(None);
         }
         let user = self.authenticate(|authentication| authentication.front_proxy()?.user(chain, headers)).await?;
+        // The host shows its operator only the status code.
+        if let Err(reason) = &user
+            && let key = Key::of(["front proxy"])
+            && self.recent_warnings.find(&key).is_none()
+        {
+            self.recent_warnings.insert(key, ());
+            tracing::warn!(reason, "rejected a front proxy; check the host's --proxy-client-cert-file");
+        }
         let rejected = |reason| format!("only the host cluster's front proxy may name a user in headers: {reason}");
         user.map(Some).map_err(|reason| ApiError::unauthorized(rejected(reason)))
     }
@@ -173,12 +185,16 @@ impl Host {
         Ok(self.authenticate(|authentication| authentication.certified_user(chain)).await?.ok())
     }
 
-    /// The user of a bearer token, according to a `TokenReview`.
-    pub async fn token_user(&self, token: &str) -> Result<Option<Requester>> {
+    /// The user of a bearer token, according to a `TokenReview`. Without audiences, the token must be for the host.
+    pub async fn token_user(&self, token: &str, audiences: &[String]) -> Result<Option<Requester>> {
         let review = async {
-            let status = self.client.review(Purpose::Token, json!({"token": token})).await;
+            let status = self.client.review(Purpose::Token, json!({"token": token, "audiences": audiences})).await;
             let status = status.map_err(|_| unavailable("verify the token", SEE_LOG))?;
-            let user = UserInfo::deserialize(&status["user"]).ok().filter(|_| status["authenticated"] == true);
+            // An authenticator that ignores audiences confirms none.
+            let is_confirmed = |audience: &String| items(&status["audiences"]).iter().any(|other| other == audience);
+            let is_meant = audiences.is_empty() || audiences.iter().any(is_confirmed);
+            let is_valid = is_meant && status["authenticated"] == true;
+            let user = UserInfo::deserialize(&status["user"]).ok().filter(|_| is_valid);
             Ok(user.filter(|user| !user.username.is_empty()).map(|UserInfo { username, uid, groups, extra }| {
                 let (groups, extra) = (groups.unwrap_or_default(), extra.unwrap_or_default());
                 Requester { name: username, uid, groups, extra, ..Requester::default() }.in_host()

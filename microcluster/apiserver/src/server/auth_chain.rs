@@ -31,6 +31,8 @@ pub(crate) struct Checks {
     /// The application's authenticator, which comes first.
     pub authenticate: Option<Authenticate>,
     pub client_ca: Option<Arc<ClientCaFile>>,
+    /// A token has to be for one of these. If there are none, it has to be for the server that has issued it.
+    pub audiences: Vec<String>,
     pub rbac: Arc<Rbac>,
     pub history: History<ObjectEvent>,
 }
@@ -87,15 +89,16 @@ impl Checks {
             return Ok(external(user));
         }
         if let (Some(token), Caller::Certificate(_) | Caller::Anonymous) = (bearer_token(headers), caller) {
-            let owner = service_accounts::owner(&Store::new(state.database()?), token, &[]).await?;
+            let owner = service_accounts::owner(&Store::new(state.database()?), token, &self.audiences).await?;
             if let Some(host) = self.rbac.host.as_ref().filter(|_| owner.is_none())
                 && !token.starts_with(USER_TOKEN_PREFIX)
             {
                 let wrong = || ApiError::unauthorized("neither this server nor its host cluster accepts the token");
-                return Box::pin(host.token_user(token)).await?.map(external).ok_or_else(wrong);
+                return Box::pin(host.token_user(token, &self.audiences)).await?.map(external).ok_or_else(wrong);
             }
-            let wrong = "the token is invalid, has expired, or its service account is gone; `microctl kubeconfig` \
-                         creates a user token, and `kubectl create token` a token for a service account";
+            let wrong = "the token is invalid or for another audience, has expired, or its service account is gone; \
+                         `microctl kubeconfig` creates a user token, and `kubectl create token` a token for a service \
+                         account";
             let service_accounts::Owner { user, topics, expires_at, .. } =
                 owner.ok_or_else(|| ApiError::unauthorized(wrong))?;
             return Ok(Identity { user, proof: Proof::Token { topics, expires_at } });

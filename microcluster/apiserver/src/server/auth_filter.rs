@@ -70,7 +70,8 @@ impl AuthFilter {
         let host = service.settings.host.clone().map(Host::new).map(Arc::new);
         let client_ca = service.settings.client_ca.clone().map(ClientCaFile::new).map(Arc::new);
         let rbac = Arc::new(Rbac::new(builtin, authorize, host));
-        let checks = Arc::new(Checks { builtin, authenticate, client_ca, rbac: rbac.clone(), history });
+        let audiences = service.settings.audiences.clone();
+        let checks = Arc::new(Checks { builtin, authenticate, client_ca, audiences, rbac: rbac.clone(), history });
         AuthFilter { service, audit, checks, rbac, kinds: OnceLock::new() }
     }
 
@@ -251,7 +252,10 @@ impl AuthFilter {
         let body = read_body(&parts.headers, body, &self.service.limits).await?;
         let document = parse_object(media_type(&parts.headers), &body)?;
         let namespace = path.namespace.as_deref();
-        let owner = if review == Review::Token { owner_of_token(state, &document.value).await? } else { None };
+        let owner = match review {
+            Review::Token => owner_of_token(state, &document.value, &self.checks.audiences).await?,
+            _ => None,
+        };
         let response = complete_review(&self.rbac, state, user, review, namespace, document.value, owner).await?;
         Ok(ApiResponse { status: StatusCode::CREATED, ..ApiResponse::ok(response) })
     }
@@ -283,11 +287,19 @@ fn is_anonymous(caller: &Caller, parts: &Parts) -> bool {
 }
 
 /// Whose token a review is about, and for which audiences it is.
-async fn owner_of_token(state: &State, review: &Value) -> Result<Option<(Requester, Vec<String>)>> {
+async fn owner_of_token(
+    state: &State,
+    review: &Value,
+    configured: &[String],
+) -> Result<Option<(Requester, Vec<String>)>> {
     let token = text(review, "/spec/token");
     let audiences = Vec::<String>::deserialize(&review["spec"]["audiences"]).unwrap_or_default();
+    let audiences = if audiences.is_empty() { configured.to_vec() } else { audiences };
     if let Some(user) = state.find_user_of_token(token).await? {
-        let audiences = service_accounts::own_audiences(&audiences);
+        let audiences = match configured {
+            [] => service_accounts::own_audiences(&audiences),
+            _ => audiences.into_iter().filter(|audience| configured.contains(audience)).collect(),
+        };
         return Ok((!audiences.is_empty()).then_some((Requester::of(&Caller::User(user))?, audiences)));
     }
     let owner = service_accounts::owner(&Store::new(state.database()?), token, &audiences).await?;

@@ -73,7 +73,7 @@ const NAMESPACES_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct ApiServer {
-    address: Option<String>,
+    server: Option<AdditionalServer>,
     kinds: Kinds,
     builtin: Builtin,
     is_bare: bool,
@@ -109,7 +109,12 @@ impl ApiServer {
     /// Listens on a dedicated address, `ip:port`, with the cluster certificate. An operator can change the address with
     /// `microctl servers set apiserver=ADDRESS`.
     pub fn listen(self, address: impl Into<String>) -> ApiServer {
-        ApiServer { address: Some(address.into()), ..self }
+        ApiServer { server: Some(Server::listen(address)), ..self }
+    }
+
+    /// Like [`ApiServer::listen`], on a socket that the application has bound. See [`Server::listener`].
+    pub fn listener(self, socket: std::net::TcpListener) -> ApiServer {
+        ApiServer { server: Some(Server::listener(socket)), ..self }
     }
 
     /// Also serves the built-in Kubernetes kinds: pods, deployments, services, nodes and so on.
@@ -352,13 +357,9 @@ impl From<ApiServer> for Module {
             module =
                 module.job("apiserver.namespaces", NAMESPACES_INTERVAL, garbage_collector::delete_unused_namespaces);
         }
-        match api.address {
-            Some(address) => {
-                let Settings { sni_certificates, cors_origins, .. } = api.settings;
-                let mut server = cors_origins.into_iter().fold(Server::listen(address), AdditionalServer::cors_origin);
-                for (certificate, key) in sni_certificates {
-                    server = server.sni_certificate(certificate, key);
-                }
+        match api.server {
+            Some(server) => {
+                let server = api.settings.configure(server);
                 let routes = api.resources.into_iter().map(|own| application_routes::protect(own, false));
                 let all = [resources(rejected)].into_iter().chain(routes);
                 let layered = all.map(|resources| api.layers.0.iter().fold(resources, |inner, layer| layer(inner)));

@@ -367,6 +367,7 @@ impl Request<'_> {
         let (options, request) = (self.post_options()?, self.document(body).await?.value);
         let of = ("authentication.k8s.io/v1", "TokenRequest");
         let request = target.admit_part(of, name, None, &request, options.dry_run).await?;
+        let request = self.service.settings.with_default_audiences(request);
         let answer = create_token(&self.store, (target.namespace.as_str(), name), request, options.dry_run).await?;
         Ok(ApiResponse { status: StatusCode::CREATED, ..ApiResponse::ok(answer) })
     }

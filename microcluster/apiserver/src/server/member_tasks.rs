@@ -84,7 +84,7 @@ impl Hooks for MemberTasks {
 
 async fn follow_host(host: Arc<Host>) {
     tracing::warn!(
-        host = host.server(),
+        host = host.connection().server(),
         "running as an aggregated API server; the host's admission policies, webhooks and quotas do not apply to its \
          objects"
     );

@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use microcluster::State;
 use microcluster::axum::http::uri::Authority;
 use microcluster::client::Address;
+use microcluster::{AdditionalServer, State, TlsVersion};
 use serde_json::{Value, json};
 
 use crate::auth::custom_auth::Check;
 use crate::auth::host_cluster::HostCluster;
+use crate::wire::object::map;
 
 /// The name of the server, for `microctl servers` and `microctl certificates`.
 pub(crate) const SERVER: &str = "apiserver";
@@ -22,6 +23,9 @@ pub(crate) struct Settings {
     pub client_ca: Option<PathBuf>,
     /// The files of each certificate and its key.
     pub sni_certificates: Vec<(PathBuf, PathBuf)>,
+    pub min_tls_version: TlsVersion,
+    pub http2_streams_max: Option<u32>,
+    pub audiences: Vec<String>,
     pub cors_origins: Vec<String>,
     pub disabled: Vec<String>,
     pub version: ServerVersion,
@@ -43,10 +47,32 @@ pub struct ServerVersion {
 }
 
 impl Settings {
+    /// Applies the settings that belong to the listener.
+    pub fn configure(&self, mut server: AdditionalServer) -> AdditionalServer {
+        for (certificate, key) in &self.sni_certificates {
+            server = server.sni_certificate(certificate, key);
+        }
+        server = self.cors_origins.iter().fold(server, AdditionalServer::cors_origin);
+        server = self.http2_streams_max.into_iter().fold(server, AdditionalServer::http2_streams_max);
+        server.min_tls_version(self.min_tls_version)
+    }
+
+    /// Gives a `TokenRequest` that names no audience those of this server.
+    pub fn with_default_audiences(&self, mut request: Value) -> Value {
+        let spec = &request["spec"];
+        if (spec.is_null() || spec.is_object()) && [Value::Null, json!([])].contains(&spec["audiences"]) {
+            map(&mut request, "spec").insert("audiences".into(), json!(self.audiences));
+        }
+        request
+    }
+
     /// Rejects values that clients could not use.
     pub fn check(&self) -> Result<(), String> {
         if self.version.major_minor().is_none() {
             return Err(format!("the API server's version {:?} must be MAJOR.MINOR.PATCH", self.version.version));
+        }
+        if self.audiences.iter().any(|audience| audience.trim().is_empty()) {
+            return Err("an audience of the API server is empty; remove it".to_owned());
         }
         let is_valid = |address: &str| {
             let is_complete = |parsed: Authority| !parsed.host().is_empty() && parsed.port_u16().is_some_and(|n| n > 0);

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http_body_util::BodyExt as _;
-use microcluster::axum::body::Bytes;
-use microcluster::axum::http::Request;
+use microcluster::axum::body::{Body, Bytes, to_bytes};
+use microcluster::axum::http::{Request, Response};
+use microcluster::axum::middleware::{Next, from_fn};
 use microcluster::client::{Address, Identity};
 use microcluster::db::Consistency;
 use microcluster::testing::{Cluster, address_free, eventually};
@@ -40,7 +41,30 @@ struct Setup {
     has_host: Arc<AtomicBool>,
     /// The users of the writes that the extension has admitted.
     writers: Arc<Mutex<Vec<Requester>>>,
+    reviews: Arc<Mutex<Reviews>>,
     _dir: TempDir,
+}
+
+/// The reviews that reach the host.
+#[derive(Default)]
+struct Reviews {
+    specs: Vec<Value>,
+    /// The status and `Retry-After` of the next responses, last first. With a 200, the connection breaks.
+    faults: Vec<(u16, Option<u32>)>,
+}
+
+async fn intercept(reviews: Arc<Mutex<Reviews>>, request: Request<Body>, next: Next) -> Response<Body> {
+    if !request.uri().path().ends_with("reviews") {
+        return next.run(request).await;
+    }
+    let (parts, body) = request.into_parts();
+    let body = to_bytes(body, usize::MAX).await.expect("a body");
+    reviews.lock().specs.push(serde_json::from_slice::<Value>(&body).expect("a review")["spec"].take());
+    let fault = reviews.lock().faults.pop();
+    let Some((status, retry_after)) = fault else { return next.run(Request::from_parts(parts, body.into())).await };
+    let chunk = if status == 200 { Err("broken") } else { Ok("{}") };
+    let response = retry_after.iter().fold(Response::builder(), |response, wait| response.header("retry-after", *wait));
+    response.status(status).body(Body::from_stream(futures_util::stream::iter([chunk]))).expect("a response")
 }
 
 /// The host is a microcluster too, so it has to be told that its groups `admins` and `viewers` mean nothing.
@@ -62,11 +86,18 @@ fn authentication(clients: &Authority, proxies: &Authority) -> Value {
 
 impl Setup {
     async fn start(cache_time: Duration) -> Setup {
+        Setup::of(ApiServer::new(), cache_time).await
+    }
+
+    async fn of(api: ApiServer, cache_time: Duration) -> Setup {
         let (dir, clients, proxies) = (TempDir::new().expect("a directory"), Authority::new("a"), Authority::new("b"));
         let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("a file");
         write("clients.crt", &clients.pem());
         let (host_address, address, client_ca) = (address_free(), address_free(), dir.path().join("clients.crt"));
         let host = ApiServer::new().listen(host_address.to_string()).client_ca(client_ca).authorize(host_decides);
+        let reviews = Arc::<Mutex<Reviews>>::default();
+        let intercepted = reviews.clone();
+        let host = host.layer(from_fn(move |request, next| intercept(intercepted.clone(), request, next)));
         let host = Cluster::start(1, move |builder| builder.module(host.clone())).await;
         let host_api = Api::new(host.member(0), host_address);
         let name = "extension-apiserver-authentication";
@@ -90,7 +121,7 @@ impl Setup {
         let to_host = HostCluster::kubeconfig(dir.path().join("kubeconfig")).expect("a host").cache_time(cache_time);
         let (has_host, writers) = (Arc::new(AtomicBool::new(true)), Arc::<Mutex<Vec<Requester>>>::default());
         let (is_aggregated, seen) = (has_host.clone(), writers.clone());
-        let api = ApiServer::new().listen(address.to_string()).admit_all(move |change: Change<Value>| {
+        let api = api.listen(address.to_string()).admit_all(move |change: Change<Value>| {
             seen.lock().push(change.user.clone());
             async { Ok(change) }
         });
@@ -102,7 +133,20 @@ impl Setup {
         let admin = Api::new(extension.member(0), address);
         admin.create(DEFINITIONS, definition("notes", "Note")).await;
         let proxy = Api::with_identity(extension.member(0), address, &proxies.sign(&subject("front-proxy", "x")));
-        Setup { host, host_api, extension, address, admin, proxy, proxies, clients, has_host, writers, _dir: dir }
+        Setup {
+            host,
+            host_api,
+            extension,
+            address,
+            admin,
+            proxy,
+            proxies,
+            clients,
+            has_host,
+            writers,
+            reviews,
+            _dir: dir,
+        }
     }
 
     fn client(&self, identity: &Identity) -> Api {
@@ -168,8 +212,46 @@ async fn until(what: &str, status: u16, api: &Api, headers: &[(&str, &str)], pat
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_host_authenticates_its_users() {
+async fn reviews_are_retried_and_carry_the_version_and_the_selectors() {
     let setup = Setup::start(Duration::ZERO).await;
+    setup.allow("ann", on_notes(&["list", "get"])).await;
+    let review = async |path: &str, faults: &[(u16, Option<u32>)]| {
+        setup.reviews.lock().faults = faults.to_vec();
+        let status = get(&setup.proxy, ANN, &format!("{NOTES}{path}")).await.0;
+        let specs = std::mem::take(&mut setup.reviews.lock().specs);
+        ((status, specs.len()), specs[0]["resourceAttributes"].clone())
+    };
+    assert_eq!(review("", &[(500, None), (429, Some(1)), (200, None)]).await.0, (200, 4));
+    assert_eq!(review("", &[(500, None); 6]).await.0, (503, 5));
+    assert_eq!(review("", &[(403, None)]).await.0, (503, 1));
+    assert_eq!(review("", &[(429, Some(60))]).await.0, (503, 1));
+
+    let list = review("?labelSelector=a%3Db&fieldSelector=metadata.name!%3Dc", &[]).await.1;
+    let sent = [&list["version"], &list["labelSelector"]["rawSelector"], &list["fieldSelector"]["rawSelector"]];
+    assert_eq!(sent, ["v1", "a=b", "metadata.name!=c"]);
+    assert_eq!(review("/a?labelSelector=a%3Db", &[]).await.1["labelSelector"], Value::Null, "a get ignores it");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_needs_one_of_the_audiences() {
+    let setup = Setup::of(ApiServer::new().audience("notes").audience("fleet"), Duration::ZERO).await;
+    let accounts = "/api/v1/namespaces/default/serviceaccounts";
+    for (issuer, by_default) in [(&setup.host_api, 401), (&setup.admin, 200)] {
+        issuer.create(accounts, json!({"metadata": {"name": "bot"}})).await;
+        for (audiences, expected) in [(json!(["fleet"]), 200), (json!(["microcluster"]), 401), (json!([]), by_default)]
+        {
+            let token =
+                issuer.create(&format!("{accounts}/bot/token"), json!({"spec": {"audiences": audiences}})).await;
+            let token = token["status"]["token"].as_str().expect("a token");
+            let bot = Api::with_token(setup.extension.member(0), setup.address, token);
+            assert_eq!(get(&bot, &[], "/apis").await.0, expected, "{audiences}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_host_authenticates_its_users() {
+    let setup = Setup::of(ApiServer::new().min_tls_version(microcluster::TlsVersion::Tls12), Duration::ZERO).await;
     until("the member is ready", 200, &setup.admin, &[], "/readyz/apiserver.host").await;
     setup.allow("ann", on_notes(&["create", "list"])).await;
     let headers = [ANN[0], ("x-remote-uid", "7"), ("x-remote-group", "staff"), ("x-remote-extra-a%2fb", "c")];
@@ -177,6 +259,19 @@ async fn the_host_authenticates_its_users() {
     let ann = setup.writers.lock().pop().expect("a write");
     assert!(ann.is_from_host() && ann.extra["a/b"] == ["c"], "{ann:?}");
     assert_eq!((&*ann.name, &*ann.uid, &*ann.groups.join(" ")), ("ann", "7", "staff system:authenticated"));
+
+    let mut with_ca_flag = subject("front-proxy", "x");
+    with_ca_flag.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    assert_eq!(get(&setup.client(&setup.proxies.sign(&with_ca_flag)), ANN, NOTES).await.0, 200);
+    for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
+        let old = setup.proxies.sign_version_1(&subject("front-proxy", "x"));
+        let old = Api::with_tls(setup.extension.member(0), setup.address, version, old);
+        assert_eq!(get(&old, ANN, NOTES).await.0, 200);
+        let mut stolen = setup.proxies.sign_version_1(&subject("front-proxy", "x"));
+        stolen.key = setup.proxies.sign_version_1(&subject("other", "x")).key;
+        let stolen = Api::with_tls(setup.extension.member(0), setup.address, version, stolen);
+        assert!(stolen.client().forward(Request::new(Bytes::new())).await.is_err(), "without the certificate's key");
+    }
 
     // Only the proxy may name a user.
     let direct = setup.client(&setup.clients.sign(&subject("ann", "staff")));
@@ -303,11 +398,13 @@ async fn without_the_host_only_cached_verdicts_and_own_users_work() {
     setup.host.member_mut(0).stop().await;
     assert_eq!([get(&setup.proxy, ANN, NOTES).await.0, get(&setup.admin, &[], NOTES).await.0], [200, 200]);
     let stranger = Api::with_token(setup.extension.member(0), setup.address, "unknown");
-    for (step, (status, failure)) in [
-        ("authorize the request", send(&setup.proxy, ANN, "DELETE", NOTES, Value::Null).await),
-        ("check the namespace", send(&setup.admin, &[], "POST", NOTES, note("a")).await),
-        ("verify the token", get(&stranger, &[], NOTES).await),
-    ] {
+    let steps = ["authorize the request", "check the namespace", "verify the token"];
+    let responses = futures_util::future::join_all([
+        send(&setup.proxy, ANN, "DELETE", NOTES, Value::Null),
+        send(&setup.admin, &[], "POST", NOTES, note("a")),
+        send(&stranger, &[], "GET", NOTES, Value::Null),
+    ]);
+    for (step, (status, failure)) in steps.into_iter().zip(responses.await) {
         let message = failure["message"].as_str().unwrap_or_default();
         let is_clear = message.starts_with(&format!("cannot {step}: the host cluster is unreachable"));
         assert!(status == 503 && is_clear, "{step}: {status} {message}");

@@ -13,6 +13,9 @@ use microcluster_apiserver::{ApiServer, ServerVersion};
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 
 use crate::ca::{Authority, subject};
 use crate::members::{DEFINITIONS, definition};
@@ -72,6 +75,32 @@ async fn certificates_come_from_files_that_can_change() {
     })
     .await;
     assert_eq!(status(first.sign(&subject("ann", "admins"))).await, 401);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_supplied_listener_has_the_stream_limit_and_requires_tls_1_3() {
+    let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = Address::from(socket.local_addr().expect("an address"));
+    let api = ApiServer::new().listener(socket).http2_streams_max(7);
+    let cluster = Cluster::start(1, move |builder| builder.module(api.clone())).await;
+    let member = cluster.member(0);
+    assert_eq!(member.server_address("apiserver"), address);
+    for (version, is_accepted) in [(&rustls::version::TLS13, true), (&rustls::version::TLS12, false)] {
+        let api = Api::with_tls(member, address, version, Authority::new("a").sign_version_1(&subject("ann", "x")));
+        assert_eq!(api.client().forward(Request::new(Bytes::new())).await.is_ok(), is_accepted);
+    }
+
+    let trust = ServerTrust::pinned_pem(&member.state().cluster_certificate().expect("a member")).expect("PEM");
+    let connector = TlsConnector::from(Arc::new(client_config(None, &trust).expect("a configuration")));
+    let tcp = TcpStream::connect(address.socket_addr()).await.expect("a connection");
+    let mut stream = connector.connect(address.ip().into(), tcp).await.expect("a handshake");
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("the preface");
+    let mut head = [0; 9];
+    stream.read_exact(&mut head).await.expect("a frame");
+    let mut settings = vec![0; head[2].into()];
+    stream.read_exact(&mut settings).await.expect("the settings");
+    // Setting 3 is MAX_CONCURRENT_STREAMS.
+    assert!(settings.chunks(6).any(|setting| setting == [0, 3, 0, 0, 0, 7]), "{settings:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -172,6 +201,8 @@ async fn a_wrong_setting_stops_the_start() {
         (api().client_ca(&missing), "cannot use the client CA file"),
         (api().sni_certificate(&missing, &missing), "missing.pem"),
         (api().cors_origin("ui.example.org"), "not a valid origin"),
+        (api().http2_streams_max(0), "at least one HTTP/2 stream"),
+        (api().audience(""), "audience of the API server is empty"),
         (api().disable("secret"), "cannot disable \"secret\""),
         (api().version(ServerVersion::new("2")), "MAJOR.MINOR.PATCH"),
         (api().advertise("api.example.org"), "HOST:PORT"),

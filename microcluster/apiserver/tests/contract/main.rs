@@ -32,6 +32,7 @@ mod restore;
 mod revocation;
 mod send;
 mod service_accounts;
+mod unready_members;
 mod watches;
 mod webhook_server;
 mod webhooks;

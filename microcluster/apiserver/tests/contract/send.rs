@@ -7,8 +7,12 @@ use std::time::{Duration, Instant};
 use http_body_util::BodyExt;
 use microcluster::axum::body::{Bytes, HttpBody as Body};
 use microcluster::axum::http::{HeaderMap, Request, StatusCode};
-use microcluster::client::{Address, Client, Identity, ServerTrust, client_config};
+use microcluster::client::{Address, Client, Identity, ServerTrust, client_config, crypto_provider};
 use microcluster::testing::Member;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -48,6 +52,21 @@ impl Api {
         let trust = std::fs::read_to_string(member.dir().join("cluster.crt")).expect("a file of the member");
         let trust = ServerTrust::pinned_pem(&trust).expect("a certificate");
         Api(Client::tls(address, Some(identity), &trust).expect("a client"))
+    }
+
+    /// A client with one version of TLS, and with a certificate that it does not parse.
+    pub fn with_tls(
+        member: &Member,
+        address: Address,
+        version: &'static SupportedProtocolVersion,
+        identity: CertifiedKey,
+    ) -> Api {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(member.dir().join("cluster.crt")).expect("PEM")).expect("a root");
+        let config = ClientConfig::builder_with_provider(crypto_provider()).with_protocol_versions(&[version]);
+        let config = config.expect("a version").with_root_certificates(roots);
+        let config = config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
+        Api(Client::tls_with_name(address, "cluster.microcluster".try_into().expect("a name"), config))
     }
 
     /// Creates an object, and returns it as it is stored.

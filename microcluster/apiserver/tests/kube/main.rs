@@ -8,6 +8,7 @@ mod client;
 mod computed_kinds;
 mod controller;
 mod host;
+mod host_cluster;
 mod rbac;
 mod roles;
 mod test_server;

@@ -93,7 +93,8 @@ impl FrontProxy {
 
     /// The user in the headers, if the certificate is the proxy's.
     pub fn user(&self, chain: &ClientCertificates, headers: &HeaderMap) -> Result<Requester, String> {
-        let common_name = self.authority.verify(chain)?.map(|proxy| proxy.name).unwrap_or_default();
+        let proxy = self.authority.verify(chain).map_err(|reason| format!("the certificate is invalid: {reason}"))?;
+        let common_name = proxy.map(|proxy| proxy.name).unwrap_or_default();
         if !self.allowed_names.is_empty() && !self.allowed_names.contains(&common_name) {
             return Err(format!("the certificate's name {common_name:?} is not in requestheader-allowed-names"));
         }

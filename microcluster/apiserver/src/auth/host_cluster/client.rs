@@ -1,21 +1,26 @@
-//! Sends requests to the host's API server, within limits, and logs when they start and stop failing.
+//! Sends requests to the host's API server, with limits and retries, and logs when they start and stop failing.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use microcluster::axum::body::Bytes;
-use microcluster::axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use microcluster::axum::http::header::{ACCEPT, CONTENT_TYPE, RETRY_AFTER};
 use microcluster::axum::http::{Method, Request, StatusCode};
+use microcluster::client::Backoff;
 use parking_lot::RwLock;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::credentials::{Connection, Source};
 use crate::wire::object::text;
 
-/// The time for a request, including its wait for a slot.
+/// The time for a request, including its wait for a slot and its retries.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// As many as Kubernetes makes for a review, over about the same four seconds.
+const ATTEMPTS_MAX: u32 = 5;
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_millis(1700));
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The most concurrent requests for one purpose.
 const REQUESTS_MAX: usize = 64;
@@ -44,14 +49,23 @@ struct Lane {
     is_failing: AtomicBool,
 }
 
+/// Why one attempt has failed.
+struct Failure {
+    message: String,
+    /// The host has sent no complete response.
+    is_unreachable: bool,
+    /// The shortest wait before a retry; `None` if a retry would not help.
+    retry_after: Option<Duration>,
+}
+
 impl Client {
     pub fn new(source: Source, connection: Arc<Connection>) -> Client {
         let lanes = std::array::from_fn(|_| Lane { slots: Semaphore::new(REQUESTS_MAX), is_failing: false.into() });
         Client { source, connection: connection.into(), is_source_failing: false.into(), lanes }
     }
 
-    pub fn server(&self) -> String {
-        self.connection.read().server().to_owned()
+    pub fn connection(&self) -> Arc<Connection> {
+        self.connection.read().clone()
     }
 
     /// Reads the credentials again, and keeps the current ones if that fails.
@@ -85,10 +99,25 @@ impl Client {
     }
 
     async fn call(&self, purpose: Purpose, method: Method, path: &str, body: Bytes) -> Result<Option<Value>, String> {
-        let (lane, connection) = (&self.lanes[purpose as usize], self.connection.read().clone());
-        let sent = tokio::time::timeout(TIMEOUT, async {
+        let (lane, deadline) = (&self.lanes[purpose as usize], Instant::now() + TIMEOUT);
+        let sent = timeout_at(deadline, async {
             let _slot = lane.slots.acquire().await;
-            send(&connection, method, path, body).await
+            let mut backoff = BACKOFF;
+            // The authentication settings are polled anyway.
+            let mut retries = if purpose == Purpose::Authentication { 0 } else { ATTEMPTS_MAX - 1 };
+            loop {
+                let failure = match send(&self.connection(), &method, path, body.clone()).await {
+                    Ok(object) => return Ok(object),
+                    Err(failure) => failure,
+                };
+                // During an outage, clients get their error without delay.
+                let is_outage = failure.is_unreachable && lane.is_failing.load(Ordering::Relaxed);
+                match failure.retry_after.map(|wait| wait.max(backoff.next_delay())) {
+                    Some(wait) if retries > 0 && !is_outage && wait < deadline - Instant::now() => sleep(wait).await,
+                    _ => return Err(failure.message),
+                }
+                retries -= 1;
+            }
         });
         let late = |_| Err(format!("the host cluster did not respond within {} s", TIMEOUT.as_secs()));
         let result = Box::pin(sent).await.unwrap_or_else(late);
@@ -103,15 +132,16 @@ impl Client {
     }
 }
 
-async fn send(connection: &Connection, method: Method, path: &str, body: Bytes) -> Result<Option<Value>, String> {
-    let mut request = Request::builder().method(&method).uri(format!("{}{path}", connection.server()));
-    request = request.header(ACCEPT, "application/json").header(CONTENT_TYPE, "application/json");
-    if let Some(authorization) = &connection.authorization {
-        request = request.header(AUTHORIZATION, authorization);
-    }
-    let request = request.body(body).map_err(|error| error.to_string())?;
-    let response = connection.web.send(request, RESPONSE_BYTES_MAX).await;
-    let response = response.map_err(|error| format!("the host cluster is unreachable: {error}"))?;
+async fn send(connection: &Connection, method: &Method, path: &str, body: Bytes) -> Result<Option<Value>, Failure> {
+    let request = Request::builder().method(method).uri(path);
+    let request = request.header(ACCEPT, "application/json").header(CONTENT_TYPE, "application/json").body(body);
+    let request = request.and_then(|request| connection.prepare(request));
+    let request = request.map_err(|e| Failure { message: e.to_string(), is_unreachable: false, retry_after: None })?;
+    let response = connection.web.send(request, RESPONSE_BYTES_MAX).await.map_err(|error| Failure {
+        message: format!("the host cluster is unreachable: {error}"),
+        is_unreachable: true,
+        retry_after: Some(Duration::ZERO),
+    })?;
     let (status, object) = (response.status(), serde_json::from_slice::<Value>(response.body()).unwrap_or_default());
     let advice = match status {
         _ if status.is_success() && object.is_object() => return Ok(Some(object)),
@@ -121,5 +151,11 @@ async fn send(connection: &Connection, method: Method, path: &str, body: Bytes) 
         _ => "",
     };
     let message = if object.is_object() { text(&object, "/message") } else { "the body is not a JSON object" };
-    Err(format!("the host cluster responded with {status}: {message:.500}{advice}"))
+    let seconds = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+    let is_transient = status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error();
+    Err(Failure {
+        message: format!("the host cluster responded with {status}: {message:.500}{advice}"),
+        is_unreachable: false,
+        retry_after: seconds.or(is_transient.then_some(0)).map(Duration::from_secs),
+    })
 }

@@ -6,7 +6,9 @@ use std::{env, fmt};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use microcluster::axum::http::{HeaderValue, Uri};
+use microcluster::axum::body::Bytes;
+use microcluster::axum::http::header::AUTHORIZATION;
+use microcluster::axum::http::{self, HeaderValue, Request, Uri};
 use microcluster::client::text::read_file;
 use microcluster::{Web, WebTls};
 use rustls::pki_types::pem::PemObject as _;
@@ -26,10 +28,10 @@ pub(super) enum Source {
 }
 
 /// A client for the host, with the settings that it was built from.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     settings: Settings,
     pub web: Web,
-    pub authorization: Option<HeaderValue>,
+    authorization: Option<HeaderValue>,
 }
 
 /// Certificates and keys are in PEM.
@@ -41,6 +43,7 @@ struct Settings {
     token: Option<String>,
     certificate: Option<String>,
     key: Option<String>,
+    namespace: Option<String>,
 }
 
 impl Source {
@@ -98,6 +101,20 @@ impl Connection {
         Ok(Connection { settings, web, authorization })
     }
 
+    /// Adds the host's address and this server's token to a request for a path.
+    pub fn prepare(&self, mut request: Request<Bytes>) -> http::Result<Request<Bytes>> {
+        let path = request.uri().path_and_query().map_or("", |path| path.as_str().trim_start_matches('/'));
+        *request.uri_mut() = format!("{}/{path}", self.server()).parse()?;
+        request.headers_mut().extend(self.authorization.clone().map(|token| (AUTHORIZATION, token)));
+        Ok(request)
+    }
+
+    /// The namespace of the pod, or of the kubeconfig's context.
+    #[cfg(feature = "kube")]
+    pub fn namespace(&self) -> &str {
+        self.settings.namespace.as_deref().map_or("default", str::trim)
+    }
+
     pub fn server(&self) -> &str {
         self.settings.server.trim_end_matches('/')
     }
@@ -111,7 +128,8 @@ impl fmt::Debug for Connection {
 
 fn read_account(server: &str, dir: &Path) -> Result<Settings, String> {
     let (authorities, token) = (Some(read(&dir.join("ca.crt"))?), Some(read(&dir.join("token"))?));
-    Ok(Settings { server: server.to_owned(), authorities, token, ..Settings::default() })
+    let namespace = read(&dir.join("namespace")).ok();
+    Ok(Settings { server: server.to_owned(), authorities, token, namespace, ..Settings::default() })
 }
 
 fn read_kubeconfig(path: &Path) -> Result<Settings, String> {
@@ -157,6 +175,7 @@ fn read_kubeconfig(path: &Path) -> Result<Settings, String> {
         token: file(user, "tokenFile")?.or_else(|| string(user, "token")),
         certificate: pem(user, "client-certificate")?,
         key: pem(user, "client-key")?,
+        namespace: string(context, "namespace"),
     })
 }
 

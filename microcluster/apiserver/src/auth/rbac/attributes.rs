@@ -18,6 +18,15 @@ pub(crate) struct Action {
     /// `get`, `list`, `watch`, `create` and so on; for paths the method of HTTP in small letters.
     pub verb: String,
     pub on: On,
+    pub details: Details,
+}
+
+/// The attributes that RBAC ignores, but that other authorizers of a host cluster can use.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Details {
+    pub version: String,
+    pub label_selector: Option<String>,
+    pub field_selector: Option<String>,
 }
 
 /// What an action is done on.
@@ -44,7 +53,8 @@ impl Action {
             let path = percent_decode_str(parts.uri.path()).decode_utf8_lossy();
             return Action::on_path(&parts.method.as_str().to_lowercase(), &path);
         };
-        let ResourcePath { group, mut namespace, plural, mut name, subresource, is_watch, .. } = resource.clone();
+        let ResourcePath { group, version, mut namespace, plural, mut name, subresource, is_watch, .. } =
+            resource.clone();
         // The name in the path says enough.
         let query = parts.uri.query().filter(|_| name.is_none());
         let parameters = Parameters::parse(query, &parts.headers);
@@ -59,8 +69,11 @@ impl Action {
             (&Method::DELETE, Some(_)) => "delete",
             _ => "",
         };
-        // Whoever may use one object alone can also wait for it.
+        let mut details = Details { version, ..Details::default() };
         if name.is_none() && ["list", "watch", "deletecollection"].contains(&verb) {
+            details.label_selector = parameters.get("labelSelector").map(Into::into);
+            details.field_selector = parameters.get("fieldSelector").map(Into::into);
+            // Whoever may use one object alone can also wait for it.
             let fields = parameters.get("fieldSelector").unwrap_or_default();
             name =
                 fields.strip_prefix("metadata.name=").filter(|name| !name.contains([',', '=', '\\'])).map(Into::into);
@@ -70,7 +83,7 @@ impl Action {
             namespace.clone_from(&name);
         }
         let resource = subresource.map_or_else(|| plural.clone(), |part| format!("{plural}/{part}"));
-        Action { verb: verb.into(), on: On::Resource { group, resource, namespace, name } }
+        Action { verb: verb.into(), on: On::Resource { group, resource, namespace, name }, details }
     }
 
     pub fn on_resource(verb: &str, group: &str, resource: &str, namespace: Option<&str>, name: Option<&str>) -> Action {
@@ -79,11 +92,12 @@ impl Action {
         Action {
             verb: verb.into(),
             on: On::Resource { group: group.into(), resource: resource.into(), namespace, name },
+            details: Details::default(),
         }
     }
 
     pub fn on_path(verb: &str, path: &str) -> Action {
-        Action { verb: verb.into(), on: On::Path(path.into()) }
+        Action { verb: verb.into(), on: On::Path(path.into()), details: Details::default() }
     }
 
     /// What a caller must be allowed to do to act for another user.

@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::attributes::Details;
 use super::{Action, On, Rbac};
 use crate::auth::host_cluster::is_delegated;
 use crate::auth::requester::Requester;
@@ -17,10 +18,20 @@ impl Rbac {
             On::Resource { group, resource, namespace, name } => {
                 let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
                 let [namespace, name] = [namespace, name].map(|text| text.as_deref().unwrap_or_default());
-                json!({"resourceAttributes": {
-                    "verb": verb, "group": group, "resource": resource, "subresource": subresource,
+                let Details { version, label_selector, field_selector } = &action.details;
+                let mut attributes = json!({
+                    "verb": verb, "group": group, "version": version, "resource": resource, "subresource": subresource,
                     "namespace": namespace, "name": name,
-                }})
+                });
+                // This server trims the terms of a field selector, and the host does not. Without the selector, the
+                // host decides on all objects rather than on the wrong ones.
+                let fields = field_selector.as_ref().filter(|text| text.split(',').all(|term| term == term.trim()));
+                for (key, selector) in [("labelSelector", label_selector.as_ref()), ("fieldSelector", fields)] {
+                    if let Some(selector) = selector {
+                        attributes[key] = json!({"rawSelector": selector});
+                    }
+                }
+                json!({"resourceAttributes": attributes})
             }
         };
         host.allows(user, spec).await

@@ -88,7 +88,7 @@ impl Rule {
     pub fn actions(&self, namespace: Option<&str>) -> Vec<Action> {
         let mut actions = Vec::new();
         for verb in &self.verbs {
-            actions.extend(self.paths.iter().map(|path| Action { verb: verb.clone(), on: On::Path(path.clone()) }));
+            actions.extend(self.paths.iter().map(|path| Action::on_path(verb, path)));
             for group in &self.api_groups {
                 for resource in &self.resources {
                     let on = |name| Action::on_resource(verb, group, resource, namespace, name);
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn a_rule_allows_what_it_lists() {
         let on = |verb, group, resource, name| Action::on_resource(verb, group, resource, None, name);
-        let path = |path: &str| Action { verb: "get".into(), on: On::Path(path.into()) };
+        let path = |path: &str| Action::on_path("get", path);
         let hosts = Rule::on_resources(&["get", "list"], &["a.b"], &["hosts", "*/scale"]);
         let named = Rule { resource_names: vec!["h1".into()], ..hosts.clone() };
         let all = Rule::on_resources(&["*"], &["*"], &["*"]);

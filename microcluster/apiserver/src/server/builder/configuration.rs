@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use microcluster::{Result, State};
+use microcluster::{Result, State, TlsVersion};
 
 use super::ApiServer;
 use crate::auth::custom_auth::Check;
@@ -49,6 +49,29 @@ impl ApiServer {
     /// [`AdditionalServer::sni_certificate`](microcluster::AdditionalServer::sni_certificate).
     pub fn sni_certificate(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> ApiServer {
         self.settings.sni_certificates.push((certificate.into(), key.into()));
+        self
+    }
+
+    /// Sets the oldest version of TLS that clients may use. Default: TLS 1.3.
+    pub fn min_tls_version(mut self, version: TlsVersion) -> ApiServer {
+        self.settings.min_tls_version = version;
+        self
+    }
+
+    /// Sets the maximum number of concurrent requests, including watches, on one HTTP/2 connection. Default: 256.
+    pub fn http2_streams_max(mut self, streams: u32) -> ApiServer {
+        self.settings.http2_streams_max = Some(streams);
+        self
+    }
+
+    /// Adds an audience that identifies this server. Set the same ones on all members.
+    ///
+    /// Tokens of service accounts and of the [host](ApiServer::aggregated) must then be for one of the audiences, and
+    /// new tokens are for all of them by default. Tokens that this server issued without the setting are for
+    /// `microcluster`; add that name to keep them valid. The tokens of the cluster's users are not affected.
+    #[doc(alias = "api_audiences")]
+    pub fn audience(mut self, audience: impl Into<String>) -> ApiServer {
+        self.settings.audiences.push(audience.into());
         self
     }
 
