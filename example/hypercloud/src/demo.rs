@@ -66,7 +66,7 @@ async fn show(dir: &Path, members: &mut Vec<Handle>) -> anyhow::Result<()> {
     let change = "/namespace?userId=op&userGroup=admins&nsName=lab&period=1";
     tour.watch("/websocket/namespace?userId=bob&watch=true", change, &trial).await?;
 
-    say("Both namespaces have a year of usage data. A collector sends one more sample.")?;
+    say("Both namespaces have a year of generated usage. A collector sends one more sample.")?;
     invent_metering(&tour.state.database()?, &["shop".to_owned(), "lab".to_owned()], 365).await?;
     let sample = json!({"namespace": "shop", "cpu": 2.5, "memory": 4_u64 << 30});
     tour.send("POST", "/metering", Some(sample)).await?;
