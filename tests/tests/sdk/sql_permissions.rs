@@ -116,7 +116,7 @@ const DENIED_TO_ALL: &[&str] = &[
     "ANALYZE",
     "REINDEX",
     // Through a pragma.
-    "PRAGMA database_list",
+    "SELECT file FROM pragma_database_list",
     "PRAGMA integrity_check",
     "SELECT * FROM pragma_quick_check('vault_keys')",
     "PRAGMA writable_schema = ON",
@@ -367,6 +367,11 @@ async fn a_reader_does_not_write_and_grants_can_change() {
     let who = reader.who_am_i().await.unwrap();
     assert_eq!((who.sql, who.sql_unrestricted), (Some(permissions), false));
     assert!(admin.who_am_i().await.unwrap().sql_unrestricted);
+
+    let list = "PRAGMA table_list; SELECT count(*) FROM sqlite_schema WHERE name IN ('orders', 'vault_keys');";
+    assert_eq!([rows(&reader, list).await, rows(&admin, list).await], [[[json!(1)]], [[json!(2)]]]);
+    let error = send(&reader, Way::Query, &list.repeat(5000)).await.unwrap_err();
+    assert!(error.to_string().contains("too many queries about the schema"), "{error}");
 
     let keyed = reader.header("idempotency-key".parse().unwrap(), "one".parse().unwrap());
     for way in [Way::Query, Way::Batch] {

@@ -6,6 +6,7 @@ mod permissions;
 mod pragmas;
 mod rejected_statements;
 mod schema_changes;
+mod visible_schema;
 
 use std::sync::Arc;
 
@@ -22,7 +23,8 @@ use permissions::Restriction;
 use pragmas::WRITTEN_PRAGMAS;
 
 pub use catalog::is_reserved;
-pub(crate) use catalog::{feed_of, readable_tables};
+pub(crate) use catalog::{covers_whole_schema, feed_of, readable_tables};
+pub(crate) use visible_schema::may_query_schema;
 
 /// The names of the replication's own tables begin with this. SQL of requests cannot write to them.
 pub(crate) const BOOKKEEPING_PREFIX: &str = "microcluster_";
@@ -228,11 +230,20 @@ impl Inner {
         if self.mode == Mode::Engine {
             return Authorization::Allow;
         }
-        if let Some(restriction) = &mut self.restriction
-            && let Err(denial) = restriction.check(context, self.is_alteration && matches!(self.mode, Mode::Write(_)))
-        {
-            restriction.denial.get_or_insert(denial);
-            return Authorization::Deny;
+        if let Some(restriction) = &mut self.restriction {
+            let is_write = matches!(self.mode, Mode::Write(_));
+            let is_altering = self.is_alteration && (is_write || restriction.is_single_definition);
+            if let Err(denial) = restriction.check(context, is_altering) {
+                restriction.denial.get_or_insert(denial);
+                return Authorization::Deny;
+            }
+            // The argument of a table-valued pragma is known only while its query runs.
+            if let AuthAction::Pragma { pragma_name, pragma_value: Some(argument) } = context.action
+                && !is_write
+                && restriction.visible_schema().hides(pragma_name, argument)
+            {
+                return Authorization::Ignore;
+            }
         }
         if let Some(directive) = self.directive(context) {
             self.directive = Some(directive);

@@ -202,7 +202,8 @@ impl Catalog {
         }
     }
 
-    fn owner<'a>(&'a self, table: &'a str) -> &'a str {
+    /// The full-text table that `table` is a part of, or else `table`.
+    pub fn owner<'a>(&'a self, table: &'a str) -> &'a str {
         self.owners.get(table).map_or(table, String::as_str)
     }
 }
@@ -214,6 +215,12 @@ pub fn is_reserved(permissions: &Permissions, name: &str) -> bool {
         || is_of_sqlite(name)
         || feed_of(name).is_some()
         || permissions.is_private(name)
+}
+
+/// Whether `permissions` allow to change the schema of all the application's tables.
+pub(crate) fn covers_whole_schema(permissions: &Permissions) -> bool {
+    // Only the pattern `*` matches the empty name.
+    permissions.granted("") == TableAccess::Schema
 }
 
 /// The names of the tables and views that `permissions` allow to read, without feeds.

@@ -5,17 +5,20 @@
 
 use std::sync::Arc;
 
+use microcluster_client::sql::statements;
 use rusqlite::hooks::{AuthAction, AuthContext};
 use rusqlite::{Connection, ffi};
 
 use super::catalog::{
-    Catalog, FEED_NOTES_SUFFIX, SHADOW_TABLES, feed_of, is_reserved, is_schema_table, may_join_implicitly,
+    Catalog, FEED_NOTES_SUFFIX, SHADOW_TABLES, covers_whole_schema, feed_of, is_reserved, is_schema_table,
+    may_join_implicitly,
 };
 use super::pragmas::{PUBLIC_PRAGMAS, WRITTEN_PRAGMAS, reads_setting};
 use super::schema_changes::Change;
+use super::visible_schema::{VisibleSchema, may_query_schema};
 use super::{Guard, Mode, is_in};
-use crate::entry::{Permissions, Scope, TableAccess};
-use crate::sql::{Directive, contains, implicitly_joined, words};
+use crate::entry::{Error, Permissions, Scope, TableAccess};
+use crate::sql::{Directive, Verb, contains, implicitly_joined, words};
 
 /// The reason for a denial, for the client.
 pub(super) type Denial = String;
@@ -32,6 +35,9 @@ pub(super) struct Restriction {
     new_index: Option<String>,
     new_virtual_table: Option<String>,
     has_foreign_keys: bool,
+    /// A reader compiles one `CREATE`, `ALTER` or `DROP`, and nothing else. Readers do not report where a statement
+    /// ends, so in a script, a later query would inherit the access to SQLite's own tables.
+    pub is_single_definition: bool,
     pub denial: Option<Denial>,
 }
 
@@ -47,6 +53,7 @@ impl Guard {
             new_index: None,
             new_virtual_table: None,
             has_foreign_keys: true,
+            is_single_definition: false,
             denial: None,
         };
         self.0.lock().restriction = Some(Box::new(restriction));
@@ -66,6 +73,22 @@ impl Guard {
             (restriction.new_index, restriction.new_virtual_table) = (None, None);
         });
         Ok(())
+    }
+
+    /// Prepares a reader for the only text that it compiles under this restriction.
+    pub fn begin_restricted_text(&self, sql: &str) {
+        self.0.lock().is_alteration = false;
+        if Verb::of(sql) == Verb::Define && statements(sql).nth(1).is_none() {
+            self.with_restriction(|restriction| restriction.is_single_definition = true);
+        }
+    }
+
+    /// The text to run instead of `sql`, if its queries could list hidden tables. It must never be logged.
+    pub fn filter_schema(&self, sql: &str) -> Result<Option<String>, Error> {
+        if !may_query_schema(sql) {
+            return Ok(None);
+        }
+        self.with_restriction(|restriction| restriction.visible_schema().filter(sql)).unwrap_or(Ok(None))
     }
 
     /// Checks what SQLite does not ask the authorizer about.
@@ -141,6 +164,10 @@ impl Guard {
 }
 
 impl Restriction {
+    pub fn visible_schema(&self) -> VisibleSchema<'_> {
+        VisibleSchema { catalog: &self.catalog, permissions: &self.permissions }
+    }
+
     /// `is_altering` says that the statement is an `ALTER` or a `DROP` which has been permitted so far.
     pub fn check(&mut self, context: &AuthContext<'_>, is_altering: bool) -> Result<(), Denial> {
         let Some(accessor) = context.accessor else { return self.check_action(context.action, is_altering) };
@@ -248,15 +275,20 @@ impl Restriction {
             Some(Directive::WritableSchema(_)) => Err(for_admins("PRAGMA writable_schema is")),
             Some(Directive::IgnoreChecks(true)) => Err(for_admins("PRAGMA ignore_check_constraints is")),
             Some(_) => Ok(()),
-            None if value.is_some() && is_in(WRITTEN_PRAGMAS, name) => match self.permissions.granted("") {
-                TableAccess::Schema => Ok(()),
-                _ => Err(format!("permission denied: setting {name} needs the schema permission for all tables")),
+            None if value.is_some() && is_in(WRITTEN_PRAGMAS, name) => match covers_whole_schema(&self.permissions) {
+                true => Ok(()),
+                false => Err(format!("permission denied: setting {name} needs the schema permission for all tables")),
             },
             None if is_in(PUBLIC_PRAGMAS, name) || reads_setting(name, value) => Ok(()),
             // SQLite checks a table to which it adds a column.
             None if is_altering && name.eq_ignore_ascii_case("quick_check") => Ok(()),
             None if name.eq_ignore_ascii_case("foreign_key_check") => {
-                let is_checked = |child: &str| value.is_none_or(|table| table.eq_ignore_ascii_case(child));
+                // Tools check the whole database. No client can violate the keys of the cluster and its modules, so
+                // their tables add no rows.
+                let is_checked = |child: &str| match value {
+                    Some(table) => table.eq_ignore_ascii_case(child),
+                    None => !is_reserved(&self.permissions, child),
+                };
                 let keys = self.catalog.foreign_keys.iter().filter(|(child, _)| is_checked(child));
                 let mut tables = keys.flat_map(|(child, parent)| [child, parent]);
                 tables.try_for_each(|table| self.require(table, TableAccess::Read))

@@ -6,7 +6,7 @@
 
 use rusqlite::Connection;
 
-use super::catalog::{Catalog, FEED_PREFIX, Kind, Object, SHADOW_TABLES, is_reserved};
+use super::catalog::{Catalog, FEED_PREFIX, Kind, Object, SHADOW_TABLES, covers_whole_schema, is_reserved};
 use super::permissions::{Denial, require};
 use crate::entry::{Permissions, TableAccess};
 use crate::sql::{identifier, words};
@@ -70,7 +70,10 @@ impl Change<'_> {
         if is_reserved(self.permissions, name) {
             return Err(format!("permission denied: the name {name} is reserved"));
         }
+        // Tools name an index after its table, which may be `feed`. Unlike a table, it cannot receive a feed's changes.
+        let is_exempt = matches!(object.kind, Kind::Index | Kind::Trigger) && covers_whole_schema(self.permissions);
         if name.starts_with(FEED_PREFIX)
+            && !is_exempt
             && self.permissions.granted_by(&object.table, FEED_PREFIX) < TableAccess::Schema
         {
             return Err(format!(

@@ -234,19 +234,21 @@ impl Executor {
         query: impl FnOnce(&mut rusqlite::Statement<'_>) -> rusqlite::Result<T>,
     ) -> Result<T, Error> {
         self.environment.begin_read();
-        self.guard.set_mode(if analysis.is_local { Mode::Read } else { Mode::Write(self.scope.get()) });
+        let filtered = self.filter_schema(sql)?;
+        let is_local = analysis.is_local || filtered.is_some();
+        self.guard.set_mode(if is_local { Mode::Read } else { Mode::Write(self.scope.get()) });
         // A read is not applied, so its work does not count.
         let result = self.work.aside(|| {
-            if !analysis.is_local {
+            if !is_local {
                 return query(&mut *self.prepare(sql)?);
             }
             // Not through the cache, where a write with the same text would find it.
             self.begin_restricted_statement()?;
             self.check_text(sql)?;
-            query(&mut self.connection.prepare(sql)?)
+            query(&mut self.connection.prepare(filtered.as_deref().unwrap_or(sql))?)
         });
         // A query may use anything, but a later write must not find it compiled.
-        if analysis.is_local || matches!(self.find_hazard(sql), Some(Hazard::Random(_))) {
+        if is_local || matches!(self.find_hazard(sql), Some(Hazard::Random(_))) {
             self.has_unsafe_statements.set(true);
         }
         self.guard.take_touched();

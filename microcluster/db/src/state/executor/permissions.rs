@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Executor, Stop, cut};
 use crate::entry::{Error, Failure, Permissions};
+use crate::state::authorizer::{covers_whole_schema, may_query_schema};
 
 impl Executor {
     /// Sets the permissions of the following statements; `None` lifts the restriction.
@@ -19,6 +20,20 @@ impl Executor {
 
     pub(super) fn is_restricted(&self) -> bool {
         self.permissions.borrow().is_some()
+    }
+
+    /// Whether the client may change the schema of all the application's tables.
+    pub(super) fn has_whole_schema(&self) -> bool {
+        self.permissions.borrow().as_deref().is_none_or(covers_whole_schema)
+    }
+
+    /// The text to run instead of a closure's query, if that could list hidden tables.
+    pub(super) fn filter_schema(&self, sql: &str) -> Result<Option<String>, Error> {
+        if !self.is_restricted() || !may_query_schema(sql) {
+            return Ok(None);
+        }
+        self.begin_restricted_statement()?;
+        self.guard.filter_schema(sql)
     }
 
     /// Called before a statement is compiled.

@@ -124,8 +124,12 @@ impl Executor {
             Directive::ForeignKeys(_) | Directive::UncheckedKeys if state.is_unordered => {}
             Directive::ForeignKeys(true) => self.set_keys(true)?,
             Directive::ForeignKeys(false) | Directive::UncheckedKeys => {
-                // Only an admin may leave violations, permanently or for a later chunk.
-                let is_checked = self.is_restricted() || directive != Directive::UncheckedKeys && !state.is_piece;
+                let is_checked = match directive {
+                    // Schema tools rebuild a table in several writes.
+                    Directive::UncheckedKeys => !self.has_whole_schema(),
+                    // Only an admin may leave violations for a later chunk.
+                    _ => self.is_restricted() || !state.is_piece,
+                };
                 if is_checked && state.orphans.is_none() {
                     // A pending violation is the request's own, and a rollback to a savepoint could hide it.
                     let has_own = self.is_restricted() && self.violates_deferred_keys();

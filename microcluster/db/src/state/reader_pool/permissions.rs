@@ -17,7 +17,11 @@ impl Reader {
     ) -> Result<T, Error> {
         let Some(permissions) = permissions else { return read(sql) };
         self.guard.restrict(&self.connection, Arc::clone(permissions))?;
-        let result = self.guard.check_text(sql).map_err(Error::from).and_then(|()| read(&permissions.tagged(sql)));
+        self.guard.begin_restricted_text(sql);
+        let result = self.guard.check_text(sql).map_err(Error::from).and_then(|()| {
+            let filtered = self.guard.filter_schema(sql)?;
+            read(&permissions.tagged(filtered.as_deref().unwrap_or(sql)))
+        });
         let denial = self.guard.take_denial();
         self.guard.lift_restriction();
         result.map_err(|error| denial.map_or(error, |message| Error::Forbidden { message }))
