@@ -45,6 +45,13 @@ pub(crate) enum Code {
     SqliteAuth,
     SqliteBusy,
     SqliteConstraint,
+    SqliteConstraintCheck,
+    SqliteConstraintDatatype,
+    SqliteConstraintForeignkey,
+    SqliteConstraintNotnull,
+    SqliteConstraintPrimarykey,
+    SqliteConstraintTrigger,
+    SqliteConstraintUnique,
     SqliteFull,
     SqliteInterrupt,
     SqliteMismatch,
@@ -55,10 +62,36 @@ pub(crate) enum Code {
 /// An error of a whole HTTP request, after which the client must not use the stream again.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// A 400.
+    /// Has the [status of its code](Code::status).
     Protocol(Error),
     /// The daemon logs it, and renders it with [`render`].
     Daemon(microcluster::Error),
+}
+
+impl Code {
+    fn of_constraint(extended: Option<i32>) -> Code {
+        match extended {
+            Some(ffi::SQLITE_CONSTRAINT_CHECK) => Code::SqliteConstraintCheck,
+            Some(ffi::SQLITE_CONSTRAINT_DATATYPE) => Code::SqliteConstraintDatatype,
+            Some(ffi::SQLITE_CONSTRAINT_FOREIGNKEY) => Code::SqliteConstraintForeignkey,
+            Some(ffi::SQLITE_CONSTRAINT_NOTNULL) => Code::SqliteConstraintNotnull,
+            Some(ffi::SQLITE_CONSTRAINT_PRIMARYKEY) => Code::SqliteConstraintPrimarykey,
+            Some(ffi::SQLITE_CONSTRAINT_TRIGGER) => Code::SqliteConstraintTrigger,
+            Some(ffi::SQLITE_CONSTRAINT_UNIQUE) => Code::SqliteConstraintUnique,
+            _ => Code::SqliteConstraint,
+        }
+    }
+
+    /// In version 1, the error of a statement is that of its HTTP request. Earlier steps may have committed, so no
+    /// status invites a proxy to repeat the request.
+    fn status(self) -> StatusCode {
+        match self {
+            Code::Internal | Code::OutcomeUnknown | Code::ResultLost | Code::TooManyRequests | Code::Unavailable => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
+            _ => StatusCode::BAD_REQUEST,
+        }
+    }
 }
 
 impl Error {
@@ -79,7 +112,7 @@ impl Error {
             (_, Some(ffi::SQLITE_ABORT)) => Code::TransactionClosed,
             (_, Some(ffi::SQLITE_AUTH)) => Code::SqliteAuth,
             (_, Some(ffi::SQLITE_BUSY)) => Code::SqliteBusy,
-            (_, Some(ffi::SQLITE_CONSTRAINT)) => Code::SqliteConstraint,
+            (_, Some(ffi::SQLITE_CONSTRAINT)) => Code::of_constraint(error.code()),
             (_, Some(ffi::SQLITE_FULL)) => Code::SqliteFull,
             (_, Some(ffi::SQLITE_INTERRUPT)) => Code::SqliteInterrupt,
             (_, Some(ffi::SQLITE_MISMATCH)) => Code::SqliteMismatch,
@@ -168,7 +201,7 @@ impl From<microcluster::Error> for Failure {
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         match self {
-            Failure::Protocol(error) => error.response(StatusCode::BAD_REQUEST),
+            Failure::Protocol(error) => error.response(error.code.status()),
             Failure::Daemon(error) => error.into_response(),
         }
     }

@@ -1,7 +1,7 @@
 //! Serves a [microcluster] database to libSQL drivers, such as `@libsql/client`, Python's `libsql` and Go's
 //! `libsql-client-go`, and so to the ORMs that build on them.
 //!
-//! The crate implements [Hrana over HTTP], versions 2 and 3, in JSON. Clients connect to any member's cluster address
+//! The crate implements [Hrana over HTTP], versions 1 to 3, in JSON. Clients connect to any member's cluster address
 //! with a user's bearer token, and their SQL runs with that user's SQL permissions.
 //!
 //! ```
@@ -45,13 +45,13 @@ pub struct Hrana {
 }
 
 impl Hrana {
-    /// Serves `/v2` and `/v3` on the cluster address and the control socket, with the default limits.
+    /// Serves `/v1`, `/v2` and `/v3` on the cluster address and the control socket, with the default limits.
     pub fn new() -> Hrana {
         let stream_timeout = Duration::from_secs(30);
         Hrana { prefix: String::new(), streams_max: 1024, stream_timeout, result_limit: 32 << 20 }
     }
 
-    /// Serves the routes below a path, for an application that has its own `/v2` or `/v3`. With `at("sql")`, the
+    /// Serves the routes below a path, for an application whose own routes would collide. With `at("sql")`, the
     /// drivers' URL is `https://HOST:PORT/sql/`. Use the same path on all members.
     pub fn at(mut self, prefix: impl Into<String>) -> Hrana {
         self.prefix = prefix.into();

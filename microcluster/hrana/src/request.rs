@@ -3,10 +3,13 @@
 //! Tagged unions are read as flat structs, because serde would first copy each one, with its unknown fields, into a
 //! tree.
 
+mod surrogates;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use microcluster::db::Value;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use crate::error::{Code, Error};
@@ -27,6 +30,8 @@ pub(crate) enum Request {
     Close,
     Execute(Stmt),
     Batch(Vec<Step>),
+    /// Steps without conditions, of which the first error fails the request.
+    Series(Vec<Step>),
     Sequence(Sql),
     Describe(Sql),
     StoreSql(i32, String),
@@ -69,18 +74,34 @@ pub(crate) enum Condition {
 
 impl Pipeline {
     pub fn parse(body: &str) -> Result<Pipeline, Error> {
-        serde_json::from_str::<Pipeline>(body).map_err(invalid)?.validated()
+        from_json::<Pipeline>(body)?.validated()
     }
 
     /// Parses the body of a cursor, as a pipeline with one batch.
     pub fn parse_cursor(body: &str) -> Result<Pipeline, Error> {
-        #[derive(Deserialize)]
-        struct Cursor {
-            baton: Option<String>,
-            batch: Batch,
-        }
-        let Cursor { baton, batch } = serde_json::from_str(body).map_err(invalid)?;
+        let BatchBody { baton, batch } = from_json(body)?;
         Pipeline { baton, requests: vec![Request::Batch(batch.steps)] }.validated()
+    }
+
+    /// Parses a statement of version 1, which has a stream to itself.
+    pub fn parse_execute(body: &str) -> Result<Pipeline, Error> {
+        #[derive(Deserialize)]
+        struct Body {
+            stmt: Stmt,
+        }
+        let Body { stmt } = from_json(body)?;
+        Ok(Pipeline { baton: None, requests: vec![Request::Execute(stmt), Request::Close] })
+    }
+
+    /// Parses a batch of version 1, which has a stream to itself.
+    ///
+    /// Django's backend sends a transaction without conditions, and ignores the errors of steps. If the batch continued
+    /// after an error, as the specification says, it would silently commit a part of the transaction.
+    pub fn parse_batch(body: &str) -> Result<Pipeline, Error> {
+        let steps = from_json::<BatchBody>(body)?.batch.steps;
+        let has_conditions = steps.iter().any(|step| step.condition.is_some());
+        let request = if has_conditions { Request::Batch(steps) } else { Request::Series(steps) };
+        Pipeline { baton: None, requests: vec![request, Request::Close] }.validated()
     }
 
     pub fn closes(&self) -> bool {
@@ -90,7 +111,7 @@ impl Pipeline {
     fn validated(self) -> Result<Pipeline, Error> {
         let mut count = self.requests.len();
         for request in &self.requests {
-            let Request::Batch(steps) = request else { continue };
+            let (Request::Batch(steps) | Request::Series(steps)) = request else { continue };
             count += steps.len();
             for (index, step) in steps.iter().enumerate() {
                 if let Some(other) = step.condition.as_ref().and_then(Condition::last_step)
@@ -117,6 +138,11 @@ impl Condition {
             Condition::IsAutocommit => None,
         }
     }
+}
+
+fn from_json<T: DeserializeOwned>(body: &str) -> Result<T, Error> {
+    let repaired = |error| serde_json::from_str(&surrogates::replace_unpaired(body).ok_or(error)?);
+    serde_json::from_str(body).or_else(repaired).map_err(invalid)
 }
 
 fn invalid(reason: impl std::fmt::Display) -> Error {
@@ -155,6 +181,12 @@ enum RequestType {
     StoreSql,
     CloseSql,
     GetAutocommit,
+}
+
+#[derive(Deserialize)]
+struct BatchBody {
+    baton: Option<String>,
+    batch: Batch,
 }
 
 #[derive(Deserialize)]
@@ -257,6 +289,8 @@ struct ValueFields {
 enum ValueType {
     Null,
     Integer,
+    /// Django's backend uses the alias.
+    #[serde(alias = "real")]
     Float,
     Text,
     Blob,
@@ -277,8 +311,9 @@ impl TryFrom<ValueFields> for Argument {
             // Unlike serde_json, this reads 1e999 as infinity, as SQLite does.
             ValueType::Float => json.parse().map(Value::Real).map_err(|_| "the `value` of a float must be a number"),
             ValueType::Text => string().map(Value::Text).ok_or("the `value` of a text must be a Unicode string"),
-            // Some drivers send padding.
+            // Some drivers send padding, and Django's backend uses `value`.
             ValueType::Blob => base64
+                .or_else(string)
                 .and_then(|text| STANDARD_NO_PAD.decode(text.trim_end_matches('=')).ok())
                 .map(Value::Blob)
                 .ok_or("the `base64` of a blob must be a string in Base64"),

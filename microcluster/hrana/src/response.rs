@@ -1,7 +1,9 @@
 //! Response bodies and their encoding.
 
+use std::time::Duration;
+
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use microcluster::axum::http::HeaderValue;
 use microcluster::axum::http::header::CONTENT_TYPE;
 use microcluster::axum::response::{IntoResponse, Response};
@@ -10,7 +12,7 @@ use serde::ser::{Error as _, SerializeStruct};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use crate::error::Error;
+use crate::error::{Error, Failure};
 
 /// About how many bytes of JSON surround a value, column or parameter.
 const FRAME_BYTES: usize = 32;
@@ -35,6 +37,10 @@ pub(crate) struct StmtResult {
     rows: Vec<Row>,
     affected_row_count: u64,
     last_insert_rowid: Option<String>,
+    /// The returned rows. SQLite does not count those that it scans.
+    rows_read: usize,
+    rows_written: u64,
+    query_duration_ms: f64,
 }
 
 /// One entry for each step in both lists. A skipped step has `None` in both.
@@ -64,7 +70,11 @@ struct Param {
 }
 
 #[derive(Debug)]
-struct Row(Vec<Value>);
+struct Row {
+    values: Vec<Value>,
+    /// Blobs also have the field `value`, without which Django's backend reads them as NULL.
+    repeats_blobs: bool,
+}
 
 /// The first line of a cursor. Members forward requests to each other, so there is never a `base_url`.
 #[derive(Serialize)]
@@ -121,6 +131,19 @@ pub(crate) fn cursor(baton: Option<String>, replies: Vec<Result<Reply, Error>>) 
     encoded("application/x-ndjson", lines)
 }
 
+/// Encodes the reply to the only request of version 1.
+pub(crate) fn single(_baton: Option<String>, replies: Vec<Result<Reply, Error>>) -> Response {
+    match replies.into_iter().next().transpose() {
+        Ok(mut reply) => {
+            if let Some(Reply::Execute { result }) = &mut reply {
+                result.rows.iter_mut().for_each(|row| row.repeats_blobs = true);
+            }
+            json(&reply)
+        }
+        Err(error) => Failure::Protocol(error).into_response(),
+    }
+}
+
 pub(crate) fn json(body: &impl Serialize) -> Response {
     // Without a charset, because `@libsql/client` compares the whole header.
     encoded("application/json", serde_json::to_vec(body))
@@ -134,11 +157,15 @@ fn encoded(content_type: &'static str, body: serde_json::Result<Vec<u8>>) -> Res
 }
 
 impl StmtResult {
-    pub fn new(result: StatementResult, want_rows: bool) -> StmtResult {
+    pub fn new(result: StatementResult, want_rows: bool, duration: Duration) -> StmtResult {
+        let row = |values| Row { values, repeats_blobs: false };
         let StatementResult { columns, rows, rows_affected, last_insert_rowid, .. } = result;
         StmtResult {
             cols: cols(columns),
-            rows: if want_rows { rows.into_iter().map(Row).collect() } else { Vec::new() },
+            rows_read: rows.len(),
+            rows_written: rows_affected,
+            query_duration_ms: duration.as_micros() as f64 / 1e3,
+            rows: if want_rows { rows.into_iter().map(row).collect() } else { Vec::new() },
             affected_row_count: rows_affected,
             last_insert_rowid: (rows_affected > 0 || last_insert_rowid != 0).then(|| last_insert_rowid.to_string()),
         }
@@ -156,7 +183,7 @@ impl StmtResult {
             Value::Text(text) => FRAME_BYTES + text.len() + 5 * text.bytes().filter(|byte| *byte < b' ').count(),
             Value::Blob(bytes) => FRAME_BYTES + bytes.len() / 3 * 4,
         };
-        cols_size(&self.cols) + self.rows.iter().flat_map(|row| &row.0).map(size).sum::<usize>()
+        cols_size(&self.cols) + self.rows.iter().flat_map(|row| &row.values).map(size).sum::<usize>()
     }
 }
 
@@ -188,7 +215,7 @@ impl BatchResult {
     fn into_entries(self) -> Vec<CursorEntry> {
         let mut entries = Vec::new();
         for (step, (result, error)) in self.step_results.into_iter().zip(self.step_errors).enumerate() {
-            if let Some(StmtResult { cols, rows, affected_row_count, last_insert_rowid }) = result {
+            if let Some(StmtResult { cols, rows, affected_row_count, last_insert_rowid, .. }) = result {
                 entries.push(CursorEntry::StepBegin { step, cols });
                 entries.extend(rows.into_iter().map(|row| CursorEntry::Row { row }));
                 entries.push(CursorEntry::StepEnd { affected_row_count, last_insert_rowid });
@@ -222,16 +249,19 @@ fn cols_size(cols: &[Col]) -> usize {
 
 impl Serialize for Row {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.iter().map(Tagged))
+        serializer.collect_seq(self.values.iter().map(|value| Tagged { value, repeats_blob: self.repeats_blobs }))
     }
 }
 
-struct Tagged<'a>(&'a Value);
+struct Tagged<'a> {
+    value: &'a Value,
+    repeats_blob: bool,
+}
 
 impl Serialize for Tagged<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut fields = serializer.serialize_struct("Value", 2)?;
-        match self.0 {
+        match self.value {
             Value::Null => fields.serialize_field("type", "null")?,
             Value::Integer(number) => {
                 fields.serialize_field("type", "integer")?;
@@ -255,6 +285,9 @@ impl Serialize for Tagged<'_> {
             Value::Blob(bytes) => {
                 fields.serialize_field("type", "blob")?;
                 fields.serialize_field("base64", &STANDARD_NO_PAD.encode(bytes))?;
+                if self.repeats_blob {
+                    fields.serialize_field("value", &STANDARD.encode(bytes))?;
+                }
             }
         }
         fields.end()

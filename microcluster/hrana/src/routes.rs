@@ -9,28 +9,39 @@ use microcluster::axum::http::StatusCode;
 use microcluster::axum::response::Response;
 use microcluster::client::Timestamp;
 use microcluster::db::Database;
-use microcluster::{Access, Action, Caller, Endpoint, Json, Name, Resources, Revocation, Shared, State, action};
+use microcluster::{Access, Action, Caller, Endpoint, Json, Resources, Revocation, Shared, State, action};
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::baton::{Baton, Counters, Owner, Place};
-use crate::error::{self, Code, Error, Failure};
+use crate::error::{self, Error, Failure};
 use crate::request::Pipeline;
 use crate::response::{self, Reply};
-use crate::stream::Stream;
+use crate::stream::{FOREIGN_KEYS_OFF_PATH, Stream};
 use crate::streams::{Open, Streams};
 
 /// As for SQL through the REST API.
 const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// How a route reads its request and writes its response.
+/// Each path, with how it reads its request and writes its response.
+const ROUTES: [(&str, Parse, Encode); 5] = [
+    ("v1/execute", Pipeline::parse_execute, response::single),
+    ("v1/batch", Pipeline::parse_batch, response::single),
+    ("v2/pipeline", Pipeline::parse, response::pipeline),
+    ("v3/pipeline", Pipeline::parse, response::pipeline),
+    ("v3/cursor", Pipeline::parse_cursor, response::cursor),
+];
+
 #[derive(Clone, Copy)]
-struct Codec {
-    parse: fn(&str) -> Result<Pipeline, Error>,
-    encode: fn(Option<String>, Replies) -> Response,
+struct Route {
+    parse: Parse,
+    encode: Encode,
+    /// Whether a new stream enforces foreign keys.
+    has_foreign_keys: bool,
 }
 
-type Replies = Vec<Result<Reply, Error>>;
+type Parse = fn(&str) -> Result<Pipeline, Error>;
+type Encode = fn(Option<String>, Vec<Result<Reply, Error>>) -> Response;
 
 /// One HTTP request of a caller who has SQL permissions.
 struct Call {
@@ -42,28 +53,32 @@ struct Call {
 }
 
 pub(crate) fn resources(prefix: &str) -> Resources {
-    // Drivers ask for the version without a token.
-    let version = |path| Endpoint::new(path).get(action(async || "Hrana over HTTP, in JSON\n").access(Access::Open));
-    let pipeline = Codec { parse: Pipeline::parse, encode: response::pipeline };
-    let cursor = Codec { parse: Pipeline::parse_cursor, encode: response::cursor };
-    Resources::at(prefix)
-        .endpoint(version("v2"))
-        .endpoint(version("v3"))
-        .endpoint(Endpoint::new("v2/pipeline").post(stream_action(pipeline)))
-        .endpoint(Endpoint::new("v3/pipeline").post(stream_action(pipeline)))
-        .endpoint(Endpoint::new("v3/cursor").post(stream_action(cursor)))
+    let mut resources = Resources::at(prefix);
+    for (base, has_foreign_keys) in [("", true), (FOREIGN_KEYS_OFF_PATH, false)] {
+        let endpoint = |path: &str| Endpoint::new(format!("{base}{path}"));
+        for version in ["v2", "v3"] {
+            // Drivers ask for the version without a token.
+            let check = action(async || "Hrana over HTTP, in JSON\n").access(Access::Open);
+            resources = resources.endpoint(endpoint(version).get(check));
+        }
+        for (path, parse, encode) in ROUTES {
+            let route = Route { parse, encode, has_foreign_keys };
+            resources = resources.endpoint(endpoint(path).post(stream_action(route)));
+        }
+    }
+    resources
 }
 
-fn stream_action(codec: Codec) -> Action {
+fn stream_action(route: Route) -> Action {
     let handler = move |state: State, caller: Caller, revocation: Revocation, streams: Shared<Streams>, request| {
-        serve(codec, state, caller, revocation, streams.0, request)
+        serve(route, state, caller, revocation, streams.0, request)
     };
     let action = action(handler).access(Access::User).body_limit(BODY_BYTES_MAX).typed_body().untraced();
     action.errors(|_, error| error::render(error))
 }
 
 async fn serve(
-    codec: Codec,
+    route: Route,
     state: State,
     caller: Caller,
     revocation: Revocation,
@@ -73,18 +88,27 @@ async fn serve(
     let (owner, database) = (Owner::of(&caller), caller.database(&state).await?);
     let (head, body) = request.into_parts();
     let Json(body) = Json::<Box<RawValue>>::from_request(Request::from_parts(head.clone(), body), &()).await?;
-    let pipeline = (codec.parse)(body.get())?;
+    let pipeline = (route.parse)(body.get())?;
     let baton = pipeline.baton.as_deref().map(|text| Baton::decode(text, &owner)).transpose()?;
     if let Some(Baton { place: Place::Held(member), .. }) = &baton
         && state.name().as_ref() != Some(member)
     {
-        let request = Request::from_parts(head, Body::from(String::from(Box::<str>::from(body))));
-        return Box::pin(forward(&state, member, request)).await;
+        // Forwarded, so that a load balancer needs no sticky sessions.
+        let request = Request::from_parts(head.clone(), Body::from(String::from(Box::<str>::from(body))));
+        match Box::pin(state.forward_to(member, request)).await {
+            // The request has not reached the member, so the stream is lost.
+            Err(error) if matches!(error.status(), StatusCode::NOT_FOUND | StatusCode::SERVICE_UNAVAILABLE) => {}
+            response => return Ok(response?),
+        }
+    } else {
+        drop(body);
     }
-    drop(body);
 
-    let call = Call { state, streams, owner, database, revocation };
+    let (call, is_new) = (Call { state, streams, owner, database, revocation }, baton.is_none());
     let mut open = call.open(baton, pipeline.closes())?;
+    if !route.has_foreign_keys && (is_new || open.stream.is_lost) {
+        open.stream.disable_foreign_keys().await?;
+    }
     // In a transaction, these are the revocations of this request and of the one that began it.
     let output = {
         // Pinned here, because each guard would hold several copies of a future that it owns.
@@ -102,43 +126,31 @@ async fn serve(
             "denied": denied,
         }));
     }
-    Ok((codec.encode)(call.next_baton(open), output.replies))
-}
-
-/// Passes the request to the member that holds its stream, so that a load balancer needs no sticky sessions.
-async fn forward(state: &State, member: &Name, request: Request) -> Result<Response, Failure> {
-    state.forward_to(member, request).await.map_err(|error| match error.status() {
-        StatusCode::NOT_FOUND | StatusCode::SERVICE_UNAVAILABLE => {
-            let message = format!(
-                "the stream was lost with the member {member}, and its transaction is not committed; open a new stream \
-                 ({})",
-                error.message()
-            );
-            Error::new(Code::StreamExpired, message).into()
-        }
-        _ => error.into(),
-    })
+    Ok((route.encode)(call.next_baton(open), output.replies))
 }
 
 impl Call {
     fn open(&self, baton: Option<Baton>, closes: bool) -> Result<Open, Failure> {
-        let (nonce, counters) = match baton {
-            None => (None, Counters::default()),
-            Some(Baton { nonce, place: Place::Portable(counters) }) => (Some(nonce), counters),
-            Some(Baton { nonce, place: Place::Held(_) }) => {
-                let mut open = self.streams.take(&nonce, &self.owner)?;
-                if open.stream.renew_permissions(&self.database) {
-                    open.revocation = self.revocation.clone();
+        let (nonce, counters, is_lost) = match baton {
+            None => (None, Counters::default(), false),
+            Some(Baton { nonce, place: Place::Portable(counters) }) => (Some(nonce), counters, false),
+            Some(Baton { nonce, place: Place::Held(_) }) => match self.streams.take(&nonce, &self.owner)? {
+                None => (Some(nonce), Counters::default(), true),
+                Some(mut open) => {
+                    if open.stream.renew_permissions(&self.database) {
+                        open.revocation = self.revocation.clone();
+                    }
+                    return Ok(open);
                 }
-                return Ok(open);
-            }
+            },
         };
         // Taken now, because a request cannot be rejected after its statements have run.
         let slot = (!closes).then(|| self.streams.slot(&self.owner)).transpose()?;
         if let Some(nonce) = nonce {
             self.streams.accept(nonce)?;
         }
-        let stream = Stream::new(&self.database, counters, self.streams.settings.result_limit);
+        let mut stream = Stream::new(&self.database, counters, self.streams.settings.result_limit);
+        stream.is_lost = is_lost;
         Ok(Open { stream, owner: self.owner.clone(), revocation: self.revocation.clone(), _slot: slot })
     }
 
@@ -153,7 +165,10 @@ impl Call {
         // A daemon that has just left its cluster has no name. Its baton must fail rather than start a new stream.
         let Some(member) = self.state.name() else { return Some("expired".into()) };
         let baton = Baton::new(Place::Held(member));
-        self.streams.hold(baton.nonce, open, &self.state);
+        // A lost stream needs no memory: the next request will not find it either.
+        if !open.stream.is_lost {
+            self.streams.hold(baton.nonce, open, &self.state);
+        }
         Some(baton.encode(&self.owner))
     }
 }

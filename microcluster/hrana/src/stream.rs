@@ -3,10 +3,13 @@
 mod arguments;
 mod batch;
 mod dropped_parents;
+mod lost;
 mod stored_sql;
 
+use std::time::Instant;
+
 use microcluster::MemoryReservation;
-use microcluster::db::{Database, Session, SessionError, Statement};
+use microcluster::db::{Database, Session, SessionError, Statement, StatementResult, Value};
 use tokio::task::coop::consume_budget;
 
 use crate::baton::Counters;
@@ -15,6 +18,8 @@ use crate::request::{Request, Sql, Stmt};
 use crate::response::{DescribeResult, Reply, StmtResult};
 use dropped_parents::dropped_table;
 use stored_sql::StoredSql;
+
+pub(crate) use dropped_parents::FOREIGN_KEYS_OFF_PATH;
 
 /// An error message that does not fit into the memory budget is cut off after so many characters.
 const SHORT_MESSAGE_CHARS: usize = 200;
@@ -27,6 +32,8 @@ pub(crate) struct Stream {
     session: Session,
     stored: StoredSql,
     is_closed: bool,
+    /// It replaces a stream that no member has any more, and the client has not rolled back yet.
+    pub is_lost: bool,
     result_limit: usize,
     /// How many more bytes of results the current response may have.
     result_bytes_left: usize,
@@ -56,6 +63,7 @@ impl Stream {
             session,
             stored,
             is_closed: false,
+            is_lost: false,
             result_limit,
             result_bytes_left: 0,
             memory: None,
@@ -79,7 +87,11 @@ impl Stream {
 
     /// The counters, if they are all that distinguishes this stream from a new one.
     pub fn portable(&self) -> Option<Counters> {
-        self.session.suspend().filter(|_| self.stored.is_empty())
+        self.session.suspend().filter(|_| self.stored.is_empty() && !self.is_lost)
+    }
+
+    fn is_autocommit(&self) -> bool {
+        self.session.is_autocommit() && !self.is_lost
     }
 
     /// Runs all requests in order, also after an error.
@@ -107,6 +119,7 @@ impl Stream {
             }
             Request::Execute(stmt) => Reply::Execute { result: self.execute(&stmt).await? },
             Request::Batch(steps) => Reply::Batch { result: Box::pin(self.batch(&steps)).await? },
+            Request::Series(steps) => Reply::Batch { result: Box::pin(self.series(&steps)).await? },
             Request::Sequence(sql) => {
                 Box::pin(self.sequence(&sql)).await?;
                 Reply::Sequence
@@ -120,36 +133,47 @@ impl Stream {
                 self.stored.remove(id);
                 Reply::CloseSql
             }
-            Request::GetAutocommit => Reply::GetAutocommit { is_autocommit: self.session.is_autocommit() },
+            Request::GetAutocommit => Reply::GetAutocommit { is_autocommit: self.is_autocommit() },
         })
     }
 
     async fn execute(&mut self, stmt: &Stmt) -> Result<StmtResult, Error> {
-        if let Some(table) = dropped_table(self.stored.text(&stmt.sql)?) {
-            Box::pin(self.protect_children(&table)).await?;
+        if self.recovers(&stmt.sql)? {
+            return Ok(StmtResult::default());
         }
-        let sql = self.stored.text(&stmt.sql)?;
-        let outcome = self.session.execute(sql, arguments::bind(sql, stmt)?).await;
-        let result = StmtResult::new(outcome.map_err(|error| self.failed(error))?, stmt.want_rows);
+        let (sql, started_at) = (self.stored.text(&stmt.sql)?, Instant::now());
+        let parameters = arguments::bind(sql, stmt)?;
+        let result = match dropped_table(sql) {
+            Some(table) => Box::pin(self.drop_table(&table, Statement { sql: sql.to_owned(), parameters })).await?,
+            None => self.session.execute(sql, parameters).await.map_err(|error| self.failed(error))?,
+        };
+        let result = StmtResult::new(result, stmt.want_rows, started_at.elapsed());
         self.spend(result.size(), result.has_changed_rows())?;
         Ok(result)
     }
 
     async fn sequence(&mut self, sql: &Sql) -> Result<(), Error> {
+        if self.recovers(sql)? {
+            return Ok(());
+        }
         let statements = Statement::split(self.stored.text(sql)?, Vec::new());
         // One at a time, so that their rows do not accumulate.
         for statement in statements.map_err(|error| self.failed(error.into()))? {
             consume_budget().await;
-            if let Some(table) = dropped_table(&statement.sql) {
-                self.protect_children(&table).await?;
-            }
-            let outcome = self.session.execute(&statement.sql, ()).await;
-            outcome.map_err(|error| self.failed(error))?;
+            match dropped_table(&statement.sql) {
+                Some(table) => Box::pin(self.drop_table(&table, statement)).await?,
+                None => self.run_sql(&statement.sql, Vec::new()).await?,
+            };
         }
         Ok(())
     }
 
+    async fn run_sql(&mut self, sql: &str, parameters: Vec<Value>) -> Result<StatementResult, Error> {
+        Box::pin(self.session.execute(sql, parameters)).await.map_err(|error| self.failed(error))
+    }
+
     async fn describe(&mut self, sql: &Sql) -> Result<DescribeResult, Error> {
+        self.check_lost(sql)?;
         let outcome = self.session.describe(self.stored.text(sql)?).await;
         let result = DescribeResult::new(outcome.map_err(|error| self.failed(error))?);
         self.spend(result.size(), false)?;

@@ -1,4 +1,4 @@
-//! The streams that a member holds between requests, and the portable batons that it has already accepted.
+//! The streams that a member holds between requests, and the batons that it has already accepted.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::baton::{Baton, Nonce, Owner};
 use crate::error::{Code, Error};
 use crate::stream::Stream;
 
-/// A member remembers a used portable baton for one to two generations. A generation lasts this long, or until it has
+/// A member remembers a used baton for one to two generations. A generation lasts this long, or until it has
 /// this many batons.
 const GENERATION: Duration = Duration::from_secs(30);
 const GENERATION_BATONS_MAX: usize = 50_000;
@@ -76,8 +76,8 @@ impl Streams {
         drop(inserted);
     }
 
-    /// Removes a held stream, so that its baton works only once.
-    pub fn take(&self, nonce: &Nonce, owner: &Owner) -> Result<Open, Error> {
+    /// Removes a held stream, so that its baton works only once. `None` if this member does not have it.
+    pub fn take(&self, nonce: &Nonce, owner: &Owner) -> Result<Option<Open>, Error> {
         let entry = {
             let mut held = self.held.lock();
             if held.get(nonce).is_some_and(|(open, _)| open.owner != *owner) {
@@ -85,17 +85,10 @@ impl Streams {
             }
             held.remove(nonce)
         };
-        entry.map(|(open, _timer)| open).ok_or_else(|| {
-            let message = format!(
-                "the stream has expired: its baton was already used, it was idle for {:?}, its access was revoked, or \
-                 its member restarted; open a new stream",
-                self.settings.stream_timeout
-            );
-            Error::new(Code::StreamExpired, message)
-        })
+        entry.map(|(open, _timer)| self.accept(*nonce).map(|()| open)).transpose()
     }
 
-    /// Accepts a portable baton, unless this member has recently accepted it.
+    /// Accepts a baton, unless this member has recently accepted it.
     pub fn accept(&self, nonce: Nonce) -> Result<(), Error> {
         let is_new = self.used.lock().insert(nonce, Instant::now());
         let message = "the baton was already used; send the baton of the last response, or open a new stream";

@@ -1,6 +1,9 @@
 //! Tests the protocol against in-process clusters. `.ci/drivers` tests real drivers.
 #![allow(clippy::unwrap_used)]
 
+#[path = "protocol/schema_tools.rs"]
+mod schema_tools;
+
 use std::time::Duration;
 
 use microcluster::axum::body::{Body, to_bytes};
@@ -13,6 +16,8 @@ use microcluster_hrana::Hrana;
 use serde_json::{Value, json};
 
 const LONG: Duration = Duration::from_secs(600);
+const DUPLICATE_KEY: &str = "SQLITE_CONSTRAINT_PRIMARYKEY";
+const CLOSED: &str = "TRANSACTION_CLOSED";
 
 /// A cluster whose group `shop` may write `items`. Only a test's own timeouts can expire.
 async fn start(size: usize, hrana: Hrana, more: impl Fn(Builder) -> Builder + Send + Sync + 'static) -> Cluster {
@@ -53,9 +58,20 @@ impl Driver {
         (status, String::from_utf8(body.into()).unwrap())
     }
 
+    /// A user who may change the schema of all the application's tables.
+    async fn owner(cluster: &Cluster) -> Driver {
+        let permissions = SqlPermissions::default().schema(["*".parse().unwrap()]);
+        cluster.member(0).client().grant_sql("shop", &permissions).await.unwrap();
+        Driver::new(cluster, 0, &token(cluster, "ann").await)
+    }
+
     /// The response of a pipeline, or its error with the HTTP status.
     async fn send(&self, baton: &Value, requests: Value) -> Value {
-        let (status, body) = self.post("/v3/pipeline", json!({"baton": baton, "requests": requests})).await;
+        self.call("/v3/pipeline", json!({"baton": baton, "requests": requests})).await
+    }
+
+    async fn call(&self, path: &str, body: impl ToString) -> Value {
+        let (status, body) = self.post(path, body).await;
         let mut body: Value = serde_json::from_str(&body).unwrap();
         body["status"] = status.into();
         body
@@ -123,6 +139,7 @@ async fn serves_all_requests() {
     cursors(&driver).await;
     foreign_keys_stay_off_in_a_transaction(&driver).await;
     malformed_requests(&driver).await;
+    version_1(&driver).await;
     for (path, status) in [("/v2", 200), ("/v3", 200), ("/v3-protobuf", 404)] {
         let stranger = Driver::new(&cluster, 0, &"".into());
         assert_eq!(stranger.0.query_raw(Method::GET, path, "").await.unwrap().status(), status);
@@ -154,18 +171,46 @@ async fn values_and_arguments(driver: &Driver) {
         execute("DELETE FROM items"),
     ]);
     let response = driver.send(&Value::Null, requests).await;
-    let failed = ["ARGS_INVALID", "ARGS_INVALID", "SQLITE_ERROR", "ok", "SQLITE_CONSTRAINT", "ok", "STREAM_CLOSED"];
+    let failed = ["ARGS_INVALID", "ARGS_INVALID", "SQLITE_ERROR", "ok", DUPLICATE_KEY, "ok", "STREAM_CLOSED"];
     assert_eq!(codes(&response)[3..], failed);
     assert_eq!(result(&response, 0)["rows"], json!([values]));
     assert_eq!(result(&response, 1)["rows"], json!([[values[4], values[1], values[3], values[1]]]));
     assert_eq!(result(&response, 2)["rows"], json!([[values[4]]]));
     let cols = json!([{"name": "id", "decltype": "INTEGER"}]);
-    let inserted = json!({"cols": cols, "rows": [], "affected_row_count": 1, "last_insert_rowid": "7"});
+    let duration = result(&response, 6)["query_duration_ms"].as_f64().filter(|duration| *duration > 0.0).unwrap();
+    let inserted = json!({
+        "cols": cols, "rows": [], "affected_row_count": 1, "last_insert_rowid": "7",
+        "rows_read": 1, "rows_written": 1, "query_duration_ms": duration,
+    });
     assert_eq!((result(&response, 6), &response["baton"]), (&inserted, &Value::Null));
 
     let infinity = r#"{"type":"float","value":-1e999}"#;
     let body = format!(r#"{{"requests":[{{"type":"execute","stmt":{{"sql":"SELECT ?","args":[{infinity}]}}}}]}}"#);
     assert!(driver.post("/v2/pipeline", body).await.1.contains(infinity));
+
+    let cut = r#"{"sql":"SELECT ? || '\ud83c'","args":[{"type":"text","value":"\udf75\\ud83c\ud83c\ud83c\udf75"}]}"#;
+    let response = driver.call("/v2/pipeline", format!(r#"{{"requests":[{{"type":"execute","stmt":{cut}}}]}}"#)).await;
+    assert_eq!(scalar(&response, 0), "\u{fffd}\\ud83c\u{fffd}\u{1f375}\u{fffd}");
+    let unbound = driver.run(&Value::Null, &["EXPLAIN QUERY PLAN SELECT ?, :a", "SELECT ?"]).await;
+    assert_eq!(codes(&unbound), ["ok", "SQLITE_ERROR"]);
+}
+
+async fn version_1(driver: &Driver) {
+    let statements = ["BEGIN", "DELETE FROM items", "SELECT x", "COMMIT"];
+    let series = json!({"batch": {"steps": statements.map(|sql| json!({"stmt": {"sql": sql}}))}});
+    assert_eq!(codes(&driver.call("/v1/batch", series).await), ["400 SQLITE_ERROR"]);
+    let response = driver.call("/v1/batch", atomic(&statements[1..3])).await;
+    assert_eq!(step_codes(&response["result"]), ["ok", "ok", "SQLITE_ERROR", "skipped", "ok"]);
+    assert_eq!(codes(&driver.call("/v1/execute", execute("SELECT * FROM secrets")).await), ["400 FORBIDDEN"]);
+
+    let args = json!([{"type": "real", "value": 0.5}, {"type": "blob", "value": "AP8="}]);
+    let query = json!({"stmt": {"sql": "SELECT count(*), ?, ? FROM items", "args": args}});
+    let row = json!([
+        {"type": "integer", "value": "2"},
+        {"type": "float", "value": 0.5},
+        {"type": "blob", "base64": "AP8", "value": "AP8="},
+    ]);
+    assert_eq!(driver.call("/v1/execute", query).await["result"]["rows"][0], row);
 }
 
 async fn stored_sql_sequence_and_describe(driver: &Driver) {
@@ -210,7 +255,7 @@ async fn batches(driver: &Driver) {
     let response = driver.send(&Value::Null, requests).await;
     assert_eq!(step_codes(result(&response, 0)), ["ok", "ok", "ok", "ok", "skipped"]);
     assert_eq!(result(&response, 0)["step_results"][2]["rows"][0][0]["value"], "2");
-    assert_eq!(step_codes(result(&response, 1)), ["ok", "ok", "SQLITE_CONSTRAINT", "skipped", "skipped", "ok"]);
+    assert_eq!(step_codes(result(&response, 1)), ["ok", "ok", DUPLICATE_KEY, "skipped", "skipped", "ok"]);
     assert_eq!(result(&response, 1)["step_results"][1]["rows"][0][0]["value"], "2");
     assert_eq!(scalar(&response, 2), "2");
     assert_eq!(step_codes(result(&response, 3)), ["ok", "SQLITE_ERROR", "skipped", "ok", "skipped", "skipped"]);
@@ -328,13 +373,12 @@ async fn an_abandoned_transaction_releases_the_lock() {
     let timeouts = WriteTimeouts::default().idle(short);
     let idle_lock = start(1, patient(), move |builder| builder.write_timeouts(timeouts)).await;
     // A statement after the timeout must not run in autocommit mode.
-    let after = [&["400 STREAM_EXPIRED"][..], &["TRANSACTION_CLOSED"; 3]];
-    for (cluster, after) in [idle_stream, idle_lock].iter().zip(after) {
+    for cluster in &[idle_stream, idle_lock] {
         let driver = Driver::new(cluster, 0, &token(cluster, "ann").await);
         driver.run(&Value::Null, &["INSERT INTO items VALUES (1, 1)"]).await;
         let baton = &driver.run(&Value::Null, &["BEGIN IMMEDIATE", "DELETE FROM items"]).await["baton"];
         assert_rolled_back(cluster, 0).await;
-        assert_eq!(codes(&driver.run(baton, &["DELETE FROM items", "DELETE FROM items", "COMMIT"]).await), after);
+        assert_eq!(codes(&driver.run(baton, &["DELETE FROM items", "DELETE FROM items", "COMMIT"]).await), [CLOSED; 3]);
         assert_rolled_back(cluster, 0).await;
     }
 }
@@ -352,14 +396,14 @@ async fn revocation_rolls_back_an_idle_transaction() {
     admin.remove_user(&"ann".parse::<Name>().unwrap()).await.unwrap();
     let successor = Driver::new(&cluster, 0, &token(&cluster, "ann").await);
     let response = successor.run(&of_ann["baton"], &["DELETE FROM items", "COMMIT"]).await;
-    assert_ne!(response["status"], 200, "{response}");
+    assert!(response["status"] != 200 || codes(&response) == [CLOSED; 2], "{response}");
 
     admin.grant_sql("shop", &SqlPermissions::default().read(["items".parse().unwrap()])).await.unwrap();
     let mut baton = of_bob["baton"].clone();
     eventually("the transaction is revoked", async || {
-        let response = bob.run(&baton, &[]).await;
+        let response = bob.run(&baton, &["SELECT 1"]).await;
         baton = response["baton"].clone();
-        (response["status"] != 200).then_some(()).ok_or(response)
+        (codes(&response) != ["ok"]).then_some(()).ok_or(response)
     })
     .await;
     assert_eq!(codes(&bob.run(&Value::Null, &["DELETE FROM items"]).await), ["FORBIDDEN"]);
@@ -385,19 +429,31 @@ async fn any_member_continues_a_stream() {
 
     let locked = first.lock().await;
     cluster.member_mut(leader).kill();
-    let lost = codes(&second.run(&locked, &["COMMIT"]).await);
-    // The member may not have noticed yet that its connection is closed.
-    assert!(lost == ["400 STREAM_EXPIRED"] || lost == ["504 OUTCOME_UNKNOWN"], "{lost:?}");
+    let lost = eventually("the member notices that its connection is closed", async || {
+        let response = second.run(&locked, &["COMMIT"]).await;
+        if response["status"] == 504 { Err(response) } else { Ok(response) }
+    })
+    .await;
+    assert_eq!(codes(&lost), [CLOSED]);
     assert_rolled_back(&cluster, others[0]).await;
+    let requests = json!([
+        {"type": "get_autocommit"},
+        {"type": "sequence", "sql": "DELETE FROM items"},
+        {"type": "describe", "sql": "ROLLBACK"},
+        atomic(&["DELETE FROM items"]),
+    ]);
+    let response = third.send(&lost["baton"], requests).await;
+    assert_eq!(response["results"][0]["response"]["is_autocommit"], false);
+    assert_eq!(codes(&response), ["ok", CLOSED, "ok", "ok"]);
+    assert_eq!(step_codes(result(&response, 3)), [CLOSED, "skipped", "skipped", "ok"]);
+    assert_eq!(scalar(&third.run(&response["baton"], &["SELECT count(*) FROM items"]).await, 0), "1");
     assert_eq!(scalar(&third.run(idle, &["SELECT last_insert_rowid()"]).await, 0), "7");
 }
 
 #[tokio::test]
 async fn dropping_a_table_keeps_the_rows_of_others() {
     let cluster = start(1, patient(), |builder| builder).await;
-    let permissions = SqlPermissions::default().schema(["*".parse().unwrap()]);
-    cluster.member(0).client().grant_sql("shop", &permissions).await.unwrap();
-    let (driver, new) = (Driver::new(&cluster, 0, &token(&cluster, "ann").await), &Value::Null);
+    let (driver, new) = (Driver::owner(&cluster).await, &Value::Null);
     let create = r#"CREATE TABLE "pa""rent" (id INTEGER PRIMARY KEY, up REFERENCES "pa""rent" ON DELETE CASCADE)"#;
     let (fill, drop) = (r#"INSERT INTO [pa"rent] VALUES (1, 1)"#, r#"/**/ drop table if exists main."PA""RENT";"#);
 
@@ -411,6 +467,10 @@ async fn dropping_a_table_keeps_the_rows_of_others() {
 
         let rebuild = ["BEGIN", "PRAGMA foreign_keys=OFF", drop, create, fill, "COMMIT"];
         assert_eq!(codes(&driver.run(new, &rebuild).await), ["ok"; 6]);
+        for sql in [drop, create, fill] {
+            let body = json!({"requests": [execute(sql), {"type": "close"}]});
+            assert_eq!(codes(&driver.call("/foreign-keys-off/v2/pipeline", body).await), ["ok"; 2], "{sql}");
+        }
         assert_eq!(scalar(&driver.run(new, &["SELECT count(parent) FROM child"]).await, 0), "1");
 
         let deliberate = match action {

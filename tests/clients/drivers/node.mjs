@@ -21,7 +21,7 @@ async function testClient(client) {
     assert.deepEqual(rows[0].value, value);
   }
   const failing = client.batch(["DELETE FROM js WHERE id > 1", "INSERT INTO js VALUES (1, 2)"], "write");
-  await assert.rejects(failing, { code: "SQLITE_CONSTRAINT", statementIndex: 1 });
+  await assert.rejects(failing, { code: "SQLITE_CONSTRAINT_PRIMARYKEY", statementIndex: 1 });
   assert.equal((await client.batch(["SELECT count(*) FROM js"], "read"))[0].rows[0][0], 5);
   await assert.rejects(client.execute("SELECT * FROM core_certificates"), { code: "FORBIDDEN" });
   const stranger = createClient({ url: process.env.MEMBER_URL, authToken: "mcu_wrong" });

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use microcluster::client::sql::tokens::begins_with;
 use microcluster::db::{Statement, Value};
 
 use crate::error::{Code, Error};
@@ -9,6 +10,10 @@ use crate::request::Stmt;
 
 /// Returns one value for each parameter of `sql`. A name may omit its prefix, and takes precedence over a position.
 pub(super) fn bind(sql: &str, Stmt { positional, named, .. }: &Stmt) -> Result<Vec<Value>, Error> {
+    // Go's driver sends no arguments for `EXPLAIN`.
+    if named.is_empty() && positional.is_empty() && begins_with(sql, &["EXPLAIN"]) {
+        return Ok(vec![Value::Null; Statement::parameter_names(sql).len()]);
+    }
     if named.is_empty() {
         // The session checks their number.
         return Ok(positional.clone());

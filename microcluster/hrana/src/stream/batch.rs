@@ -4,6 +4,8 @@
 //! unless that succeeded. Such steps run as one ordinary write: it takes no lock, shares a log entry with other writes,
 //! and continues after a failover.
 
+use std::time::Instant;
+
 use microcluster::MemoryReservation;
 use microcluster::db::{self, Statement, TransactionControl};
 use tokio::task::coop::consume_budget;
@@ -36,6 +38,16 @@ impl Stream {
         Ok(done)
     }
 
+    /// Runs the steps until one fails.
+    pub(super) async fn series(&mut self, steps: &[Step]) -> Result<BatchResult, Error> {
+        let mut done = BatchResult::default();
+        for step in steps {
+            consume_budget().await;
+            done.push(Some(Ok(self.execute(&step.stmt).await?)));
+        }
+        Ok(done)
+    }
+
     fn holds(&self, condition: &Condition, done: &BatchResult) -> bool {
         match condition {
             Condition::Ok(step) => done.has_succeeded(*step),
@@ -43,7 +55,7 @@ impl Stream {
             Condition::Not(inner) => !self.holds(inner, done),
             Condition::And(all) => all.iter().all(|inner| self.holds(inner, done)),
             Condition::Or(any) => any.iter().any(|inner| self.holds(inner, done)),
-            Condition::IsAutocommit => self.session.is_autocommit(),
+            Condition::IsAutocommit => self.is_autocommit(),
         }
     }
 
@@ -56,13 +68,16 @@ impl Stream {
         if drops_table && Box::pin(self.has_foreign_keys()).await? {
             return Ok(None);
         }
+        let started_at = Instant::now();
         let results = match self.session.batch(statements).await {
             Ok(results) => results,
             // The client needs the results of the steps before the failed one.
             Err(error) if is_of_statement(error.error()) => return Ok(None),
             Err(error) => return Err(self.failed(error)),
         };
-        let encode = |(result, step): (_, &Step)| StmtResult::new(result, step.stmt.want_rows);
+        // The statements have run as one write, so they share its time.
+        let duration = started_at.elapsed().div_f64(results.len().max(1) as f64);
+        let encode = |(result, step): (_, &Step)| StmtResult::new(result, step.stmt.want_rows, duration);
         let results: Vec<_> = results.into_iter().zip(&steps[begin + 1..]).map(encode).collect();
         // A statement without columns may have changed the schema.
         let has_written = results.iter().any(|result| result.has_changed_rows() || result.size() == 0);
@@ -75,7 +90,7 @@ impl Stream {
         let control = |step: &Step| TransactionControl::parse(self.stored.text(&step.stmt.sql).ok()?);
         let is_begin =
             matches!(control(&steps[begin])?, TransactionControl::Begin | TransactionControl::BeginImmediate);
-        if !is_begin || !self.session.is_autocommit() {
+        if !is_begin || !self.is_autocommit() {
             return None;
         }
         let (mut statements, mut bytes) = (Vec::new(), 0);
