@@ -1,6 +1,6 @@
 """Tests libSQL drivers against one cluster of three members, and across a failover.
 
-Usage: run.py DIRECTORY_OF_THE_PROGRAMS NAME=COMMAND...
+Usage: run.py DIRECTORY_OF_THE_PROGRAMS DIRECTORY_OF_THE_PACKAGES [SCHEMA_TOOL | NAME=COMMAND]...
 
 Each driver's program checks its features against one member (MEMBER_URL), and then runs transactions through a load
 balancer (BALANCER_URL) until it is killed. Transaction N inserts the rows (NAME, N, 1) and (NAME, N, 2) into `ledger`,
@@ -23,6 +23,8 @@ import tempfile
 import threading
 import time
 
+import schema_tools
+
 DEADLINE = 120
 # The machine may be overloaded. A killed driver's transaction blocks the others for the idle timeout.
 TIMEOUTS = ["--transaction-idle-timeout", "10s", "--write-timeout", "60s"]
@@ -41,6 +43,9 @@ class Member:
     def microctl(self, *arguments):
         command = [self.programs / "microctl", "--state-dir", self.state, *arguments]
         return subprocess.run(command, check=True, timeout=DEADLINE, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+    def sql(self, script):
+        return json.loads(self.microctl("sql", "-f", "json", script))["Results"][-1].get("rows") or []
 
 
 class Driver:
@@ -121,9 +126,8 @@ def start_balancer(members):
     return f"127.0.0.1:{server.server_port}"
 
 
-def test(members, commands, stack):
+def test(members, installed, tests, stack):
     first = members[0]
-    first.microctl("sql", "CREATE TABLE ledger (driver TEXT, number INTEGER, part INTEGER)")
     first.microctl("users", "sql", "grant", "shop", "--schema", "*")
     environment = {
         "TOKEN": first.microctl("users", "token", "shop", "--group", "shop"),
@@ -132,7 +136,12 @@ def test(members, commands, stack):
         "SSL_CERT_FILE": str(first.state / "cluster.crt"),
         "NODE_EXTRA_CA_CERTS": str(first.state / "cluster.crt"),
     }
-    drivers = [Driver(name, command, environment, stack) for name, command in commands]
+    for tool in (name for name in tests if "=" not in name):
+        schema_tools.test(tool, installed, environment, first.sql)
+        print(f"{tool}: ok")
+
+    first.sql("CREATE TABLE ledger (driver TEXT, number INTEGER, part INTEGER)")
+    drivers = [Driver(*driver.split("=", 1), environment, stack) for driver in tests if "=" in driver]
     for driver in drivers:
         driver.wait_for(3)
         print(f"{driver.name}: ok")
@@ -146,8 +155,7 @@ def test(members, commands, stack):
         driver.reader.join(DEADLINE)
 
     survivor = next(member for member in members if member.name != leader)
-    query = "SELECT driver, number, count(*) FROM ledger GROUP BY driver, number"
-    rows = json.loads(survivor.microctl("sql", "-f", "json", query))["Results"][0]["rows"]
+    rows = survivor.sql("SELECT driver, number, count(*) FROM ledger GROUP BY driver, number")
     assert all(parts == 2 for *_, parts in rows), f"a transaction was not atomic: {rows}"
     for driver in drivers:
         lost = set(driver.committed) - {number for name, number, _ in rows if name == driver.name}
@@ -155,10 +163,10 @@ def test(members, commands, stack):
         print(f"{driver.name} across a failover: ok")
 
 
-def main(programs, *commands):
+def main(programs, installed, *tests):
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
         members = start_cluster(pathlib.Path(programs), pathlib.Path(directory), stack)
-        test(members, [command.split("=", 1) for command in commands], stack)
+        test(members, pathlib.Path(installed).resolve(), tests, stack)
 
 
 if __name__ == "__main__":

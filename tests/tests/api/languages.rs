@@ -1,4 +1,4 @@
-//! Runs the REST clients in `doc/other-languages.md` whose languages are installed. The test drops the response to
+//! Runs the REST clients of `doc/other-languages.md` whose languages are installed. The test drops the response to
 //! each client's write.
 
 use std::process::Stdio;
@@ -18,7 +18,8 @@ const DEADLINE: Duration = Duration::from_secs(300);
 #[tokio::test]
 async fn python() {
     if succeeds(&["python3", "--version"]).await {
-        let (_dir, source) = source("python", "main.py");
+        let last_example = PAGE.rsplit_once("```python\n").unwrap().1.split_once("```").unwrap().0;
+        let (_dir, source) = source(last_example, "main.py");
         writes_once_and_follows(&["python3", &source], "CLUSTER_CRT").await;
     }
 }
@@ -26,7 +27,7 @@ async fn python() {
 #[tokio::test]
 async fn go() {
     if succeeds(&["go", "doc", "crypto/rand.Text"]).await {
-        let (_dir, source) = source("go", "main.go");
+        let (_dir, source) = source(include_str!("../../../doc/rest-clients/main.go"), "main.go");
         // Not `go run`, whose child would outlive the test.
         let program = source.trim_end_matches(".go");
         assert!(Command::new("go").args(["build", "-o", program, &source]).status().await.unwrap().success());
@@ -37,7 +38,7 @@ async fn go() {
 #[tokio::test]
 async fn typescript() {
     if succeeds(&["node", "-e", "process.exit(process.features.typescript ? 0 : 1)"]).await {
-        let (_dir, source) = source("typescript", "main.mts");
+        let (_dir, source) = source(include_str!("../../../doc/rest-clients/main.mts"), "main.mts");
         writes_once_and_follows(&["node", &source], "NODE_EXTRA_CA_CERTS").await;
     }
 }
@@ -51,9 +52,8 @@ async fn succeeds(command: &[&str]) -> bool {
     is_installed
 }
 
-/// Writes the REST client of a language, its last example, into a temporary directory, and returns its path.
-fn source(language: &str, name: &str) -> (tempfile::TempDir, String) {
-    let text = PAGE.rsplit_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0;
+/// Writes a REST client into a temporary directory, and returns its path.
+fn source(text: &str, name: &str) -> (tempfile::TempDir, String) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join(name);
     std::fs::write(&path, text).unwrap();
