@@ -292,7 +292,7 @@ impl Applier {
     ) -> rusqlite::Result<Result<Vec<QueryResult>, Failure>> {
         self.executor.limit_steps(place.execution.is_none());
         let ran = self.executor.run(request, in_any_order)?;
-        // If the attempt with rows in any order fails too, the client gets the first failure.
+        // If the attempt with rows in any order fails too, `run_request` chooses between the failures.
         if request.body.permissions().is_some() && (ran.is_ok() || !in_any_order) {
             self.restricted_failure = ran.as_ref().err().cloned();
         }

@@ -258,15 +258,37 @@ impl Applier {
         if !is_first {
             return Ok(Ran::NotFirst);
         }
-        for in_any_order in [false, true] {
-            self.roll_back()?;
-            self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
-            self.executor.engine_execute(RESET, [])?;
-            let ran = self.run(request, place, in_any_order)?;
-            if !ran.is_err_and(|failure| self.executor.may_be_in_any_order(&failure)) {
-                break;
-            }
+        let first = self.run_again(request, place, false)?;
+        let Some(first) = first.filter(|failure| self.executor.may_be_in_any_order(failure)) else {
+            return Ok(Ran::Last);
+        };
+        // Applying the request would report the first failure, which the order of the rows alone may have caused.
+        let Some(second) = self.run_again(request, place, true)? else { return Ok(Ran::Last) };
+        let is_first_right = match (&first, &second) {
+            _ if self.executor.has_unrun_statements() => false,
+            // The script changes rows, so their order matters.
+            (_, Failure::Refused { .. }) => true,
+            // The check after the last statement names no line.
+            (Failure::Constraint { .. }, Failure::Constraint { message, .. }) => message.starts_with("FOREIGN KEY"),
+            _ => false,
+        };
+        if is_first_right {
+            return Ok(Ran::Last);
         }
-        Ok(Ran::Last)
+        self.restricted_failure = request.body.permissions().map(|_| second.clone());
+        Ok(Ran::Rejected(second))
+    }
+
+    /// Runs a request in a new transaction, and returns its failure.
+    fn run_again(
+        &mut self,
+        request: &Request,
+        place: Place,
+        in_any_order: bool,
+    ) -> Result<Option<Failure>, ApplyError> {
+        self.roll_back()?;
+        self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
+        self.executor.engine_execute(RESET, [])?;
+        Ok(self.run(request, place, in_any_order)?.err())
     }
 }
