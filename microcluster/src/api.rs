@@ -48,6 +48,7 @@ pub(crate) use dispatch::{Api, allow_header};
 pub(crate) use envelope::ApiResponse;
 pub(crate) use extract::parse_json;
 pub(crate) use handlers::metrics::metrics_show;
+pub(crate) use handlers::sql::HeldSessions;
 pub(crate) use mounted_service::{FullUri, for_service, without_path};
 #[cfg(test)]
 pub(crate) use openapi::tests as openapi_rules;

@@ -56,7 +56,7 @@ pub struct DaemonReport {
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub failed_issuers: BTreeMap<Name, String>,
     /// The writes on any member that have been running for more than two seconds. Their SQL and client are omitted
-    /// for users; admins find them under `/core/1.0/database/activity`.
+    /// for users other than admins.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "Vec::is_empty")]
     pub slow_writes: Vec<RunningStatement>,
     /// Why the member is too far behind to be ready, such as "is busy applying a long write".

@@ -48,6 +48,8 @@ pub(super) struct SqlClient {
     uri: Uri,
     peer: Peer,
     user: Option<Arc<Credential>>,
+    /// The user of a request that another member has forwarded.
+    forwarded_for: Option<String>,
 }
 
 impl SqlClient {
@@ -55,13 +57,18 @@ impl SqlClient {
         let context = request.extensions().get::<RequestContext>();
         let peer = context.map_or(Peer::Unknown, |context| context.connection.peer);
         let user = context.and_then(|context| context.user.clone());
-        SqlClient { method: request.method().clone(), uri: request.uri().clone(), peer, user }
+        let forwarded_for = match context.and_then(|context| context.caller.as_ref()) {
+            Some(Caller::User(caller)) if user.is_none() => Some(caller.full_name().to_owned()),
+            _ => None,
+        };
+        SqlClient { method: request.method().clone(), uri: request.uri().clone(), peer, user, forwarded_for }
     }
 }
 
 impl fmt::Display for SqlClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {:.100} from {}", self.method, self.uri.path(), self.peer)?;
+        self.forwarded_for.iter().try_for_each(|name| write!(f, " as {name}"))?;
         self.user.as_ref().map_or(Ok(()), |credential| write!(f, " as {}", credential.user.full_name()))
     }
 }

@@ -19,7 +19,7 @@ use super::{
     Application, COMMANDS_MAX, Core, CoreShared, Handle, StartError, auto_init, dns_refresh, identity_check,
     registration,
 };
-use crate::api::{Api, Description, ListenerKind};
+use crate::api::{Api, Description, HeldSessions, ListenerKind};
 use crate::audit::AuditLog;
 use crate::backup::{Backups, Restores};
 use crate::changes::Feeds;
@@ -58,6 +58,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     values.insert(Arc::new(runtimes));
     values.insert(Arc::new(Backups::default()));
     values.insert(Arc::new(Progress::default()));
+    values.insert(Arc::new(HeldSessions::default()));
     let presence_groups = jobs.iter().filter_map(Job::presence_group).map(str::to_owned);
     values.insert(Arc::new(Memory::new(presence_groups)));
     values.insert(Arc::new(Proxies::parse(&settings.proxies).map_err(StartError::invalid)?));

@@ -101,6 +101,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("GET /core/internal/membership", "", [404, 200, 200, 200, 403, 404]),
     ("GET /core/internal/sql?schema=1", "", [200, 200, 403, 403, 403, 503]),
     ("POST /core/internal/sql", r#"{"query":"SELECT 1"}"#, [200, 200, 403, 403, 403, 503]),
+    ("POST /core/internal/sql/session", r#"{"query":"SELECT 1"}"#, [200, 200, 403, 403, 403, 503]),
     ("POST /core/internal/database", "", [400, 400, 400, 403, 403, 503]),
     ("PATCH /core/internal/database", "", [200, 200, 403, 403, 403, 503]),
     ("POST /core/internal/certificates", "", [200, 200, 403, 403, 403, 503]),

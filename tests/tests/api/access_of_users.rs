@@ -90,6 +90,7 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("GET /core/internal/membership", [200, 403, 403, 403, 403]),
     ("GET /core/internal/sql?schema=1", [200, 403, 403, 403, 401]),
     ("POST /core/internal/sql", [200, 403, 403, 403, 401]),
+    ("POST /core/internal/sql/session", [200, 403, 403, 403, 401]),
     ("POST /core/internal/database", [403, 403, 403, 403, 403]),
     ("PATCH /core/internal/database", [403, 403, 403, 403, 403]),
     ("POST /core/internal/certificates", [403, 403, 403, 403, 403]),

@@ -135,7 +135,7 @@ pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<Dae
             report.closed_servers.insert(name, ClosedServer::new(*address, reason));
         }
     }
-    if matches!(caller, Caller::User(_)) {
+    if matches!(&caller, Caller::User(user) if !user.is_admin()) {
         // Viewers may not see SQL.
         for write in &mut slow_writes {
             (write.sql, write.client) = (String::new(), String::new());

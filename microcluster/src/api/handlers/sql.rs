@@ -1,8 +1,10 @@
 //! Handlers that run SQL statements and dump the database.
 
+mod held_sessions;
 mod idempotency_key;
 mod json;
 mod parameter;
+mod session;
 
 use std::time::Duration;
 
@@ -22,11 +24,13 @@ use crate::db::{self, Contents, DUMP_BYTES_MAX, Database, QueryResult, Statement
 use crate::error::{Error, Result};
 use crate::memory_budget::MemoryReservation;
 use crate::state::State;
+pub(crate) use held_sessions::HeldSessions;
 pub(in crate::api) use idempotency_key::IdempotencyKey;
 pub(super) use json::sizes;
 use json::{results, text_size};
 pub(super) use parameter::Parameter;
 use parameter::values;
+pub(in crate::api) use session::session_run;
 
 /// The longest `timeout_ms` for a user who is not an admin, because all other writes wait meanwhile.
 const RESTRICTED_TIMEOUT_MS_MAX: u64 = 60_000;
@@ -82,11 +86,15 @@ pub async fn statements_run(
             return Err(Error::bad_request("the body must have either a query or a list of one or more statements"));
         }
     };
+    respond(&answered, &written, &flags)
+}
+
+fn respond(answered: &[QueryResult], written: &[bool], flags: &Flags) -> Result<Response> {
     let writes = |index: usize| written.get(index).is_some_and(|is| *is);
-    let sizes = sizes(&answered);
+    let sizes = sizes(answered);
     let bytes = sizes.rows + sizes.json;
-    let _memory = (bytes > UNRESERVED_BYTES).then(|| reserve(&answered, &written, bytes)).transpose()?;
-    Ok(json_response(StatusCode::OK, results(&answered, sizes.json, flags.has("tagged"), writes)))
+    let _memory = (bytes > UNRESERVED_BYTES).then(|| reserve(answered, written, bytes)).transpose()?;
+    Ok(json_response(StatusCode::OK, results(answered, sizes.json, flags.has("tagged"), writes)))
 }
 
 /// Reserves `bytes` for encoding the results. `written` tells which statements have changed the rows that they return.

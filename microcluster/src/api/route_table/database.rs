@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use http::Method;
 use microcluster_client::{SqlBatch, SqlDump, SqlRequest, SqlResults};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
@@ -188,6 +189,15 @@ pub(super) fn routes() -> Vec<Route> {
                 "`1` or `true`: return a string that looks like a blob or an infinite number as `{\"text\": …}`.",
             )
             .fails_with(SQL_ERRORS),
+        // For the prompt of `microctl sql`, and so not in the reference. Applications use Hrana.
+        Route::new(Method::POST, "/core/internal/sql/session", sql::session_run)
+            .bounded()
+            .sql_users()
+            .target()
+            .phase(Phase::Repair)
+            .body_max(SQL_BODY_MAX)
+            .attached()
+            .untraced(),
     ]
 }
 

@@ -99,6 +99,7 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/internal/membership", "GET", "t", Access::Open, Phase::Member, Done::Here),
     ("/core/internal/sql", "GET", "ut", Access::Member, Phase::Repair, Done::Here),
     ("/core/internal/sql", "POST", "ut", Access::Member, Phase::Repair, Done::Here),
+    ("/core/internal/sql/session", "POST", "ut", Access::Member, Phase::Repair, Done::Target),
     ("/core/internal/database", "POST", "ut", Access::Joiner, Phase::Joining, Done::Here),
     ("/core/internal/database", "PATCH", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/certificates", "POST", "ut", Access::Member, Phase::Member, Done::Here),
