@@ -1,6 +1,7 @@
 //! `microctl console`: serves the web console on a loopback address.
 
 mod access_control;
+mod activity;
 mod caller_permissions;
 mod cluster;
 mod credential;
@@ -12,6 +13,7 @@ mod peer_user;
 mod response;
 mod security_headers;
 mod sql;
+mod tables;
 mod users;
 
 use std::io::{self, IsTerminal};
@@ -148,7 +150,11 @@ fn app(console: Arc<Console>, access: Arc<AccessControl>) -> Router {
         .route("/machines/{fingerprint}", post(cluster::machine_approve).delete(cluster::machine_reject))
         .route("/members/{name}", delete(cluster::member_remove))
         .route("/tokens", post(cluster::token_add))
-        .route("/tables", get(sql::tables_list))
+        .route("/tables", get(tables::tables_list))
+        .route("/rows", post(tables::rows_list))
+        .route("/activity", get(activity::activity_list))
+        .route("/activity/{id}", delete(activity::statement_cancel))
+        .route("/grants", get(users::grants_list))
         .route("/query", post(sql::query_run))
         .route("/users", get(users::users_list).post(users::user_add))
         .route("/users/{name}", delete(users::user_remove))

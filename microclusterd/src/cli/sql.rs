@@ -1,6 +1,7 @@
 //! `microctl sql`: runs SQL statements and imports CSV files.
 
 mod activity;
+mod catalog;
 mod classify;
 mod export;
 mod go_daemon;
@@ -11,6 +12,7 @@ mod number;
 mod prompt;
 mod prompt_pragmas;
 mod script_chunks;
+mod session;
 
 use std::io::{self, IsTerminal};
 use std::num::NonZeroUsize;
@@ -21,25 +23,30 @@ use anyhow::{Context, bail};
 use clap::Args;
 use microcluster::axum::http::{HeaderName, HeaderValue};
 use microcluster_client::text::Reader;
-use microcluster_client::{Client, SqlRequest, SqlResult, SqlResultType, SqlResults};
-use serde_json::Value;
+use microcluster_client::{Client, SqlRequest, SqlResultType, SqlResults};
 
 use super::exit_code::Usage;
 use super::output::{Format, Listing, Look, Output, Rendered, note, print, print_bytes};
-use crate::escape;
+use catalog::Lookup;
+pub(super) use catalog::{definition, is_system_table};
+pub(super) use export::spreadsheet;
 
-pub(super) const TABLES: &str =
-    "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*' ORDER BY name";
 const HELP: &str = "\
-End a statement with a semicolon. All statements in one input run as one transaction.
-.tables  list the tables, excluding system tables
-.schema  show the CREATE statements
-.dump    print the database as SQL
-.help    show this help
-.exit    exit the prompt (or press Ctrl-D)
+.tables [TABLE]   list the tables and views
+.indexes [TABLE]  list the indexes
+.schema [TABLE]   show the CREATE statements
+.dump             print the database as SQL
+.help             show this help
+.exit             exit the prompt (or press Ctrl-D)
+
+In TABLE, % matches any text. Add --system to include the system tables.
+End a statement with a semicolon. Ctrl-C cancels it.
+After BEGIN, the prompt shows *, or ! once the transaction has failed.
+A transaction that blocks other writers times out; --timeout gives it longer.
+Without BEGIN, the statements of one input run as one transaction.
 ";
 /// Longer than a read or the wait for the write lock may take, so that the daemon reports the reason for a timeout.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 const CANCEL_ON_DISCONNECT: &str = "microcluster-cancel-on-disconnect";
 /// How long each transaction of a script or an import may run.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -140,7 +147,9 @@ impl Arguments {
                     None => Ok(signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGINT)?),
                 }
             }
-            None if io::stdin().is_terminal() && io::stdout().is_terminal() => prompt::run_prompt(client, form).await,
+            None if io::stdin().is_terminal() && io::stdout().is_terminal() => {
+                prompt::run_prompt(client, form, self.timeout).await
+            }
             None => Err(Usage::new("no query: pass one as an argument, or `-` to read it from standard input").into()),
         }
     }
@@ -168,15 +177,16 @@ async fn unless_interrupted(running: impl Future<Output = anyhow::Result<()>>) -
 
 /// Runs a dot command or statements, and prints the result.
 async fn run(client: &Client, query: &str, form: Form) -> anyhow::Result<()> {
+    if let Some(lookup) = Lookup::parse(query)? {
+        return lookup.print(client.sql(&SqlRequest::new(lookup.query())).await?, form);
+    }
     match query.trim() {
         "" => Err(Usage::new("the query is empty").into()),
         ".dump" if go_daemon::is_go_daemon(client).await? => print(&go_daemon::dump(client).await?),
         ".dump" => print_dump(client).await,
-        ".schema" => print(&with_newline(client.sql_dump(true).await?.text)),
-        ".tables" => print_tables(client, form).await,
         ".help" => print(HELP),
         command if command.starts_with('.') => {
-            Err(Usage::new(format!("unknown command {command}; use .tables, .schema, .dump or .help")).into())
+            Err(Usage::new(format!("unknown command {command}; use .tables, .indexes, .schema, .dump or .help")).into())
         }
         // Blank lines before the first statement stay, because errors name the line.
         _ => {
@@ -185,13 +195,6 @@ async fn run(client: &Client, query: &str, form: Form) -> anyhow::Result<()> {
             print_results(&results, form)
         }
     }
-}
-
-fn with_newline(mut text: String) -> String {
-    if !text.is_empty() && !text.ends_with('\n') {
-        text.push('\n');
-    }
-    text
 }
 
 /// Prints whole lines, because a chunk may end within a character, which could not be escaped for a terminal.
@@ -210,24 +213,6 @@ async fn print_dump(client: &Client) -> anyhow::Result<()> {
         pending.extend_from_slice(rest);
     }
     print_bytes(&pending)
-}
-
-/// One name on each line, escaped like a table. CSV has the exact names.
-async fn print_tables(client: &Client, form: Form) -> anyhow::Result<()> {
-    let results = client.sql(&SqlRequest::new(TABLES)).await?;
-    let mut rows: Vec<Vec<Value>> = results.into_iter().filter_map(|result| result.rows).flatten().collect();
-    rows.retain(|row| !row.iter().filter_map(Value::as_str).any(is_system_table));
-    if form.format.is_csv() {
-        return form.format.print(&SqlResult::select(vec!["name".into()], rows), |names| export::listing(names, form));
-    }
-    let names = rows.iter().flatten().filter_map(Value::as_str);
-    print(&names.map(|name| format!("{}\n", escape::line(name))).collect::<String>())
-}
-
-/// Whether the name of a table is reserved for the cluster.
-pub(super) fn is_system_table(name: &str) -> bool {
-    ["core_schema", "core_token_records", "core_certificates"].contains(&name)
-        || ["core_cluster_", "microcluster_"].iter().any(|prefix| name.starts_with(prefix))
 }
 
 fn print_results(results: &SqlResults, form: Form) -> anyhow::Result<()> {
@@ -260,7 +245,8 @@ fn render(results: &SqlResults, form: Form, look: Look) -> anyhow::Result<Render
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use serde_json::json;
+    use microcluster_client::SqlResult;
+    use serde_json::{Value, json};
 
     use super::*;
 

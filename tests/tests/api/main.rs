@@ -19,6 +19,7 @@ mod openapi;
 mod ready;
 mod sql;
 mod sql_load;
+mod sql_prompt;
 mod target;
 mod tokens;
 mod users;

@@ -64,6 +64,38 @@ async fn a_load_in_pieces_can_continue_after_an_error() {
 }
 
 #[tokio::test]
+async fn a_truncated_dump_changes_nothing() {
+    let cluster = TestCluster::start(1).await;
+    let (daemon, text) = (cluster.any(), dump(5_000));
+    let end = text.find("CREATE INDEX").unwrap();
+    let (at_line, in_string) = (&text[..end], &text[..end - 20]);
+    let without_begin = in_string.replace("BEGIN TRANSACTION;", "");
+    let chunked = ["sql", "-", "--pieces"];
+    for (arguments, input) in [(&chunked[..2], in_string), (&chunked, at_line), (&chunked, &without_begin)] {
+        let said = microctl_with(daemon, arguments, input).await.failed();
+        assert!(said.starts_with("line 5005: the script is truncated"), "{said}");
+    }
+    assert_eq!(microctl(daemon, &["sql", ".tables"]).await.done(), "");
+}
+
+#[tokio::test]
+async fn an_error_names_its_line_if_rows_precede_their_parents() {
+    let cluster = TestCluster::start(2).await;
+    let daemon = &cluster.members[cluster.follower().await];
+    let start = "BEGIN;\nCREATE TABLE orders (user REFERENCES users);\nINSERT INTO orders VALUES(1);
+        CREATE TABLE users (id INTEGER PRIMARY KEY);\nINSERT INTO users VALUES";
+    for (rows, expected) in
+        [("(oops)", "line 5: no such column: oops"), ("(1), (1)", "line 5: UNIQUE"), ("(2)", "row 1 of table orders")]
+    {
+        for arguments in [&["sql", "-"][..], &["sql", "-", "--pieces"]] {
+            let said = microctl_with(daemon, arguments, &format!("{start}{rows};\nCOMMIT;")).await.failed();
+            assert!(said.contains(expected) && !said.contains("line 2:"), "{said}");
+        }
+    }
+    cluster.replicas_agree().await;
+}
+
+#[tokio::test]
 async fn files_with_other_encodings_and_line_ends_are_loaded() {
     let cluster = TestCluster::start(1).await;
     let daemon = cluster.any();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use microcluster::axum::Json;
 use microcluster::axum::extract::State;
 use microcluster::axum::http::Method;
-use microcluster_client::{Client, Error, TablePattern, WhoAmI};
+use microcluster_client::{Client, Error, SqlPermissions, TablePattern, WhoAmI};
 use serde::Serialize;
 
 use super::Console;
@@ -17,6 +17,8 @@ pub(super) struct Session {
     user: Option<String>,
     groups: Vec<String>,
     may: Permissions,
+    /// `None` for a caller who may use all tables.
+    sql: Option<SqlPermissions>,
 }
 
 /// What the page offers.
@@ -26,6 +28,7 @@ struct Permissions {
     remove_members: bool,
     approve_machines: bool,
     manage_users: bool,
+    see_activity: bool,
     read_sql: bool,
     write_sql: bool,
 }
@@ -44,13 +47,15 @@ pub(super) async fn session_show(State(console): State<Arc<Console>>) -> ApiResu
         remove_members: may("DELETE /core/1.0/cluster/{name}"),
         approve_machines: may("POST /core/1.0/registrations/{fingerprint}"),
         manage_users: may("POST /core/1.0/users"),
+        see_activity: may("GET /core/1.0/database/activity"),
         read_sql: caller.is_unrestricted() || caller.patterns().next().is_some(),
         write_sql: caller.is_unrestricted()
             || caller.0.sql.as_ref().is_some_and(|sql| !sql.write.is_empty() || !sql.schema.is_empty()),
     };
+    let sql = (!caller.is_unrestricted()).then(|| caller.0.sql.clone().unwrap_or_default());
     let is_remote = console.contact.is_remote();
     let (user, groups) = if is_remote { (Some(caller.0.name), caller.0.groups) } else { (None, Vec::new()) };
-    Ok(Json(Session { user, groups, may }))
+    Ok(Json(Session { user, groups, may, sql }))
 }
 
 /// `None` from a daemon before 0.1.4.

@@ -26,6 +26,9 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/jobs.js", SCRIPT, include_str!("page/jobs.js")),
     ("/backups.js", SCRIPT, include_str!("page/backups.js")),
     ("/data.js", SCRIPT, include_str!("page/data.js")),
+    ("/results.js", SCRIPT, include_str!("page/results.js")),
+    ("/activity.js", SCRIPT, include_str!("page/activity.js")),
+    ("/health.js", SCRIPT, include_str!("page/health.js")),
     ("/users.js", SCRIPT, include_str!("page/users.js")),
     ("/objects.js", SCRIPT, include_str!("page/objects.js")),
 ];

@@ -40,6 +40,8 @@ struct Seen {
     cluster: Option<Arc<Cluster>>,
     /// Why no member answered at the last look.
     error: Option<String>,
+    /// Whether that error is the rejection of the console's credential.
+    is_denied: bool,
     samples: BTreeMap<Name, Sample>,
     moments: VecDeque<DataPoint>,
     /// The number of the newest moment.
@@ -56,6 +58,7 @@ struct Cluster {
     version: String,
     headline: &'static str,
     takes_writes: bool,
+    has_quorum: bool,
     problems: Vec<String>,
     members: Vec<Member>,
     /// The machines that have registered, and are not members yet.
@@ -131,6 +134,7 @@ pub(super) struct Known {
 #[derive(Serialize)]
 pub(super) struct News {
     now: Timestamp,
+    is_denied: bool,
     error: Option<String>,
     cluster: Option<Arc<Cluster>>,
     moments: Vec<DataPoint>,
@@ -151,7 +155,7 @@ pub(super) async fn live_show(State(console): State<Arc<Console>>, Query(known):
     let events = seen.events.iter().filter(|event| event.number > known.event);
     let events = events.map(|event| Event { text: event.to_string(), event: event.clone() }).collect();
     let (error, cluster) = (seen.error.clone(), seen.cluster.clone());
-    Ok(Json(News { now: Timestamp::now(), error, cluster, moments, events }))
+    Ok(Json(News { now: Timestamp::now(), is_denied: seen.is_denied, error, cluster, moments, events }))
 }
 
 impl Live {
@@ -166,7 +170,7 @@ impl Live {
                     let (survey, machines) = tokio::join!(Survey::among(&client, report, members), machines);
                     self.0.lock().note(survey, machines);
                 }
-                Err(error) => self.0.lock().note_error(one_line(&error.into())),
+                Err(error) => self.0.lock().note_error(error),
             }
             tokio::time::sleep(INTERVAL).await;
         }
@@ -238,6 +242,7 @@ impl Seen {
             version: report.status.version.clone(),
             headline: headline(&problems),
             takes_writes: !problems.iter().any(Problem::stops_writes),
+            has_quorum: report.status.quorum,
             problems: problems.iter().map(sentence).collect(),
             members: members.into_iter().map(member).collect(),
             machines,
@@ -248,13 +253,14 @@ impl Seen {
                 problems: problems.iter().filter(|problem| problem.is_about_backups()).map(sentence).collect(),
             },
         }));
-        (self.samples, self.error) = (now, None);
+        (self.samples, self.error, self.is_denied) = (now, None, false);
     }
 
-    fn note_error(&mut self, error: String) {
+    fn note_error(&mut self, error: Error) {
         // The graphs have a gap then.
         self.push(BTreeMap::new());
-        self.error = Some(error);
+        self.is_denied = matches!(error.code(), Some(401 | 403));
+        self.error = Some(one_line(&error.into()));
     }
 
     fn push(&mut self, members: BTreeMap<Name, Stats>) {

@@ -1,4 +1,4 @@
-//! Console handlers for tables and queries. Statements that may write run only after the user confirms them.
+//! Console handlers for queries. Statements that may write run only after the user confirms them.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,9 +14,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Console;
-use super::caller_permissions::Caller;
 use super::response::ApiResult;
-use crate::cli::sql::{TABLES, is_system_table};
+use crate::cli::sql::{RESPONSE_TIMEOUT, spreadsheet};
 
 /// Most rows of a result that the page gets.
 const ROWS_MAX: usize = 1_000;
@@ -25,22 +24,6 @@ const OTHER_VERBS: [&str; 11] =
     ["ANALYZE", "ATTACH", "BEGIN", "COMMIT", "DETACH", "END", "REINDEX", "RELEASE", "ROLLBACK", "SAVEPOINT", "VACUUM"];
 /// The only pragmas that the daemon lets a client set.
 const WRITABLE_PRAGMAS: [&str; 2] = ["application_id", "user_version"];
-
-#[derive(Serialize)]
-pub(super) struct Tables {
-    product: Vec<String>,
-    cluster: Vec<String>,
-}
-
-/// GET `/tables`
-pub(super) async fn tables_list(State(console): State<Arc<Console>>) -> ApiResult<Tables> {
-    let client = console.client();
-    let (caller, rows) = (Caller::of(&client).await?, rows(&client, SqlRequest::new(TABLES)).await?);
-    let names = rows.into_iter().flatten().filter_map(|name| name.as_str().map(str::to_owned));
-    let is_own = |name: &String| is_system_table(name) || name.starts_with("apiserver_");
-    let (cluster, product) = names.filter(|name| caller.may_read(name)).partition(is_own);
-    Ok(Json(Tables { product, cluster: if caller.is_unrestricted() { cluster } else { Vec::new() } }))
-}
 
 #[derive(Deserialize)]
 pub(super) struct Query {
@@ -74,6 +57,8 @@ pub(super) struct Table {
     left_out: usize,
     /// For a statement without rows, how many it changed.
     changed: Option<u64>,
+    /// All rows, so that saving them does not run the statement again.
+    csv: Option<String>,
 }
 
 /// POST `/query`
@@ -83,9 +68,10 @@ pub(super) async fn query_run(State(console): State<Arc<Console>>, Json(query): 
         return Ok(Json(Outcome::Asks { statements: writes }));
     }
     let begun = Instant::now();
-    let results = console.client().sql(&SqlRequest::new(query.text)).await?.results.unwrap_or_default();
+    let results = console.client().timeout(RESPONSE_TIMEOUT).sql(&SqlRequest::new(query.text)).await?;
     let milliseconds = begun.elapsed().as_secs_f64() * 1e3;
-    Ok(Json(Outcome::Done { results: results.into_iter().map(table).collect(), milliseconds }))
+    let results = results.into_iter().map(|result| Table { csv: Some(spreadsheet(&result)), ..table(result) });
+    Ok(Json(Outcome::Done { results: results.collect(), milliseconds }))
 }
 
 /// The rows of a single statement.
@@ -109,7 +95,7 @@ fn may_write(statement: &str) -> bool {
     }
 }
 
-fn table(result: SqlResult) -> Table {
+pub(super) fn table(result: SqlResult) -> Table {
     let changed = (result.kind == SqlResultType::Exec).then_some(result.rows_affected);
     let (columns, mut rows) = (result.columns.unwrap_or_default(), result.rows.unwrap_or_default());
     let left_out = rows.len().saturating_sub(ROWS_MAX);
@@ -126,7 +112,7 @@ fn table(result: SqlResult) -> Table {
         other => Some(other.to_string()),
     };
     let rows = rows.into_iter().map(|row| row.into_iter().map(text).collect()).collect();
-    Table { columns, rows, numbers, left_out, changed }
+    Table { columns, rows, numbers, left_out, changed, csv: None }
 }
 
 #[cfg(test)]

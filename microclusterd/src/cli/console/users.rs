@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use microcluster::axum::Json;
 use microcluster::axum::extract::{Path, State};
-use microcluster_client::{Name, Secret, UserRecord, UserRequest};
+use microcluster_client::{Name, Secret, SqlGrant, UserRecord, UserRequest};
 use serde::{Deserialize, Serialize};
 
 use super::Console;
@@ -14,6 +14,11 @@ use crate::cli::users::find;
 /// GET `/users`
 pub(super) async fn users_list(State(console): State<Arc<Console>>) -> ApiResult<Vec<UserRecord>> {
     Ok(Json(console.client().users().await?))
+}
+
+/// GET `/grants`
+pub(super) async fn grants_list(State(console): State<Arc<Console>>) -> ApiResult<Vec<SqlGrant>> {
+    Ok(Json(console.client().sql_grants().await?))
 }
 
 #[derive(Deserialize)]

@@ -10,8 +10,8 @@ use microcluster_client::sql::tokens::{begins_with, tokens, unquoted};
 /// The kind of a statement in a long text.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Begins or ends a transaction.
-    Transaction,
+    Begin,
+    Commit,
     /// Rolls a transaction back.
     Rollback,
     /// Changes a setting for the statements after this one.
@@ -54,7 +54,8 @@ pub(super) fn kind(statement: &str) -> Kind {
     let mut next = || words.next().unwrap_or_default();
     let is_schema = |table: String| matches!(unquoted(&table).as_deref(), Some("sqlite_schema" | "sqlite_master"));
     match next().as_str() {
-        "begin" | "commit" | "end" => Kind::Transaction,
+        "begin" => Kind::Begin,
+        "commit" | "end" => Kind::Commit,
         "rollback" => Kind::Rollback,
         "insert" if next() == "into" && is_schema(next()) => Kind::Schema,
         "pragma" => setting(statement).map_or(Kind::Other, Kind::Setting),
@@ -89,9 +90,47 @@ pub(super) fn reject_invalid(statement: &str, line: usize) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Like [`reject_invalid`], for all statements of a text.
+/// Like [`reject_invalid`], for all statements of a text. Also rejects a truncated dump.
 pub(super) fn reject_invalid_in(text: &str) -> anyhow::Result<()> {
-    statements(text).try_for_each(|statement| reject_invalid(statement.text, statement.line))
+    let mut completeness = Completeness::default();
+    for statement in statements(text) {
+        reject_invalid(statement.text, statement.line)?;
+        completeness.note(&kind(statement.text), statement.line)?;
+    }
+    completeness.check()
+}
+
+/// Detects a truncated dump by its missing `COMMIT`.
+#[derive(Debug, Default)]
+pub(super) struct Completeness {
+    /// The line of the `BEGIN` that has no `COMMIT` yet.
+    begin: Option<usize>,
+    /// The line on which the last statement starts.
+    last: usize,
+}
+
+impl Completeness {
+    pub fn note(&mut self, kind: &Kind, line: usize) -> anyhow::Result<()> {
+        match kind {
+            Kind::Begin => {
+                // A complete dump may follow a truncated one.
+                self.check()?;
+                self.begin = Some(line);
+            }
+            Kind::Commit | Kind::Rollback => self.begin = None,
+            _ => {}
+        }
+        self.last = line;
+        Ok(())
+    }
+
+    /// Fails if a transaction is open.
+    pub fn check(&self) -> anyhow::Result<()> {
+        let Completeness { begin: Some(begin), last } = self else { return Ok(()) };
+        bail!(
+            "line {last}: the script is truncated here, or a quote is missing: the BEGIN on line {begin} has no COMMIT"
+        )
+    }
 }
 
 #[cfg(test)]
@@ -101,7 +140,8 @@ mod tests {
     #[test]
     fn the_first_words_decide_the_kind() {
         for text in ["BEGIN TRANSACTION;", "begin;", "COMMIT", "END TRANSACTION;", "BEGIN/**/;"] {
-            assert_eq!(kind(text), Kind::Transaction, "{text}");
+            let is_begin = begins_with(text, &["BEGIN"]);
+            assert_eq!(kind(text), if is_begin { Kind::Begin } else { Kind::Commit }, "{text}");
         }
         assert_eq!(kind("ROLLBACK; "), Kind::Rollback);
         for text in ["INSERT INTO sqlite_schema(type) VALUES ('x');", "insert into \"sqlite_master\" values (1);"] {

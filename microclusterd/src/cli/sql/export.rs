@@ -20,6 +20,19 @@ pub(super) fn listing(result: &SqlResult, form: Form) -> Listing {
     listing
 }
 
+/// Like `-f spreadsheet`, and also with an apostrophe before a string such as `007`, which would become a number.
+pub(in crate::cli) fn spreadsheet(result: &SqlResult) -> String {
+    let is_numeric = |text: &str| text.contains(|c: char| c.is_ascii_digit()) && text.trim().parse::<f64>().is_ok();
+    let mut listing = Listing::new(result.columns.iter().flatten().map(String::as_str));
+    for row in result.rows.iter().flatten() {
+        listing.row(row.iter().map(|value| match value {
+            Value::String(text) if is_numeric(text) => Field::new(format!("'{text}")),
+            value => field(value, Form { format: Format::Spreadsheet, has_header: true }),
+        }));
+    }
+    listing.spreadsheet()
+}
+
 fn field(value: &Value, form: Form) -> Field {
     if let Some(tagged) = value.get("text").and_then(Value::as_str) {
         return string(tagged, form);

@@ -95,7 +95,7 @@ pub(super) async fn import(
     source.by_ref().take(REQUEST_BYTES_MAX as u64 + 1).read_to_end(&mut text)?;
     if in_chunks || text.len() > REQUEST_BYTES_MAX {
         let load = Load::begin(client.clone(), form, from_line, Some(file)).await?;
-        return load.run_all(Cursor::new(text).chain(source)).await;
+        return load.run(Cursor::new(text).chain(source)).await;
     }
     let mut rows = 0;
     if !text.is_empty() {

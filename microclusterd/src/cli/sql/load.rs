@@ -1,7 +1,7 @@
 //! `microctl sql -`: runs a script from standard input, as one transaction or, if it is large, in chunks.
 
 use std::fs::File;
-use std::io::{self, Cursor, Read, Seek};
+use std::io::{self, Cursor, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
@@ -10,6 +10,7 @@ use microcluster_client::text::Reader;
 use microcluster_client::{Client, Error, SqlRequest, SqlResult, SqlResultType, SqlResults};
 use serde_json::Value;
 
+use super::catalog::Lookup;
 use super::classify::reject_invalid_in;
 use super::script_chunks::{Chunk, Chunker, REQUEST_BYTES_MAX};
 use super::{Form, hints, print_results, run};
@@ -27,8 +28,11 @@ const ORPHANS_SHOWN: usize = 3;
 
 /// Runs the statements on standard input. Texts up to 16 MiB are one transaction unless `in_chunks` is set.
 pub(super) async fn load(client: &Client, form: Form, in_chunks: bool, from_line: usize) -> anyhow::Result<()> {
-    let start = tokio::task::spawn_blocking(|| hints::reject_binary(io::stdin())).await??;
-    let mut input = Reader::sql(Cursor::new(start).chain(io::stdin()));
+    let mut stdin = File::from(io::stdin().as_fd().try_clone_to_owned().context("cannot read the input")?);
+    let position = if stdin.metadata()?.is_file() { Some(stdin.stream_position()?) } else { None };
+    let source = stdin.try_clone()?;
+    let start = tokio::task::spawn_blocking(|| hints::reject_binary(source)).await??;
+    let mut input = Reader::sql(Cursor::new(start).chain(stdin.try_clone()?));
     let mut text = Vec::new();
     let mut is_whole = false;
     while !is_whole && text.len() <= REQUEST_BYTES_MAX && (text.is_empty() || !in_chunks) {
@@ -38,20 +42,47 @@ pub(super) async fn load(client: &Client, form: Form, in_chunks: bool, from_line
         text.extend(part);
     }
     if text.len() > REQUEST_BYTES_MAX || in_chunks && !text.is_empty() {
-        let file = io::stdin().as_fd().try_clone_to_owned().ok().map(File::from);
-        return Load::begin(client.clone(), form, from_line, file).await?.run(input, text).await;
+        let file = position.map(|position| (stdin, position));
+        let checked = tokio::task::spawn_blocking(move || check(Cursor::new(text).chain(input), file, from_line));
+        let file = checked.await?.map_err(|error| anyhow!("{error:#}; nothing was loaded"))?;
+        let load = Load::begin(client.clone(), form, from_line, Some(file.try_clone()?)).await?;
+        // The copy of a pipe is decoded already.
+        let input: Box<dyn Read + Send> = if position.is_some() { Box::new(Reader::sql(file)) } else { Box::new(file) };
+        return load.run(input).await;
     }
     let text = String::from_utf8(text)?;
-    if matches!(text.trim(), ".dump" | ".schema") {
+    if text.trim() == ".dump" || !text.trim().contains('\n') && Lookup::parse(&text)?.is_some() {
         return run(client, &text, form).await;
     }
-    reject_invalid_in(&text)?;
+    reject_invalid_in(&text).map_err(|error| anyhow!("{error}; nothing was loaded"))?;
     if text.trim().is_empty() {
         note("The script is empty, so nothing was run.");
         return Ok(());
     }
     // The remaining NUL bytes are between statements. SQLite would stop reading there.
     run(client, &text.replace('\0', " "), form).await
+}
+
+/// Reads the whole script before its first chunk runs, so that a truncated one changes nothing. Returns the script's
+/// `file` at its start position, or a temporary copy if there is no file.
+fn check(mut script: impl Read, file: Option<(File, u64)>, from_line: usize) -> anyhow::Result<File> {
+    const NO_COPY: &str =
+        "cannot copy standard input to a temporary file; set TMPDIR, or redirect the input from a file";
+    let is_copy = file.is_none();
+    let (mut file, start) = file.map_or_else(|| tempfile::tempfile().map(|copy| (copy, 0)), Ok).context(NO_COPY)?;
+    let (mut chunker, mut part) = (Chunker::new(from_line, true), Vec::new());
+    while script.by_ref().take(PART_BYTES).read_to_end(&mut part)? > 0 {
+        if is_copy {
+            file.write_all(&part).context(NO_COPY)?;
+        }
+        chunker.push(&part);
+        while chunker.next()?.is_some() {}
+        part.clear();
+    }
+    chunker.end();
+    while chunker.next()?.is_some() {}
+    file.seek(SeekFrom::Start(start))?;
+    Ok(file)
 }
 
 /// The load of a text in chunks.
@@ -97,13 +128,8 @@ impl Load {
     }
 
     /// Runs a whole text, which must be valid UTF-8.
-    pub async fn run_all<R: Read + Send + 'static>(self, input: R) -> anyhow::Result<()> {
-        let (input, part) = read(input).await?;
-        self.run(input, part).await
-    }
-
-    /// Runs the text whose first bytes are `part`.
-    async fn run<R: Read + Send + 'static>(mut self, mut input: R, mut part: Vec<u8>) -> anyhow::Result<()> {
+    pub async fn run<R: Read + Send + 'static>(mut self, input: R) -> anyhow::Result<()> {
+        let (mut input, mut part) = read(input).await?;
         let ran = loop {
             self.bytes_read += part.len() as u64;
             if part.is_empty() {
@@ -129,7 +155,8 @@ impl Load {
     /// Runs all chunks that are complete.
     async fn run_chunks(&mut self) -> anyhow::Result<()> {
         while let Some(chunk) = self.chunker.next().map_err(|error| anyhow!("{error}; {}", self.next_step()))? {
-            let sent = send(&self.client, &chunk.text, self.has_chunks).await;
+            // The daemon names every line but the first.
+            let sent = send(&self.client, &format!("\n{}", chunk.text), self.has_chunks).await;
             let results = sent.map_err(|error| self.failed(&error, &chunk))?;
             self.rows_affected += results.results.iter().flatten().map(|result| result.rows_affected).sum::<u64>();
             self.next_line = self.next_line.max(chunk.last_line() + 1);
@@ -166,9 +193,8 @@ impl Load {
         }
         let message = error.to_string();
         let (place, message) = match place(&message) {
-            Some((line, message)) => (format!("line {}", chunk.line(line)), message),
-            // The daemon names no line for the first statement.
-            None if self.has_chunks || first == last => (format!("line {first}"), message.as_str()),
+            Some((line, message)) => (format!("line {}", chunk.line(line.saturating_sub(1))), message),
+            None if first == last => (format!("line {first}"), message.as_str()),
             None => (format!("lines {first} to {last}"), message.as_str()),
         };
         anyhow!("{place}: {message}; {}", self.next_step())

@@ -5,13 +5,16 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use microcluster_client::sql::Splitter;
 use microcluster_client::{Client, ClusterName};
 use rustyline::error::ReadlineError;
 use rustyline::{Config, DefaultEditor};
+use signal_hook::consts::{SIGHUP, SIGTERM};
+use tokio::signal::unix::{SignalKind, signal};
 
-use super::prompt_pragmas::Settings;
+use super::catalog::Lookup;
+use super::session::Session;
 use super::{Form, unless_interrupted};
 use crate::cli::exit_code::one_line;
 use crate::cli::output::{ClosedPipe, note, tell};
@@ -21,8 +24,25 @@ const HISTORY_LENGTH_MAX: usize = 1000;
 /// How long the prompt waits for the name of the cluster.
 const NAME_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Runs the prompt, and rolls back the transaction that it leaves open. `timeout` is that of `--timeout`.
+pub(super) async fn run_prompt(client: &Client, form: Form, timeout: Option<Duration>) -> anyhow::Result<()> {
+    let mut session = Session::new(client.clone(), form, timeout);
+    let (mut hang_up, mut terminate) = (signal(SignalKind::hangup())?, signal(SignalKind::terminate())?);
+    let ended = tokio::select! {
+        outcome = read_and_run(client, &mut session, form) => Ok(outcome),
+        _ = hang_up.recv() => Err(SIGHUP),
+        _ = terminate.recv() => Err(SIGTERM),
+    };
+    if session.marker().is_some() {
+        note("The transaction is rolled back, because it had no COMMIT.");
+    }
+    session.close().await;
+    // The signal ends the process, because a thread may still be reading the terminal.
+    ended.unwrap_or_else(|signal| Ok(signal_hook::low_level::emulate_default_handler(signal)?))
+}
+
 /// Reads statements and runs them until the end of the input. An error is printed, and the prompt continues.
-pub(super) async fn run_prompt(client: &Client, form: Form) -> anyhow::Result<()> {
+async fn read_and_run(client: &Client, session: &mut Session, form: Form) -> anyhow::Result<()> {
     let history = history_file();
     let config = Config::builder().max_history_size(HISTORY_LENGTH_MAX)?.build();
     let mut editor = DefaultEditor::with_config(config).context("cannot use this terminal")?;
@@ -33,10 +53,11 @@ pub(super) async fn run_prompt(client: &Client, form: Form) -> anyhow::Result<()
     tell("End a statement with a semicolon. .help lists the commands, Ctrl-D exits.");
     // Without an answer, the first statement shows the error.
     let name = client.timeout(NAME_TIMEOUT).daemon_report().await.ok().and_then(|report| report.cluster_name);
-    let mut settings = Settings::default();
     loop {
+        let mut label = name.as_ref().map_or("sql", ClusterName::as_str).to_owned();
+        label.extend(session.marker());
         let (returned, entered) = tokio::task::spawn_blocking(move || {
-            let entered = read_statement(&mut editor, name.as_ref().map_or("sql", ClusterName::as_str));
+            let entered = read_statement(&mut editor, &label);
             (editor, entered)
         })
         .await?;
@@ -45,18 +66,34 @@ pub(super) async fn run_prompt(client: &Client, form: Form) -> anyhow::Result<()
         if matches!(statement.as_str(), ".exit" | ".quit") {
             break;
         }
-        if let Some(Err(error)) = unless_interrupted(settings.run(client, &statement, form)).await {
-            if error.is::<ClosedPipe>() {
-                return Err(error);
-            }
-            note(&format!("Error: {}", one_line(&error)));
+        match unless_interrupted(run(client, session, &statement, form)).await {
+            Some(Err(error)) if error.is::<ClosedPipe>() => return Err(error),
+            Some(Err(error)) => note(&format!("Error: {}", one_line(&error))),
+            None if session.marker().is_some() => note("The transaction has failed. End it with ROLLBACK."),
+            Some(Ok(())) | None => {}
         }
+        session.close_if_lost().await;
     }
     if let Some(history) = &history {
         // The command does not fail because of its history.
         let _ = editor.save_history(history);
     }
     Ok(())
+}
+
+async fn run(client: &Client, session: &mut Session, input: &str, form: Form) -> anyhow::Result<()> {
+    // A pasted text can have several lines.
+    if input.contains('\n') {
+        return session.run(input, form).await;
+    }
+    match Lookup::parse(input)? {
+        Some(lookup) => lookup.print(session.query(&lookup.query()).await?, form),
+        None if input == ".dump" && session.marker().is_some() => {
+            bail!(".dump cannot show the changes of a transaction; first end it with COMMIT or ROLLBACK")
+        }
+        None if input.starts_with('.') => super::run(client, input, form).await,
+        None => session.run(input, form).await,
+    }
 }
 
 /// Reads lines up to the end of a statement, or a dot command; `None` at the end of the input.
@@ -99,8 +136,8 @@ impl Typed {
         if self.text.is_empty() && matches!(line.trim().trim_end_matches(';'), "exit" | "quit" | "\\q") {
             return Some(".exit".to_owned());
         }
-        if self.text.is_empty() && line.trim_start().starts_with('.') {
-            return Some(line.trim().to_owned());
+        if self.text.is_empty() && line.trim_start().starts_with('.') && !line.trim().contains('\n') {
+            return Some(line.trim().trim_end_matches(';').to_owned());
         }
         self.text.push_str(line);
         self.text.push('\n');

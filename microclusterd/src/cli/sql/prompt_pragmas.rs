@@ -1,14 +1,19 @@
-//! Pragmas that hold at the prompt. The daemon keeps a setting only for one request, so each request repeats them.
+//! Pragmas that hold at the prompt. A new session repeats them, and so does each request to a daemon without sessions.
 
+use microcluster::db::Pragma;
 use microcluster_client::sql::statements;
-use microcluster_client::{Client, SqlRequest};
+use microcluster_client::{Client, SqlRequest, SqlResults};
 
 use super::classify::{Kind, Setting, kind};
-use super::{Form, hints, print_results};
+use super::hints;
 
-/// The settings that differ from their defaults.
-#[derive(Default)]
-pub(super) struct Settings(Vec<Setting>);
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Settings {
+    /// The settings that differ from their defaults.
+    changed: Vec<Setting>,
+    /// Only sessions have this setting.
+    is_query_only: bool,
+}
 
 /// An input between the statements that apply and reset the settings.
 #[derive(Debug, PartialEq, Eq)]
@@ -19,39 +24,50 @@ struct Wrapped {
 }
 
 impl Settings {
-    /// Like [`super::run`], with the settings of this and earlier inputs.
-    pub async fn run(&mut self, client: &Client, input: &str, form: Form) -> anyhow::Result<()> {
-        let Some(Wrapped { sql, before, after }) = self.wrap(input) else {
-            return super::run(client, input, form).await;
-        };
+    /// Notes the pragmas of an input. Returns whether they change a setting.
+    pub fn note(&mut self, input: &str) -> bool {
+        let before = self.clone();
+        for statement in statements(input) {
+            if let Kind::Setting(setting) = kind(statement.text) {
+                self.changed.retain(|held| held.name != setting.name);
+                self.changed.extend((!setting.is_default()).then_some(setting));
+            }
+            let pragma = Pragma::parse(statement.text).filter(|pragma| pragma.name.eq_ignore_ascii_case("query_only"));
+            self.is_query_only = pragma.and_then(|pragma| pragma.is_on()).unwrap_or(self.is_query_only);
+        }
+        *self != before
+    }
+
+    /// The statements that give a new session these settings.
+    pub fn statements(&self) -> Vec<String> {
+        let query_only = self.is_query_only.then_some(Setting { name: "query_only", is_on: true });
+        self.changed.iter().chain(&query_only).map(Setting::to_string).collect()
+    }
+
+    /// Runs an input without a session, with the settings of this and earlier inputs.
+    pub async fn run(&mut self, client: &Client, input: &str) -> anyhow::Result<SqlResults> {
+        let Wrapped { sql, before, after } =
+            self.wrap(input).unwrap_or_else(|| Wrapped { sql: input.to_owned(), before: 0, after: 0 });
         let mut results = client.sql(&SqlRequest::new(sql)).await.map_err(|error| hints::explain(error, input))?;
         if let Some(results) = &mut results.results {
             results.truncate(results.len().saturating_sub(after));
             results.drain(..before.min(results.len()));
         }
-        print_results(&results, form)
+        Ok(results)
     }
 
     /// Notes the pragmas of an input, even if it then fails. `None` if the input can be sent as it is.
     fn wrap(&mut self, input: &str) -> Option<Wrapped> {
-        if input.starts_with('.') {
-            return None;
-        }
         let repeat = |setting: &Setting| match setting.name {
             // A table may be rebuilt by several inputs, which leave the keys violated in between.
             "foreign_keys" => "PRAGMA foreign_keys=unchecked;".to_owned(),
             _ => setting.to_string(),
         };
-        let (start, before) = (self.0.iter().map(repeat).collect::<String>(), self.0.len());
-        for statement in statements(input) {
-            if let Kind::Setting(setting) = kind(statement.text) {
-                self.0.retain(|held| held.name != setting.name);
-                self.0.extend((!setting.is_default()).then_some(setting));
-            }
-        }
+        let (start, before) = (self.changed.iter().map(repeat).collect::<String>(), self.changed.len());
+        self.note(input);
         // The daemon rejects a request that leaves a setting changed without using it.
-        let end: String = self.0.iter().map(|held| Setting { is_on: !held.is_on, ..*held }.to_string()).collect();
-        let after = self.0.len();
+        let end: String = self.changed.iter().map(|held| Setting { is_on: !held.is_on, ..*held }.to_string()).collect();
+        let after = self.changed.len();
         (before + after > 0).then(|| Wrapped { sql: format!("{start}{input}\n{end}"), before, after })
     }
 }
@@ -67,7 +83,6 @@ mod tests {
         for (input, expected) in [
             ("SELECT 1;", None),
             ("pragma foreign_keys=0;", wrapped("pragma foreign_keys=0;\nPRAGMA foreign_keys=ON;", 0, 1)),
-            (".tables", None),
             ("DROP TABLE t;", wrapped("PRAGMA foreign_keys=unchecked;DROP TABLE t;\nPRAGMA foreign_keys=ON;", 1, 1)),
             ("PRAGMA foreign_keys=1;", wrapped("PRAGMA foreign_keys=unchecked;PRAGMA foreign_keys=1;\n", 1, 0)),
             ("DROP TABLE t;", None),

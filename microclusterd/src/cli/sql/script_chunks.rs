@@ -3,7 +3,7 @@
 use anyhow::bail;
 use microcluster_client::sql::{Span, Splitter};
 
-use super::classify::{Kind, Setting, kind, only_adds, reject_invalid};
+use super::classify::{Completeness, Kind, Setting, kind, only_adds, reject_invalid};
 
 /// A chunk with this many bytes ends at the end of its last line. Other clients can write between two chunks.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -29,6 +29,7 @@ pub(super) struct Chunker {
     /// virtual table as soon as the virtual table exists.
     schema: Chunk,
     foreign_keys_were_off: bool,
+    completeness: Completeness,
 }
 
 /// Statements that run as one transaction.
@@ -59,6 +60,7 @@ impl Chunker {
             settings: Vec::new(),
             schema: Chunk::default(),
             foreign_keys_were_off: false,
+            completeness: Completeness::default(),
         }
     }
 
@@ -87,7 +89,7 @@ impl Chunker {
             let Some(span) = boundary.or_else(|| if self.is_ended { self.splitter.finish() } else { None }) else {
                 break;
             };
-            if let Some(chunk) = self.take(span)? {
+            if let Some(chunk) = self.take(span, boundary.is_some())? {
                 return Ok(Some(chunk));
             }
         }
@@ -101,6 +103,7 @@ impl Chunker {
         if !self.is_ended {
             return Ok(None);
         }
+        self.completeness.check()?;
         let last = [std::mem::take(&mut self.chunk), std::mem::take(&mut self.schema)];
         let mut last = last.into_iter().filter(|chunk| !chunk.text.is_empty());
         let next = last.next();
@@ -110,14 +113,20 @@ impl Chunker {
 
     /// Adds a statement to the present chunk. If that chunk is already long enough, returns it and begins the next
     /// chunk with the statement.
-    fn take(&mut self, span: Span) -> anyhow::Result<Option<Chunk>> {
+    fn take(&mut self, span: Span, has_semicolon: bool) -> anyhow::Result<Option<Chunk>> {
         let Span { start, end, line } = span;
         let bytes = &self.text[start - self.offset..end - self.offset];
         let text = std::str::from_utf8(bytes)?;
         reject_invalid(text, line)?;
-        match kind(text) {
+        let kind = kind(text);
+        self.completeness.note(&kind, line)?;
+        // A short script is one atomic chunk, so SQLite can judge its last statement.
+        if !has_semicolon && kind != Kind::Commit && end >= CHUNK_BYTES / 2 {
+            bail!("line {line}: the script is truncated here, or its last statement lacks a quote or a semicolon");
+        }
+        match kind {
             // Left out, because each chunk is a transaction of its own.
-            Kind::Transaction => return Ok(None),
+            Kind::Begin | Kind::Commit => return Ok(None),
             Kind::Rollback => bail!(
                 "line {line}: the script ends with ROLLBACK, because the tool that wrote it hit an error; rows may be \
                  missing"

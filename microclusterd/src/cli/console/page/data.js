@@ -1,101 +1,103 @@
 // The Data page: tables and SQL queries.
-import { confirm, inspect } from "./dialog.js";
-import { ask, button, counted, el, failure, note, short } from "./dom.js";
+import { confirm } from "./dialog.js";
+import { ask, button, el, failure, note, pause } from "./dom.js";
+import { queryResults, rangeOf, selection, tablePage } from "./results.js";
 import { search } from "./search.js";
-import { session } from "./session.js";
+import { session, sqlPermissions } from "./session.js";
 
-const PAGE = 100;
-/** A cell shows the beginning of a longer value. */
-const VALUE_MAX = 60;
-/** The text stays while other pages are open. */
-let last = "";
+const RETRY_INTERVAL = 2000;
 
-export async function open(content) {
-  const tables = await ask("tables");
-  const results = el("div", { id: "results", "aria-live": "polite" });
-  const text = el("textarea", { id: "query", rows: 4, spellcheck: "false", placeholder: "SELECT …" });
-  text.value = last;
-  text.addEventListener("input", () => { last = text.value; });
-  const start = (query) => { [text.value, last] = [query, query]; return run(query, results, start); };
-  text.addEventListener("keydown", (event) => {
-    if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) start(text.value);
-  });
-  const choice = (name) => el("li", {}, button(name, () => start(browse(name, 0))));
-  const choices = (names) => el("ul", {}, names.map(choice));
+// These elements stay while other pages are open, and a running query continues.
+const text = el("textarea", { id: "query", rows: 4, spellcheck: "false", placeholder: "SELECT …" });
+const results = el("div", { id: "results", "aria-live": "polite" });
+/** The outcomes of writes that have finished after a newer query started. */
+const lateWrites = el("div", { id: "late-writes", "aria-live": "polite" });
+/** Aborted when the next query starts. */
+let latest = new AbortController();
+let tableList = null;
+
+text.addEventListener("keydown", (event) => {
+  if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) run(text.value);
+});
+
+export function open(content) {
+  tableList = el("div", {}, note("Loading…"));
   content.replaceChildren(
     el("h1", {}, "Data"),
     el("div", { class: "columns" },
       el("section", { class: "tables", "aria-label": "Tables" },
-        el("h2", {}, "Tables"),
-        search("Search tables", ".tables li"),
-        tables.product.length ? choices(tables.product) : note("The application has no tables."),
-        tables.cluster.length > 0 && el("details", {}, el("summary", {}, "System tables"), choices(tables.cluster))),
+        el("h2", {}, "Tables"), search("Search tables", ".tables li"), tableList),
       el("section", { "aria-label": "Query" },
         el("label", { for: "query" }, "Query"),
         text,
         el("div", { class: "run" },
-          button("Run", () => start(text.value), "primary"),
-          note(session.may.write_sql ? "Ctrl-Enter. Writes need confirmation." : "Ctrl-Enter. You can only read.")),
+          button("Run", () => run(text.value), "primary"), note(`Ctrl-Enter. ${sqlPermissions()}`)),
+        lateWrites,
         results)));
+  listTables(tableList);
 }
 
-const quoted = (name) => `"${name.replaceAll('"', '""')}"`;
-const browse = (name, offset) => `SELECT * FROM ${quoted(name)} LIMIT ${PAGE}${offset ? ` OFFSET ${offset}` : ""}`;
-
-async function run(query, results, start) {
-  if (!query.trim()) return;
-  results.replaceChildren(note("Running…"));
-  const send = async (may_write) => ask("query", { method: "POST", body: { text: query, may_write } });
-  const done = (outcome) => results.replaceChildren(...answer(outcome, query, start));
-  try {
-    const outcome = await send(false);
-    if (outcome.done) {
-      done(outcome.done);
+/** Retries while the page is open, because the cluster may regain its quorum. */
+async function listTables(list) {
+  const choices = (names) => el("ul", {}, names.map((name) => el("li", {}, button(name, () => run(selection(name))))));
+  while (list.isConnected) {
+    try {
+      const { product, cluster } = await ask("tables");
+      list.replaceChildren(product.length ? choices(product) : note("The application has no tables."));
+      if (cluster.length) list.append(el("details", {}, el("summary", {}, "System tables"), choices(cluster)));
       return;
+    } catch (error) {
+      list.replaceChildren(note(`The tables cannot be listed: ${error.message}`));
+      await pause(RETRY_INTERVAL);
     }
-    if (!session.may.write_sql) throw new Error("Nothing has run: your SQL permissions allow only reads.");
-    results.replaceChildren(note("Nothing has run yet."));
-    const count = outcome.asks.statements;
-    confirm({
-      title: count === 1 ? "Run a statement that may write?" : `Run ${count} statements that may write?`,
-      text: "This changes the database on all members. The statements run as one transaction.",
-      fields: [el("pre", {}, query)],
-      action: "Run",
-      danger: true,
-      change: async () => done((await send(true)).done),
-    });
-  } catch (error) {
-    results.replaceChildren(failure(error));
   }
 }
 
-function answer({ results, milliseconds }, query, start) {
-  const parts = results.map((result) => {
-    if (result.changed !== null) return note(`${counted(result.changed, "row")} changed.`);
-    const { columns, rows, numbers, left_out } = result;
-    const look = (index) => (numbers[index] ? "number" : null);
-    const head = columns.map((name, index) => el("th", { scope: "col", class: look(index) }, name));
-    const whole = (value, index) => (value.length > VALUE_MAX || value.includes("\n")
-      ? button(value, () => inspect(columns[index], value), "value") : value);
-    const cell = (value, index) => (
-      value === null ? el("td", { class: "null" }, "null") : el("td", { class: look(index) }, whole(value, index)));
-    const body = rows.map((row) => el("tr", {}, row.map(cell)));
-    return el("div", {},
-      el("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "Result" },
-        el("table", {}, el("thead", {}, el("tr", {}, head)), el("tbody", {}, body))),
-      note(left_out ? `The first ${rows.length} of ${rows.length + left_out} rows.` : counted(rows.length, "row")));
-  });
-  return [...parts, el("div", { class: "run" }, more(results, query, start), note(`${short(milliseconds)} ms`))];
+/** Cancels the running read, and shows these nodes. Returns the signal for the new query. */
+function supersede(...nodes) {
+  latest.abort();
+  latest = new AbortController();
+  results.replaceChildren(...nodes);
+  return latest.signal;
 }
 
-/** Buttons for the rows before and after these, while the query is that of a table. */
-function more(results, query, start) {
-  const [, table, offset] = query.match(/^SELECT \* FROM "((?:[^"]|"")+)" LIMIT 100(?: OFFSET (\d+))?$/) ?? [];
-  if (!table) return [];
-  const [name, at] = [table.replaceAll('""', '"'), Number(offset ?? 0)];
-  const to = (title, place, isThere) => isThere && button(title, () => start(browse(name, place)));
-  return [
-    to("Previous rows", Math.max(0, at - PAGE), at > 0),
-    to("Next rows", at + PAGE, results[0]?.rows.length === PAGE),
-  ];
+async function run(query) {
+  if (!query.trim()) return;
+  text.value = query;
+  const stop = button("Stop", () => supersede(note("The query was cancelled.")));
+  const signal = supersede(el("div", { class: "run" }, note("Running…"), stop));
+  const nodes = await read(query, signal).catch((error) => [failure(error)]);
+  if (!signal.aborted) results.replaceChildren(...nodes);
+}
+
+async function read(query, signal) {
+  const range = rangeOf(query);
+  if (range) return tablePage(await ask("rows", { method: "POST", body: range, signal }), range, run);
+  const { done, asks } = await ask("query", { method: "POST", body: { text: query }, signal });
+  if (done) return queryResults(done);
+  if (session.may.write_sql === false) throw new Error("Nothing has run: your SQL permissions allow only reads.");
+  confirm({
+    title: `Run ${asks.statements === 1 ? "a statement" : `${asks.statements} statements`} that may write?`,
+    text: "This changes the database on all members. The statements run as one transaction.",
+    fields: [el("pre", {}, query)],
+    action: "Run",
+    danger: true,
+    change: () => { write(query); },
+  });
+  return [note("Nothing has run yet.")];
+}
+
+/** A newer query does not cancel a write, and must not hide its outcome. */
+async function write(query) {
+  const signal = supersede(note("Running…"));
+  const nodes = await ask("query", { method: "POST", body: { text: query, may_write: true } })
+    .then(({ done }) => queryResults(done), (error) => [failure(error)]);
+  if (signal.aborted) {
+    const outcome = el("div", {}, el("h2", {}, "An earlier write has finished"), el("pre", {}, query), nodes,
+      el("p", {}, button("Dismiss", () => outcome.remove())));
+    lateWrites.append(outcome);
+  } else {
+    results.replaceChildren(...nodes);
+  }
+  listTables(tableList);
 }

@@ -22,14 +22,14 @@ function dialog(title, ...content) {
  * Asks before a change, and makes it. The dialog stays open with the error if the change fails.
  * `fields` are the inputs of the question, and `change` gets their values by name.
  */
-export function confirm({ title, text, fields = [], action, danger = false, change }) {
+export function confirm({ title, text, fields = [], action, dismissal = "Cancel", danger = false, change }) {
   const problem = el("div");
   const form = el("form", { method: "dialog" },
     text && el("p", {}, text),
     fields,
     problem,
     el("menu", {},
-      button("Cancel", () => box.close()),
+      button(dismissal, () => box.close()),
       el("button", { class: danger ? "danger" : "primary" }, action)));
   const box = dialog(title, form);
   form.addEventListener("submit", async (event) => {

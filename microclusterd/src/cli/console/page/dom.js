@@ -39,8 +39,8 @@ function become(old, now) {
 }
 
 /** Asks the console. An error has the text that `microctl` would print. */
-export async function ask(path, { method = "GET", body } = {}) {
-  const options = { method, headers: body ? { "Content-Type": "application/json" } : {} };
+export async function ask(path, { method = "GET", body, signal } = {}) {
+  const options = { method, signal, headers: body ? { "Content-Type": "application/json" } : {} };
   if (body) options.body = JSON.stringify(body);
   let answer;
   try {
@@ -54,6 +54,8 @@ export async function ask(path, { method = "GET", body } = {}) {
   if (!answer.ok) throw new Error(content.error);
   return content;
 }
+
+export const pause = (milliseconds) => new Promise((resolve) => { setTimeout(resolve, milliseconds); });
 
 /** A table. Columns are texts, or `{ title, number }`; cells are nodes or texts. On a phone each row is a card. */
 export function table(columns, rows, caption) {

@@ -1,6 +1,6 @@
 // The Objects page: a read-only view of Kubernetes objects.
 import { inspect } from "./dialog.js";
-import { ask, button, el, note, table, time } from "./dom.js";
+import { ask, button, el, failure, note, table, time } from "./dom.js";
 import { search } from "./search.js";
 
 export async function open(content) {
@@ -9,7 +9,8 @@ export async function open(content) {
   const choose = async (resource, count, chosen) => {
     for (const other of content.querySelectorAll(".tables [aria-pressed]")) other.setAttribute("aria-pressed", "false");
     chosen.setAttribute("aria-pressed", "true");
-    list.replaceChildren(...await objects(resource, count));
+    const nodes = await objects(resource, count).catch((error) => [failure(error)]);
+    if (chosen.getAttribute("aria-pressed") === "true") list.replaceChildren(...nodes);
   };
   const choice = ({ resource, count }) => el("li", {}, el("button",
     { type: "button", "aria-pressed": "false", onclick: (event) => choose(resource, count, event.currentTarget) },

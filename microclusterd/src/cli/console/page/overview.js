@@ -1,6 +1,6 @@
 // The Overview page: cluster health and graphs.
 import { chart } from "./chart.js";
-import { el, short, tile, verdict } from "./dom.js";
+import { el, short, tile } from "./dom.js";
 import { list } from "./events.js";
 import { waitingNotice } from "./machines.js";
 
@@ -8,8 +8,7 @@ const EVENTS = 6;
 
 export function live(seen, redraw) {
   const { cluster, error, moments, now } = seen;
-  if (!cluster) return [verdict("No response:", [error], "bad")];
-  const { members, problems, headline, takes_writes } = cluster;
+  const { members } = cluster;
   const online = members.filter((member) => member.is_online).length;
   const leader = members.find((member) => member.leads);
   const newest = Object.values(moments.at(-1)?.members ?? {});
@@ -21,8 +20,6 @@ export function live(seen, redraw) {
   const elections = seen.events.filter(({ kind }) => kind === "leader").map(({ at }) => Date.parse(at));
   const common = { moments, now, redraw, elections, series: each };
   return [
-    error ? verdict("No response:", [error], "bad")
-      : verdict(headline, problems, problems.length === 0 ? "good" : takes_writes ? "warning" : "bad"),
     ...waitingNotice(cluster.machines),
     el("dl", { class: "tiles" },
       tile("Members online", error ? "–" : `${online} of ${members.length}`),

@@ -1,10 +1,10 @@
 // The Users page: users and their credentials.
 import { checkbox, confirm, field, reveal } from "./dialog.js";
-import { ask, button, day, el, note, table } from "./dom.js";
+import { ask, button, day, el, failure, note, table } from "./dom.js";
 import { search } from "./search.js";
 
 export async function open(content) {
-  const users = await ask("users");
+  const [users, grants] = await Promise.all([ask("users"), ask("grants").then(grantTable, failure)]);
   const again = () => open(content);
   const credential = (user, { fingerprint, kind, expires_at }) => el("li", {},
     el("span", {}, `${kind} ${fingerprint.slice(0, 8)}`), " until ", day(expires_at),
@@ -19,7 +19,18 @@ export async function open(content) {
     el("div", { class: "heading" }, el("h1", {}, "Users"), search("Search users"),
       button("Add a user…", () => add(again), "primary")),
     note("People and services that access this cluster remotely."),
-    users.length ? table(["User", "Groups", "Credentials", ""], users.map(row)) : note("There are no users yet."));
+    users.length ? table(["User", "Groups", "Credentials", ""], users.map(row)) : note("There are no users yet."),
+    el("section", { "aria-label": "SQL permissions" },
+      el("h2", {}, "SQL permissions"),
+      note("Admins may use all tables. To set a group's permissions, run microctl users sql grant."),
+      grants));
+}
+
+function grantTable(grants) {
+  const row = ({ group, permissions: { read, write, schema } }) => (
+    [group, ...[read, write, schema].map((tables) => tables.join(", ") || "–")]);
+  return grants.length ? table(["Group", "Read", "Write", "Schema"], grants.map(row))
+    : note("No group has SQL permissions.");
 }
 
 function add(again) {
