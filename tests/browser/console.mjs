@@ -1,0 +1,229 @@
+// Uses the web console in Chromium, as an admin and as a remote user. `.ci/console` runs this.
+//
+// usage: node console.mjs DIRECTORY_OF_THE_BINARIES CHROMIUM
+import assert from "node:assert/strict";
+import { execFileSync, spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
+import { once } from "node:events";
+import { mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
+import { createRequire } from "node:module";
+import { createServer } from "node:net";
+import { tmpdir } from "node:os";
+
+// Unlike `import`, `require` searches NODE_PATH.
+const { chromium } = createRequire(import.meta.url)("playwright-core");
+
+const DEADLINE = 120_000;
+const ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT max(n) FROM c";
+const numbers = (count) => `WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT ${count})`;
+
+const [binaries, executablePath] = process.argv.slice(2);
+const root = mkdtempSync(`${tmpdir()}/console-`);
+const env = { HOME: root };
+const [children, scriptErrors] = [[], []];
+let admin, ann;
+
+const TESTS = {
+  async "a late response replaces neither a newer result nor another page"() {
+    let release = await delay(admin, "query", () => query(admin, "SELECT 'older'"));
+    await query(admin, "SELECT '<b>newer</b>'");
+    await sees(admin, "#results", "<b>newer</b>");
+    await release();
+    assert.deepEqual(await admin.locator("#results td").allTextContents(), ["<b>newer</b>"]);
+
+    await query(admin, "INSERT INTO notes VALUES (1)");
+    await sees(admin, "dialog", "may write");
+    release = await delay(admin, "query", () => admin.click("dialog .danger"));
+    await query(admin, "SELECT 'newest'");
+    await sees(admin, "#results", "newest");
+    await release();
+    await sees(admin, "#late-writes", "1 row changed");
+    await sees(admin, "#results", "newest");
+    await checkLayout(admin, "late-write");
+    await press(admin, "Dismiss");
+
+    release = await delay(admin, "users", () => visit(admin, "users"));
+    await visit(admin, "data");
+    await release();
+    assert.equal(await admin.textContent(".page h1"), "Data");
+  },
+
+  async "a table with large values can be browsed, and shows its schema"() {
+    await press(ann, "files");
+    await sees(ann, "#results", "Rows 1 to 100");
+    await press(ann, "Next rows");
+    await sees(ann, "#results td", "a:101");
+    await sees(ann, "#results td", "1.0 kB 000");
+    await ann.click("#results summary");
+    await sees(ann, "#results pre", /CREATE TABLE files .*CREATE INDEX by_name/s);
+    await checkLayout(ann, "table");
+    await ann.click(".value:has-text('200 kB')");
+    assert.ok(await ann.textContent("dialog pre") === `x'${"00".repeat(200_000)}'`, "the dialog has the whole value");
+    await press(ann, "Close");
+    assert.ok((await saved(ann)).length > 400_000, "the file has the whole value");
+  },
+
+  async "a CSV file has all rows, and its text stays text"() {
+    await query(ann, `SELECT '=1+1' AS "@a", '007' AS b, -7 AS c, 'é,"' AS d, NULL AS e, 9007199254740993 AS f`);
+    assert.equal(await saved(ann), `\ufeff'@a,b,c,d,e,f\r\n'=1+1,'007,-7,"é,""",,9007199254740993\r\n`);
+    await query(ann, `${numbers(1001)} SELECT n FROM c`);
+    assert.ok((await saved(ann)).endsWith("\r\n1000\r\n1001\r\n"));
+  },
+
+  async "SQL permissions are shown"() {
+    await sees(ann, "main", "Your SQL permissions: read files; write notes.");
+    assert.ok(await ann.isHidden("nav [href='#activity']"));
+    await visit(admin, "users");
+    await sees(admin, "[aria-label='SQL permissions'] tr", /shop.*files.*notes/);
+    await checkLayout(admin, "users");
+  },
+
+  async "a running statement is listed with its user, and can be cancelled"() {
+    await visit(admin, "activity");
+    await query(ann, ENDLESS);
+    await sees(admin, "tr:has-text('RECURSIVE') th", /^ann$/);
+    await checkLayout(admin, "activity");
+    await admin.click("tr:has-text('RECURSIVE') button");
+    await press(admin, "Cancel the read");
+    await sees(ann, "#results .failure", "cancelled");
+    await sees(admin, "main", "No statement is running.");
+  },
+
+  async "a revoked user is told so"() {
+    microctl("c1", "users", "remove", "ann");
+    await sees(ann, "#banner", "Your access to this cluster was revoked");
+    await sees(ann, "#state", "Access revoked");
+    await checkLayout(ann, "revoked");
+    await ann.close();
+  },
+
+  async "without a quorum, the Data page says so and recovers"() {
+    const others = [];
+    for (const name of ["c2", "c3"]) others.push(await member(name, "--token", microctl("c1", "tokens", "add", name)));
+    await visit(admin, "members");
+    await sees(admin, "tbody", /((leader|voter).*){3}/);
+    for (const other of others) other.kill("SIGKILL");
+    await visit(admin, "data");
+    await sees(admin, "#banner", "no quorum");
+    await sees(admin, "#state", "No quorum");
+    assert.ok(await admin.isVisible("#query"));
+    await checkLayout(admin, "quorum");
+    daemon("c2");
+    await sees(admin, ".tables button", "files");
+  },
+};
+
+function start(program, args, stdio) {
+  const child = spawn(`${binaries}/${program}`, args, { env, stdio: ["ignore", ...stdio] });
+  children.push(child);
+  return child;
+}
+
+const stateOf = (name) => ["--state-dir", `${root}/${name}`];
+const daemon = (name) => start("microclusterd", stateOf(name), ["ignore", openSync(`${root}/log`, "a")]);
+
+function microctl(name, ...args) {
+  const options = { env, encoding: "utf8", stdio: "pipe", timeout: DEADLINE };
+  return execFileSync(`${binaries}/microctl`, [...stateOf(name), ...args], options).trim();
+}
+
+async function member(name, ...how) {
+  const child = daemon(name);
+  // Connections start at 127.0.0.1, so at another address a port stays free until its daemon binds it.
+  const probe = createServer().listen(0, `127.${randomInt(1, 255)}.${randomInt(256)}.1`);
+  await once(probe, "listening");
+  const { address, port } = probe.address();
+  await once(probe.close(), "close");
+  microctl(name, "waitready");
+  microctl(name, "init", name, `${address}:${port}`, ...how);
+  return child;
+}
+
+async function openConsole(context, target) {
+  const { stdout } = start("microctl", [...target, "console", "--no-open"], ["pipe", "inherit"]);
+  const [link] = await once(stdout, "data", { signal: AbortSignal.timeout(DEADLINE) });
+  const page = await context.newPage();
+  page.on("pageerror", (error) => scriptErrors.push(error));
+  await page.goto(link.toString().trim(), { waitUntil: "commit" });
+  await visit(page, "data");
+  return page;
+}
+
+const sees = (page, selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
+const press = (page, name) => page.click(`button:text-is("${name}")`);
+
+async function visit(page, name) {
+  await page.click(`nav [href='#${name}']`);
+  await sees(page, "nav [aria-current]", name);
+}
+
+async function query(page, sql) {
+  await page.fill("#query", sql);
+  await page.press("#query", "Control+Enter");
+}
+
+async function saved(page) {
+  const [download] = await Promise.all([page.waitForEvent("download"), press(page, "Save as CSV")]);
+  return readFileSync(await download.path(), "utf8");
+}
+
+/** Holds back the response to the request that `action` causes. The returned function delivers it. */
+async function delay(page, path, action) {
+  const held = await page.evaluateHandle((url) => {
+    const [original, state] = [fetch, {}];
+    globalThis.fetch = async (...args) => {
+      if (args[0] !== url) return original(...args);
+      globalThis.fetch = original;
+      const response = await original(...args);
+      const body = await response.text();
+      response.text = () => new Promise((resolve) => { state.release = () => resolve(body); });
+      return response;
+    };
+    return state;
+  }, `data/${path}`);
+  await action();
+  await page.waitForFunction((state) => state.release, held);
+  return () => held.evaluate((state) => state.release());
+}
+
+/** Checks that the page fits a phone and a laptop. */
+async function checkLayout(page, name) {
+  for (const width of [390, 1280]) {
+    await page.setViewportSize({ width, height: 720 });
+    assert.equal(await page.locator("html").evaluate((html) => html.scrollWidth), width);
+    if (process.env.SCREENSHOTS) await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}-${width}.png` });
+  }
+}
+
+process.on("exit", () => {
+  for (const child of children) child.kill("SIGKILL");
+  rmSync(root, { recursive: true, force: true, maxRetries: 5 });
+});
+const offline = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1";
+const args = ["--disable-gpu", "--disable-software-rasterizer", offline];
+const browser = await chromium.launch({ executablePath, args });
+const context = await browser.newContext({ reducedMotion: "reduce" });
+context.setDefaultTimeout(DEADLINE);
+try {
+  await member("c1", "--bootstrap");
+  // A page of these rows exceeds the limit of a result. The columns are virtual, so that they take no space.
+  microctl("c1", "sql", "--timeout", "1m", `CREATE TABLE notes (a);
+    CREATE TABLE files (id INTEGER PRIMARY KEY, name TEXT,
+      content AS (zeroblob(200000)), body AS (hex(zeroblob(500))));
+    CREATE INDEX by_name ON files (name); ${numbers(101)} INSERT INTO files SELECT n, 'a:' || n FROM c`);
+  microctl("c1", "users", "sql", "grant", "shop", "--read", "files", "--write", "notes");
+  microctl("c1", "remote", "add", "test", microctl("c1", "users", "add", "ann", "-g", "viewers", "-g", "shop"));
+  admin = await openConsole(context, stateOf("c1"));
+  ann = await openConsole(context, ["--remote", "test"]);
+  for (const [name, test] of Object.entries(TESTS)) {
+    await test();
+    assert.deepEqual(scriptErrors, []);
+    console.log(`ok: ${name}`);
+  }
+} catch (error) {
+  console.error(error, scriptErrors, readFileSync(`${root}/log`, "utf8").slice(-2000));
+  for (const page of context.pages()) console.error((await page.innerText("body")).slice(0, 2000));
+  process.exitCode = 1;
+}
+await browser.close();
+for (const child of children) child.kill("SIGKILL");
