@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use microcluster::axum::Json;
 use microcluster::axum::extract::State;
 use microcluster::db::{Pragma, Verb};
@@ -68,7 +68,11 @@ pub(super) async fn query_run(State(console): State<Arc<Console>>, Json(query): 
         return Ok(Json(Outcome::Asks { statements: writes }));
     }
     let begun = Instant::now();
-    let results = console.client().timeout(RESPONSE_TIMEOUT).sql(&SqlRequest::new(query.text)).await?;
+    let results = console.client().timeout(RESPONSE_TIMEOUT).sql(&SqlRequest::new(query.text)).await;
+    let results = results.map_err(|error| match error.code() {
+        Some(413) => anyhow!("{error}; select fewer rows or columns"),
+        _ => error.into(),
+    })?;
     let milliseconds = begun.elapsed().as_secs_f64() * 1e3;
     let results = results.into_iter().map(|result| Table { csv: Some(spreadsheet(&result)), ..table(result) });
     Ok(Json(Outcome::Done { results: results.collect(), milliseconds }))
