@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes};
 use cluster_tests::{address_free, eventually};
@@ -41,6 +42,26 @@ impl Etcd {
         etcd
     }
 
+    pub fn process_ids(&self) -> Vec<u32> {
+        self.members.iter().map(|(process, _)| process.id()).collect()
+    }
+
+    /// Kills the leader, and returns the seconds until another member acknowledges a write.
+    pub async fn failover(mut self) -> f64 {
+        let mut leader = 0;
+        while !self.connect(leader).await.unwrap().is_leader().await {
+            leader += 1;
+        }
+        let mut other = self.connect((leader + 1) % 3).await.unwrap();
+        self.members[leader].0.kill().unwrap();
+        let started = Instant::now();
+        // A write that went to the dead leader would wait for etcd's own timeout.
+        while tokio::time::timeout(Duration::from_millis(50), other.put("after")).await != Ok(Ok(())) {
+            assert!(started.elapsed() < Duration::from_secs(30), "etcd elects no leader");
+        }
+        started.elapsed().as_secs_f64()
+    }
+
     pub async fn connect(&self, member: usize) -> Result<EtcdClient, String> {
         let tcp = TcpStream::connect(self.members[member].1.socket_addr()).await.map_err(|e| e.to_string())?;
         tcp.set_nodelay(true).unwrap();
@@ -62,7 +83,7 @@ impl Drop for Etcd {
 
 impl EtcdClient {
     pub async fn put(&mut self, key: &str) -> Result<(), String> {
-        self.call("Put", put_request(key)).await.map(drop)
+        self.call("KV/Put", put_request(key)).await.map(drop)
     }
 
     /// An optimistic read-modify-write, as in etcd's STM: repeated until no other client has written in between.
@@ -73,20 +94,26 @@ impl EtcdClient {
 
     /// Reads a key, and writes it if its revision has not changed. Returns whether it did.
     async fn read_and_swap(&mut self, key: &str) -> Result<bool, String> {
-        let range = self.call("Range", bytes_field(1, key.as_bytes())).await?;
+        let range = self.call("KV/Range", bytes_field(1, key.as_bytes())).await?;
         let revision = field(range, 2).and_then(|pair| field(pair, 3));
         let revision = revision.map_or(0, |mut revision| decode_varint(&mut revision).unwrap());
         // The comparison's target 2 is the revision of the last modification.
         let compare = [number_field(2, 2), bytes_field(3, key.as_bytes()), number_field(6, revision)].concat();
         let request = [bytes_field(1, &compare), bytes_field(2, &bytes_field(2, &put_request(key)))].concat();
-        Ok(field(self.call("Txn", request).await?, 2).is_some())
+        Ok(field(self.call("KV/Txn", request).await?, 2).is_some())
+    }
+
+    async fn is_leader(&mut self) -> bool {
+        let status = self.call("Maintenance/Status", Vec::new()).await.unwrap();
+        let id = |value: Option<Bytes>| decode_varint(&mut value.unwrap()).unwrap();
+        id(field(status.clone(), 1).and_then(|header| field(header, 2))) == id(field(status, 4))
     }
 
     async fn call(&mut self, method: &str, message: Vec<u8>) -> Result<Bytes, String> {
         let mut body = vec![0];
         body.put_u32(u32::try_from(message.len()).unwrap());
         body.extend(message);
-        let request = http::Request::post(format!("http://etcd/etcdserverpb.KV/{method}"))
+        let request = http::Request::post(format!("http://etcd/etcdserverpb.{method}"))
             .header("content-type", "application/grpc")
             .header("te", "trailers");
         let response = self.0.send_request(request.body(body.into()).unwrap()).await.map_err(|e| e.to_string())?;

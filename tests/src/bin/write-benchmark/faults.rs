@@ -1,12 +1,13 @@
 //! How long writes pause when the leader or the holder of the write lock fails.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use cluster_tests::{Daemon, Network, TestCluster, binary, eventually};
 use http::Method;
 use microcluster_client::{Empty, StatementKind};
 
+use crate::etcd::Etcd;
 use crate::{median, start, three_daemons};
 
 #[derive(Clone, Copy, Debug)]
@@ -16,7 +17,7 @@ enum Fault {
     CutOff,
 }
 
-pub async fn failover(versions: &[(&str, PathBuf)], rounds: u32) {
+pub async fn failover(versions: &[(&str, PathBuf)], etcd: Option<&Path>, rounds: u32) {
     let mut clusters = Vec::new();
     for (version, program) in versions {
         clusters.push((version, start(program, three_daemons()).await, Vec::new()));
@@ -33,6 +34,12 @@ pub async fn failover(versions: &[(&str, PathBuf)], rounds: u32) {
     for (version, _, pauses) in clusters {
         println!("failover after kill -9 of the leader, {version}: {:.2} s", median(pauses));
     }
+    let Some(program) = etcd else { return };
+    let mut pauses = Vec::new();
+    for _ in 0..rounds * 3 {
+        pauses.push(Etcd::start(program).await.failover().await);
+    }
+    println!("failover after kill -9 of the leader, etcd: {:.2} s", median(pauses));
 }
 
 pub async fn failing_holder(rounds: u32) {

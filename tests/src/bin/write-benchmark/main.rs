@@ -8,6 +8,7 @@ mod distance;
 mod etcd;
 mod faults;
 mod hrana;
+mod idle;
 mod load;
 mod overload;
 mod pgbench;
@@ -85,6 +86,7 @@ enum Part {
     Hrana,
     Pgbench,
     SlowFollower,
+    Idle,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -118,7 +120,10 @@ async fn main() {
         long_transactions().await;
     }
     if runs(Part::Failover) {
-        faults::failover(&versions(&arguments, "microclusterd"), arguments.rounds).await;
+        faults::failover(&versions(&arguments, "microclusterd"), arguments.etcd.as_deref(), arguments.rounds).await;
+    }
+    if runs(Part::Idle) {
+        idle::footprint(arguments.etcd.as_deref()).await;
     }
     if runs(Part::Holder) {
         faults::failing_holder(arguments.rounds).await;
