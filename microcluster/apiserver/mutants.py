@@ -59,13 +59,18 @@ def read_manifests(paths: list[Path]) -> Iterator[Manifest]:
             if not re.fullmatch(r"([a-z0-9.]+/)?v[12]", str(version)) or not isinstance(metadata, dict):
                 continue
             seen.add(json.dumps(found))
-            plural = {"Endpoints": "endpoints"}.get(kind) or re.sub("ys$", "ies", re.sub("s$", "se", kind) + "s")
             metadata.pop("namespace", None)
-            scope = f"/namespaces/m{len(seen)}"
+            namespace = f"m{len(seen)}"
             if kind in CLUSTER_KINDS:
-                scope, metadata["name"] = "", f"{metadata.get('name')}-{len(seen)}"
-            root = "/api/v1" if version == "v1" else f"/apis/{version}"
-            yield {"collection": f"{root}{scope}/{plural.lower()}", "object": found, "parts": take_parts(found)}
+                namespace, metadata["name"] = "", f"{metadata.get('name')}-{len(seen)}"
+            yield {"collection": collection_path(found, namespace), "object": found, "parts": take_parts(found)}
+
+
+def collection_path(found: dict[str, Any], namespace: str) -> str:
+    version, kind = found["apiVersion"], found["kind"]
+    plural = {"Endpoints": "endpoints"}.get(kind) or re.sub("ys$", "ies", re.sub("s$", "se", kind) + "s")
+    root = "/api/v1" if version == "v1" else f"/apis/{version}"
+    return f"{root}{namespace and f'/namespaces/{namespace}'}/{plural.lower()}"
 
 
 def take_parts(found: dict[str, Any]) -> dict[str, Any]:

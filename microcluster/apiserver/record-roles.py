@@ -7,14 +7,13 @@ DIRECTORY contains etcd, kube-apiserver and kube-controller-manager. They run on
 """
 
 import contextlib
-import json
 import sys
 import tempfile
 from pathlib import Path
 from typing import Any
 
 import reference_server
-from reference_server import Server, run, wait_for
+from reference_server import Server, wait_for
 
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 ROLES = ["view", "edit", "admin"]
@@ -29,14 +28,7 @@ VERBS = {
 def start(programs: Path, stack: contextlib.ExitStack) -> Server:
     root = Path(stack.enter_context(tempfile.TemporaryDirectory()))
     server = reference_server.start(programs, root, stack)
-    cluster = {"server": f"https://127.0.0.1:{server.port}", "certificate-authority": f"{root}/apiserver.crt"}
-    (root / "kubeconfig").write_text(json.dumps({
-        "apiVersion": "v1", "kind": "Config", "current-context": "c",
-        "clusters": [{"name": "c", "cluster": cluster}], "users": [{"name": "u", "user": {"token": server.token}}],
-        "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
-    }))  # fmt: skip
-    run(programs / "kube-controller-manager", stack, f"--kubeconfig={root}/kubeconfig",
-        "--controllers=clusterrole-aggregation", "--secure-port=0", "--leader-elect=false")
+    reference_server.start_controllers(programs, root, stack, server, "clusterrole-aggregation")
     wait_for("the aggregated roles", lambda: is_aggregated(server))
     return server
 

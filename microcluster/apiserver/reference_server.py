@@ -20,7 +20,7 @@ class Server:
     """A connection to an API server on loopback, as an administrator."""
 
     def __init__(self, port: int, context: ssl.SSLContext, token: str = "") -> None:
-        self.port, self.token = port, token
+        self.port, self.context, self.token = port, context, token
         self.connection = http.client.HTTPSConnection("127.0.0.1", port, context=context, timeout=60)
         self.headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
 
@@ -29,7 +29,7 @@ class Server:
 
     def send(self, method: str, path: str, body: Any, headers: dict[str, str]) -> tuple[int, Any]:
         try:
-            self.connection.request(method, path, body and json.dumps(body), self.headers | headers)
+            self.connection.request(method, path, None if body is None else json.dumps(body), self.headers | headers)
             response = self.connection.getresponse()
             return response.status, json.load(response)
         except OSError:
@@ -72,7 +72,7 @@ def start(programs: Path, root: Path, stack: contextlib.ExitStack, *flags: str) 
     etcd, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
     run(programs / "etcd", stack, f"--data-dir={root}/etcd", f"--listen-client-urls={etcd}",
         f"--advertise-client-urls={etcd}", f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}",
-        f"--initial-cluster=default={peer}")
+        f"--initial-cluster=default={peer}", "--unsafe-no-fsync")
     port, token, key, certificate = free_port(), secrets.token_hex(16), root / "accounts.key", root / "apiserver.crt"
     (root / "tokens.csv").write_text(f"{token},root,root,system:masters\n")
     subprocess.run(["openssl", "genrsa", "-out", key, "2048"], check=True, capture_output=True)
@@ -85,3 +85,15 @@ def start(programs: Path, root: Path, stack: contextlib.ExitStack, *flags: str) 
     server = Server(port, context, token)
     wait_for("kube-apiserver", lambda: server.expect("/apis/rbac.authorization.k8s.io/v1/clusterroles/view"))
     return server
+
+
+def start_controllers(programs: Path, root: Path, stack: contextlib.ExitStack, server: Server, names: str) -> None:
+    """Runs kube-controller-manager for the server that `start` has returned."""
+    cluster = {"server": f"https://127.0.0.1:{server.port}", "certificate-authority": f"{root}/apiserver.crt"}
+    (root / "kubeconfig").write_text(json.dumps({
+        "apiVersion": "v1", "kind": "Config", "current-context": "c",
+        "clusters": [{"name": "c", "cluster": cluster}], "users": [{"name": "u", "user": {"token": server.token}}],
+        "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
+    }))  # fmt: skip
+    run(programs / "kube-controller-manager", stack, f"--kubeconfig={root}/kubeconfig", f"--controllers={names}",
+        "--secure-port=0", "--leader-elect=false", "--kube-api-qps=1000", "--kube-api-burst=1000")

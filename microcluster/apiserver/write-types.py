@@ -109,6 +109,8 @@ def field(owner, comment, go_type, tag_text):
         words.append("merge=" + tags.get("patchMergeKey", ""))
     if "retainKeys" in strategies:
         words.append("retain")
+    if "replace" in strategies:
+        words.append("replace")
     return "  " + " ".join(words)
 
 
