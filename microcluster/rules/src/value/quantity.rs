@@ -7,6 +7,8 @@ use std::fmt;
 pub(crate) struct Quantity(i128);
 
 const ONE: i128 = 1_000_000_000;
+/// The significant digits that are parsed.
+const DIGITS_MAX: u32 = 28;
 const THOUSANDS: [&str; 10] = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"];
 const BINARY: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
 
@@ -60,6 +62,10 @@ pub(crate) fn canonical(text: &str) -> Option<String> {
     if nanos == 0 {
         return Some("0".into());
     }
+    // Parsing may have cut or saturated such a number.
+    if nanos.abs() >= 10_i128.pow(DIGITS_MAX) {
+        return Some(text.into());
+    }
     let reduce = |mut number: i128, step: i128, steps_max: usize| {
         let mut steps = 0;
         while number % step == 0 && steps < steps_max {
@@ -100,7 +106,7 @@ fn scaled(digits: &str, base: i128, exponent: i32, places: usize) -> i128 {
         return 0;
     }
     // 38 digits fit into 128 bits. Those that do not count for the result are cut, and round it up.
-    let kept = digits.len().min(28);
+    let kept = digits.len().min(DIGITS_MAX as usize);
     let cut = (digits.len() - kept) as i32;
     let rest = digits[kept..].bytes().any(|digit| digit != b'0');
     let number: i128 = digits[..kept].parse().unwrap_or(i128::MAX);
