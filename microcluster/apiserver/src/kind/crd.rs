@@ -20,6 +20,7 @@ use crate::wire::types::Type;
 use row::Row;
 
 pub(crate) use builtin::Builtin;
+pub(crate) use builtin::autoscaler::OTHER_METRICS;
 pub(crate) use name_conflicts::{accept, has_names, terminate};
 pub(crate) use row::Trait;
 pub(crate) use validation::{check, complete};

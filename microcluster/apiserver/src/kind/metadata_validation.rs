@@ -50,6 +50,9 @@ pub(crate) fn normalize(object: &mut Value) -> Result<Vec<String>> {
     let fields = metadata(object);
     // An empty list of managers begins their record anew.
     fields.retain(|name, value| !is_empty(value) || (name == "managedFields" && value.is_array()));
+    // A label or an annotation without a value in YAML is an empty string.
+    let entries = fields.values_mut().filter_map(Value::as_object_mut).flat_map(Map::values_mut);
+    entries.filter(|entry| entry.is_null()).for_each(|entry| *entry = "".into());
     for (field, value) in fields.iter() {
         let known = FIELDS.iter().find(|(known, _)| known == field);
         if let Some((_, wanted)) = known

@@ -157,7 +157,10 @@ async fn answer(
     body: Body,
 ) -> Result<ApiResponse> {
     let store = Store::new(state.database()?).with_admission(parts.extensions.get::<Arc<Admission>>().cloned());
-    let parameters = Parameters::parse(parts.uri.query(), &parts.headers);
+    let mut parameters = Parameters::parse(parts.uri.query(), &parts.headers);
+    if let Path::Resource(ResourcePath { watched: Some(name), .. }) = path {
+        parameters.select_name(name);
+    }
     let is_watch = is_watch(parts, path);
     let request = Request { parts, parameters, accept, store, service, state, is_watch };
     if is_watch {
@@ -207,6 +210,9 @@ impl Request<'_> {
         let ResourcePath { namespace, name, subresource, .. } = path;
         let namespace = namespace.clone();
         let Some(served) = served else { return Ok(self.no_kind(path)) };
+        if path.is_watch && !self.parts.method.is_safe() {
+            return Err(self.wrong_method());
+        }
         // Lists can have the objects of all namespaces.
         let is_list = name.is_none() && self.parts.method == Method::GET;
         if namespace.is_some() != served.kind.is_namespaced && !(namespace.is_none() && is_list) {

@@ -13,12 +13,13 @@ use std::time::Duration;
 
 use microcluster::State;
 use microcluster::client::Backoff;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::auth::host_cluster::is_delegated;
 use crate::kind::crd::{Builtin, Kind};
 use crate::store::kinds::namespaces;
+use crate::store::kinds::pods::PODS;
 use crate::store::objects::{Collectable, Found, NAMESPACES, Store};
 use crate::verb::kind_registry::Registry;
 use crate::verb::kind_snapshot::Catalog;
@@ -173,23 +174,21 @@ impl Collector {
     /// Deletes all objects of a namespace, and then the namespace.
     async fn empty(&self, target: &Target, namespace: &Found) -> Result<bool> {
         let (name, mut failed) = (&namespace.stored.name, None);
-        for resource in self.store.kinds_in(name).await? {
+        let mut resources = self.store.kinds_in(name).await?;
+        resources.sort_by_key(|resource| resource != PODS);
+        for resource in resources {
             if let Some(target) = self.own_target(&resource, name) {
                 failed = write::delete_all(&target).await.err().or(failed);
             }
+            // Pods keep their network policies and secrets until they have stopped.
+            if resource == PODS && self.store.kinds_in(name).await?.contains(&resource) {
+                break;
+            }
         }
         let left = self.store.left_in(name).await?;
-        if !left.kinds.is_empty() {
-            // The last object puts the namespace on the list again.
-            let object = target.served.show(&namespace.stored)?;
-            let conditions = namespaces::conditions(&object, &left);
-            let show = |object: &mut Value| object["status"]["conditions"] = conditions.clone();
-            let is_shown =
-                object["status"]["conditions"] == conditions || write::release(target, &namespace.stored, show).await?;
-            return failed.map_or(Ok(is_shown), Err);
-        }
-        let finish = |object: &mut Value| object["spec"]["finalizers"] = json!([]);
-        write::release(target, &namespace.stored, finish).await
+        // The last object puts the namespace on the list again.
+        let is_shown = write::release(target, &namespace.stored, |object| namespaces::report(object, &left)).await?;
+        failed.map_or(Ok(is_shown), Err)
     }
 
     /// Whether the owners and dependents in this API group are left to a host cluster.
@@ -217,6 +216,7 @@ impl Collector {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster::testing::{Cluster, address_free};
+    use serde_json::json;
 
     use super::*;
     use crate::ApiServer;

@@ -1,5 +1,5 @@
 //! Status controller for quota usage, policy type checks and the certificates of approved signing requests. It also
-//! releases deleted claims and volumes. Runs on one member and never blocks a write.
+//! releases deleted claims, volumes and pods. Runs on one member and never blocks a write.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -63,6 +63,9 @@ async fn look(service: &Service, store: &Store, changed: Option<&[(String, Strin
     }
     if has_changed(QUOTAS) {
         store.forget_charges().await?;
+    }
+    if service.features.is_graceful && has_changed("nodes") {
+        write::delete_abandoned_pods(store, service.features).await?;
     }
     write::release_unused(store, has_changed).await
 }

@@ -4,6 +4,7 @@ pub(crate) mod compute_resources;
 mod config_maps_and_secrets;
 mod defaults;
 pub(crate) mod namespaces;
+pub(crate) mod null_fields;
 pub(crate) mod pods;
 pub(crate) mod priority_classes;
 pub(crate) mod quotas;
@@ -28,13 +29,15 @@ pub(crate) use strategic_merge_patch::merge;
 /// Gives an object the one form in which it is stored. A definition stays as it was sent, because members compare
 /// definitions by a digest of their fields.
 pub(crate) fn normalize(kind: &Kind, object: &mut Value) {
-    if let Some(of) = kind.object_type().filter(|_| !kind.is_definition()) {
+    if let Some(of) = checked_type(kind, object) {
         // An autoscaler without scaling policies gets defaults, but validation has to see an empty list.
         let empty = ["scaleDown", "scaleUp"].map(|rules| {
             let is_empty = object["spec"]["behavior"][rules]["policies"] == json!([]);
             is_empty.then_some(["spec", "behavior", rules, "policies"])
         });
+        let owned = null_fields::empty_lists(kind, object);
         canonicalize(of, object);
+        owned.into_iter().for_each(|list| provide(object, &[list], json!([])));
         empty.iter().flatten().for_each(|path| provide(object, path, json!([])));
     }
 }
@@ -43,6 +46,7 @@ pub(crate) fn normalize(kind: &Kind, object: &mut Value) {
 pub(crate) fn check_input(kind: &Kind, object: &Value) -> Result<()> {
     match kind.object_type() {
         Some(of) if of.name == "Secret" => config_maps_and_secrets::check_string_data(object),
+        Some(of) if of.name == "DaemonSet" => server_fields::check_template_generation(object),
         _ => Ok(()),
     }
 }

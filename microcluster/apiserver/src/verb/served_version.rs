@@ -10,7 +10,7 @@ use crate::kind::crd::{Kind, KindVersion, priority};
 use crate::store::objects::{Stored, TextKey};
 use crate::wire::api_error::Result;
 use crate::wire::json_diff::{transfer, without_nulls};
-use crate::wire::object::{api_version, as_map, map, text};
+use crate::wire::object::{api_version, as_map, map, text, use_integers};
 
 /// Room for the text of an object at first.
 const BODY_BYTES: usize = 2 << 10;
@@ -65,6 +65,10 @@ impl Served {
         }
         let beginning = self.beginning();
         let rest = checked(body, &beginning, self.kind.defined_at)?;
+        // Releases before 0.1.9 have stored `3.0` as it was sent.
+        if rest.contains(".0") && [".0,", ".0}", ".0]"].iter().any(|end| rest.contains(end)) {
+            return None;
+        }
         // With room for the end of the line.
         let mut text = Vec::with_capacity(body.len() + 24);
         [&beginning, &version.to_string(), rest]
@@ -76,6 +80,19 @@ impl Served {
     /// A stored object in this version. If a webhook converts the kind, the object keeps the version that it has:
     /// [`Served::convert_stored`] comes first, unless only the metadata counts.
     pub fn show(&self, stored: &Stored) -> Result<Value> {
+        let mut object = self.decode(stored)?;
+        self.normalize_numbers(&mut object);
+        Ok(object)
+    }
+
+    /// Gives equal numbers of a custom object one form. The type table does so for built-in kinds.
+    pub fn normalize_numbers(&self, object: &mut Value) {
+        if !self.kind.is_builtin() {
+            use_integers(object);
+        }
+    }
+
+    fn decode(&self, stored: &Stored) -> Result<Value> {
         let mut object: Value = serde_json::from_str(&stored.body).unwrap_or_else(|error| {
             let Stored { namespace, name, .. } = stored;
             tracing::error!(resource = self.kind.resource, namespace, name, %error, "a stored object is invalid JSON");

@@ -19,11 +19,14 @@ use std::sync::LazyLock;
 use serde_json::{Value, json};
 
 use crate::kind::schema::Schema;
+use crate::store::kinds::null_fields;
 use crate::verb::served_version::Served;
 use crate::wire::object::{self, now};
 use crate::wire::types::{Shape, Type};
+pub(crate) use compare::ambiguous_element;
 use compare::{Difference, compare, named};
 use field_set::Fields;
+pub(crate) use last_applied::renew as renew_last_applied;
 use managed_fields::{Manager, ManagerId, Operation};
 pub(crate) use merge::{first_atomic, merge as merge_fields};
 pub(crate) use versions::translate_fields;
@@ -92,6 +95,16 @@ pub(crate) fn record(served: &Served, writer: Writer<'_>, old: Option<&Value>, n
     }
 }
 
+/// Takes the fields that the server itself has changed or removed from their managers.
+pub(crate) fn disown_changed(served: &Served, old: &Value, new: &mut Value) {
+    if let Some(mut managers) = managed_fields::parse(&new["metadata"]["managedFields"]) {
+        let Difference { mut set, removed } = compare(served.version().schema.shape(), Some(old), Some(new));
+        set.add(&removed);
+        managers.iter_mut().for_each(|manager| manager.fields.subtract(&set));
+        managed_fields::write(managers, object::metadata(new));
+    }
+}
+
 /// Merges a configuration into the present object, which is empty if there is none. The fields that the manager has
 /// applied before and does not name any more go, unless they have other owners.
 ///
@@ -107,18 +120,10 @@ pub(crate) fn apply(
     if writer.manager != last_applied::MANAGER {
         return result;
     }
-    let mut merged = match result {
-        Err(conflicts) => {
-            let conflicts = last_applied::without_own(served, current, conflicts);
-            if conflicts.count() > 0 {
-                return Err(conflicts);
-            }
-            merge(served, writer, true, current, config)?
-        }
-        Ok(merged) => merged,
-    };
-    last_applied::renew(&mut merged, config);
-    Ok(merged)
+    result.or_else(|conflicts| match last_applied::without_own(served, current, conflicts) {
+        conflicts if conflicts.count() > 0 => Err(conflicts),
+        _ => merge(served, writer, true, current, config),
+    })
 }
 
 /// Whether the objects differ in nothing but the times of their managers.
@@ -154,9 +159,9 @@ fn merge(
 ) -> Result<Value, Conflicts> {
     let (version, shape) = (served.api_version(), served.version().schema.shape());
     let mut managers = current.pointer("/metadata/managedFields").and_then(managed_fields::parse).unwrap_or_default();
-    if managers.is_empty() {
+    if managers.is_empty() && current.get("metadata").is_some() {
         let id = Writer { manager: BEFORE_APPLY, ..writer }.id(Operation::Update);
-        update(served, &id, None, &changeable(served, writer, current), &mut managers);
+        update(served, &id, blank_object(served).as_ref(), &changeable(served, writer, current), &mut managers);
     }
     managers.retain_mut(|manager| match schema(served, &manager.version) {
         Some(schema) => {
@@ -259,7 +264,7 @@ impl<'a> VersionedChange<'a> {
     fn convert(&self, object: &'a Value, version: &str) -> Option<Cow<'a, Value>> {
         let (served_version, other) = (&self.served.version().name, version.rsplit('/').next().unwrap_or_default());
         if self.served.kind.conversions.is_empty() || served_version == other {
-            return Some(Cow::Borrowed(object));
+            return Some(null_fields::shown(&self.served.kind, object));
         }
         // An object without its required fields has none in the other version either.
         self.served.in_version(object, served_version, other).ok().map(Cow::Owned)

@@ -20,7 +20,8 @@ mod update;
 pub(crate) use binding_and_eviction::{bind, evict};
 pub(crate) use create::create;
 pub(crate) use delete::{
-    delete, delete_all, delete_collection, delete_free, finalize, is_free, release, with_default_policy,
+    delete, delete_abandoned_pods, delete_all, delete_collection, delete_free, finalize, is_free, release,
+    with_default_policy,
 };
 pub(crate) use patch::{Patch, patch};
 pub(crate) use scale::{patch_scale, read_scale, replace_scale, scale_row};

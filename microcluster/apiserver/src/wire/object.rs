@@ -104,6 +104,20 @@ pub(crate) fn copy(field: &str, from: &Value, to: &mut Value) {
     }
 }
 
+/// Rewrites each whole number such as `3.0` as `3`. Typed clients cannot decode the former into an integer.
+pub(crate) fn use_integers(value: &mut Value) {
+    match value {
+        Value::Object(fields) => fields.values_mut().for_each(use_integers),
+        Value::Array(items) => items.iter_mut().for_each(use_integers),
+        Value::Number(number) if number.is_f64() => {
+            if let Some(whole) = number.as_f64().filter(|real| real.fract() == 0.0 && real.abs() < i64::MAX as f64) {
+                *number = (whole as i64).into();
+            }
+        }
+        _ => {}
+    }
+}
+
 /// Two texts of one group: `shop.example/v1`, and `v1` for the group without a name.
 pub(crate) fn api_version(group: &str, version: &str) -> String {
     if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") }

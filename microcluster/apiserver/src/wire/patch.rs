@@ -39,7 +39,10 @@ impl PatchError {
 /// Sets the fields of the patch, and removes those that are `null` in it.
 pub(crate) fn merge(target: &mut Value, patch: &Value) {
     let Value::Object(patch) = patch else {
-        *target = patch.clone();
+        // Unlike the RFC, Kubernetes also drops the `null` fields of list items.
+        *target = patch.as_array().map_or_else(|| patch.clone(), |items| vec![Value::Null; items.len()].into());
+        let items = target.as_array_mut().into_iter().flatten().zip(patch.as_array().into_iter().flatten());
+        items.for_each(|(item, patch)| merge(item, patch));
         return;
     };
     let target = as_map(target);

@@ -53,6 +53,8 @@ pub(crate) struct Field {
     pub merge_key: Option<&'static str>,
     /// `retain`: a strategic merge patch names the fields that stay.
     pub retains_keys: bool,
+    /// `replace`: a strategic merge patch has the whole value.
+    pub is_replaced: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -201,6 +203,7 @@ impl Table {
             keys: setting("keys="),
             merge_key: setting("merge="),
             retains_keys: marks.contains(&"retain"),
+            is_replaced: marks.contains(&"replace"),
         })
     }
 

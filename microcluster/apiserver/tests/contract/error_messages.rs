@@ -192,7 +192,7 @@ async fn refusals_by_a_schema_have_the_words_that_tests_look_for() {
         (apply, note("  size: small\n  count: 1"), "spec: Invalid value: failed rule: !has(self.count)"),
         (apply, note("  count: 10"), "Invalid value: 10: spec.count in body should be less than or equal to 9"),
         (apply, note("  set: [1, 2, 3]"), "spec.set: Too many: 3: must have at most 2 items"),
-        (apply, note("  set: [1, 1]"), "spec.set[1]: Duplicate value: 1"),
+        (apply, note("  set: [1, 1]"), ".spec.set: duplicate entries for key [=1]"),
         (apply, note("  colour: red"), ".spec.colour: field not declared in schema"),
         (apply, note("  size: small\n  size: small"), r#"line 5: key "size" already set in map"#),
         (

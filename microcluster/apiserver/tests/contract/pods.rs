@@ -112,6 +112,7 @@ async fn with_graceful_deletion_a_namespace_waits_for_the_nodes_that_exist() {
     for (name, node) in [("running", "present"), ("stray", "missing")] {
         api.create(CLAIMS, claim(name)).await;
         api.create(PODS, placed_pod(name, node)).await;
+        assert_eq!(api.call("DELETE", &format!("{CLAIMS}/{name}"), Value::Null).await.0, 200);
     }
     assert_eq!(api.call("DELETE", "/api/v1/namespaces/a", Value::Null).await.0, 200);
     wait_until_gone(&api, &format!("{CLAIMS}/stray")).await;

@@ -78,6 +78,7 @@ impl Action {
             name =
                 fields.strip_prefix("metadata.name=").filter(|name| !name.contains([',', '=', '\\'])).map(Into::into);
         }
+        name = resource.watched.clone().or(name);
         // A role in a namespace can allow to read the namespace itself.
         if group.is_empty() && plural == "namespaces" {
             namespace.clone_from(&name);

@@ -1,6 +1,6 @@
 //! Loads the built-in kinds, which need no stored CRD, from the kind table.
 
-mod autoscaler;
+pub(super) mod autoscaler;
 mod cells;
 
 use std::sync::{Arc, LazyLock};

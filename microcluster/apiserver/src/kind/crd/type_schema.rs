@@ -87,7 +87,11 @@ fn property(field: &Field) -> Value {
         schema["x-kubernetes-list-map-keys"] = keys.split(',').collect();
     }
     // kubectl makes its patches by these two.
-    let strategies = [field.merge_key.map(|_| "merge"), field.retains_keys.then_some("retainKeys")];
+    let strategies = [
+        field.merge_key.map(|_| "merge"),
+        field.retains_keys.then_some("retainKeys"),
+        field.is_replaced.then_some("replace"),
+    ];
     let strategies: Vec<&str> = strategies.into_iter().flatten().collect();
     if !strategies.is_empty() {
         schema["x-kubernetes-patch-strategy"] = strategies.join(",").into();

@@ -87,7 +87,10 @@ impl<'a> Shape<'a> {
 
     /// The value of a key field that an element does not have.
     pub fn default_of(self, name: &str) -> Option<&'a Value> {
-        self.node?.properties.get(name)?.default.as_ref()
+        static EMPTY: Value = Value::String(String::new());
+        let fields = &self.node?.properties;
+        // The only field of a `LocalObjectReference` has this default, which is not stored.
+        fields.get(name)?.default.as_ref().or((fields.len() == 1).then_some(&EMPTY))
     }
 
     fn below(self, node: Option<&'a Node>) -> Shape<'a> {

@@ -9,10 +9,11 @@ use super::Entry;
 use crate::wire::request::parse_yaml;
 use crate::wire::types::Type;
 
-pub(super) const TABLES: [&str; 8] = [
+pub(super) const TABLES: [&str; 9] = [
     include_str!("tables/cluster.yaml"),
     include_str!("tables/common.yaml"),
     include_str!("tables/containers.yaml"),
+    include_str!("tables/events.yaml"),
     include_str!("tables/jobs.yaml"),
     include_str!("tables/network.yaml"),
     include_str!("tables/pods.yaml"),

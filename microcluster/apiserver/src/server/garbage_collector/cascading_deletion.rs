@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::{Collector, FOREGROUND};
 use crate::kind::crd::Kind;
 use crate::store::objects::{Dependent, Found};
+use crate::verb::server_side_apply::disown_changed;
 use crate::verb::write::{self, Target, is_free};
 use crate::wire::api_error::Result;
 use crate::wire::object::{api_version, map, text};
@@ -76,7 +77,8 @@ impl Collector {
             let mut changed = Vec::new();
             for Dependent { found, .. } in &page {
                 let Some(target) = self.own_target(&found.resource, &found.stored.namespace) else { continue };
-                let object = without_owners(target.served.show(&found.stored)?, |reference| reference["uid"] == owner);
+                let object =
+                    without_owners(&target, &target.served.show(&found.stored)?, |reference| reference["uid"] == owner);
                 changed.push((found.clone(), target.served.to_body(&object, None)?));
             }
             is_done &= self.store.replace_all(changed).await?;
@@ -143,7 +145,7 @@ impl Collector {
             true if !has(Owner::Absent) && !has(Owner::Waiting) => Verdict::Keep,
             true => {
                 let mut states = states.into_iter();
-                Verdict::Forget(without_owners(object, |_| states.next() != Some(Owner::Present)))
+                Verdict::Forget(without_owners(target, &object, |_| states.next() != Some(Owner::Present)))
             }
             false => Verdict::Delete { in_foreground: dependent.is_owner && has(Owner::Waiting), object },
         })
@@ -207,7 +209,8 @@ fn is_together(one: &Dependent, other: &Dependent) -> bool {
 }
 
 /// The object without some of its references to owners.
-fn without_owners(mut object: Value, mut is_dropped: impl FnMut(&Value) -> bool) -> Value {
+fn without_owners(target: &Target, old: &Value, mut is_dropped: impl FnMut(&Value) -> bool) -> Value {
+    let mut object = old.clone();
     let metadata = map(&mut object, "metadata");
     if let Some(Value::Array(references)) = metadata.get_mut("ownerReferences") {
         references.retain(|reference| !is_dropped(reference));
@@ -215,6 +218,7 @@ fn without_owners(mut object: Value, mut is_dropped: impl FnMut(&Value) -> bool)
             metadata.remove("ownerReferences");
         }
     }
+    disown_changed(&target.served, old, &mut object);
     object
 }
 

@@ -6,6 +6,7 @@
 use serde_json::{Value, json};
 
 use super::{compute_resources, config_maps_and_secrets, namespaces, services};
+use crate::kind::crd::OTHER_METRICS;
 use crate::wire::object::{as_map, items_mut, name, provide, text};
 use crate::wire::types::Type;
 
@@ -22,6 +23,12 @@ pub(super) fn apply(of: &Type, object: &mut Value) {
         "DeploymentStrategy" => rolling_update(object, "25%".into(), "25%".into()),
         "DeviceSubRequest" | "ExactDeviceRequest" if object["allocationMode"] != "All" => {
             provide(object, &["count"], 1)
+        }
+        "HorizontalPodAutoscaler"
+            if object["apiVersion"] == "autoscaling/v1"
+                && object["metadata"]["annotations"][OTHER_METRICS].is_null() =>
+        {
+            provide(object, &["spec", "targetCPUUtilizationPercentage"], 80);
         }
         "HorizontalPodAutoscalerBehavior" => scaling_rules(object),
         "ImageVolumeSource" => {
@@ -62,6 +69,11 @@ pub(super) fn apply(of: &Type, object: &mut Value) {
         "Secret" => config_maps_and_secrets::complete_secret(object),
         "ServicePort" => inherit(object, "/port", &["targetPort"]),
         "ServiceSpec" => service(object),
+        "StatefulSetSpec" => {
+            for claim in items_mut(object, "volumeClaimTemplates").iter_mut().filter(|claim| claim.is_object()) {
+                (claim["apiVersion"], claim["kind"]) = ("v1".into(), "PersistentVolumeClaim".into());
+            }
+        }
         "Subject" if object["kind"] != "ServiceAccount" => provide(object, &["apiGroup"], "rbac.authorization.k8s.io"),
         "Volume" if object.as_object().is_some_and(|fields| fields.len() == 1) => {
             provide(object, &["emptyDir"], json!({}));
@@ -150,9 +162,7 @@ fn service(spec: &mut Value) {
     } else {
         as_map(spec).remove("sessionAffinityConfig");
     }
-    if spec["type"] == "ExternalName" {
-        as_map(spec).remove("internalTrafficPolicy");
-    } else {
+    if spec["type"] != "ExternalName" {
         provide(spec, &["internalTrafficPolicy"], "Cluster");
     }
     if services::is_load_balancer(spec) {

@@ -8,11 +8,14 @@ use crate::kind::crd::Kind;
 use crate::store::objects::{Condition, Freshness, Left, NAMESPACES, Place, Store};
 use crate::wire::api_error::{ApiError, Result, Subject};
 use crate::wire::name_syntax::is_dns_label;
-use crate::wire::object::{is_deleting, map, name, now, timestamp, uid};
+use crate::wire::object::{append, is_deleting, items, map, name, now, timestamp, uid};
 use crate::{Cause, FieldError};
 
 /// Namespaces that clients rely on.
 const KEPT: [&str; 3] = ["default", "kube-public", "kube-system"];
+/// The entry of `spec.finalizers` that waits for the objects. Any other belongs to another controller.
+const FINALIZER: &str = "kubernetes";
+const CONTENT_LEFT: &str = "NamespaceContentRemaining";
 const FINALIZERS_LEFT: &str = "NamespaceFinalizersRemaining";
 /// The label that names a namespace, for selectors.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
@@ -54,6 +57,13 @@ pub(super) fn complete(object: &mut Value, old: Option<&Value>) {
     }
 }
 
+/// Makes the deletion of a new namespace wait for its objects.
+pub(super) fn add_finalizer(namespace: &mut Value) {
+    if !items(&namespace["spec"]["finalizers"]).contains(&FINALIZER.into()) {
+        append(&mut namespace["spec"], "finalizers", FINALIZER.into());
+    }
+}
+
 pub(super) fn check(object: &Value, old: Option<&Value>) -> Vec<FieldError> {
     let is_wrong = old.is_none() && !is_dns_label(name(object));
     is_wrong.then(|| wrong_name("metadata.name")).into_iter().collect()
@@ -77,13 +87,24 @@ pub(crate) fn has_content(kind: &Kind, object: &Value) -> bool {
     kind.resource == NAMESPACES && object["spec"]["finalizers"].as_array().is_some_and(|list| !list.is_empty())
 }
 
-/// Says in the status of a namespace that is being deleted what it waits for. Conditions that stay keep their times.
-pub(crate) fn conditions(namespace: &Value, left: &Left) -> Value {
+/// Says in the status of a terminating namespace what it waits for, and releases it if it is empty.
+pub(crate) fn report(namespace: &mut Value, left: &Left) {
+    namespace["status"]["conditions"] = conditions(namespace, left);
+    if let (true, Some(finalizers)) = (left.kinds.is_empty(), namespace["spec"]["finalizers"].as_array_mut()) {
+        finalizers.retain(|finalizer| finalizer != FINALIZER);
+    }
+}
+
+/// Conditions that stay keep their times.
+fn conditions(namespace: &Value, left: &Left) -> Value {
     let list = |counts: &BTreeMap<String, i64>| {
         let texts: Vec<String> = counts.iter().map(|(name, count)| format!("{name} ({count})")).collect();
         texts.join(", ")
     };
-    let content = ("NamespaceContentRemaining", true, "SomeResourcesRemain", format!("left: {}", list(&left.kinds)));
+    let content = match left.kinds.is_empty() {
+        true => (CONTENT_LEFT, false, "ContentRemoved", "no object is left".into()),
+        false => (CONTENT_LEFT, true, "SomeResourcesRemain", format!("left: {}", list(&left.kinds))),
+    };
     let finalizers = match left.finalizers.is_empty() {
         true => (FINALIZERS_LEFT, false, "ContentHasNoFinalizers", "no object waits for a finalizer".into()),
         false => {

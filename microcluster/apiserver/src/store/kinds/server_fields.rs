@@ -5,15 +5,17 @@
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 
-use super::{compute_resources, namespaces, services};
+use super::{compute_resources, namespaces, null_fields, services};
 use crate::kind::crd::Kind;
-use crate::wire::object::{as_map, copy, items, map, name, provide, set_condition, text, timestamp};
+use crate::wire::api_error::{ApiError, Result};
+use crate::wire::object::{append, as_map, copy, items, map, name, provide, set_condition, text, timestamp};
 
 /// The annotation that counts the changes of a daemon set's template. Its controller labels the pods with it.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 /// Completes a new object, which has its name and its uid. `is_unlabelled` says that the client has sent no labels.
 pub(crate) fn creation(kind: &Kind, object: &mut Value, now: OffsetDateTime, is_unlabelled: bool) {
+    drop_unstored(kind, object);
     match kind.object_type().map_or("", |of| of.name) {
         "DaemonSet" => set_template_generation(object, template_generation(object).unwrap_or_default().max(1)),
         "Job" => {
@@ -22,9 +24,15 @@ pub(crate) fn creation(kind: &Kind, object: &mut Value, now: OffsetDateTime, is_
             let shares_labels = is_unlabelled && *labels == object["spec"]["template"]["metadata"]["labels"];
             select_pods_of_job(object, shares_labels);
         }
-        "Namespace" => namespaces::complete(object, None),
+        "Namespace" => {
+            namespaces::complete(object, None);
+            namespaces::add_finalizer(object);
+        }
+        "PersistentVolume" => provide(object, &["status", "lastPhaseTransitionTime"], timestamp(now)),
         "PersistentVolumeClaim" => pair_data_sources(object, &Value::Null),
         "Pod" => {
+            let labels = object["metadata"]["labels"].clone();
+            kind.object_type().into_iter().for_each(|of| of.visit(object, &|_, term| merge_label_keys(term, &labels)));
             let class = compute_resources::quality_of_service(&object["spec"]);
             provide(object, &["status", "qosClass"], class);
             if !items(&object["spec"]["schedulingGates"]).is_empty() {
@@ -42,6 +50,7 @@ pub(crate) fn creation(kind: &Kind, object: &mut Value, now: OffsetDateTime, is_
 
 /// Completes a changed object. `subresource` is empty for the object itself.
 pub(crate) fn update(kind: &Kind, object: &mut Value, old: &Value, subresource: &str) {
+    drop_unstored(kind, object);
     match (kind.object_type().map_or("", |of| of.name), subresource) {
         // A manifest lacks the requester, so Kubernetes ignores the spec of an update instead of rejecting it.
         ("CertificateSigningRequest", _) => copy("spec", old, object),
@@ -67,8 +76,46 @@ pub(crate) fn update(kind: &Kind, object: &mut Value, old: &Value, subresource: 
 
 /// Whether a change of the metadata starts a new generation. A deployment passes its annotations to its replica sets.
 pub(crate) fn counts_metadata(kind: &Kind, new: &Value, old: &Value) -> bool {
-    kind.object_type().is_some_and(|of| of.name == "Deployment")
-        && new["metadata"]["annotations"] != old["metadata"]["annotations"]
+    let field = match kind.object_type().map(|of| of.name) {
+        Some("Deployment") => "annotations",
+        Some("EndpointSlice") => "labels",
+        _ => return false,
+    };
+    new["metadata"][field] != old["metadata"][field]
+}
+
+/// Rejects a counter that is no number, although the server replaces it.
+pub(super) fn check_template_generation(set: &Value) -> Result<()> {
+    match (set["metadata"]["annotations"].get(TEMPLATE_GENERATION), template_generation(set)) {
+        (Some(_), None) => {
+            Err(ApiError::bad_request(format!("the annotation {TEMPLATE_GENERATION} must be an integer")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Drops the values that get a manager, but are not stored.
+fn drop_unstored(kind: &Kind, object: &mut Value) {
+    for list in null_fields::empty_lists(kind, object) {
+        as_map(object).remove(list);
+    }
+    if kind.resource == services::SERVICES && object["spec"]["type"] == "ExternalName" {
+        map(object, "spec").remove("internalTrafficPolicy");
+    }
+}
+
+/// Adds a pod's own labels to the selector of an affinity term or a spread constraint, as far as that names their keys.
+fn merge_label_keys(term: &mut Value, labels: &Value) {
+    if !term["labelSelector"].is_object() {
+        return;
+    }
+    for (list, operator) in [("matchLabelKeys", "In"), ("mismatchLabelKeys", "NotIn")] {
+        let keys = term[list].clone();
+        for (key, value) in items(&keys).iter().filter_map(|key| Some((key, labels.get(key.as_str()?)?))) {
+            let requirement = json!({"key": key, "operator": operator, "values": [value]});
+            append(&mut term["labelSelector"], "matchExpressions", requirement);
+        }
+    }
 }
 
 fn template_generation(set: &Value) -> Option<i64> {

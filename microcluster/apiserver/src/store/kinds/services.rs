@@ -48,6 +48,7 @@ pub(super) fn carry_over(service: &mut Value, old: &Value) {
             provide(spec, &[field], old[field].clone());
         }
     }
+    follow_family_policy(spec, old);
     let (is_on_nodes, is_balanced, given) = (is_on_nodes(spec), is_load_balancer(spec), node_ports(spec));
     let (previous_ports, mut kept) = (items(&old["ports"]), HashSet::new());
     for port in items_mut(spec, "ports") {
@@ -63,6 +64,17 @@ pub(super) fn carry_over(service: &mut Value, old: &Value) {
     }
     if !is_balanced && is_load_balancer(old) {
         map(service, "status").insert("loadBalancer".into(), json!({}));
+    }
+}
+
+/// Drops or adds the second IP family if an update changes only the policy.
+fn follow_family_policy(spec: &mut Value, old: &Value) {
+    let is_due = spec["ipFamilyPolicy"] != old["ipFamilyPolicy"] && spec["ipFamilies"] == old["ipFamilies"];
+    let Some(first) = old["ipFamilies"].get(0).filter(|_| is_due) else { return };
+    if spec["ipFamilyPolicy"] == "SingleStack" {
+        spec["ipFamilies"] = json!([first]);
+    } else if spec["clusterIP"] == HEADLESS && spec["selector"].is_null() {
+        spec["ipFamilies"] = json!([first, if first == "IPv4" { "IPv6" } else { "IPv4" }]);
     }
 }
 

@@ -45,6 +45,14 @@ impl Store {
         Ok((newest, rows.iter().filter_map(|(_, names)| serde_json::from_str(names.as_ref()?).ok()).collect()))
     }
 
+    /// The first ten objects of a kind, as `namespace/name`.
+    pub async fn first_names(&self, resource: &str) -> Result<Vec<String>> {
+        let consistency = self.reach(Freshness::Newest).await?;
+        let sql = "SELECT ltrim(namespace || '/' || name, '/') FROM apiserver_objects WHERE resource = ?1 \
+                   ORDER BY namespace, name LIMIT 10";
+        Ok(self.database.query(consistency, sql, [resource], |row| row.get(0)).await?)
+    }
+
     /// The definitions of a group that may lack a name because another one has it.
     pub async fn definitions_in_conflict(&self, group: &str) -> Result<Vec<String>> {
         let consistency = self.reach(Freshness::Own).await?;

@@ -1,11 +1,11 @@
 //! Computes the field set of an object, and the fields in which two objects differ.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
 
 use super::field_set::Fields;
-use super::path_element::{element_name, field_name};
+use super::path_element::{element_name, field_name, readable};
 use crate::kind::schema::{Parts, Shape};
 
 /// How an object differs from its former state.
@@ -62,6 +62,25 @@ pub(super) fn named(shape: Shape<'_>, value: &Value) -> Fields {
     fields
 }
 
+/// Describes the first list element whose key is missing or repeated. No manager could own it.
+pub(crate) fn ambiguous_element(shape: Shape<'_>, value: &Value) -> Option<String> {
+    if let Value::Object(fields) = value {
+        let mut fields = fields.iter();
+        return fields
+            .find_map(|(name, value)| Some(format!(".{name}{}", ambiguous_element(shape.field(name), value)?)));
+    }
+    let (parts, mut seen) = (shape.parts(value), HashSet::new());
+    value.as_array()?.iter().enumerate().find_map(|(index, element)| {
+        match (element_name(parts, shape.element(), element), parts) {
+            (None, Parts::Keyed(keys)) => Some(format!("[{index}]: has no {}", keys.join(" or "))),
+            (Some(name), _) if !seen.insert(name.clone()) => {
+                Some(format!(": duplicate entries for key {}", readable(&name)))
+            }
+            _ => ambiguous_element(shape.element(), element).map(|fault| format!("[{index}]{fault}")),
+        }
+    })
+}
+
 /// The difference between two states of a value, of which one can be missing.
 pub(super) fn compare(shape: Shape<'_>, old: Option<&Value>, new: Option<&Value>) -> Difference {
     let mut difference = Difference::default();
@@ -86,16 +105,19 @@ pub(super) fn compare(shape: Shape<'_>, old: Option<&Value>, new: Option<&Value>
     if new.is_some_and(Value::is_array) && old == new {
         return difference;
     }
-    // Built-in kinds allow a key several times. Such elements are compared in their order.
-    let mut old_elements: HashMap<String, VecDeque<&Value>> = HashMap::new();
-    elements(shape, old).for_each(|(name, old)| old_elements.entry(name).or_default().push_back(old));
-    for (name, new) in elements(shape, new) {
-        let below = compare(shape.element(), old_elements.get_mut(&name).and_then(VecDeque::pop_front), Some(new));
-        difference.insert(|| name, below);
+    let mut by_name: HashMap<String, [Vec<&Value>; 2]> = HashMap::new();
+    for (side, list) in [old, new].into_iter().enumerate() {
+        elements(shape, list).for_each(|(name, element)| by_name.entry(name).or_default()[side].push(element));
     }
-    for (name, left) in old_elements {
-        let Some(old) = left.front() else { continue };
-        difference.insert(|| name, compare(shape.element(), Some(*old), None));
+    for (name, [old, new]) in by_name.into_iter().filter(|(_, [old, new])| old != new) {
+        // Built-in kinds allow a key several times. Such elements are one value without parts.
+        let mut below = match [&old, &new].map(|all| all.first().copied().filter(|_| all.len() == 1)) {
+            [None, None] => Difference::default(),
+            [old, new] => compare(shape.element(), old, new),
+        };
+        below.set.is_member |= new.len() > 1;
+        below.removed.is_member |= old.len() > 1 && new.len() < 2;
+        difference.insert(|| name, below);
     }
     difference
 }

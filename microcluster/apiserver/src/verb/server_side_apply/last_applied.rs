@@ -6,10 +6,10 @@
 use serde_json::Value;
 
 use super::Conflicts;
-use super::compare::{compare, named};
+use super::compare::{ambiguous_element, compare, named};
 use crate::kind::metadata_validation::has_long_annotations;
 use crate::verb::served_version::Served;
-use crate::wire::object::text;
+use crate::wire::object::{metadata, text, use_integers};
 
 /// The manager that kubectl sends by default.
 pub(super) const MANAGER: &str = "kubectl";
@@ -20,6 +20,9 @@ pub(super) fn without_own(served: &Served, current: &Value, mut conflicts: Confl
     let last = annotation(current).and_then(|text| serde_json::from_str::<Value>(text).ok());
     let Some(last) = last.filter(|last| text(last, "/apiVersion") == served.api_version()) else { return conflicts };
     let shape = served.version().schema.shape();
+    if ambiguous_element(shape, &last).is_some() {
+        return conflicts;
+    }
     let mut last_fields = named(shape, &last);
     let difference = compare(shape, Some(&last), Some(current));
     last_fields.subtract(&difference.set);
@@ -30,15 +33,19 @@ pub(super) fn without_own(served: &Served, current: &Value, mut conflicts: Confl
 
 /// Sets the annotation to the new configuration, if the object has one. A configuration that is too long for it removes
 /// it.
-pub(super) fn renew(object: &mut Value, config: &Value) {
-    if annotation(object).is_none_or(str::is_empty) {
+pub(crate) fn renew(manager: &str, object: &mut Value, config: &Value) {
+    if manager != MANAGER || annotation(object).is_none_or(str::is_empty) {
         return;
     }
     let mut config = config.clone();
+    use_integers(&mut config);
+    metadata(&mut config).retain(|field, value| field != "annotations" || !value.is_null());
     if let Some(annotations) = config.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
         annotations.remove(ANNOTATION);
     }
-    object["metadata"]["annotations"][ANNOTATION] = format!("{config}\n").into();
+    // With the escapes of kubectl, which compares the text.
+    let text = format!("{config}\n").replace('<', r"\u003c").replace('>', r"\u003e").replace('&', r"\u0026");
+    object["metadata"]["annotations"][ANNOTATION] = text.into();
     if has_long_annotations(object)
         && let Some(annotations) = object["metadata"]["annotations"].as_object_mut()
     {

@@ -62,27 +62,31 @@ fn merge_lists(shape: Shape<'_>, parts: Parts<'_>, present: Vec<Value>, applied:
     let name = |value: &Value| element_name(parts, shape, value);
     let present_names: Vec<Option<String>> = present.iter().map(name).collect();
     let applied_names: Vec<Option<String>> = applied.iter().map(name).collect();
-    let places: HashMap<&String, usize> =
-        present_names.iter().enumerate().filter_map(|(place, name)| Some((name.as_ref()?, place))).collect();
+    let mut places: HashMap<&String, Vec<usize>> = HashMap::new();
+    for (place, name) in present_names.iter().enumerate() {
+        name.iter().for_each(|name| places.entry(name).or_default().push(place));
+    }
     let is_applied: HashSet<&String> = applied_names.iter().flatten().collect();
-    let mut shared: VecDeque<usize> =
-        applied_names.iter().flatten().filter_map(|name| places.get(name).copied()).collect();
+    let mut shared: VecDeque<&Vec<usize>> =
+        applied_names.iter().flatten().filter_map(|name| places.get(name)).collect();
 
     let mut present: Vec<Option<Value>> = present.into_iter().map(Some).collect();
     let is_other = |place: usize| present_names[place].as_ref().is_none_or(|name| !is_applied.contains(name));
     let mut merged = Vec::with_capacity(present.len().max(applied.len()));
     let mut next = 0;
     for (value, name) in applied.iter().zip(&applied_names) {
-        let end = shared.front().copied().filter(|place| *place >= next).unwrap_or(present.len());
+        let end = shared.front().and_then(|places| places.get(places.partition_point(|place| *place < next)));
+        let end = end.copied().unwrap_or(present.len());
         while next < end {
             merged.extend(present[next].take_if(|_| is_other(next)));
             next += 1;
         }
-        let place = name.as_ref().and_then(|name| places.get(name).copied());
-        if place.is_some() {
+        let own = name.as_ref().and_then(|name| places.get(name));
+        if own.is_some() {
             shared.pop_front();
         }
-        match place.and_then(|place| present[place].take()) {
+        // Elements that share the key are replaced together.
+        match own.filter(|own| own.len() == 1).and_then(|own| present[own[0]].take()) {
             Some(mut element) => {
                 merge(shape, &mut element, value);
                 merged.push(element);

@@ -8,11 +8,12 @@ use super::decode::{Unknown, check_growth, check_name, check_type, prune, set_na
 use super::pipeline::{Current, Origin, Pipeline};
 use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
+use crate::kind::metadata_validation;
 use crate::store::kinds;
 use crate::store::objects::Freshness;
 use crate::verb::server_side_apply::{self, Conflict};
 use crate::wire::api_error::{ApiError, Result};
-use crate::wire::object::{metadata, name, text};
+use crate::wire::object::{copy, metadata, name, text, use_integers};
 use crate::wire::request::{Document, FieldValidation, WriteParameters};
 use crate::wire::response::{ApiResponse, Written};
 use crate::{Cause, FieldError};
@@ -45,13 +46,25 @@ pub(super) async fn apply_config(
     let mut warnings: Vec<String> = target.served.deprecation().into_iter().collect();
     warnings.extend(check_fields(target, &mut config, &repeated, options.field_validation)?);
     warnings.extend(kinds::warning(&target.served.kind));
+    // A manager also owns the empty values that it applies.
+    for field in ["annotations", "finalizers", "labels", "ownerReferences"] {
+        copy(field, &document.value["metadata"], &mut config["metadata"]);
+    }
+    if !target.served.kind.is_definition() {
+        use_integers(&mut config);
+    }
+    if let Some(fault) = server_side_apply::ambiguous_element(target.served.version().schema.shape(), &config) {
+        return Err(ApiError::bad_request(format!("server-side apply needs a distinct key for each item: {fault}")));
+    }
     keep_part(&mut config, part, target.served.version().has_status);
 
     for _ in 0..ATTEMPTS_MAX {
         let stored = target.find(Freshness::Newest, wanted).await?;
         let current = stored.map(|stored| Current::new(target, stored)).transpose()?;
         let (status, changed) = match &current {
-            Some(current) => (StatusCode::OK, change(target, part, &options, current, &config).await?),
+            Some(current) => {
+                (StatusCode::OK, change(target, part, &options, current, &config, Some(&document.value)).await?)
+            }
             None if part == Subresource::Object => {
                 (StatusCode::CREATED, Box::pin(create(target, &options, &config)).await?)
             }
@@ -82,16 +95,19 @@ fn check_fields(
     }
 }
 
-/// Merges the configuration into a stored object. `None` if that has changed meanwhile.
+/// Merges the configuration into a stored object. `None` if that has changed meanwhile. `sent` is the client's
+/// manifest, for the annotation of client-side apply.
 pub(super) async fn change(
     target: &Target,
     part: Subresource,
     options: &WriteParameters,
     current: &Current,
     config: &Value,
+    sent: Option<&Value>,
 ) -> Result<Option<Written>> {
     let translated = server_side_apply::translate_fields(&target.served, part.writer(options), &current.object).await?;
-    let new = apply(target, options, part, translated.as_ref().unwrap_or(&current.object), config)?;
+    let mut new = apply(target, options, part, translated.as_ref().unwrap_or(&current.object), config)?;
+    sent.into_iter().for_each(|sent| server_side_apply::renew_last_applied(&options.manager, &mut new, sent));
     check_growth(&current.stored, &current.object, &new)?;
     current.check_versions(target, &new)?;
     Ok(Pipeline { target, part, options, current: Some(current), origin: &Origin::Applied }.run(new).await?.written())
@@ -118,14 +134,16 @@ fn apply(
     config: &Value,
 ) -> Result<Value> {
     let merged = server_side_apply::apply(&target.served, part.writer(options), options.force, current, config);
-    merged.map_err(|conflicts| {
+    let mut merged = merged.map_err(|conflicts| {
         let count = conflicts.count();
         let conflicts = conflicts.first(CONFLICTS_MAX);
         let message = conflict_message(count, &conflicts);
         let cause =
             |Conflict { manager, path }| FieldError::new(path, Cause::Conflict, format!("conflict with {manager}"));
         ApiError::managed(message, conflicts.into_iter().map(cause).collect())
-    })
+    })?;
+    metadata_validation::normalize(&mut merged)?;
+    Ok(merged)
 }
 
 /// The words of Kubernetes, from which programs read the managers. `conflicts` can lack the last ones.

@@ -3,10 +3,12 @@
 use serde_json::Value;
 
 use super::target::{ATTEMPTS_MAX, Target};
+use crate::Cause;
 use crate::kind::crd;
 use crate::store::objects::{CLEANUP, Freshness, Place, Store};
-use crate::wire::api_error::Result;
-use crate::wire::object::{finalizers, is_deleting, map, name, text};
+use crate::wire::api_error::{ApiError, Result};
+use crate::wire::name_syntax::reject;
+use crate::wire::object::{finalizers, is_deleting, name, text};
 
 /// Decides which names the definition gets, and returns the newest version among the others of its group.
 pub(super) async fn accept(store: &Store, object: &mut Value) -> Result<u64> {
@@ -15,14 +17,18 @@ pub(super) async fn accept(store: &Store, object: &mut Value) -> Result<u64> {
     Ok(newest)
 }
 
-/// Keeps the finalizer of a definition that waits for its objects.
-pub(super) fn keep_finalizer(current: &Value, new: &mut Value) {
-    if !is_deleting(current) || !finalizers(current).contains(&CLEANUP) || finalizers(new).contains(&CLEANUP) {
-        return;
+/// Rejects the removal of the finalizer by which a CRD waits for its objects. Nobody could reach them without the CRD.
+pub(super) async fn check_finalizer(target: &Target, old: &Value, new: &Value) -> Result<()> {
+    if !is_emptying(target, old) || is_emptying(target, new) {
+        return Ok(());
     }
-    let mut kept: Vec<Value> = finalizers(new).into_iter().map(Into::into).collect();
-    kept.push(CLEANUP.into());
-    map(new, "metadata").insert("finalizers".into(), kept.into());
+    let left = target.store.first_names(name(old)).await?;
+    if left.is_empty() {
+        return Ok(());
+    }
+    let detail = format!("the CRD still has objects, such as {}; remove their finalizers instead", left.join(", "));
+    let error = reject("metadata.finalizers", Cause::Forbidden, None, &detail);
+    Err(ApiError::invalid(target.served.kind.content(name(old)), vec![error]))
 }
 
 /// Accepts definitions of a group whose names have become free.

@@ -51,6 +51,7 @@ pub(super) fn apply_defaults(served: &Served, object: &mut Value, nulls: Nulls) 
         return Err(ApiError::too_large(message));
     }
     kinds::apply_defaults(&served.kind, object);
+    served.normalize_numbers(object);
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use microcluster::axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::crd_lifecycle;
-use super::target::{ATTEMPTS_MAX, Target};
+use super::target::{ATTEMPTS_MAX, Features, Target};
 use crate::kind::crd::{self, Kind, Trait};
 use crate::kind::selector::Selector;
 use crate::store::kinds::pods::{self, PODS};
@@ -15,6 +15,7 @@ use crate::store::kinds::{namespaces, priority_classes};
 use crate::store::objects::{CLEANUP, Freshness, NAMESPACES, Page, Place, Store, Stored};
 use crate::verb::kind_registry::read_kind;
 use crate::verb::served_version::Served;
+use crate::verb::server_side_apply::disown_changed;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{finalizers, is_deleting, map, parse_time, text, timestamp};
 use crate::wire::request::{DeleteOptions, ListParameters};
@@ -46,8 +47,10 @@ const RETURNED: [&str; 16] = [
 
 /// The options of a client, with the propagation policy of the kind if they name none.
 pub(crate) fn with_default_policy(kind: &Kind, options: DeleteOptions) -> DeleteOptions {
-    let default = (kind.has(Trait::Orphans) && !options.is_background).then_some("orphan");
-    DeleteOptions { finalizer: options.finalizer.or(default), ..options }
+    let finalizer = options
+        .finalizer
+        .or((options.is_legacy_cascade && kind.resource == NAMESPACES).then_some("foregroundDeletion"));
+    DeleteOptions { finalizer, default_finalizer: kind.has(Trait::Orphans).then_some("orphan"), ..options }
 }
 
 /// Deletes one object.
@@ -56,7 +59,9 @@ pub(crate) async fn delete(target: &Target, name: &str, options: &DeleteOptions)
         let stored = target.read(Freshness::Newest, name).await?;
         if let Some(response) = delete_stored(target, &stored, options).await? {
             let warnings = target.served.deprecation().into_iter().collect();
-            return Ok(ApiResponse { warnings, ..ApiResponse::ok(response) });
+            let is_pending = is_deleting(&response) && !is_released(&target.served.kind, &response);
+            let status = if is_pending && options.is_legacy_cascade { StatusCode::ACCEPTED } else { StatusCode::OK };
+            return Ok(ApiResponse { status, warnings, ..ApiResponse::ok(response) });
         }
     }
     Err(ApiError::modified(target.subject(name)))
@@ -108,10 +113,11 @@ pub(crate) async fn delete_collection(
 /// Deletes all objects of a kind in a namespace. Objects with finalizers are only marked.
 pub(crate) async fn delete_all(target: &Target) -> Result<()> {
     let (mut after, mut failed) = (None, None);
+    let options = DeleteOptions { is_background: true, ..DeleteOptions::default() };
     loop {
         let page = target.page(&Selector::default(), after, None).await?;
         // The other pages go on.
-        failed = delete_page(target, &page, &DeleteOptions::default()).await.err().or(failed);
+        failed = delete_page(target, &page, &options).await.err().or(failed);
         after = page.objects.last().map(Stored::key);
         if !page.has_more {
             return failed.map_or(Ok(()), Err);
@@ -119,12 +125,29 @@ pub(crate) async fn delete_all(target: &Target) -> Result<()> {
     }
 }
 
+/// Deletes the terminating pods again, which ends the grace period of those whose node is gone.
+pub(crate) async fn delete_abandoned_pods(store: &Store, features: Features) -> Result<()> {
+    for stored in store.deleting(PODS).await? {
+        let target = Target { features, ..Target::built_in(store.clone(), PODS, &stored.namespace)? };
+        for _ in 0..ATTEMPTS_MAX {
+            let Some(newest) = target.find(Freshness::Newest, &stored.name).await? else { break };
+            // A new pod may have the name by now.
+            let is_waiting = pods::grace_seconds(&target.served.show(&newest)?) > 0;
+            if !is_waiting || delete_stored(&target, &newest, &DeleteOptions::default()).await?.is_some() {
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Deletes the objects of a page. One that cannot be deleted does not hold up the others.
 async fn delete_page(target: &Target, page: &Page, options: &DeleteOptions) -> Result<()> {
     let (mut free, mut failed) = (Vec::new(), None);
     let admission = target.store.admission.as_ref();
     let has_rules = admission.is_some_and(|admission| admission.concerns(&target.served.kind.resource));
-    let is_simple = !options.dry_run && options.finalizer.is_none() && !has_rules && !target.is_reviewed();
+    let is_simple =
+        !options.dry_run && with_policy(Vec::new(), options).is_empty() && !has_rules && !target.is_reviewed();
     for stored in &page.objects {
         match target.served.show(stored) {
             Ok(object) if is_simple && is_free(target, &object) => free.push(stored),
@@ -173,6 +196,10 @@ pub(crate) async fn finalize(target: &Target, name: &str, body: &Value) -> Resul
     }
     for _ in 0..ATTEMPTS_MAX {
         let stored = target.read(Freshness::Newest, name).await?;
+        // A stale list would bring back the finalizer that another controller has removed.
+        if !["", &stored.version.to_string()].contains(&text(body, "/metadata/resourceVersion")) {
+            break;
+        }
         let change = |object: &mut Value| {
             let finalizers = finalizers.as_array().cloned().unwrap_or_default();
             map(object, "spec").insert("finalizers".into(), finalizers.into());
@@ -182,6 +209,9 @@ pub(crate) async fn finalize(target: &Target, name: &str, body: &Value) -> Resul
         change(&mut object);
         target.review(Some(&current), &object, false).await?;
         if release(target, &stored, change).await? {
+            // Only the stored object needs an empty list, which keeps the default away.
+            map(&mut object, "spec").retain(|_, list| *list != json!([]));
+            disown_changed(&target.served, &current, &mut object);
             return Ok(ApiResponse::ok(object));
         }
     }
@@ -191,11 +221,20 @@ pub(crate) async fn finalize(target: &Target, name: &str, body: &Value) -> Resul
 /// Changes the finalizers of an object. If it is being deleted, it goes with the last one. `false` if the object has
 /// changed meanwhile.
 pub(crate) async fn release(target: &Target, stored: &Stored, change: impl FnOnce(&mut Value)) -> Result<bool> {
-    let mut object = target.served.show(stored)?;
+    let old = target.served.show(stored)?;
+    let mut object = old.clone();
     change(&mut object);
     if is_released(&target.served.kind, &object) {
         return remove(target, stored).await;
     }
+    if finalizers(&object).is_empty() {
+        map(&mut object, "metadata").remove("finalizers");
+    }
+    // A write would wake the collector again.
+    if object == old {
+        return Ok(true);
+    }
+    disown_changed(&target.served, &old, &mut object);
     let body = target.served.to_body(&object, Some(stored))?;
     let place = target.place(&stored.name);
     let is_replaced = target.store.replace(place, stored.version, is_deleting(&object), body).await?.is_some();
@@ -269,24 +308,23 @@ pub(super) async fn delete_stored(target: &Target, stored: &Stored, options: &De
         );
         return Err(ApiError::conflict(kind.content(name), &reason));
     }
-    let mut kept: Vec<String> = finalizers(&object).into_iter().map(Into::into).collect();
-    if options.is_background {
-        kept.retain(|finalizer| !["foregroundDeletion", "orphan"].contains(&finalizer.as_str()));
-    }
-    // The objects of a built-in kind stay without the definition that an earlier version needed.
-    let has_objects = kind.is_definition() && !kind.builtin.is_some_and(|builtin| builtin.has(name));
-    let own = if has_objects { Some(CLEANUP) } else { options.finalizer };
-    if let Some(own) = own.filter(|own| !is_deleting(&object) && !kept.iter().any(|kept| kept == own)) {
-        kept.push(own.into());
-    }
     namespaces::check_deletion(kind, name)?;
     priority_classes::check_deletion(kind, name)?;
     target.mutate(Some(&object), &mut Value::Null, options.dry_run).await?;
     target.run_rules(Some(&object), None, options.dry_run).await?;
     target.review(Some(&object), &Value::Null, options.dry_run).await?;
     let (grace, was_deleting) = (grace_period(target, &object, options).await?, is_deleting(&object));
+    let mut kept: Vec<String> = finalizers(&object).into_iter().map(Into::into).collect();
+    // As in Kubernetes, the policy stays while a pod waits for its node, or a namespace for its content.
+    let is_waiting = (grace > 0 && grace == pods::grace_seconds(&object)) || namespaces::has_content(kind, &object);
+    // The objects of a built-in kind stay without the definition that an earlier version needed.
+    if kind.is_definition() && !kind.builtin.is_some_and(|builtin| builtin.has(name)) {
+        kept.extend((!was_deleting && !finalizers(&object).contains(&CLEANUP)).then(|| CLEANUP.into()));
+    } else if !(was_deleting && is_waiting) {
+        kept = with_policy(kept, options);
+    }
     let is_removed = kept.is_empty() && grace == 0 && !namespaces::has_content(kind, &object);
-    let is_marked = !was_deleting || finalizers(&object).len() != kept.len() || grace != pods::grace_seconds(&object);
+    let is_marked = !was_deleting || finalizers(&object) != kept || grace != pods::grace_seconds(&object);
     if is_marked && (!is_removed || kind.resource == PODS) {
         mark(target, &mut object, kept, grace, options);
     }
@@ -309,6 +347,18 @@ pub(super) async fn delete_stored(target: &Target, stored: &Stored, options: &De
         delete_objects(&target.store, name).await?;
     }
     Ok(Some(object))
+}
+
+/// The finalizers with that of the propagation policy. The newest explicit policy replaces any other.
+fn with_policy(mut finalizers: Vec<String>, options: &DeleteOptions) -> Vec<String> {
+    let is_policy = |finalizer: &String| ["foregroundDeletion", "orphan"].contains(&finalizer.as_str());
+    let is_explicit = options.is_background || options.finalizer.is_some();
+    let wanted = if is_explicit { options.finalizer } else { options.default_finalizer };
+    finalizers.retain(|finalizer| !is_explicit || !is_policy(finalizer) || wanted == Some(finalizer));
+    if !finalizers.iter().any(is_policy) {
+        finalizers.extend(wanted.map(Into::into));
+    }
+    finalizers
 }
 
 /// The seconds that a node gets to stop the object. 0 for all but pods.
@@ -338,7 +388,7 @@ fn mark(target: &Target, object: &mut Value, finalizers: Vec<String>, grace: i64
         false => metadata.insert("finalizers".into(), finalizers.into()),
     };
     metadata.insert("deletionTimestamp".into(), timestamp(begun.saturating_add(seconds(grace))).into());
-    metadata.insert("deletionGracePeriodSeconds".into(), grace.into());
+    metadata.extend((kind.resource != NAMESPACES).then(|| ("deletionGracePeriodSeconds".into(), grace.into())));
     if was_deleting {
         return;
     }

@@ -48,7 +48,7 @@ pub(crate) async fn patch(
     };
     for _ in 0..ATTEMPTS_MAX {
         let current = Current::read(target, name).await?;
-        let mut new = current.object.clone();
+        let mut new = kinds::null_fields::shown(&target.served.kind, &current.object).into_owned();
         edit.apply(&mut new)?;
         check_growth(&current.stored, &current.object, &new)?;
         let origin = Origin::from(check_type(&target.served, &new)?);
@@ -115,7 +115,7 @@ impl Edit {
     pub fn apply(&self, object: &mut Value) -> Result<()> {
         match self {
             Edit::Merge(patch) => merge(object, &patch.value),
-            Edit::Strategic(patch, of) => kinds::merge(*of, object, &patch.value),
+            Edit::Strategic(patch, of) => kinds::merge(*of, object, &patch.value)?,
             Edit::Json(operations) => {
                 apply(object, operations).map_err(|error| ApiError::patch(error.to_string(), Vec::new()))?;
             }

@@ -156,9 +156,6 @@ impl Pipeline<'_> {
                 None if version.has_status && self.part != Subresource::Binding => copy("status", old, object),
                 None => {}
             }
-            if kind.is_definition() {
-                crd_lifecycle::keep_finalizer(old, object);
-            }
             return server_fields::update(kind, object, old, self.part.subresource());
         }
         // The clock of this member may be wrong.
@@ -261,6 +258,7 @@ impl Pipeline<'_> {
     fn finish(&self, new: &mut Value) -> Result<()> {
         let served = &self.target.served;
         served.fit_to_storage(new);
+        served.normalize_numbers(new);
         if let Some(old) = self.old() {
             if served.kind.has_generation() && self.is_other_generation(old, new) {
                 let generation = old["metadata"]["generation"].as_i64().unwrap_or_default();
@@ -337,6 +335,7 @@ impl Pipeline<'_> {
     async fn replace(&self, current: &Current, mut new: Value, condition: Condition) -> Result<Outcome> {
         let (target, Current { stored, object: old }) = (self.target, current);
         if target.served.kind.is_definition() && self.part == Subresource::Object {
+            crd_lifecycle::check_finalizer(target, old, &new).await?;
             crd_lifecycle::accept(&target.store, &mut new).await?;
         }
         // The status says what a node has done already, so no quota rejects it.
@@ -384,12 +383,18 @@ impl Current {
         Ok(Current { object: target.served.show(&stored)?, stored })
     }
 
-    /// A patch can name the version and the uid of the object that it is for.
+    /// A patch can name the version and the uid of the object that it is for. `kubectl apply` removes them after
+    /// an exported manifest has been cleaned up.
     pub fn check_versions(&self, target: &Target, new: &Value) -> Result<()> {
-        if text(new, "/metadata/resourceVersion") != self.stored.version.to_string() {
+        let version = text(new, "/metadata/resourceVersion");
+        if version.is_empty() && !kinds::take_updates_of_any_version(&target.served.kind) {
+            let error = FieldError::new("metadata.resourceVersion", Cause::Invalid, "must be specified for an update");
+            return Err(ApiError::invalid(target.subject(&self.stored.name), vec![error]));
+        }
+        if !version.is_empty() && version != self.stored.version.to_string() {
             return Err(ApiError::modified(target.subject(&self.stored.name)));
         }
-        if text(new, "/metadata/uid") != text(&self.object, "/metadata/uid") {
+        if !["", text(&self.object, "/metadata/uid")].contains(&text(new, "/metadata/uid")) {
             let error = FieldError::new("metadata.uid", Cause::Invalid, "field is immutable");
             return Err(ApiError::invalid(target.served.kind.content(&self.stored.name), vec![error]));
         }

@@ -100,7 +100,7 @@ async fn apply_scale(target: &Target, name: &str, options: WriteParameters, want
         let replicas = check(target, &current.stored, &new)?;
         let mut config = json!({});
         set(&mut config, &scale.replicas, replicas.into());
-        if let Some(written) = apply::change(target, Subresource::Scale, &options, &current, &config).await? {
+        if let Some(written) = apply::change(target, Subresource::Scale, &options, &current, &config, None).await? {
             return Ok(ApiResponse::ok(show(scale, &written.object)));
         }
     }

@@ -7,13 +7,11 @@ use super::subresource::Subresource;
 use super::target::{ATTEMPTS_MAX, Target};
 use crate::kind::crd::Trait;
 use crate::kind::metadata_validation;
-use crate::store::kinds;
 use crate::store::objects::Freshness;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::text;
 use crate::wire::request::{Document, WriteParameters};
 use crate::wire::response::ApiResponse;
-use crate::{Cause, FieldError};
 
 /// Replaces an object by the one in the body, which names the version that it is based on. Some core kinds need no
 /// version, and of some of them, a missing object is created.
@@ -34,7 +32,7 @@ pub(crate) async fn replace(
     warnings.extend(drop_unknown(&target.served, &mut new, &repeated, options.field_validation)?);
     warnings.extend(metadata_validation::unite_owners(&mut new));
     let (kind, subject) = (&target.served.kind, || target.subject(name));
-    let [given, uid] = ["/metadata/resourceVersion", "/metadata/uid"].map(|field| text(&new, field).to_owned());
+    let uid = text(&new, "/metadata/uid").to_owned();
     for _ in 0..ATTEMPTS_MAX {
         let stored = target.find(Freshness::Newest, name).await?;
         let Some(stored) = stored else {
@@ -48,13 +46,7 @@ pub(crate) async fn replace(
         if !uid.is_empty() && uid != found_uid {
             return Err(ApiError::other_uid(subject(), &uid, found_uid));
         }
-        if given.is_empty() && !kinds::take_updates_of_any_version(kind) {
-            let error = FieldError::new("metadata.resourceVersion", Cause::Invalid, "must be specified for an update");
-            return Err(ApiError::invalid(subject(), vec![error]));
-        }
-        if !given.is_empty() && given != current.stored.version.to_string() {
-            return Err(ApiError::modified(subject()));
-        }
+        current.check_versions(target, &new)?;
         let steps = Pipeline { target, part, options: &options, current: Some(&current), origin: &origin };
         if let Some(changed) = steps.run(new.clone()).await?.written() {
             warnings.extend(current.lost_fields(target, &changed));

@@ -94,6 +94,13 @@ impl Parameters {
         Parameters { values, program }
     }
 
+    /// Narrows the field selector to one object.
+    pub fn select_name(&mut self, name: &str) {
+        let name = name.replace('\\', r"\\").replace(',', r"\,").replace('=', r"\=");
+        let selector = format!("metadata.name={name},{}", self.get("fieldSelector").unwrap_or_default());
+        self.values.insert(0, ("fieldSelector".into(), selector));
+    }
+
     /// The first value of the parameter that is not empty.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.all(name).find(|value| !value.is_empty())
@@ -278,6 +285,10 @@ pub(crate) struct DeleteOptions {
     pub finalizer: Option<&'static str>,
     /// Whether the client asks for the policy without a finalizer, also after it has asked for another one.
     pub is_background: bool,
+    /// The finalizer to add if neither the request nor the object has a policy.
+    pub default_finalizer: Option<&'static str>,
+    /// `orphanDependents: false`. A deletion that has to wait then gets a 202, and a namespace the foreground policy.
+    pub is_legacy_cascade: bool,
     pub uid: Option<String>,
     pub version: Option<String>,
     /// The grace period for a pod, in place of its own.
@@ -321,6 +332,8 @@ pub(crate) fn delete_options(options: &Value) -> Result<DeleteOptions> {
         dry_run,
         finalizer,
         is_background,
+        default_finalizer: None,
+        is_legacy_cascade: options["orphanDependents"] == false,
         uid: precondition("uid"),
         version: precondition("resourceVersion"),
         grace_seconds: grace.as_i64(),

@@ -38,6 +38,8 @@ pub(crate) struct ResourcePath {
     pub subresource: Option<String>,
     /// Old clients name a watch in the path.
     pub is_watch: bool,
+    /// The one object that such a path selects from the collection.
+    pub watched: Option<String>,
 }
 
 impl Path {
@@ -81,7 +83,9 @@ impl Path {
 impl ResourcePath {
     fn watch(group: &str, version: &str, rest: &[&str]) -> Path {
         match ResourcePath::parse(group, version, rest) {
-            Path::Resource(path) if path.name.is_none() => Path::Resource(ResourcePath { is_watch: true, ..path }),
+            Path::Resource(path) if path.subresource.is_none() => {
+                Path::Resource(ResourcePath { is_watch: true, name: None, watched: path.name, ..path })
+            }
             _ => Path::Unknown,
         }
     }
@@ -110,6 +114,7 @@ impl ResourcePath {
             name: name.map(Into::into),
             subresource: subresource.map(Into::into),
             is_watch: false,
+            watched: None,
         })
     }
 }
@@ -120,8 +125,8 @@ mod tests {
 
     fn show(path: &str) -> String {
         let Path::Resource(found) = Path::parse(path) else { return format!("{:?}", Path::parse(path)) };
-        let ResourcePath { group, version, namespace, plural, name, subresource, is_watch } = found;
-        let rest = [namespace, Some(plural), name, subresource].map(|part| part.unwrap_or("-".into()));
+        let ResourcePath { group, version, namespace, plural, name, subresource, is_watch, watched } = found;
+        let rest = [namespace, Some(plural), name.or(watched), subresource].map(|part| part.unwrap_or("-".into()));
         format!("{group} {version} {}{}", rest.join(" "), if is_watch { " watch" } else { "" })
     }
 
@@ -136,7 +141,8 @@ mod tests {
             ("/apis/a.b/v1/namespaces/n/hosts", "a.b v1 n hosts - -"),
             ("/apis/a.b/v1/namespaces/n/hosts/h%3A1/scale", "a.b v1 n hosts h:1 scale"),
             ("/apis/a.b/v1/watch/namespaces/n/hosts", "a.b v1 n hosts - - watch"),
-            ("/apis/a.b/v1/watch/hosts/h1", "Unknown"),
+            ("/apis/a.b/v1/watch/hosts/h1", "a.b v1 - hosts h1 - watch"),
+            ("/apis/a.b/v1/watch/hosts/h1/status", "Unknown"),
             ("/api/v1/namespaces", " v1 - namespaces - -"),
             ("/api/v1/namespaces/n", " v1 - namespaces n -"),
             ("/api/v1/namespaces/n/status", " v1 - namespaces n status"),

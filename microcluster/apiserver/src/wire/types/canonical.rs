@@ -5,7 +5,7 @@ use microcluster_rules::formats::canonical_quantity;
 use serde_json::Value;
 
 use super::{Field, Shape, Type, ValueType};
-use crate::wire::object::{parse_time, precise_timestamp, timestamp};
+use crate::wire::object::{parse_time, precise_timestamp, timestamp, use_integers};
 
 /// Drops the fields that stand for missing ones, and writes amounts and times as Kubernetes does. Values of a wrong
 /// type stay, so that the schema rejects them. The metadata of the object itself has its own rules.
@@ -38,6 +38,7 @@ fn rewrite_field(of: &Type, name: &str, value: &mut Value) -> bool {
 
 fn rewrite(field: &Field, value: &mut Value) {
     let rewritten: Option<Value> = match (field.value, &mut *value) {
+        (ValueType::Quantity, Value::Null) => Some("0".into()),
         (_, Value::Null) => field.zero(),
         (ValueType::Object(_), Value::Object(fields)) => {
             fields.retain(|name, value| field.object().is_none_or(|inner| rewrite_field(inner, name, value)));
@@ -49,11 +50,7 @@ fn rewrite(field: &Field, value: &mut Value) {
         (ValueType::MicroTime, Value::String(text)) => parse_time(text).map(|time| precise_timestamp(time).into()),
         // An empty port name stands for a missing port.
         (ValueType::IntOrText, Value::String(text)) if text.is_empty() && field.shape == Shape::Plain => field.zero(),
-        // Clients in Go cannot read `2.0` as a whole number.
-        (ValueType::Int32 | ValueType::Int64 | ValueType::IntOrText, Value::Number(number)) if number.is_f64() => {
-            let whole = number.as_f64().filter(|real| real.fract() == 0.0 && real.abs() < i64::MAX as f64);
-            whole.map(|real| (real as i64).into())
-        }
+        (ValueType::Int32 | ValueType::Int64 | ValueType::IntOrText, number) => return use_integers(number),
         _ => None,
     };
     if let Some(rewritten) = rewritten {

@@ -8,7 +8,7 @@ use crate::wire::object::{as_map, items, map, metadata};
 
 pub(super) const KIND: &str = "HorizontalPodAutoscaler";
 /// The annotation in which `v1` has the other metrics, so that a new target for processors does not remove them.
-const OTHER_METRICS: &str = "cluster.microcluster/other-metrics";
+pub(crate) const OTHER_METRICS: &str = "cluster.microcluster/other-metrics";
 
 pub(super) fn conversions() -> Conversions {
     let mut conversions = Conversions::default();

@@ -66,7 +66,7 @@
 - type: v1.Event
   plural: events
   short: [ev]
-  traits: [created-by-update]
+  traits: [free-names, created-by-update]
   selectable: [
     involvedObject.apiVersion, involvedObject.fieldPath, involvedObject.kind, involvedObject.name,
     involvedObject.namespace, involvedObject.resourceVersion, involvedObject.uid, reason, reportingComponent,

@@ -125,7 +125,7 @@
 - type: batch/v1.Job
   plural: jobs
   categories: [all]
-  traits: [status, generation]
+  traits: [status, generation, orphans]
   selectable: [status.successful=status.succeeded]
   columns:
     - [Status, "{.status.conditions[?(@.status=='True')].type|Running}"]

@@ -72,6 +72,9 @@ v1.ServiceSpec:
   trafficDistribution: {enum: [PreferClose, PreferSameNode, PreferSameZone]}
 
 v1.Service update:
+  spec:
+    rule: size(value.ipFamilies) >= size(oldValue.ipFamilies) || value.ipFamilyPolicy == 'SingleStack'
+    message: ipFamilyPolicy must be 'SingleStack' to release the secondary IP family
   spec.clusterIP: {when: oldValue != value, is: immutable}
   spec.clusterIPs: {rule: "value[0] == self.spec.clusterIP", message: must start with clusterIP}
   spec.healthCheckNodePort: {when: oldValue != value, is: immutable}

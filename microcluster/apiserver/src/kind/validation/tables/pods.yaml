@@ -285,10 +285,19 @@ label-keys:
   - {when: "!has(self.labelSelector)", forbidden: requires a labelSelector}
   - each: qualified-name
 
+# The selector of a pod has each key once, because the server adds it.
+match-label-keys:
+  - label-keys
+  - each:
+      rule: >-
+        size(self.labelSelector.matchExpressions.filter(one, one.key == value))
+        < (value in self.labelSelector.?matchLabels.orValue({}) ? 1 : 2)
+      message: exists in both matchLabelKeys and labelSelector
+
 v1.PodAffinityTerm:
   topologyKey: [required, qualified-name]
   namespaces.*: dns-label
-  matchLabelKeys: label-keys
+  matchLabelKeys: match-label-keys
   mismatchLabelKeys: label-keys
   mismatchLabelKeys.*: {rule: "!(value in self.matchLabelKeys)", message: is also in matchLabelKeys}
 
@@ -301,7 +310,7 @@ v1.TopologySpreadConstraint:
     - {when: self.whenUnsatisfiable != 'DoNotSchedule', forbidden: requires whenUnsatisfiable=DoNotSchedule}
   nodeAffinityPolicy: &inclusion {enum: [Honor, Ignore]}
   nodeTaintsPolicy: *inclusion
-  matchLabelKeys: label-keys
+  matchLabelKeys: match-label-keys
 
 dual-stack-addresses:
   maxSize: 2
