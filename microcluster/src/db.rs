@@ -12,9 +12,10 @@ pub(crate) use microcluster_db::offline_recovery;
 #[doc(inline)]
 pub use microcluster_db::{
     AsyncPrepared, AsyncSavepoint, AsyncTransaction, Column, Consistency, Counter, Database, Description, Error, Named,
-    NodeId, OpenError, OptionalExtension, Parameters, Params, Peer, Prepared, QueryResult, RaftState, Savepoint,
-    SchemaUpdate, Session, SessionError, Statement, StatementResult, Status, Transaction, TransactionControl, Value,
-    Verdict, Verification, Watch, WriteTimeouts, declare_deterministic, from_row, params, register_functions,
+    NodeId, OpenError, OptionalExtension, Parameters, Params, Peer, Prepared, QueryResult, RaftState, RemainingRows,
+    Savepoint, SchemaUpdate, Session, SessionError, Statement, StatementResult, Status, Transaction,
+    TransactionControl, Value, Verdict, Verification, Watch, WriteTimeouts, declare_deterministic, from_row, params,
+    register_functions,
 };
 #[doc(hidden)]
 pub use microcluster_db::{Journal, JournalReport, Pragma, Verb, internal::periodic};

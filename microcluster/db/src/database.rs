@@ -65,7 +65,7 @@ pub(crate) use restore::RestoreFile;
 pub use restore::Restored;
 pub use schema_check::SchemaCheck;
 pub use scripts::written_rows;
-pub use session::{Session, SessionError};
+pub use session::{RemainingRows, Session, SessionError};
 pub use submit::SentKey;
 pub use submit::WriteForm;
 pub use submit::WriteOptions;

@@ -33,7 +33,8 @@ pub mod harness;
 pub(crate) mod tests;
 
 pub use database::{
-    Consistency, Database, OpenError, SchemaUpdate, Session, SessionError, Verdict, Verification, from_row,
+    Consistency, Database, OpenError, RemainingRows, SchemaUpdate, Session, SessionError, Verdict, Verification,
+    from_row,
 };
 #[doc(hidden)]
 pub use database::{Journal, JournalReport};

@@ -3,7 +3,9 @@
 mod autocommit;
 mod counters;
 mod error;
+mod failed_writes;
 mod settings;
+mod streaming;
 mod transaction;
 
 use std::fmt;
@@ -12,13 +14,15 @@ use std::num::NonZeroUsize;
 use super::scripts::without_end;
 use super::{Consistency, Database};
 use crate::entry::{Description, Error, Parameters, Statement, StatementResult, Value};
-use crate::sql::{Directive, Pragma, TransactionControl, Verb};
+use crate::sql::{Directive, Pragma, TransactionControl, Verb, tokens};
+use crate::state::local_queries::Limits;
 use crate::timeouts::WriteTimeouts;
 use counters::Counters;
 use settings::{Setting, Settings};
 use transaction::TransactionState;
 
 pub use error::SessionError;
+pub use streaming::RemainingRows;
 
 /// The default size limit of the rows of a read.
 const RESULT_BYTES_DEFAULT: usize = 1 << 30;
@@ -54,8 +58,7 @@ const RESULT_BYTES_DEFAULT: usize = 1 << 30;
 pub struct Session {
     database: Database,
     consistency: Consistency,
-    result_bytes_max: usize,
-    rows_max: usize,
+    limits: Limits,
     settings: Settings,
     counters: Counters,
     state: TransactionState,
@@ -77,8 +80,7 @@ impl Database {
         Session {
             database: self.clone(),
             consistency: Consistency::Linearizable,
-            result_bytes_max: RESULT_BYTES_DEFAULT,
-            rows_max: usize::MAX,
+            limits: Limits::new(RESULT_BYTES_DEFAULT, usize::MAX),
             settings: Settings::default(),
             counters: Counters::default(),
             state: TransactionState::default(),
@@ -94,7 +96,7 @@ impl Session {
     pub async fn execute(&mut self, sql: &str, parameters: impl Parameters) -> Result<StatementResult, SessionError> {
         let statement = Statement::with(sql, parameters)?;
         self.state.fail_unfinished_batch();
-        self.run(statement, self.result_bytes_max).await
+        self.run(statement, self.limits).await
     }
 
     /// Runs the statements of a script one by one, until one fails. The script is not atomic unless it has a
@@ -140,6 +142,10 @@ impl Session {
     /// As [`Session::execute`].
     pub async fn describe(&mut self, sql: &str) -> Result<Description, SessionError> {
         self.state.fail_unfinished_batch();
+        self.compile(sql).await
+    }
+
+    async fn compile(&mut self, sql: &str) -> Result<Description, SessionError> {
         match self.settings.step(Statement::new(sql))? {
             Step::Run(statement, _) if self.is_autocommit() => {
                 self.database.reach(self.consistency).await?;
@@ -156,6 +162,11 @@ impl Session {
     /// Whether the session is outside a transaction.
     pub fn is_autocommit(&self) -> bool {
         matches!(self.state, TransactionState::Autocommit { .. })
+    }
+
+    /// Whether a statement has reported that the transaction is lost, so that all fail until `ROLLBACK` or `COMMIT`.
+    pub fn is_aborted(&self) -> bool {
+        matches!(self.state, TransactionState::Failed { .. })
     }
 
     /// The rowid of the row that this session inserted last, or 0.
@@ -176,12 +187,12 @@ impl Session {
     /// Sets the size limit of the rows that one call reads, in bytes. The default is 1 GiB. The rows that a write
     /// returns have a fixed limit of 16 MiB instead.
     pub fn set_result_limit(&mut self, bytes: usize) {
-        self.result_bytes_max = bytes;
+        self.limits.bytes = bytes;
     }
 
     /// Makes each read stop after `rows` rows, for a driver that needs only the first. Writes always run to their end.
     pub fn set_row_limit(&mut self, rows: Option<NonZeroUsize>) {
-        self.rows_max = rows.map_or(usize::MAX, NonZeroUsize::get);
+        self.limits.rows = rows.map_or(usize::MAX, NonZeroUsize::get);
     }
 
     /// The timeouts of the session's writes and transactions.
@@ -201,16 +212,16 @@ impl Session {
     }
 
     async fn run_each(&mut self, statements: Vec<Statement>) -> Result<Vec<StatementResult>, SessionError> {
-        let (mut results, mut bytes_max) = (Vec::with_capacity(statements.len()), self.result_bytes_max);
+        let (mut results, mut limits) = (Vec::with_capacity(statements.len()), self.limits);
         for (index, statement) in statements.into_iter().enumerate() {
-            let result = self.run(statement, bytes_max).await.map_err(|error| error.at(index))?;
-            bytes_max = bytes_max.saturating_sub(result.size());
+            let result = self.run(statement, limits).await.map_err(|error| error.at(index))?;
+            limits.bytes = limits.bytes.saturating_sub(result.size());
             results.push(result);
         }
         Ok(results)
     }
 
-    async fn run(&mut self, statement: Statement, bytes_max: usize) -> Result<StatementResult, SessionError> {
+    async fn run(&mut self, statement: Statement, limits: Limits) -> Result<StatementResult, SessionError> {
         let step = self.settings.step(statement)?;
         if self.is_autocommit() {
             self.settings.keep_foreign_keys_off(matches!(step, Step::Control(_)));
@@ -225,14 +236,15 @@ impl Session {
         };
         self.state.forget_failed_commit();
         let substitutions = self.counters.substitute(&mut statement, verb, Counters::FUNCTIONS);
+        let change = verb.changes_rows().then(|| (statement.sql.clone(), statement.parameters.len()));
         let result = match self.is_autocommit() {
-            true => self.run_alone(statement, verb, bytes_max).await,
-            false => Box::pin(self.run_in_transaction(statement, verb, bytes_max)).await,
+            true => self.run_alone(statement, verb, limits).await,
+            false => Box::pin(self.run_in_transaction(statement, verb, limits)).await,
         };
-        match result {
-            Ok(result) => Ok(self.counters.note(verb, substitutions.undo(result))),
-            Err(error) => Err(Box::pin(self.refine(error)).await),
+        if let (Err(error), Some((sql, parameters))) = (&result, change) {
+            Box::pin(self.count_failure(&sql, parameters, error)).await;
         }
+        Ok(self.counters.note(verb, substitutions.undo(result?)))
     }
 }
 
@@ -243,7 +255,7 @@ impl Settings {
         statement.sql.truncate(length);
         let step = match Verb::of(&statement.sql) {
             Verb::None => Some(Step::Nothing),
-            Verb::Other => TransactionControl::parse(&statement.sql).map(Step::Control),
+            Verb::Other => parse_control(&statement.sql)?.map(Step::Control),
             Verb::Pragma => Pragma::parse(&statement.sql).and_then(|pragma| self.pragma_step(&pragma)),
             verb => return Ok(Step::Run(statement, verb)),
         };
@@ -265,6 +277,18 @@ impl Settings {
             },
         })
     }
+}
+
+/// Fails with SQLite's syntax error for a malformed `BEGIN` or similar, which the authorizer would reject too early.
+fn parse_control(sql: &str) -> Result<Option<TransactionControl>, Error> {
+    let control = TransactionControl::parse(sql);
+    let first = tokens(sql).next().map_or("", |(_, token)| token);
+    let is_control = ["BEGIN", "COMMIT", "END", "ROLLBACK"].iter().any(|word| word.eq_ignore_ascii_case(first));
+    if control.is_none() && is_control {
+        // Only the first statement, because this connection has no authorizer.
+        rusqlite::Connection::open_in_memory()?.prepare(sql.split(';').next().unwrap_or_default())?;
+    }
+    Ok(control)
 }
 
 impl fmt::Debug for Session {

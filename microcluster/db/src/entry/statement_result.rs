@@ -1,6 +1,9 @@
 //! What a [`Session`](crate::Session) reports about a statement.
 
+use std::sync::Arc;
+
 use super::request::QueryResult;
+use super::spool::Spool;
 use super::value::Value;
 
 /// The result of one statement of a [`Session`](crate::Session).
@@ -15,6 +18,8 @@ pub struct StatementResult {
     pub rows_affected: u64,
     /// The rowid of the row that the session inserted last, or 0.
     pub last_insert_rowid: i64,
+    /// Further rows. The session takes them out before it returns the result.
+    pub(crate) spool: Option<Arc<Spool>>,
 }
 
 /// A result column.
@@ -52,14 +57,14 @@ impl StatementResult {
                     Column { declared_type: declared.and_then(|column| column.declared_type.clone()), name }
                 };
                 let columns = columns.into_iter().enumerate().map(column).collect();
-                StatementResult { columns, rows_affected: rows.len() as u64, rows, last_insert_rowid: 0 }
+                StatementResult { columns, rows_affected: rows.len() as u64, rows, ..StatementResult::default() }
             }
         }
     }
 
     /// The size of the values, as the limit on results counts it.
     pub(crate) fn size(&self) -> usize {
-        self.rows.iter().flatten().map(Value::size).sum()
+        self.rows.iter().flatten().map(Value::size).sum::<usize>() + self.spool.as_ref().map_or(0, |spool| spool.size)
     }
 }
 

@@ -47,6 +47,7 @@ pub(crate) struct Environment {
     random: AtomicU64,
     /// Long calls of functions count towards the limit of a statement.
     counts_calls: AtomicBool,
+    has_misread_length: AtomicBool,
 }
 
 impl Environment {
@@ -79,6 +80,13 @@ impl Environment {
     /// Whether the statement depends on the time zone of this machine.
     pub fn is_zone_read(&self) -> bool {
         clock::is_zone_read()
+    }
+
+    /// The reason to reject a statement in which `randomblob()` got a length that SQLite would have converted to an
+    /// integer. Entries in the log get one byte for such a length, and all versions must apply them alike.
+    pub fn take_misread_length(&self) -> Option<String> {
+        let message = "randomblob() needs an integer in a write or a transaction: use CAST(length AS INTEGER)";
+        self.has_misread_length.swap(false, Ordering::Relaxed).then(|| message.to_owned())
     }
 
     pub(super) fn time_ms(&self) -> i64 {
@@ -168,7 +176,9 @@ pub(crate) fn set_rules(connection: &Connection, environment: &Arc<Environment>,
 }
 
 fn random_blob(environment: &Environment, context: &Context<'_>) -> Result<Vec<u8>> {
-    let length = context.get::<i64>(0).unwrap_or(1).max(1);
+    let length = context.get::<Option<i64>>(0);
+    environment.has_misread_length.fetch_or(length.is_err(), Ordering::Relaxed);
+    let length = length.ok().flatten().unwrap_or(1).max(1);
     if length > i64::from(VALUE_BYTES_MAX) {
         return Err(Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_TOOBIG), None));
     }

@@ -3,6 +3,7 @@
 
 mod autoincrement;
 mod closure;
+mod effects;
 mod error_classification;
 mod foreign_keys;
 mod hazards;
@@ -38,9 +39,10 @@ use hazards::Rowids;
 use request_state::RequestState;
 
 pub(crate) use closure::{Analysis, ConnectionState};
+pub(crate) use effects::Effects;
 pub(crate) use error_classification::{cut, is_of_machine};
 pub(crate) use reserved_names::rejected_key;
-pub(crate) use rows::{Queried, fetch, query, reserve_row};
+pub(crate) use rows::{Limits, Queried, copy_row, fetch, query, reserve_row};
 
 /// A failure of this machine, which leaves a request without an outcome.
 pub(crate) type MachineError = rusqlite::Error;
@@ -74,6 +76,7 @@ pub(crate) struct Executor {
     notes: WriteNotes,
     /// The results of `last_insert_rowid()` and `changes()` for the next statement of a closure.
     seen: Cell<Option<ConnectionState>>,
+    effects: Cell<Effects>,
 }
 
 impl Executor {
@@ -135,6 +138,7 @@ impl Executor {
             schema_changed: Cell::new(false),
             notes: WriteNotes::default(),
             seen: Cell::default(),
+            effects: Cell::default(),
         };
         executor.install_rules(Rules::Bounded)?;
         Ok(executor)

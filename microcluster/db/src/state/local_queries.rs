@@ -5,10 +5,12 @@ use std::sync::Arc;
 use rusqlite::Connection;
 
 use super::authorizer::NO_LAST_WRITE;
+pub(crate) use super::executor::Limits;
 use super::executor::{Queried, fetch, query};
 use super::operation::Operation;
 use super::reader_pool::{Reader, Readers};
 use super::replay::Rules;
+use super::spooling::spool;
 use crate::entry::{
     Column, Description, Error, Permissions, QueryResult, RESULT_BYTES_MAX, Scope, Statement, StatementResult, Value,
 };
@@ -19,15 +21,6 @@ pub(crate) enum Read {
     Results(Vec<QueryResult>),
     /// The text writes, or this replica cannot tell. It must go through the log.
     Writes,
-}
-
-/// The limits on the rows of one of a session's reads.
-#[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    /// The read fails if its values are larger.
-    pub bytes: usize,
-    /// The read stops after this many rows.
-    pub rows: usize,
 }
 
 /// Runs `sql` on the local replica if all of its statements only read.
@@ -82,10 +75,19 @@ pub(crate) fn collect(
     parameters: &[Value],
     limits: Limits,
 ) -> rusqlite::Result<Result<StatementResult, Error>> {
-    Ok(match fetch(prepared, parameters, limits.bytes, limits.rows)? {
-        Ok(rows) => Ok(StatementResult { columns: Column::all_of(prepared), rows, ..StatementResult::default() }),
-        Err(size) => Err(Error::TooLarge { what: "the result", size, limit: limits.bytes }),
-    })
+    let mut cursor = prepared.query(rusqlite::params_from_iter(parameters))?;
+    let (mut size, rows) = fetch(&mut cursor, limits)?;
+    let mut result = StatementResult { rows, ..StatementResult::default() };
+    if size > limits.memory_bytes && size <= limits.bytes && result.rows.len() < limits.rows {
+        let spool = spool(&mut cursor, limits.bytes - size, limits.rows - result.rows.len())?;
+        size += spool.size;
+        result.spool = Some(Arc::new(spool));
+    }
+    drop(cursor);
+    if size > limits.bytes {
+        return Ok(Err(Error::TooLarge { what: "the result", size, limit: limits.bytes }));
+    }
+    Ok(Ok(StatementResult { columns: Column::all_of(prepared), ..result }))
 }
 
 /// Like [`read`], on a connection that the caller has taken.

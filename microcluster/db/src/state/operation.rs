@@ -26,7 +26,9 @@ use tokio::time::Instant;
 use crate::support::client_key::ClientKey;
 use account::Account;
 
-pub(crate) use account::{Quotas, has_spilled, require_disk_space, reserve};
+pub(crate) use account::{
+    Quotas, guarded_dir, has_spilled, may_grow_temp_file, may_use_disk, require_disk_space, reserve,
+};
 pub(crate) use allocator::allocated_bytes;
 pub use hook_check::check_hooks;
 pub use stack::without_depth_limit;

@@ -317,6 +317,18 @@ impl Reader {
         result
     }
 
+    /// Lets `compile` see foreign keys as on or off. With them, a write needs its parent tables to compile.
+    pub fn with_foreign_keys<T>(&self, are_on: bool, compile: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+        if are_on {
+            return compile();
+        }
+        self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
+        let compiled = compile();
+        self.connection.flush_prepared_statement_cache();
+        self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY, true)?;
+        compiled
+    }
+
     fn set_page_memory(&self, kib: u32) -> rusqlite::Result<()> {
         self.engine(&format!("PRAGMA cache_size = -{kib}"))
     }

@@ -9,7 +9,7 @@ use super::settings::{Setting, Settings};
 use super::{Session, SessionError, Step};
 use crate::database::{Consistency, WriteForm, WriteOptions};
 use crate::entry::{Description, Error, QueryResult, Statement, StatementResult, Value};
-use crate::sql::{Verb, contains, unused_temporary};
+use crate::sql::{Verb, contains, names_last_write, unused_temporary};
 use crate::state::local_queries::{self, Limits};
 
 /// The statements of a request, and where the caller's statements are among them.
@@ -24,7 +24,7 @@ struct Request {
 
 /// One of the caller's statements.
 struct Slot {
-    /// The index of its first part. An insert has a second one for its rowid, and a setting may have none.
+    /// The index of its first part. A second one may ask for its counters, and a setting may have none.
     part: usize,
     verb: Verb,
     substitutions: Substitutions,
@@ -32,17 +32,24 @@ struct Slot {
     returning: Option<String>,
 }
 
+impl Slot {
+    /// A result has no rowid, and the rows that a write to a view returns are no changes.
+    fn needs_counters(&self) -> bool {
+        self.verb == Verb::Insert || self.verb == Verb::Change && self.returning.is_some()
+    }
+}
+
 impl Session {
     pub(super) async fn run_alone(
         &mut self,
         mut statement: Statement,
         verb: Verb,
-        bytes_max: usize,
+        limits: Limits,
     ) -> Result<StatementResult, SessionError> {
         if !verb.writes() {
             self.database.reach(self.consistency).await?;
             let (permissions, read) = (self.database.caller.permissions.clone(), Arc::new(statement));
-            let (shared, limits) = (Arc::clone(&read), Limits { bytes: bytes_max, rows: self.rows_max });
+            let shared = Arc::clone(&read);
             let selected = self.database.read_sql(&read.sql, move |readers, operation| {
                 local_queries::with_reader(readers, &shared.sql, operation, |reader| {
                     local_queries::select(reader, permissions.as_ref(), &shared, limits)
@@ -58,17 +65,29 @@ impl Session {
 
     async fn write_alone(&mut self, statement: Statement, verb: Verb) -> Result<StatementResult, SessionError> {
         let mut request = Request::new(self.settings);
-        request.add(statement, verb, Substitutions::default())?;
+        if let Err(error) = request.add(statement.clone(), verb, Substitutions::default()) {
+            // SQLite reports invalid SQL first.
+            return self.compile(&statement.sql).await.and(Err(error));
+        }
         let Request { parts, slots, .. } = request;
         self.database.check_may_write()?;
         if verb == Verb::Define {
             self.check_definitions(&parts).await?;
         }
         let options = WriteOptions { is_checked: true, ..WriteForm::Statements.into() };
-        let mut results = self.database.write(parts, options).await?;
+        // A plain write cannot ask for its own rowids.
+        let result = if verb == Verb::Insert && contains(&statement.sql, "rowid") && names_last_write(&statement.sql) {
+            Box::pin(self.write_locked(statement)).await
+        } else {
+            match (self.database.write(parts, options).await, slots.first()) {
+                (Ok(mut results), Some(slot)) => Ok(self.result_of(slot, &mut results).await),
+                (Ok(_), None) => Ok(StatementResult::default()),
+                (Err(error), _) if verb.changes_rows() => Box::pin(self.examine(statement, error)).await,
+                (Err(error), _) => Err(error.into()),
+            }
+        };
         self.settings.set(Setting::DeferForeignKeys, false);
-        let Some(slot) = slots.first() else { return Ok(StatementResult::default()) };
-        Ok(self.result_of(slot, &mut results).await)
+        result
     }
 
     pub(super) async fn batch_alone(&mut self, batch: Vec<Statement>) -> Result<Vec<StatementResult>, SessionError> {
@@ -126,19 +145,19 @@ impl Session {
             return StatementResult::default();
         }
         let result = take(slot.part);
-        let last_insert_rowid = match (slot.verb == Verb::Insert).then(|| take(slot.part + 1)) {
-            Some(QueryResult::Rows { rows, .. }) => match rows.first().and_then(|row| row.first()) {
-                Some(Value::Integer(rowid)) => *rowid,
-                _ => 0,
-            },
-            _ => 0,
+        let counters = match slot.needs_counters().then(|| take(slot.part + 1)) {
+            Some(QueryResult::Rows { mut rows, .. }) => rows.pop().unwrap_or_default(),
+            _ => Vec::new(),
         };
         let declared = match (&result, &slot.returning) {
             (QueryResult::Rows { .. }, Some(sql)) => self.describe_written(sql).await.unwrap_or_default(),
             _ => Description::default(),
         };
-        let result = StatementResult::of_write(result, &declared.columns);
-        slot.substitutions.undo(StatementResult { last_insert_rowid, ..result })
+        let mut result = StatementResult::of_write(result, &declared.columns);
+        if let [Value::Integer(rowid), Value::Integer(changes)] = counters[..] {
+            (result.last_insert_rowid, result.rows_affected) = (rowid, changes.cast_unsigned());
+        }
+        slot.substitutions.undo(result)
     }
 
     /// The leader does not send declared types. This replica may first have to apply the definition of the table.
@@ -152,8 +171,11 @@ impl Session {
 
     pub(super) async fn describe_locally(&self, sql: &str) -> Result<Description, Error> {
         let (permissions, text) = (self.database.caller.permissions.clone(), sql.to_owned());
+        let has_keys = self.settings.is_on(Setting::ForeignKeys);
         let described = self.database.read_sql(sql, move |readers, operation| {
-            readers.with_operation(operation, |reader| local_queries::describe(reader, permissions.as_ref(), &text))
+            readers.with_operation(operation, |reader| {
+                reader.with_foreign_keys(has_keys, || local_queries::describe(reader, permissions.as_ref(), &text))
+            })
         });
         described.await
     }
@@ -192,11 +214,12 @@ impl Request {
         }
         let may_return_rows = verb == Verb::Other || contains(&statement.sql, "RETURNING");
         let returning = may_return_rows.then(|| statement.sql.clone());
-        self.slots.push(Slot { part: self.parts.len(), verb, substitutions, returning });
+        let slot = Slot { part: self.parts.len(), verb, substitutions, returning };
         self.parts.push(statement);
-        if verb == Verb::Insert {
-            self.parts.push(Statement::new("SELECT last_insert_rowid()"));
+        if slot.needs_counters() {
+            self.parts.push(Statement::new("SELECT last_insert_rowid(), changes()"));
         }
+        self.slots.push(slot);
         Ok(())
     }
 }

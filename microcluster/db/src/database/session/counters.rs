@@ -1,6 +1,8 @@
 //! A session's values of `last_insert_rowid()`, `changes()` and `total_changes()`. No SQLite connection has them, so
 //! the calls in a statement are replaced by the values.
 
+use microcluster_client::sql::tokens::unquoted;
+
 use super::Session;
 use crate::entry::{Statement, StatementResult};
 use crate::sql::{Verb, contains, tokens};
@@ -8,7 +10,7 @@ use crate::sql::{Verb, contains, tokens};
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Counters {
     pub last_insert_rowid: i64,
-    changes: u64,
+    pub changes: u64,
     total_changes: u64,
 }
 
@@ -43,7 +45,7 @@ impl Counters {
         StatementResult { last_insert_rowid: self.last_insert_rowid, ..result }
     }
 
-    /// Replaces the calls of `functions`, except those that ask about the statement itself or about later ones.
+    /// Replaces the calls of `functions`, whose values the session knows, except those in definitions.
     pub fn substitute(&self, statement: &mut Statement, verb: Verb, functions: &[&str]) -> Substitutions {
         let sql = &statement.sql;
         let mut substitutions = Substitutions::default();
@@ -51,18 +53,26 @@ impl Counters {
         if verb == Verb::Define || !may_call {
             return substitutions;
         }
-        let all: Vec<_> = tokens(sql).take_while(|(_, token)| !token.eq_ignore_ascii_case("RETURNING")).collect();
+        let all: Vec<_> = tokens(sql).collect();
         let (mut replaced, mut copied) = (String::new(), 0);
+        let mut follows_insert = verb == Verb::Insert && may_insert_several(&all);
         for window in all.windows(3) {
+            follows_insert |= verb == Verb::Insert && window[0].1.eq_ignore_ascii_case("RETURNING");
             let [(start, name), (_, "("), (end, ")")] = *window else { continue };
-            let value = match functions.iter().find(|function| function.eq_ignore_ascii_case(name)) {
-                None => continue,
-                Some(&"changes") => self.changes.cast_signed(),
-                Some(&"total_changes") => self.total_changes.cast_signed(),
-                Some(_) => self.last_insert_rowid,
+            let name = unquoted(name).unwrap_or_default().to_ascii_lowercase();
+            let value = match (name.as_str(), functions.contains(&name.as_str())) {
+                ("changes", true) => self.changes.cast_signed(),
+                ("total_changes", true) => self.total_changes.cast_signed(),
+                ("last_insert_rowid", _) => self.last_insert_rowid,
+                _ => continue,
+            };
+            let newer = match name.as_str() {
+                // SQLite's own value is 0 until the request has added a row.
+                "last_insert_rowid" if follows_insert || functions.is_empty() => "nullif(last_insert_rowid(), 0)",
+                _ => "NULL",
             };
             // After ORDER BY, a plain number would mean a column. The comment makes the expression unique.
-            let expression = format!("ifnull({value}, /*{start}*/0)");
+            let expression = format!("(ifnull({newer}, /*{start}*/{value}))");
             replaced.push_str(&sql[copied..start]);
             replaced.push_str(&expression);
             copied = end + 1;
@@ -72,6 +82,11 @@ impl Counters {
         statement.sql = replaced;
         substitutions
     }
+}
+
+/// Whether an `INSERT` has a query, or a list of several rows.
+fn may_insert_several(tokens: &[(usize, &str)]) -> bool {
+    tokens.windows(3).any(|it| it[0].1.eq_ignore_ascii_case("SELECT") || matches!(it, [(_, ")"), (_, ","), (_, "(")]))
 }
 
 impl Session {

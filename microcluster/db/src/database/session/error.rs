@@ -45,6 +45,11 @@ impl SessionError {
         SessionError { statement: Some(index), ..self }
     }
 
+    /// Replaces the code that the message suggests, if SQLite's own is known.
+    pub(super) fn with_code(self, code: Option<i32>) -> SessionError {
+        SessionError { code: code.or(self.code), ..self }
+    }
+
     pub(super) fn sql(message: impl Into<String>) -> SessionError {
         Error::Sql { message: message.into() }.into()
     }
@@ -81,6 +86,11 @@ fn code(error: &Error) -> Option<i32> {
         known.iter().find(|(start, _)| message.starts_with(start)).map_or(other, |(_, code)| *code)
     };
     Some(match error {
+        Error::Constraint { unique: true, message } if message.ends_with(".rowid") => ffi::SQLITE_CONSTRAINT_ROWID,
+        // A full-text table has no other key than its rowid.
+        Error::Constraint { unique: true, message } if message == "constraint failed" => {
+            ffi::SQLITE_CONSTRAINT_PRIMARYKEY
+        }
         Error::Constraint { unique: true, .. } => ffi::SQLITE_CONSTRAINT_UNIQUE,
         Error::Constraint { message, .. } => {
             let known = [

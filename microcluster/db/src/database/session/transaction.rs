@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::counters::Counters;
+use super::failed_writes::run_locked;
 use super::settings::Setting;
 use super::{Session, SessionError, Step};
 use crate::database::{Consistency, Database};
@@ -96,15 +97,16 @@ impl Session {
         &mut self,
         statement: Statement,
         verb: Verb,
-        bytes_max: usize,
+        limits: Limits,
     ) -> Result<StatementResult, SessionError> {
-        let ran = self.try_statement(statement, verb, bytes_max).await;
+        let ran = self.try_statement(statement, verb, limits).await;
         self.checked(ran).await
     }
 
     pub(super) async fn describe_in_transaction(&mut self, sql: String) -> Result<Description, SessionError> {
+        let has_keys = self.settings.is_on(Setting::ForeignKeys);
         let described = match &mut self.state.open()?.access {
-            Access::Reading(snapshot) => snapshot.describe(&self.database, self.consistency, sql).await,
+            Access::Reading(snapshot) => snapshot.describe(&self.database, self.consistency, sql, has_keys).await,
             Access::Locked(transaction) => transaction.describe(sql).await,
         };
         self.checked(described.map_err(SessionError::from)).await
@@ -135,13 +137,12 @@ impl Session {
         batch: Vec<Statement>,
     ) -> Result<Option<Vec<StatementResult>>, SessionError> {
         let (mut snapshot, mut settings) = (Snapshot::new(&self.database), self.settings);
-        let (mut results, mut bytes_max) = (Vec::with_capacity(batch.len()), self.result_bytes_max);
+        let (mut results, mut limits) = (Vec::with_capacity(batch.len()), self.limits);
         for (index, statement) in batch.into_iter().enumerate() {
             let at = |error: Error| SessionError::from(error).at(index);
             let result = match settings.step(statement).map_err(at)? {
                 Step::Run(mut statement, verb) => {
                     let substitutions = self.counters.substitute(&mut statement, verb, Counters::FUNCTIONS);
-                    let limits = Limits { bytes: bytes_max, rows: self.rows_max };
                     let read = snapshot.select(&self.database, self.consistency, &statement, limits).await;
                     let Some(result) = read.map_err(at)? else { return Ok(None) };
                     substitutions.undo(result)
@@ -153,7 +154,7 @@ impl Session {
                 Step::Control(_) => return Ok(None),
                 Step::Nothing => StatementResult::default(),
             };
-            bytes_max = bytes_max.saturating_sub(result.size());
+            limits.bytes = limits.bytes.saturating_sub(result.size());
             results.push(self.counters.note(Verb::Other, result));
         }
         self.settings = settings;
@@ -174,10 +175,10 @@ impl Session {
         &mut self,
         statement: Statement,
         verb: Verb,
-        bytes_max: usize,
+        limits: Limits,
     ) -> Result<StatementResult, SessionError> {
         let open = self.state.open()?;
-        let limits = Limits { bytes: bytes_max, rows: self.rows_max };
+        let is_in_batch = open.is_in_batch;
         let is_read_only = open.is_read_only || self.settings.is_on(Setting::QueryOnly);
         let writes = match &mut open.access {
             _ if verb.writes() => true,
@@ -192,9 +193,11 @@ impl Session {
             }
         };
         if writes && is_read_only {
+            // SQLite reports invalid SQL first.
+            self.compile(&statement.sql).await?;
             return Err(SessionError::read_only());
         }
-        Ok(self.lock().await?.run(statement, limits).await?)
+        run_locked(self.lock().await?, statement, limits, is_in_batch).await
     }
 
     /// The transaction with the write lock. Takes the lock if the transaction has only read so far.
@@ -369,12 +372,15 @@ impl Snapshot {
         database: &Database,
         consistency: Consistency,
         sql: String,
+        has_keys: bool,
     ) -> Result<Description, Error> {
         self.start(database, consistency).await?;
         let (reads, permissions, text) = (Arc::clone(&self.reads), database.caller.permissions.clone(), sql.clone());
         let described = database.read_sql_blocking(&sql, move |readers, operation| {
             let permissions = permissions.as_ref();
-            readers.within(&reads, permissions, operation, |reader| local_queries::describe(reader, permissions, &text))
+            readers.within(&reads, permissions, operation, |reader| {
+                reader.with_foreign_keys(has_keys, || local_queries::describe(reader, permissions, &text))
+            })
         });
         described.await
     }
@@ -404,7 +410,7 @@ impl Drop for Snapshot {
 }
 
 /// Takes the write lock, and applies the session's settings.
-async fn begin(database: &Database, directives: Vec<Statement>) -> Result<AsyncTransaction, Error> {
+pub(super) async fn begin(database: &Database, directives: Vec<Statement>) -> Result<AsyncTransaction, Error> {
     let transaction = database.begin().await?;
     for directive in directives {
         transaction.execute(&directive.sql, ()).await?;

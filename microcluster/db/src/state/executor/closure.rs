@@ -121,7 +121,7 @@ impl Executor {
         self.guard.set_mode(Mode::Write(self.scope.get()));
         let mut collected = Collected::default();
         let ran = match self.prepare(&statement.sql) {
-            Ok(prepared) => self.run_prepared(prepared, statement, &mut collected).map(drop),
+            Ok(prepared) => self.observe(analysis, || self.run_prepared(prepared, statement, &mut collected).map(drop)),
             Err(error) => Err(error.into()),
         };
         let failure = match ran {
@@ -252,6 +252,9 @@ impl Executor {
             self.has_unsafe_statements.set(true);
         }
         self.guard.take_touched();
+        if let Some(message) = self.environment.take_misread_length() {
+            return Err(Error::Refused { message });
+        }
         result.map_err(|error| match self.sort(error) {
             Ok(failure) => failure.into(),
             Err(error) => error.into(),

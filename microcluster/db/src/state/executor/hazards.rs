@@ -16,12 +16,15 @@ use crate::state::determinism::{Hazard, LARGE_ROWID, check_rowids, unknown_name}
 pub(super) struct Rowids {
     /// The current statement wrote the largest rowid. After it, SQLite chooses random rowids.
     pub has_largest: AtomicBool,
+    /// The current statement wrote a row.
+    pub has_any: AtomicBool,
     /// The tables that got a rowid that may be random.
     tables_with_large: Mutex<Vec<String>>,
 }
 
 impl Rowids {
     pub fn note(&self, action: Action, table: &str, rowid: i64) {
+        self.has_any.store(true, Ordering::Relaxed);
         if rowid == i64::MAX {
             self.has_largest.store(true, Ordering::Relaxed);
         } else if rowid >= LARGE_ROWID && action == Action::SQLITE_INSERT && !table.starts_with(BOOKKEEPING_PREFIX) {
@@ -37,6 +40,7 @@ impl Executor {
     /// Begins the first run of a write: forgets the hazards of earlier statements.
     pub fn clear_hazard(&self) {
         self.hazard.take();
+        self.environment.take_misread_length();
         if self.has_unsafe_statements.get() {
             // A changed setting makes SQLite compile each statement again, so that the authorizer sees it.
             let set = |is_on| self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_TRIGGER_EQP, is_on);
@@ -58,6 +62,9 @@ impl Executor {
     /// Looks for a hazard in the statement that has just run. Returns whether there is one: the statement must then not
     /// be cached, because SQLite calls the authorizer only when it compiles.
     pub(super) fn note_hazard(&self, sql: &str) -> bool {
+        if let Some(message) = self.environment.take_misread_length() {
+            self.keep_hazard(Hazard::Random(message));
+        }
         let Some(hazard) = self.find_hazard(sql) else { return false };
         if matches!(hazard, Hazard::Random(_)) {
             self.has_unsafe_statements.set(true);

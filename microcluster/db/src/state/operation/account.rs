@@ -184,7 +184,7 @@ pub(crate) fn reserve(bytes: usize) -> rusqlite::Result<()> {
 }
 
 /// Whether a temporary file with this `charge` may grow to `size`. If not, the operation of this thread is stopped.
-pub(super) fn may_grow_temp_file(charge: &mut Option<Charge>, size: u64) -> bool {
+pub(crate) fn may_grow_temp_file(charge: &mut Option<Charge>, size: u64) -> bool {
     let may_grow = |account: &Account| {
         let charge = charge.get_or_insert_with(|| account.quotas.temp_files.charge(account.client));
         let more = size.saturating_sub(charge.bytes() as u64);
@@ -203,12 +203,12 @@ fn grow(charge: &mut Charge, bytes: u64, reason: fn(crate::support::memory_budge
 }
 
 /// The directory of the state file, if the work on this thread has to leave the reserve of its disk free.
-pub(super) fn guarded_dir() -> Option<PathBuf> {
+pub(crate) fn guarded_dir() -> Option<PathBuf> {
     with_account(|account| account.quotas.dir.clone()).filter(|_| is_first_run())
 }
 
 /// Whether a first run may add `bytes` to the disk of `dir`. Only a deletion may use the headroom and the reserve.
-pub(super) fn may_use_disk(dir: &Path, bytes: u64) -> bool {
+pub(crate) fn may_use_disk(dir: &Path, bytes: u64) -> bool {
     let statement = with_current(Operation::statement).unwrap_or_default();
     let deletes = ["DELETE", "DROP"].iter().any(|word| begins_with(&statement, &[word]));
     match deletes {

@@ -217,6 +217,7 @@ impl Inner {
     fn hash(&self, result: &StatementResult) -> u64 {
         let mut hasher = self.hasher.build_hasher();
         result.columns.iter().for_each(|column| column.name.hash(&mut hasher));
+        result.spool.as_ref().map(|spool| spool.digest()).hash(&mut hasher);
         for value in result.rows.iter().flatten() {
             std::mem::discriminant(value).hash(&mut hasher);
             match value {

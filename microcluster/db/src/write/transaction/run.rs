@@ -12,7 +12,7 @@ use crate::sql::{Script, TransactionControl, Verb, tokens};
 use crate::state::determinism::Hazard;
 use crate::state::local_queries::Limits;
 use crate::state::operation::{Operation, Stopped, allocated_bytes};
-use crate::state::{Analysis, Queried, Replica, run_query};
+use crate::state::{Analysis, Effects, Queried, Replica, run_query};
 use crate::write::forwarder::Recorded;
 
 /// The size limit of the rows of one query under the write lock.
@@ -46,6 +46,8 @@ pub(super) struct Run {
     /// Counts the savepoints, so that each has its own id.
     pub savepoints_made: Cell<u64>,
     pub last_insert_rowid: Cell<i64>,
+    /// Those of the last write, even if it failed.
+    pub effects: Cell<Effects>,
     /// Whether one of the writes calls `last_insert_rowid()` or `changes()`.
     asks_for_connection_state: Cell<bool>,
     pub is_isolated: Cell<bool>,
@@ -76,6 +78,7 @@ impl Run {
             savepoints: RefCell::default(),
             savepoints_made: Cell::default(),
             last_insert_rowid: Cell::default(),
+            effects: Cell::default(),
             asks_for_connection_state: Cell::default(),
             is_isolated: Cell::default(),
         };
@@ -134,7 +137,7 @@ impl Run {
         }
         match self.read(sql, &analysis, |statement| run_query(statement, &parameters, ROWS_BYTES_MAX, rows_max))? {
             Queried::Rows { columns, rows } => {
-                self.check_rows(sql, &parameters, Limits { bytes: ROWS_BYTES_MAX, rows: rows_max }, &rows)?;
+                self.check_rows(sql, &parameters, Limits::new(ROWS_BYTES_MAX, rows_max), &rows)?;
                 Ok(Rows { columns, rows })
             }
             Queried::None => Ok(Rows::default()),
@@ -180,9 +183,9 @@ impl Run {
                 }
                 Hazard::Random(message) => Err(Error::Refused { message }),
                 Hazard::Unknown(message) => Err(Error::Sql { message }),
-            })?;
-            self.last_insert_rowid.set(connection.executor.last_insert_rowid());
-            Ok(result)
+            });
+            self.effects.set(connection.executor.take_effects());
+            result.inspect(|_| self.last_insert_rowid.set(connection.executor.last_insert_rowid()))
         })?;
         self.asks_for_connection_state.set(self.asks_for_connection_state.get() | analysis.asks_for_connection_state);
         self.check_write(analysis, &result)?;

@@ -77,7 +77,8 @@ impl Run {
         let statement = Statement { sql: sql.to_owned(), parameters: parameters.to_vec() };
         let committed =
             || self.shared.readers.with_operation(&trial.operation, |reader| select(reader, None, &statement, limits));
-        let is_same = self.writes.borrow().is_empty() && matches!(committed(), Ok(Some(result)) if result.rows == rows);
+        let is_same = self.writes.borrow().is_empty()
+            && matches!(committed(), Ok(Some(result)) if result.rows == rows && result.spool.is_none());
         self.discard_if(!is_same, Verdict::NeedsCommit)
     }
 

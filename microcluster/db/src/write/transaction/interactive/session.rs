@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 use super::{AsyncTransaction, Command};
 use crate::entry::{Description, Error, Statement, StatementResult};
 use crate::sql::TransactionControl;
-use crate::state::ReadTransaction;
 use crate::state::local_queries::{Limits, collect};
+use crate::state::{Effects, ReadTransaction};
 
 impl AsyncTransaction {
     /// Awaits the daemon's own `work`, which does not count as idle time. It must not use the transaction. The local
@@ -44,7 +44,19 @@ impl AsyncTransaction {
             }
             let result = run.write(sql, parameters.clone(), &analysis)?;
             let result = StatementResult::of_write(result, &analysis.description.columns);
-            Ok(StatementResult { last_insert_rowid: run.last_insert_rowid.get(), ..result })
+            let Effects { rowid, changes, .. } = run.effects.get();
+            Ok(StatementResult { last_insert_rowid: rowid, rows_affected: changes, ..result })
+        })
+        .await
+    }
+
+    /// After `sql` has violated a constraint with `message`: the result code, and whether SQLite would have kept some
+    /// of its changes.
+    pub(crate) async fn last_violation(&self, sql: String, message: String) -> Result<(Option<i32>, bool), Error> {
+        self.call(sql.len(), move |run| {
+            let Effects { code, changes, has_written, .. } = run.effects.get();
+            let is_fail = || run.with(|connection| Ok(connection.executor.resolves_by_fail(&sql, code, &message)?));
+            Ok((code, has_written && (changes > 0 || is_fail()?)))
         })
         .await
     }

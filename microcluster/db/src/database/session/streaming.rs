@@ -1,0 +1,56 @@
+//! Results that need not fit into memory.
+
+use std::sync::Arc;
+
+use super::{Session, SessionError};
+use crate::database::blocking;
+use crate::entry::{Failure, Parameters, Shortage, Spool, Statement, StatementResult, Value};
+use crate::state::local_queries::Limits;
+
+/// The size of the values that a streamed result keeps in memory.
+const MEMORY_BYTES: usize = 8 << 20;
+
+/// The rows that follow those in the result of [`Session::stream`].
+#[derive(Debug)]
+pub struct RemainingRows {
+    spool: Option<Arc<Spool>>,
+    next: usize,
+}
+
+impl Session {
+    /// Like [`Session::execute`], but the result of a read has only the first 8 MiB of rows. The others wait in a
+    /// temporary file, so the caller may take any time, and may use the session meanwhile.
+    ///
+    /// # Errors
+    /// As [`Session::execute`]. The file counts against the member's limit of temporary files.
+    pub async fn stream(
+        &mut self,
+        sql: &str,
+        parameters: impl Parameters,
+    ) -> Result<(StatementResult, RemainingRows), SessionError> {
+        let statement = Statement::with(sql, parameters)?;
+        self.state.fail_unfinished_batch();
+        let mut result = self.run(statement, Limits { memory_bytes: MEMORY_BYTES, ..self.limits }).await?;
+        let spool = result.spool.take();
+        Ok((result, RemainingRows { spool, next: 0 }))
+    }
+}
+
+impl RemainingRows {
+    /// Returns about 1 MiB of rows, or `None` after the last. Cancel safe.
+    ///
+    /// # Errors
+    /// If the temporary file cannot be read.
+    pub async fn next_chunk(&mut self) -> Result<Option<Vec<Vec<Value>>>, SessionError> {
+        let (Some(spool), index) = (self.spool.clone(), self.next) else { return Ok(None) };
+        let rows = blocking(move || {
+            spool.read(index).map_err(|error| {
+                tracing::warn!(%error, "cannot read the temporary file of a result");
+                Failure::from(Shortage::Io).into()
+            })
+        });
+        let rows = rows.await?;
+        self.next += 1;
+        Ok(rows)
+    }
+}
