@@ -30,5 +30,8 @@ pub async fn start(daemon: Builder) -> Result<(Handle, SqlitePool), RunError> {
 /// [`SqlitePoolOptions::connect_lazy_with`](sqlx_core::pool::PoolOptions::connect_lazy_with).
 pub fn pool(database: impl Into<SqliteConnectOptions>) -> SqlitePool {
     let options = SqlitePoolOptions::new().max_connections(CONNECTIONS_MAX).test_before_acquire(false);
+    // Any user could get the connection next, and would write into a transaction that nobody commits.
+    let options =
+        options.after_release(|it, _| Box::pin(std::future::ready(it.check_no_sql_transaction().map(|()| true))));
     options.idle_timeout(None).max_lifetime(None).connect_lazy_with(database.into())
 }

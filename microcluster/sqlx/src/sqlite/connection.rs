@@ -22,12 +22,24 @@ pub struct SqliteConnection {
     session: Session,
     options: SqliteConnectOptions,
     nesting: Nesting,
+    /// The connection may have returned to its pool in a transaction that `BEGIN` in SQL has started.
+    is_left_open: bool,
 }
 
 impl SqliteConnection {
     pub(super) fn new(mut session: Session, options: SqliteConnectOptions) -> Self {
         session.set_consistency(options.consistency);
-        SqliteConnection { session, options, nesting: Nesting::default() }
+        // Large results go to a temporary file, which has its own limit.
+        session.set_result_limit(usize::MAX);
+        SqliteConnection { session, options, nesting: Nesting::default(), is_left_open: false }
+    }
+
+    /// Fails in a transaction that `BEGIN` in SQL has started.
+    pub(crate) fn check_no_sql_transaction(&self) -> Result<(), Error> {
+        if self.is_in_transaction() || self.session.is_autocommit() {
+            return Ok(());
+        }
+        Err(Error::InvalidArgument("a transaction from `BEGIN` in SQL is still open: use `begin()`".to_owned()))
     }
 
     /// Runs before each statement.
@@ -43,6 +55,7 @@ impl SqliteConnection {
     /// Switches to the daemon's current database, which changes when the member rejoins or is rebuilt.
     async fn follow_daemon(&mut self) -> Result<(), Error> {
         if self.session.is_autocommit() {
+            self.is_left_open = false;
             self.session.set_database(self.options.database().await?);
         }
         Ok(())
@@ -63,13 +76,12 @@ impl Connection for SqliteConnection {
 
     /// Does not contact the cluster; a health check should run a query.
     ///
-    /// Fails in a transaction that `BEGIN` in SQL has started. A pool pings each connection that it gets back, and then
-    /// closes this one. Otherwise the next user's writes would become part of a transaction that nobody commits.
+    /// A pool pings each connection that it gets back. As in sqlx's driver, a transaction from `BEGIN` in SQL stays
+    /// open. But once a statement has reported its loss, the ping fails, so that the pool replaces the connection.
     async fn ping(&mut self) -> Result<(), Error> {
-        if self.is_in_transaction() || self.session.is_autocommit() {
-            return Ok(());
-        }
-        Err(Error::InvalidArgument("a transaction from `BEGIN` in SQL is still open: use `begin()`".to_owned()))
+        let checked = self.check_no_sql_transaction();
+        self.is_left_open = checked.is_err();
+        if self.session.is_aborted() { checked } else { Ok(()) }
     }
 
     async fn begin(&mut self) -> Result<Transaction<'_, Sqlite>, Error> {

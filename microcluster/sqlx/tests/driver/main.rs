@@ -10,6 +10,7 @@ mod migrations;
 mod migrator;
 mod options;
 mod queries;
+mod streams;
 mod transactions;
 mod types;
 

@@ -9,7 +9,7 @@ use microcluster::testing::Cluster;
 use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions};
 use sqlx::{Connection, Executor};
 
-use crate::{SCHEMA, add, names, pool_of, start};
+use crate::{SCHEMA, TIMEOUT, add, names, pool_of, start};
 
 #[tokio::test]
 async fn savepoints_commit_roll_back_and_drop() {
@@ -57,11 +57,18 @@ async fn an_abandoned_transaction_releases_the_lock() {
     assert!(matches!(connection.begin_with("SELECT 1").await, Err(sqlx::Error::BeginFailed)));
     assert!(!connection.is_in_transaction());
 
-    // The next user of a pooled connection does not continue a transaction that SQL has started.
+    // A large pool rolls back a transaction that SQL has left open.
+    pool.execute("BEGIN IMMEDIATE; INSERT INTO hosts (name) VALUES ('left open')").await.unwrap();
+
+    // As with sqlx's own driver, a pool of one connection continues a transaction that SQL has started.
     let database = cluster.member(0).state().database().unwrap();
     let single = SqlitePoolOptions::new().max_connections(1).connect_lazy_with(database.into());
-    single.execute("BEGIN IMMEDIATE; INSERT INTO hosts (name) VALUES ('left open')").await.unwrap();
-    add(&single, "c").await.unwrap();
+    for (name, end) in [("rolled back", "ROLLBACK"), ("c", "COMMIT")] {
+        single.execute("BEGIN").await.unwrap();
+        add(&single, name).await.unwrap();
+        single.begin().await.unwrap_err();
+        single.execute(end).await.unwrap();
+    }
     assert_eq!(names(&pool).await, ["a", "b", "c"]);
 
     // On a connection of its own, such a transaction works, and `begin` nests in it.
@@ -102,7 +109,36 @@ async fn an_idle_transaction_is_rolled_back() {
     add(&mut *tx, "late").await.unwrap_err();
     tx.commit().await.unwrap_err();
     add(&mut *connection, "b").await.unwrap();
-    assert_eq!(names(&pool).await, ["a", "b"]);
+
+    // A pool reports the loss of a transaction that was left open, and then recovers.
+    let single = SqlitePoolOptions::new().max_connections(1).connect_lazy_with((*pool.connect_options()).clone());
+    single.execute("BEGIN IMMEDIATE").await.unwrap();
+    add(&pool, "c").await.unwrap();
+    add(&single, "late").await.unwrap_err();
+    assert_eq!(names(&single).await, ["a", "b", "c"]);
+}
+
+#[tokio::test]
+async fn a_dropped_transaction_stops_its_statement() {
+    let (cluster, pool) = start(1).await;
+    let database = cluster.member(0).state().database().unwrap().with_timeout(100 * TIMEOUT);
+    let mut tx = sqlx::cluster::pool(database).begin().await.unwrap();
+    let endless = tx.execute("WITH n(i) AS (SELECT 0 UNION ALL SELECT i FROM n) SELECT count(*) FROM n");
+    tokio::time::timeout(Duration::from_millis(100), endless).await.unwrap_err();
+    drop(tx);
+    add(&pool, "a").await.unwrap();
+}
+
+#[tokio::test]
+async fn the_statement_that_makes_a_transaction_too_large_says_so() {
+    let (_cluster, pool) = start(1).await;
+    let mut tx = pool.begin().await.unwrap();
+    let insert = || sqlx::query("INSERT INTO hosts (name, is_up) VALUES (random(), ?)").bind(vec![7_u8; 9 << 20]);
+    insert().execute(&mut *tx).await.unwrap();
+    let error = insert().execute(&mut *tx).await.unwrap_err().to_string();
+    assert!(error.contains("the transaction has") && error.contains("limit of 16777216"), "{error}");
+    tx.commit().await.unwrap_err();
+    assert!(names(&pool).await.is_empty());
 }
 
 #[tokio::test]

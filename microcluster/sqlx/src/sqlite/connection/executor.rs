@@ -4,10 +4,10 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use futures_util::stream::{self, BoxStream};
-use futures_util::{FutureExt, StreamExt};
-use microcluster::db::{Statement, StatementResult, Value};
+use futures_util::stream::BoxStream;
+use microcluster::db::{RemainingRows, Statement, StatementResult, Value};
 use sqlx_core::executor::{Execute, Executor};
+use sqlx_core::ext::async_stream::TryAsyncStream;
 use sqlx_core::logger::QueryLogger;
 use sqlx_core::sql_str::SqlStr;
 use sqlx_core::{Either, Error};
@@ -24,6 +24,13 @@ struct Query {
     row_limit: Option<NonZeroUsize>,
 }
 
+/// The results of a query's statements, and how the last one ended.
+struct Output {
+    results: Vec<(StatementResult, RemainingRows)>,
+    outcome: Result<(), Error>,
+    logger: QueryLogger,
+}
+
 impl Query {
     fn of<'q>(mut query: impl Execute<'q, Sqlite>) -> Query {
         let values = query.take_arguments().map(|arguments| arguments.unwrap_or_default().0.0).map_err(Error::Encode);
@@ -32,18 +39,21 @@ impl Query {
 }
 
 impl SqliteConnection {
-    /// Runs the statements of a query until one fails, and passes each result to `receive`.
-    async fn run(&mut self, query: Query, mut receive: impl FnMut(StatementResult) + Send) -> Result<(), Error> {
-        let (values, mut logger) = (query.values?, QueryLogger::new(query.sql, self.options.log.clone()));
+    /// Runs the statements of a query until one fails. All of them run, even if the caller wants only the first row.
+    async fn run(&mut self, query: Query) -> Output {
+        let (mut results, mut logger) = (Vec::new(), QueryLogger::new(query.sql, self.options.log.clone()));
         self.session.set_row_limit(query.row_limit);
-        for statement in Statement::split(logger.sql().as_str(), values).map_err(SqliteError::wrap)? {
-            self.make_ready().await?;
-            let result = self.session.execute(&statement.sql, statement.parameters).await.map_err(SqliteError::wrap)?;
-            logger.increase_rows_affected(result.rows_affected);
-            result.rows.iter().for_each(|_| logger.increment_rows_returned());
-            receive(result);
-        }
-        Ok(())
+        let all = async {
+            for statement in Statement::split(logger.sql().as_str(), query.values?).map_err(SqliteError::wrap)? {
+                self.make_ready().await?;
+                let streamed = self.session.stream(&statement.sql, statement.parameters).await;
+                let (result, remaining) = streamed.map_err(SqliteError::wrap)?;
+                logger.increase_rows_affected(result.rows_affected);
+                results.push((result, remaining));
+            }
+            Ok(())
+        };
+        Output { outcome: all.await, results, logger }
     }
 
     async fn prepare_statement(&mut self, sql: SqlStr) -> Result<SqliteStatement, Error> {
@@ -63,12 +73,22 @@ impl<'c> Executor<'c> for &'c mut SqliteConnection {
         E: 'q + Execute<'q, Sqlite>,
     {
         let query = Query::of(query);
-        let all_steps = async move {
-            let mut results = Vec::new();
-            let failure = self.run(query, |result| results.push(result)).await.err();
-            stream::iter(results.into_iter().flat_map(steps).map(Ok).chain(failure.map(Err)))
-        };
-        all_steps.flatten_stream().boxed()
+        Box::pin(TryAsyncStream::new(move |yielder| async move {
+            let Output { results, outcome, mut logger } = self.run(query).await;
+            for (StatementResult { columns, rows, rows_affected, last_insert_rowid, .. }, mut remaining) in results {
+                let columns = if rows.is_empty() { Arc::default() } else { SqliteColumn::list(columns) };
+                let mut chunk = Some(rows);
+                while let Some(rows) = chunk {
+                    for values in rows {
+                        logger.increment_rows_returned();
+                        yielder.r#yield(Either::Right(SqliteRow { columns: Arc::clone(&columns), values })).await;
+                    }
+                    chunk = remaining.next_chunk().await.map_err(SqliteError::wrap)?;
+                }
+                yielder.r#yield(Either::Left(SqliteQueryResult { rows_affected, last_insert_rowid })).await;
+            }
+            outcome
+        }))
     }
 
     fn fetch_optional<'e, 'q: 'e, E>(self, query: E) -> BoxFuture<'e, Result<Option<SqliteRow>, Error>>
@@ -78,10 +98,11 @@ impl<'c> Executor<'c> for &'c mut SqliteConnection {
     {
         let query = Query { row_limit: Some(NonZeroUsize::MIN), ..Query::of(query) };
         Box::pin(async move {
-            let mut first = None;
-            let keep_first = |result| first = first.take().or_else(|| steps(result).next()?.right());
-            self.run(query, keep_first).await?;
-            Ok(first)
+            let Output { results, outcome, mut logger } = self.run(query).await;
+            let first = results.into_iter().find_map(|(result, _)| {
+                Some(SqliteRow { values: result.rows.into_iter().next()?, columns: SqliteColumn::list(result.columns) })
+            });
+            outcome.map(|()| first.inspect(|_| logger.increment_rows_returned()))
         })
     }
 
@@ -103,12 +124,4 @@ impl<'c> Executor<'c> for &'c mut SqliteConnection {
             Ok(sqlx_core::describe::Describe { columns: columns.to_vec(), parameters, nullable })
         })
     }
-}
-
-/// The rows of a statement, and then its result.
-fn steps(result: StatementResult) -> impl Iterator<Item = Step> {
-    let StatementResult { columns, rows, rows_affected, last_insert_rowid, .. } = result;
-    let columns = if rows.is_empty() { Arc::default() } else { SqliteColumn::list(columns) };
-    let rows = rows.into_iter().map(move |values| Either::Right(SqliteRow { columns: Arc::clone(&columns), values }));
-    rows.chain([Either::Left(SqliteQueryResult { rows_affected, last_insert_rowid })])
 }

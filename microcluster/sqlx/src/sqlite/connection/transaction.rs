@@ -84,6 +84,10 @@ impl TransactionManager for SqliteTransactionManager {
 
     async fn begin(connection: &mut SqliteConnection, statement: Option<SqlStr>) -> Result<(), Error> {
         if connection.nesting.depth == 0 {
+            // A savepoint in another user's transaction would never be committed.
+            if connection.is_left_open {
+                connection.check_no_sql_transaction()?;
+            }
             connection.nesting.is_inside_sql = !connection.session.is_autocommit();
         }
         connection.nesting.depth += 1;
