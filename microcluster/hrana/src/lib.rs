@@ -39,16 +39,24 @@ use streams::Streams;
 #[must_use]
 pub struct Hrana {
     prefix: String,
+    has_version_1: bool,
     streams_max: usize,
     stream_timeout: Duration,
     result_limit: usize,
 }
 
 impl Hrana {
-    /// Serves `/v1`, `/v2` and `/v3` on the cluster address and the control socket, with the default limits.
+    /// Serves `/v2` and `/v3` on the cluster address and the control socket, with the default limits.
     pub fn new() -> Hrana {
         let stream_timeout = Duration::from_secs(30);
-        Hrana { prefix: String::new(), streams_max: 1024, stream_timeout, result_limit: 32 << 20 }
+        Hrana { prefix: String::new(), has_version_1: false, streams_max: 1024, stream_timeout, result_limit: 32 << 20 }
+    }
+
+    /// Also serves `/v1/execute` and `/v1/batch`, which Django's backend needs. They are off by default, because many
+    /// applications have their own routes below `/v1`.
+    pub fn with_version_1(mut self) -> Hrana {
+        self.has_version_1 = true;
+        self
     }
 
     /// Serves the routes below a path, for an application whose own routes would collide. With `at("sql")`, the
@@ -89,7 +97,8 @@ impl Default for Hrana {
 
 impl From<Hrana> for Module {
     fn from(settings: Hrana) -> Module {
-        let server = Server::core_api().serve_unix().resources(routes::resources(&settings.prefix));
+        let server =
+            Server::core_api().serve_unix().resources(routes::resources(&settings.prefix, settings.has_version_1));
         Module::new("hrana").shared(Arc::new(Streams::new(settings))).server("hrana", server)
     }
 }

@@ -52,7 +52,7 @@ struct Call {
     revocation: Revocation,
 }
 
-pub(crate) fn resources(prefix: &str) -> Resources {
+pub(crate) fn resources(prefix: &str, has_version_1: bool) -> Resources {
     let mut resources = Resources::at(prefix);
     for (base, has_foreign_keys) in [("", true), (FOREIGN_KEYS_OFF_PATH, false)] {
         let endpoint = |path: &str| Endpoint::new(format!("{base}{path}"));
@@ -61,7 +61,7 @@ pub(crate) fn resources(prefix: &str) -> Resources {
             let check = action(async || "Hrana over HTTP, in JSON\n").access(Access::Open);
             resources = resources.endpoint(endpoint(version).get(check));
         }
-        for (path, parse, encode) in ROUTES {
+        for (path, parse, encode) in ROUTES.into_iter().filter(|(path, ..)| has_version_1 || !path.starts_with("v1/")) {
             let route = Route { parse, encode, has_foreign_keys };
             resources = resources.endpoint(endpoint(path).post(stream_action(route)));
         }

@@ -33,7 +33,7 @@ async fn start(size: usize, hrana: Hrana, more: impl Fn(Builder) -> Builder + Se
 }
 
 fn patient() -> Hrana {
-    Hrana::new().stream_timeout(LONG)
+    Hrana::new().with_version_1().stream_timeout(LONG)
 }
 
 async fn token(cluster: &Cluster, user: &str) -> Secret {

@@ -29,7 +29,8 @@ pub(crate) struct Microclusterd {
 pub fn main() -> ExitCode {
     let flags: Microclusterd = parse();
     flags.options.run(flags.state_dir, |builder| {
-        let builder = if flags.hrana { builder.module(microcluster_hrana::Hrana::new()) } else { builder };
+        let builder =
+            if flags.hrana { builder.module(microcluster_hrana::Hrana::new().with_version_1()) } else { builder };
         flags.api_server.configure(builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since(3_054_001))
     })
 }
