@@ -99,7 +99,8 @@ mod tests {
     fn admins_have_nothing_below_internal_but_sql() {
         for route in table() {
             let is_for_users = route.users != Users::None;
-            let expected = route.path.starts_with("/core/1.0") || route.path == "/core/internal/sql";
+            let is_sql = route.path == "/core/internal/sql" || route.path == "/core/internal/sql/session";
+            let expected = route.path.starts_with("/core/1.0") || is_sql;
             assert_eq!(is_for_users, expected, "{}", route.path);
         }
     }
