@@ -71,7 +71,7 @@ pub(crate) async fn load<K: Kind>(state: &State, object: &mut Value) -> Result<(
         }
         let sql = "SELECT content FROM minik8s_files WHERE name = ?1";
         let content = state.database()?.query_as(Consistency::Local, sql, (text.as_str(),)).await?.pop();
-        *text = content.map(|content: Vec<u8>| BASE64_STANDARD.encode(content)).unwrap_or_default();
+        *text = content.map(|(content,): (Vec<u8>,)| BASE64_STANDARD.encode(content)).unwrap_or_default();
     }
     Ok(())
 }
