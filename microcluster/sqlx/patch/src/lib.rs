@@ -3,6 +3,9 @@
 //! `microcluster-sqlx` depends on sqlx, and so cannot replace it. This crate compiles the same driver, and takes the
 //! rest from `sqlx-core`. It has no query macros and no other drivers.
 
+// The driver's examples name `microcluster-sqlx`, which tests them. `cargo test --doc` ignores `doctest = false`.
+#![cfg(not(doctest))]
+
 #[path = "../../src"]
 mod driver {
     pub mod cluster;
