@@ -397,12 +397,12 @@ async fn without_the_host_only_cached_verdicts_and_own_users_work() {
     assert_eq!(get(&setup.proxy, ANN, NOTES).await.0, 200);
     setup.host.member_mut(0).stop().await;
     assert_eq!([get(&setup.proxy, ANN, NOTES).await.0, get(&setup.admin, &[], NOTES).await.0], [200, 200]);
-    let stranger = Api::with_token(setup.extension.member(0), setup.address, "unknown");
+    let unknown_user = Api::with_token(setup.extension.member(0), setup.address, "unknown");
     let steps = ["authorize the request", "check the namespace", "verify the token"];
     let responses = futures_util::future::join_all([
         send(&setup.proxy, ANN, "DELETE", NOTES, Value::Null),
         send(&setup.admin, &[], "POST", NOTES, note("a")),
-        send(&stranger, &[], "GET", NOTES, Value::Null),
+        send(&unknown_user, &[], "GET", NOTES, Value::Null),
     ]);
     for (step, (status, failure)) in steps.into_iter().zip(responses.await) {
         let message = failure["message"].as_str().unwrap_or_default();

@@ -62,8 +62,8 @@ fn a_follower_that_reads_confirms_its_leader_itself() {
         }
         // A change of the leader can cost some rounds.
         assert!(rounds() - before < 5, "{} rounds for 20 reads: nobody else is to be asked", rounds() - before);
-        // An earlier version sends no vote, and a follower of another leader sends one that does not help. Then the leader
-        // asks the other voters.
+        // An earlier version sends no vote, and a follower of another leader sends one that does not help.
+        // Then the leader asks the other voters.
         let said = follower.inner.consensus.read_index.follower().unwrap();
         let stale = Follower { vote: Vote::new(99, id), ..said };
         until("only what helps is taken", async || {
