@@ -111,7 +111,10 @@ impl RequestId {
     pub fn header(self) -> HeaderValue {
         let mut text = [0; RequestId::LENGTH_MAX];
         // Hexadecimal digits are always valid in a header.
-        HeaderValue::from_bytes(self.write(&mut text)).unwrap_or(HeaderValue::from_static(""))
+        let mut value = HeaderValue::from_bytes(self.write(&mut text)).unwrap_or(HeaderValue::from_static(""));
+        // Keeps it out of HTTP/2's header table, where each ID would be compared with all earlier ones.
+        value.set_sensitive(true);
+        value
     }
 
     /// Writes the id as text, from the end. By hand, because each answer and each span has it.

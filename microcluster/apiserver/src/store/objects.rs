@@ -118,6 +118,13 @@ impl PartialEq for ReadPoint {
     }
 }
 
+impl Place<'_> {
+    /// Cheaper than an array, whose elements SQLite has to convert.
+    fn to_parameters(self) -> Vec<Value> {
+        vec![self.resource.into(), self.namespace.into(), self.name.into()]
+    }
+}
+
 impl Stored {
     /// The place of the object in a list of its kind.
     pub fn key(&self) -> Key {
@@ -201,8 +208,7 @@ impl Store {
         let consistency = self.reach(freshness).await?;
         let sql = "SELECT version, namespace, name, body FROM apiserver_objects \
                    WHERE resource = ?1 AND namespace = ?2 AND name = ?3";
-        let key = [place.resource, place.namespace, place.name];
-        let stored = self.database.query_row(consistency, sql, key, stored).await?;
+        let stored = self.database.query_row(consistency, sql, place.to_parameters(), stored).await?;
         offload::announce(stored.as_ref().map_or(0, |stored| stored.body.len())).await;
         Ok(stored)
     }
@@ -211,7 +217,7 @@ impl Store {
     pub async fn version_of(&self, place: Place<'_>) -> Result<Option<u64>> {
         let consistency = self.reach(Freshness::Own).await?;
         let sql = "SELECT version FROM apiserver_objects WHERE resource = ?1 AND namespace = ?2 AND name = ?3";
-        let key = [place.resource, place.namespace, place.name];
+        let key = place.to_parameters();
         let version: Option<i64> = self.database.query_row(consistency, sql, key, |row| row.get(0)).await?;
         Ok(version.map(|version| version as u64))
     }

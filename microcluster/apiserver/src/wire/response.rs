@@ -20,6 +20,8 @@ const COMPRESSED_MIN: usize = 128 << 10;
 /// The largest number of warnings in an answer, because clients limit their headers.
 const WARNINGS_MAX: usize = 32;
 const WARNING_CHARACTERS_MAX: usize = 256;
+/// The usual number of headers, including those that the daemon and hyper add.
+const HEADERS: usize = 8;
 
 /// An answer that succeeded.
 pub(crate) struct ApiResponse {
@@ -147,6 +149,7 @@ fn with_headers(status: StatusCode, content_type: &'static str, body: Body, warn
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let headers = response.headers_mut();
+    headers.reserve(HEADERS);
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     headers.insert(VARY, HeaderValue::from_static("Accept, Accept-Encoding"));
     add_warnings(headers, warnings);

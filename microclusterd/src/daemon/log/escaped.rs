@@ -15,7 +15,8 @@ pub(super) struct Escaped<F>(pub F);
 
 impl<'writer, F: for<'a> FormatFields<'a>> FormatFields<'writer> for Escaped<F> {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
-        let mut text = String::new();
+        // Enough for the span of a request.
+        let mut text = String::with_capacity(256);
         self.0.format_fields(Writer::new(&mut text), fields)?;
         writer.write_str(&escape::text(&text))
     }
