@@ -95,5 +95,7 @@ def start_controllers(programs: Path, root: Path, stack: contextlib.ExitStack, s
         "clusters": [{"name": "c", "cluster": cluster}], "users": [{"name": "u", "user": {"token": server.token}}],
         "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
     }))  # fmt: skip
+    # With several workers, a foreground deletion can finish before the collector has seen a non-blocking dependent.
     run(programs / "kube-controller-manager", stack, f"--kubeconfig={root}/kubeconfig", f"--controllers={names}",
-        "--secure-port=0", "--leader-elect=false", "--kube-api-qps=1000", "--kube-api-burst=1000")
+        "--secure-port=0", "--leader-elect=false", "--kube-api-qps=1000", "--kube-api-burst=1000",
+        "--concurrent-gc-syncs=1")

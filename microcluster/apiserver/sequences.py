@@ -253,9 +253,10 @@ def main() -> None:
     parser.add_argument("--count", type=int, default=100, help="the number of sequences")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as root, contextlib.ExitStack() as stack:
-        # The lease of the server's identity would be a write every ten seconds.
-        flags = ["--feature-gates=APIServerIdentity=false", "--enable-priority-and-fairness=false",
-                 "--disable-admission-plugins=ServiceAccount", "--allow-privileged=true"]  # fmt: skip
+        # The lease of the server's identity would be a write every ten seconds. The second gate is on in 1.37.
+        flags = ["--feature-gates=APIServerIdentity=false,MaxUnavailableStatefulSet=true",
+                 "--enable-priority-and-fairness=false", "--disable-admission-plugins=ServiceAccount",
+                 "--allow-privileged=true"]  # fmt: skip
         server = reference_server.start(arguments.programs, Path(root), stack, *flags)
         recorder = Recorder(server)
         setup = Sequence(recorder, -1)

@@ -99,6 +99,8 @@ def field(owner, comment, go_type, tag_text):
     strategies = tags.get("patchStrategy", "").split(",")
     if name and "omitempty" not in options and value in ["text", "flag", "int32", "int64"]:
         words.append("always")
+    if name and "omitempty" not in options and value[0] in "*[{":
+        words.append("null")
     if "set" in markers(comment, "listType"):
         words.append("set")
     if keys := markers(comment, "listMapKey"):

@@ -22,7 +22,7 @@ use crate::kind::crd::{Builtin, Write};
 use crate::kind::table_output;
 use crate::server::settings::Settings;
 use crate::store::kinds::pods::PODS;
-use crate::store::kinds::signing_requests;
+use crate::store::kinds::{services, signing_requests};
 use crate::store::objects::{ACCOUNTS, ADMISSION_SINCE, Freshness, NAMESPACES, ObjectEvent, Store, history};
 use crate::store::service_accounts::create_token;
 use crate::verb::kind_registry::Registry;
@@ -40,7 +40,7 @@ use crate::wire::request::{
     Accept, DeleteOptions, Document, Encoding, Form, Parameters, Path, ResourcePath, WriteParameters, delete_options,
     media_type, parse_object, read_body,
 };
-use crate::wire::response::{ApiResponse, Content, respond};
+use crate::wire::response::{ApiResponse, Content, Written, respond};
 
 /// What the requests of a daemon share.
 #[derive(Debug)]
@@ -428,11 +428,12 @@ impl Request<'_> {
 
     /// Shows an object in the form that the client asks for.
     fn transform(&self, served: &Served, answer: ApiResponse) -> Result<ApiResponse> {
-        let object = match answer.content {
+        let mut object = match answer.content {
             Content::Written(written) if !matches!(self.accept.form, Form::Object | Form::Groups(_)) => written.object,
-            Content::Value(object) => object,
+            Content::Value(object) | Content::Written(Written { object, text: None }) => object,
             _ => return Ok(answer),
         };
+        services::hide_unused(&served.kind, &mut object);
         let shown = match self.accept.form {
             Form::Object | Form::Groups(_) => object,
             Form::Metadata(meta) => table_output::metadata_only(&object, meta),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use crate::kind::crd::{Kind, KindVersion, priority};
+use crate::store::kinds::services;
 use crate::store::objects::{Stored, TextKey};
 use crate::wire::api_error::Result;
 use crate::wire::json_diff::{transfer, without_nulls};
@@ -52,10 +53,12 @@ impl Served {
 
     /// A stored object in this version, as text.
     pub fn text(&self, stored: &Stored) -> Result<Vec<u8>> {
-        match self.stored_text(&stored.body, stored.version) {
-            Some(text) => Ok(text),
-            None => Ok(self.show(stored)?.to_string().into_bytes()),
+        if let Some(text) = self.stored_text(&stored.body, stored.version) {
+            return Ok(text);
         }
+        let mut object = self.show(stored)?;
+        services::hide_unused(&self.kind, &mut object);
+        Ok(object.to_string().into_bytes())
     }
 
     /// The stored text with the number of its version, if the object fits the schema as it is.

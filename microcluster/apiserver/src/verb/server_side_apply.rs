@@ -303,11 +303,7 @@ fn blank_object(served: &Served) -> Option<Value> {
             let value = field.object().map(blank).or_else(|| field.is_always.then(|| field.zero()).flatten())?;
             Some((field.name, value))
         });
-        let implied = match of.name {
-            "NamespaceSpec" => Some(("finalizers", json!(["kubernetes"]))),
-            "PodSpec" => Some(("containers", Value::Null)),
-            _ => None,
-        };
+        let implied = (of.name == "NamespaceSpec").then(|| ("finalizers", json!(["kubernetes"])));
         present.chain(implied).collect()
     }
     served.kind.object_type()?;

@@ -43,6 +43,8 @@ pub(crate) struct Field {
     pub value: ValueType,
     /// `always`: JSON has the field also when it is zero.
     pub is_always: bool,
+    /// `null`: Kubernetes writes an unset list or optional field as `null`.
+    pub is_null_if_unset: bool,
     /// `atomic`: server-side apply replaces the map as a whole.
     pub is_atomic: bool,
     /// `set`: the list has each value once.
@@ -198,6 +200,7 @@ impl Table {
             shape: if name == "-" { Shape::Inline } else { shape },
             value: self.parse_value(api_version, value)?,
             is_always: marks.contains(&"always"),
+            is_null_if_unset: marks.contains(&"null"),
             is_atomic: marks.contains(&"atomic"),
             is_set: marks.contains(&"set"),
             keys: setting("keys="),

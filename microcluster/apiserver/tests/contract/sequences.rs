@@ -31,9 +31,9 @@ struct Sequence {
     /// The parts of the paths at which the servers differ on purpose.
     #[serde(skip)]
     exempt: BTreeSet<&'static str>,
-    /// Whether they did.
+    /// The kind of the object, if they did.
     #[serde(skip)]
-    is_excused: bool,
+    excused: Option<String>,
     /// The first step with another difference.
     #[serde(skip)]
     failure: Option<String>,
@@ -59,19 +59,24 @@ async fn sequences_leave_the_same_objects_as_in_kubernetes() {
     let (cluster, api) = start().await;
     // The first one sets the server up.
     let mut batch: Vec<Sequence> = sequences.next().into_iter().collect();
-    let (mut count, mut excused, mut failures) = (0, 0, Vec::new());
+    let (mut count, mut excused, mut failures) = (0, BTreeMap::<String, usize>::new(), Vec::new());
     while let Some(rounds) = batch.iter().map(|sequence| sequence.rounds.len()).max() {
         for round in 0..rounds {
             join_all(batch.iter_mut().map(|sequence| sequence.replay(&api, round))).await;
             settle(&cluster).await;
         }
-        excused += batch.iter().filter(|sequence| sequence.is_excused && sequence.failure.is_none()).count();
-        failures.extend(batch.into_iter().filter_map(|sequence| sequence.failure));
+        for Sequence { failure, excused: kind, .. } in batch {
+            match (failure, kind) {
+                (Some(failure), _) => failures.push(failure),
+                (None, Some(kind)) => *excused.entry(kind).or_default() += 1,
+                (None, None) => {}
+            }
+        }
         batch = sequences.by_ref().take(CONCURRENCY).collect();
         count += batch.len();
     }
-    let summary = format!("{} of {count} differ, and another {excused} only on purpose", failures.len());
-    assert!(count > 0 && failures.is_empty(), "{}\n{summary}", failures.join("\n"));
+    println!("{} of {count} differ; only on purpose: {excused:?}", failures.len());
+    assert!(count > 0 && failures.is_empty(), "{}", failures.join("\n"));
 }
 
 /// Starts a server that deletes as Kubernetes does.
@@ -109,10 +114,12 @@ impl Sequence {
             } else if status < 300 && self.seed >= 0 {
                 self.exempt.extend(exemptions(&step));
                 self.learn(&step.response, &actual);
-                let has_nulls = actual["kind"] == "Widget";
-                self.compare(&comparable(step.response), &comparable(actual), has_nulls, "", &mut differences);
+                let kind = actual["kind"].as_str().unwrap_or_default().to_owned();
+                self.compare(&comparable(step.response), &comparable(actual), kind == "Widget", "", &mut differences);
+                if !differences.is_empty() {
+                    self.excused.get_or_insert(kind);
+                }
             }
-            self.is_excused |= !differences.is_empty();
             differences.retain(|difference| !self.exempt.iter().any(|part| difference.contains(part)));
             if !differences.is_empty() {
                 let Step { method, url, form, .. } = step;
@@ -187,15 +194,12 @@ impl Sequence {
 fn exemptions(step: &Step) -> &'static [&'static str] {
     let object = &step.response;
     match object["kind"].as_str().unwrap_or_default() {
-        // Kubernetes 1.37 has these, but the recorded 1.34 does not.
+        // Kubernetes 1.37 has this, but the recorded 1.34 does not.
         "HorizontalPodAutoscaler" => &["/generation: adds"],
-        "StatefulSet" => &["maxUnavailable: adds", "f:maxUnavailable:"],
         // Kubernetes counts 3.0 in place of 3 as a change.
         "Widget" if step.body["spec"].to_string().contains(".0") => &["/generation:"],
         // It forgets all managers if a secret has no name.
         "ServiceAccount" if object["metadata"]["managedFields"].is_null() => &["/managedFields/"],
-        // It records a manager for a counter that only the server sets.
-        "DaemonSet" => &["f:deprecated.daemonset.template.generation:", "f:annotations/.:", "f:annotations:"],
         _ => &[],
     }
 }

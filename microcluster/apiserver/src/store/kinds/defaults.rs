@@ -5,6 +5,7 @@
 
 use serde_json::{Value, json};
 
+use super::server_fields::TEMPLATE_GENERATION;
 use super::{compute_resources, config_maps_and_secrets, namespaces, services};
 use crate::kind::crd::OTHER_METRICS;
 use crate::wire::object::{as_map, items_mut, name, provide, text};
@@ -19,6 +20,8 @@ pub(super) fn apply(of: &Type, object: &mut Value) {
             let policy = pull_policy(text(object, "/image"));
             provide(object, &["imagePullPolicy"], policy);
         }
+        // The server replaces the value, but the client becomes its manager.
+        "DaemonSet" => provide(object, &["metadata", "annotations", TEMPLATE_GENERATION], "0"),
         "DaemonSetUpdateStrategy" => rolling_update(object, 0.into(), 1.into()),
         "DeploymentStrategy" => rolling_update(object, "25%".into(), "25%".into()),
         "DeviceSubRequest" | "ExactDeviceRequest" if object["allocationMode"] != "All" => {

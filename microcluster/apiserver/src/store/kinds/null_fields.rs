@@ -5,37 +5,43 @@ use std::borrow::Cow;
 
 use serde_json::Value;
 
+use super::checked_type;
 use crate::kind::crd::Kind;
+use crate::wire::object::as_map;
+use crate::wire::types::{Field, Type};
 
 /// The object with these fields.
 pub(crate) fn shown<'a>(kind: &Kind, object: &'a Value) -> Cow<'a, Value> {
-    let mut object = Cow::Borrowed(object);
-    for (parent, name) in fields(kind) {
-        if object.pointer(parent).is_some_and(|parent| parent.get(name).is_none())
-            && let Some(Value::Object(parent)) = object.to_mut().pointer_mut(parent)
-        {
-            parent.insert((*name).into(), Value::Null);
+    let Some(of) = checked_type(kind, object).filter(|of| lacks_any(of, object)) else { return Cow::Borrowed(object) };
+    let mut object = object.clone();
+    of.visit(&mut object, &|of, part| {
+        for name in names(of) {
+            as_map(part).entry(name).or_insert(Value::Null);
         }
-    }
-    object
+    });
+    Cow::Owned(object)
 }
 
-/// Those that are an empty list, which differs from `null` until the object is stored.
+/// Those at the top level that are an empty list, which differs from `null` until the object is stored.
 pub(super) fn empty_lists(kind: &Kind, object: &Value) -> Vec<&'static str> {
-    fields(kind)
-        .iter()
-        .map(|(_, name)| *name)
-        .filter(|name| object[name].as_array().is_some_and(Vec::is_empty))
-        .collect()
+    let names = checked_type(kind, object).into_iter().flat_map(names);
+    names.filter(|name| object[name].as_array().is_some_and(Vec::is_empty)).collect()
 }
 
-/// The JSON pointer of the parent, and the name.
-fn fields(kind: &Kind) -> &'static [(&'static str, &'static str)] {
-    match kind.object_type().map_or("", |of| of.name) {
-        "ClusterRole" | "Role" => &[("", "rules")],
-        "EndpointSlice" => &[("", "endpoints"), ("", "ports")],
-        "Job" => &[("/spec/podFailurePolicy", "rules")],
-        "PersistentVolumeClaim" => &[("/spec/dataSource", "apiGroup"), ("/spec/dataSourceRef", "apiGroup")],
-        _ => &[],
+/// Most objects lack none, and need no copy.
+fn lacks_any(of: &Type, value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(|item| lacks_any(of, item)),
+        Value::Object(present) => {
+            names(of).any(|name| !present.contains_key(name))
+                || present.iter().any(|(name, value)| {
+                    of.field(name).and_then(Field::object).is_some_and(|inner| lacks_any(inner, value))
+                })
+        }
+        _ => false,
     }
+}
+
+fn names(of: &Type) -> impl Iterator<Item = &'static str> {
+    of.fields.iter().filter(|field| field.is_null_if_unset).map(|field| field.name)
 }

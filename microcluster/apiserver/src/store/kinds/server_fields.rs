@@ -11,7 +11,7 @@ use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{append, as_map, copy, items, map, name, provide, set_condition, text, timestamp};
 
 /// The annotation that counts the changes of a daemon set's template. Its controller labels the pods with it.
-const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
+pub(super) const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 /// Completes a new object, which has its name and its uid. `is_unlabelled` says that the client has sent no labels.
 pub(crate) fn creation(kind: &Kind, object: &mut Value, now: OffsetDateTime, is_unlabelled: bool) {
@@ -57,8 +57,9 @@ pub(crate) fn update(kind: &Kind, object: &mut Value, old: &Value, subresource: 
         ("DaemonSet", _) => {
             let is_changed = object["spec"]["template"] != old["spec"]["template"];
             // An earlier release has not counted.
-            if let Some(generation) = template_generation(old).or(is_changed.then_some(1)) {
-                set_template_generation(object, generation.saturating_add(is_changed.into()));
+            match template_generation(old).or(is_changed.then_some(1)) {
+                Some(generation) => set_template_generation(object, generation.saturating_add(is_changed.into())),
+                None => remove_template_generation(object),
             }
         }
         ("Namespace", _) => namespaces::complete(object, Some(old)),
@@ -99,9 +100,6 @@ fn drop_unstored(kind: &Kind, object: &mut Value) {
     for list in null_fields::empty_lists(kind, object) {
         as_map(object).remove(list);
     }
-    if kind.resource == services::SERVICES && object["spec"]["type"] == "ExternalName" {
-        map(object, "spec").remove("internalTrafficPolicy");
-    }
 }
 
 /// Adds a pod's own labels to the selector of an affinity term or a spread constraint, as far as that names their keys.
@@ -124,6 +122,14 @@ fn template_generation(set: &Value) -> Option<i64> {
 
 fn set_template_generation(set: &mut Value, generation: i64) {
     map(&mut set["metadata"], "annotations").insert(TEMPLATE_GENERATION.into(), generation.to_string().into());
+}
+
+fn remove_template_generation(set: &mut Value) {
+    let annotations = map(&mut set["metadata"], "annotations");
+    annotations.remove(TEMPLATE_GENERATION);
+    if annotations.is_empty() {
+        map(set, "metadata").remove("annotations");
+    }
 }
 
 /// Labels the pods of a new job with its uid, and selects them by that, unless the job has a selector of its own.

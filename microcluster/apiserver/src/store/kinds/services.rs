@@ -67,14 +67,19 @@ pub(super) fn carry_over(service: &mut Value, old: &Value) {
     }
 }
 
-/// Drops or adds the second IP family if an update changes only the policy.
+/// Hides the traffic policy of an external name from clients. It stays stored, and applies if the type changes.
+pub(crate) fn hide_unused(kind: &Kind, object: &mut Value) {
+    if kind.resource == SERVICES && !has_address(&object["spec"]) {
+        map(object, "spec").remove("internalTrafficPolicy");
+    }
+}
+
+/// Drops the second IP family if an update changes only the policy.
 fn follow_family_policy(spec: &mut Value, old: &Value) {
     let is_due = spec["ipFamilyPolicy"] != old["ipFamilyPolicy"] && spec["ipFamilies"] == old["ipFamilies"];
     let Some(first) = old["ipFamilies"].get(0).filter(|_| is_due) else { return };
     if spec["ipFamilyPolicy"] == "SingleStack" {
         spec["ipFamilies"] = json!([first]);
-    } else if spec["clusterIP"] == HEADLESS && spec["selector"].is_null() {
-        spec["ipFamilies"] = json!([first, if first == "IPv4" { "IPv6" } else { "IPv4" }]);
     }
 }
 
@@ -180,10 +185,13 @@ fn list_address(spec: &mut Value) {
         spec["clusterIPs"] = json!([spec["clusterIP"]]);
     }
     // Without an address and a selector, a service can have endpoints of both families.
-    if spec["clusterIP"] == HEADLESS && spec["selector"].is_null() && spec["ipFamilies"].is_null() {
+    if spec["clusterIP"] == HEADLESS && spec["selector"].is_null() {
         provide(spec, &["ipFamilyPolicy"], "RequireDualStack");
-        if spec["ipFamilyPolicy"] != "SingleStack" {
-            spec["ipFamilies"] = json!(["IPv4", "IPv6"]);
+        provide(spec, &["ipFamilies"], json!(["IPv4"]));
+        if let [first] = items(&spec["ipFamilies"])
+            && spec["ipFamilyPolicy"] != "SingleStack"
+        {
+            spec["ipFamilies"] = json!([first, if first == "IPv4" { "IPv6" } else { "IPv4" }]);
         }
     }
     let family = if text(spec, "/clusterIP").contains(':') { "IPv6" } else { "IPv4" };
@@ -219,4 +227,19 @@ fn node_ports(spec: &Value) -> HashSet<u64> {
 
 fn remove(object: &mut Value, fields: &[&str]) {
     as_map(object).retain(|field, _| !fields.contains(&field.as_str()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_headless_service_without_a_selector_gets_the_second_family() {
+        for (policy, families) in [(None, json!(["IPv6", "IPv4"])), (Some("SingleStack"), json!(["IPv6"]))] {
+            let mut spec = json!({"clusterIP": HEADLESS, "ipFamilies": ["IPv6"], "ipFamilyPolicy": policy});
+            list_address(&mut spec);
+            assert_eq!(spec["ipFamilies"], families);
+            assert_eq!(spec["ipFamilyPolicy"], policy.unwrap_or("RequireDualStack"));
+        }
+    }
 }

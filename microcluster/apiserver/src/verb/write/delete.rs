@@ -45,6 +45,13 @@ const RETURNED: [&str; 16] = [
     "volumeattributesclasses.storage.k8s.io",
 ];
 
+/// The result of deleting one object.
+pub(super) struct Deletion {
+    response: Value,
+    /// Whether the object still exists. The response can show the finalizers that a removed object had.
+    is_pending: bool,
+}
+
 /// The options of a client, with the propagation policy of the kind if they name none.
 pub(crate) fn with_default_policy(kind: &Kind, options: DeleteOptions) -> DeleteOptions {
     let finalizer = options
@@ -57,9 +64,8 @@ pub(crate) fn with_default_policy(kind: &Kind, options: DeleteOptions) -> Delete
 pub(crate) async fn delete(target: &Target, name: &str, options: &DeleteOptions) -> Result<ApiResponse> {
     for _ in 0..ATTEMPTS_MAX {
         let stored = target.read(Freshness::Newest, name).await?;
-        if let Some(response) = delete_stored(target, &stored, options).await? {
+        if let Some(Deletion { response, is_pending }) = delete_stored(target, &stored, options).await? {
             let warnings = target.served.deprecation().into_iter().collect();
-            let is_pending = is_deleting(&response) && !is_released(&target.served.kind, &response);
             let status = if is_pending && options.is_legacy_cascade { StatusCode::ACCEPTED } else { StatusCode::OK };
             return Ok(ApiResponse { status, warnings, ..ApiResponse::ok(response) });
         }
@@ -292,8 +298,12 @@ async fn delete_again(target: &Target, name: &str, options: &DeleteOptions) -> R
     }
 }
 
-/// Deletes or marks an object, and returns the answer. `None` if it has changed meanwhile.
-pub(super) async fn delete_stored(target: &Target, stored: &Stored, options: &DeleteOptions) -> Result<Option<Value>> {
+/// Deletes or marks an object. `None` if it has changed meanwhile.
+pub(super) async fn delete_stored(
+    target: &Target,
+    stored: &Stored,
+    options: &DeleteOptions,
+) -> Result<Option<Deletion>> {
     let kind = &target.served.kind;
     let (name, place) = (stored.name.as_str(), target.place(&stored.name));
     let mut object = target.served.show(stored)?;
@@ -331,10 +341,12 @@ pub(super) async fn delete_stored(target: &Target, stored: &Stored, options: &De
     if is_removed {
         let is_returned = kind.is_builtin() && RETURNED.contains(&kind.resource.as_str());
         let response = if is_returned { object } else { target.served.deleted(name, &uid) };
-        return Ok((options.dry_run || remove(target, stored).await?).then_some(response));
+        return Ok(
+            (options.dry_run || remove(target, stored).await?).then_some(Deletion { response, is_pending: false })
+        );
     }
     if options.dry_run {
-        return Ok(Some(object));
+        return Ok(Some(Deletion { response: object, is_pending: true }));
     }
     if is_marked {
         let body = target.to_body(&object, Some(stored)).await?;
@@ -346,7 +358,7 @@ pub(super) async fn delete_stored(target: &Target, stored: &Stored, options: &De
     if crd_lifecycle::is_emptying(target, &object) {
         delete_objects(&target.store, name).await?;
     }
-    Ok(Some(object))
+    Ok(Some(Deletion { response: object, is_pending: true }))
 }
 
 /// The finalizers with that of the propagation policy. The newest explicit policy replaces any other.

@@ -146,7 +146,14 @@ autoscaler:
       rule: value.kind == 'ReplicationController' || value.?apiVersion.orValue('').indexOf('/') > 0
       message: apiVersion must specify the API group
 
-autoscaling/v1.HorizontalPodAutoscalerSpec: {$: autoscaler}
+autoscaling/v1.HorizontalPodAutoscalerSpec:
+  $: autoscaler
+  minReplicas:
+    rule: >-
+      value != 0 || object.metadata.?annotations[?'cluster.microcluster/other-metrics'].orValue('')
+      .matches('"type":"(Object|External)"')
+    message: scaling to zero needs an Object or External metric
+
 autoscaling/v1.HorizontalPodAutoscalerStatus: {currentReplicas: non-negative, desiredReplicas: non-negative}
 
 autoscaling/v2.HorizontalPodAutoscalerStatus:
