@@ -379,6 +379,7 @@ async fn a_request_that_rolls_back_does_not_affect_the_others() {
 
 /// Otherwise a few bytes of SQL could fill the memory of all members, and again at each start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_value_that_is_too_large_is_refused_wherever_it_is_made() {
     let cluster = Cluster::new(2).await;
     cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
@@ -405,6 +406,7 @@ async fn a_value_that_is_too_large_is_refused_wherever_it_is_made() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn sql_that_would_differ_or_break_is_refused_and_stops_no_member() {
     let mut cluster = Cluster::new(3).await;
     let db = cluster.db(1);

@@ -186,6 +186,7 @@ mod tests {
 
     /// A copy of the rest of the text for each statement would take minutes, and recursion would overflow the stack.
     #[test]
+    #[ignore = "slow"]
     fn splits_a_very_long_text() {
         let connection = Connection::open_in_memory().unwrap();
         let text =

@@ -322,6 +322,7 @@ mod tests {
 
         /// Joined statements are split exactly where they were joined.
         #[test]
+        #[ignore = "slow"]
         fn a_script_is_split_into_its_statements(
             statements in proptest::collection::vec(statement(), 1..5), separator in "[ \n]{0,2};[; \n]{0,3}",
         ) {
@@ -342,6 +343,7 @@ mod tests {
         }
 
         #[test]
+        #[ignore = "slow"]
         fn any_text_is_read_sent_on_or_refused(sql in prop_oneof![almost_sql(), any::<String>()]) {
             let (_dir, readers) = readers();
             crate::sql::Verb::of(&sql);

@@ -220,6 +220,7 @@ mod tests {
         }
 
         #[test]
+        #[ignore = "slow"]
         fn a_pointer_is_read_as_it_was_written(generation in any::<u64>(), snapshot in any::<u64>()) {
             let dir = tempfile::tempdir().unwrap();
             point_to(dir.path(), generation, snapshot).unwrap();

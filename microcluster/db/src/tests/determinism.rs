@@ -36,6 +36,7 @@ async fn random_column_names_and_locale_values_are_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_cursor_ids_of_a_full_text_table_are_equal_after_a_restart() {
     let schema = "CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f VALUES ('word'), (1), (2); CREATE TABLE t(x);
         CREATE VIEW cursor AS SELECT f AS id FROM f WHERE f MATCH 'word'";

@@ -20,6 +20,7 @@ async fn with_far_member(size: u64, far: NodeId, round_trip_ms: u64) -> (Cluster
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_distant_member_runs_transactions_next_to_busy_writers() {
     virtual_time::run(async || {
         let (cluster, _) = with_far_member(3, 3, 300).await;

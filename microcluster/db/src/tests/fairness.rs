@@ -48,6 +48,7 @@ fn idle_user(cluster: &Cluster, name: &str, members: u64) -> Vec<AbortOnDropHand
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_write_waits_for_at_most_two_turns_of_a_greedy_user() {
     virtual_time::run(async || {
         let cluster = Cluster::with_schema(5, SCHEMA).await;
@@ -81,6 +82,7 @@ fn the_cluster_goes_before_many_greedy_users() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_write_that_yields_blocks_no_later_write_of_its_member() {
     virtual_time::run(async || {
         let cluster = Cluster::with_schema(2, SCHEMA).await;

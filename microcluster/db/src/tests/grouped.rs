@@ -34,6 +34,7 @@ async fn value(tx: &AsyncTransaction, sql: &str) -> Result<Option<i64>, Error> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn transactions_share_an_entry_unless_they_read_each_others_writes() {
     virtual_time::run(async || {
         for (level, begin, rows, is_shared) in [

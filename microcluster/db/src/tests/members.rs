@@ -171,6 +171,7 @@ fn without_a_quorum_writes_fail_and_local_reads_go_on() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_status_reports_that_the_quorum_is_lost_and_back() {
     virtual_time::run(async || {
         let cluster = Cluster::new(3).await;

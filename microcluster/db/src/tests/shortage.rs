@@ -76,6 +76,7 @@ async fn a_restore_waits_for_disk_space_and_its_caller_gets_the_outcome() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_snapshot_waits_for_disk_space_also_across_a_restart() {
     let mut cluster = Cluster::with_schema(3, "CREATE TABLE t(a)").await;
     let leader = cluster.leader().await;

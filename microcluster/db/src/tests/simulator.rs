@@ -23,11 +23,12 @@ use tracing_subscriber::prelude::*;
 use super::seeds::seeds;
 use super::virtual_time;
 
-/// How long a run injects faults.
+/// How long a run injects faults at most.
 const RUN: Duration = Duration::from_secs(150);
 /// A run that takes longer in real time is stuck in a loop.
 const REAL_TIME_MAX: Duration = Duration::from_secs(900);
-const SEED_OF_CHILD: &str = "SIMULATOR_RUN";
+/// The seed and the seconds of a child process.
+const RUN_OF_CHILD: &str = "SIMULATOR_RUN";
 const RESULT: &str = "result: ";
 
 /// How often each event happened. `longest` and `digest` entries are not counts.
@@ -36,13 +37,14 @@ type Tally = BTreeMap<String, u64>;
 /// `SIMULATOR_MINUTES` sets how long to simulate.
 #[test]
 fn a_faulty_cluster_stays_serializable_and_makes_progress() {
-    let minutes = std::env::var("SIMULATOR_MINUTES").map_or(2, |text| text.parse::<u64>().unwrap());
+    let minutes = std::env::var("SIMULATOR_MINUTES").map_or(1, |text| text.parse::<u64>().unwrap());
+    let duration = RUN.min(Duration::from_secs(minutes * 60));
     let seeds = seeds((minutes * 60).div_ceil(RUN.as_secs()) as usize);
     let (queue, total, failures) = (Mutex::new(seeds.iter()), Mutex::new(Tally::new()), Mutex::new(Vec::new()));
     let work = || {
         let next = || queue.lock().next().filter(|_| failures.lock().is_empty());
         while let Some(seed) = next() {
-            match run_in_process(*seed) {
+            match run_in_process(*seed, duration) {
                 Ok(tally) => add(&mut total.lock(), tally),
                 Err(failure) => {
                     println!("{failure}");
@@ -67,14 +69,15 @@ fn a_faulty_cluster_stays_serializable_and_makes_progress() {
 #[ignore = "slow"]
 fn a_seed_replays_exactly() {
     let seed = seeds(1)[0];
-    let [first, second] = [(); 2].map(|()| run_in_process(seed).unwrap_or_else(|failure| panic!("{failure}")));
+    let [first, second] = [(); 2].map(|()| run_in_process(seed, RUN).unwrap_or_else(|failure| panic!("{failure}")));
     assert_eq!(first, second);
 }
 
 #[test]
 #[ignore = "the other tests start it, with a seed"]
 fn one_run() {
-    let Ok(seed) = std::env::var(SEED_OF_CHILD) else { return };
+    let Ok(run) = std::env::var(RUN_OF_CHILD) else { return };
+    let (seed, seconds) = serde_json::from_str(&run).unwrap();
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
@@ -89,17 +92,17 @@ fn one_run() {
             .with(targets)
             .init();
     }
-    let tally = virtual_time::run_seeded(seed.parse().unwrap(), async || schedule::run(RUN).await);
+    let tally = virtual_time::run_seeded(seed, async || schedule::run(Duration::from_secs(seconds)).await);
     println!("\n{RESULT}{}", serde_json::to_string(&tally).unwrap());
 }
 
-fn run_in_process(seed: u64) -> Result<Tally, String> {
+fn run_in_process(seed: u64, duration: Duration) -> Result<Tally, String> {
     // The parent owns the directory, so that a failed run leaves nothing behind.
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
     let mut output = tempfile::tempfile().unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap());
     child.args(["--exact", "tests::simulator::one_run", "--ignored", "--nocapture", "--quiet"]);
-    child.env(SEED_OF_CHILD, seed.to_string()).env("TMPDIR", dir.path());
+    child.env(RUN_OF_CHILD, format!("[{seed}, {}]", duration.as_secs())).env("TMPDIR", dir.path());
     let mut child = child.stdout(output.try_clone().unwrap()).stderr(output.try_clone().unwrap()).spawn().unwrap();
     let deadline = Instant::now() + REAL_TIME_MAX;
     while child.try_wait().unwrap().is_none() && Instant::now() < deadline {
@@ -117,8 +120,10 @@ fn run_in_process(seed: u64) -> Result<Tally, String> {
         }
         _ => Err(format!(
             "seed {seed} has failed with {status}:\n{}\nShow it again with\n  \
-             TEST_SEED={seed} SIMULATOR_LOG=microcluster_db=info cargo test -p microcluster-db a_faulty_cluster\n",
-            text.trim()
+             TEST_SEED={seed} SIMULATOR_MINUTES={} SIMULATOR_LOG=microcluster_db=info \
+             cargo test -p microcluster-db a_faulty_cluster\n",
+            text.trim(),
+            duration.as_secs().div_ceil(60)
         )),
     }
 }

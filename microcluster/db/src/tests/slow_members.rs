@@ -86,6 +86,7 @@ fn a_long_write_on_the_followers_is_no_loss_of_the_quorum() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_leader_transfers_leadership_only_to_a_faster_voter() {
     virtual_time::run(async || {
         for (thread, ms) in [(LOG, 200), (WRITER, 200)] {

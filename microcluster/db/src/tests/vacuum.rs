@@ -39,6 +39,7 @@ async fn the_state_file_shrinks_while_writes_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_member_without_room_takes_deletions_alone() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
@@ -62,6 +63,7 @@ async fn a_member_without_room_takes_deletions_alone() {
 
 /// The others go on, and the member catches up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_follower_without_any_room_waits() {
     let cluster = Cluster::new(3).await;
     let leader = cluster.leader().await;

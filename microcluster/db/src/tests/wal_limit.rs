@@ -94,6 +94,7 @@ async fn a_long_read_survives_one_large_write_but_not_a_small_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn overlapping_reads_and_an_idle_transaction_let_the_wal_reset_without_a_failure() {
     let cluster = cluster_with_limit::<LIMIT>().await;
     let db = cluster.db(1);

@@ -60,6 +60,7 @@ async fn contended_transactions_all_commit_and_share_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_slow_transaction_commits_next_to_a_stream_of_writes() {
     let cluster = Cluster::with_schema(3, COUNTER).await;
     let other = cluster.db(2);

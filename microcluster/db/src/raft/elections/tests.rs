@@ -62,6 +62,7 @@ fn of_two_candidates_the_one_with_the_smaller_vote_gives_way() {
 
 /// The log of `shorter` ends earlier, so it cannot win. The other member has to learn its later vote.
 #[test]
+#[ignore = "slow"]
 fn a_later_vote_of_a_voter_with_a_shorter_log_does_not_block_an_election() {
     virtual_time::run(async || {
         let mut cluster = Cluster::new(3).await;

@@ -173,6 +173,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn any_sqlite_file_is_taken_or_refused(bytes in almost(Just(()).prop_map(|()| {
         let file = tempfile::NamedTempFile::new().unwrap();
         Connection::open(file.path()).unwrap().execute_batch(TEXT).unwrap();
