@@ -50,13 +50,13 @@ pub(super) fn carry_over(service: &mut Value, old: &Value) {
     }
     follow_family_policy(spec, old);
     let (is_on_nodes, is_balanced, given) = (is_on_nodes(spec), is_load_balancer(spec), node_ports(spec));
-    let (previous_ports, mut kept) = (items(&old["ports"]), HashSet::new());
+    let (wants_ports, previous_ports, mut kept) = (wants_node_ports(spec), items(&old["ports"]), HashSet::new());
     for port in items_mut(spec, "ports") {
         let previous = previous_ports.iter().find(|previous| previous["name"] == port["name"]);
         let number =
             previous.and_then(|previous| previous["nodePort"].as_u64()).filter(|number| !given.contains(number));
         // Two ports can share a node port only while their protocols differ.
-        if is_on_nodes && kept.insert((number, port["protocol"].clone())) {
+        if wants_ports && kept.insert((number, port["protocol"].clone())) {
             provide(port, &["nodePort"], number);
         } else if !is_on_nodes && port["nodePort"].as_u64().is_some_and(|number| node_ports(old).contains(&number)) {
             remove(port, &["nodePort"]);
@@ -95,7 +95,7 @@ pub(crate) async fn allocate(
     let Some(spec) = service.get_mut("spec").filter(|spec| spec.is_object() && has_address(spec)) else {
         return Ok(Condition::None);
     };
-    let wants_ports = is_on_nodes(spec) && spec["allocateLoadBalancerNodePorts"] != false;
+    let wants_ports = wants_node_ports(spec);
     let lacks_port = wants_ports && items(&spec["ports"]).iter().any(|port| port["nodePort"].is_null());
     let lacks_health_check = has_health_check(spec) && spec["healthCheckNodePort"].is_null();
     let is_same = |old: &Value| old["clusterIP"] == spec["clusterIP"] && node_ports(old) == node_ports(spec);
@@ -218,6 +218,10 @@ fn has_health_check(spec: &Value) -> bool {
 
 fn is_on_nodes(spec: &Value) -> bool {
     spec["type"] == "NodePort" || spec["type"] == "LoadBalancer"
+}
+
+fn wants_node_ports(spec: &Value) -> bool {
+    is_on_nodes(spec) && spec["allocateLoadBalancerNodePorts"] != false
 }
 
 fn node_ports(spec: &Value) -> HashSet<u64> {
