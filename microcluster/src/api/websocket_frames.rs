@@ -82,7 +82,7 @@ fn length(head: &[u8]) -> Option<u64> {
 pub(super) fn close_frame(code: u16, reason: &'static str) -> Vec<u8> {
     let mut content = code.to_be_bytes().to_vec();
     content.extend_from_slice(reason.as_bytes());
-    assert!(content.len() <= CONTENT_MAX);
+    debug_assert!(content.len() <= CONTENT_MAX);
     let length = u8::try_from(content.len()).unwrap_or_default();
     [&[CLOSE, length], content.as_slice()].concat()
 }

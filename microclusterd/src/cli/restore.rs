@@ -59,7 +59,7 @@ impl Restore {
         let Restore { file, moment, schema_version, undo, check, yes } = self;
         let asks = is_asking(yes);
         let Some(file) = file else {
-            assert!(undo, "clap demands one of the two");
+            debug_assert!(undo, "clap demands one of the two");
             let client = client()?;
             if asks {
                 let effect = "All members will revert the application's tables to their state before the last restore.";
