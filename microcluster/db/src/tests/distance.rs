@@ -20,6 +20,18 @@ async fn with_far_member(size: u64, far: NodeId, round_trip_ms: u64) -> (Cluster
 }
 
 #[test]
+fn probes_measure_the_round_trip_time_of_an_open_connection() {
+    virtual_time::run(async || {
+        let links = Links::new(0);
+        let cluster = Cluster::on(3, &links).await;
+        let round_trip = || cluster.db(2).inner.consensus.link_report().quorum_round_trip;
+        until("the members are connected", async || round_trip().is_some()).await;
+        links.shape(3, |_, _| (Duration::from_millis(80), 0.0));
+        until("the distance is known", async || round_trip() >= Some(Duration::from_millis(80))).await;
+    });
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_distant_member_runs_transactions_next_to_busy_writers() {
     virtual_time::run(async || {
