@@ -4,15 +4,16 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
+use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::RaftLogStorageExt;
-use openraft::{CommittedLeaderId, EntryPayload};
 
 use super::entry::{Batch, Body, Command, Entry, LogId, Request, RequestId, Scope, Statement, Vote, codec};
 use super::log::{LogOptions, LogStore};
 use super::raft::network::message::Frame;
 use super::raft::{Call, put_call};
 use super::state::Applier;
+use crate::entry::LeaderId;
 
 /// A Raft log to append to.
 pub struct Log {
@@ -161,5 +162,8 @@ pub fn encode(count: u64, command: &Bytes, out: &mut Vec<u8>) {
 }
 
 fn entry(index: u64, command: Bytes) -> Entry {
-    Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), index), payload: EntryPayload::Normal(Command(command)) }
+    Entry {
+        log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, index),
+        payload: EntryPayload::Normal(Command(command)),
+    }
 }

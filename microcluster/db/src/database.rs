@@ -406,7 +406,7 @@ impl Database {
     /// The index of the last entry that log compaction has purged.
     #[cfg(test)]
     pub(crate) fn purged_index(&self) -> u64 {
-        self.inner.consensus.openraft().metrics().borrow().purged.map_or(0, |log_id| log_id.index)
+        self.inner.log.ends().0.map_or(0, |log_id| log_id.index)
     }
 
     /// Runs `read`, which executes `sql`, on the calling thread if the query is fast.

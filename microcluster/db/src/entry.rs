@@ -39,8 +39,8 @@ pub use named_parameters::Named;
 pub(crate) use named_parameters::places;
 pub use parameters::{Parameters, Params};
 pub(crate) use raft_types::{
-    Applied, Command, ERA_TERMS, Entry, LogId, NOBODY, Snapshot, SnapshotData, SnapshotMeta, StorageError,
-    StorageIOError, StoredMembership, TypeConfig, Vote,
+    Applied, Command, ERA_TERMS, Entry, LeaderId, LogId, Membership, NOBODY, Snapshot, SnapshotData, SnapshotMeta,
+    StoredMembership, TypeConfig, Vote,
 };
 pub use raft_types::{NodeId, Peer};
 pub use recovery_id::RecoveryId;

@@ -409,11 +409,7 @@ impl Cluster {
     pub async fn shorten_log_now(&self, id: NodeId) -> u64 {
         let db = self.db(id);
         let applied = *db.applied_index_watch().borrow();
-        let raft = db.inner.consensus.openraft();
-        raft.trigger().snapshot().await.unwrap();
-        let synced = || raft.metrics().borrow().snapshot.map_or(0, |log_id| log_id.index);
-        until("the state is on stable storage", || async { synced() >= applied }).await;
-        raft.trigger().purge_log(applied).await.unwrap();
+        crate::raft::purge(db.inner.consensus.openraft(), applied).await.unwrap();
         until("the log is dropped", || async { db.purged_index() >= applied }).await;
         applied
     }

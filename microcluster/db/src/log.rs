@@ -2,7 +2,7 @@
 //!
 //! # Guarantees
 //!
-//! The log acknowledges an append, a vote, a truncation or a purge only after `fdatasync` has returned, so the change
+//! The log acknowledges an append, a vote or a truncation only after `fdatasync` has returned, so the change
 //! survives any crash. A crash preserves a prefix of the unacknowledged changes. The log therefore never has a gap, and
 //! the vote never regresses. Corruption of acknowledged changes is reported as an error with the file and offset.
 //!
@@ -147,13 +147,14 @@ pub(crate) struct LogReader {
     read_bytes_max: u64,
 }
 
-/// Waits until a change is durable.
-struct Durable(oneshot::Receiver<Result<(), LogError>>);
+/// Waits until a change is durable. `None` if nothing has changed.
+struct Durable(Option<oneshot::Receiver<Result<(), LogError>>>);
 
 impl Durable {
     async fn wait(self) -> Result<(), LogError> {
+        let Some(receiver) = self.0 else { return Ok(()) };
         // The writer thread ended before it made the change durable.
-        self.0.await.unwrap_or(Err(LogError::Closed))
+        receiver.await.unwrap_or(Err(LogError::Closed))
     }
 }
 
@@ -250,10 +251,9 @@ impl LogStore {
         self.shared().lock().ends()
     }
 
-    /// Whether the change with this ticket is still being written. `false` after a failed write, and if the log is
-    /// closed.
-    pub(crate) fn is_writing(&self, ticket: u64) -> bool {
-        !self.owner.requests.is_closed() && self.shared().lock().is_writing(ticket)
+    /// Whether all entries up to `index` that the log has are durable.
+    pub(crate) fn is_synced(&self, index: u64) -> bool {
+        self.shared().lock().is_synced(index).unwrap_or(false)
     }
 
     pub(crate) fn stats(&self) -> LogStats {
@@ -273,34 +273,34 @@ impl LogStore {
         self.reader.clone()
     }
 
-    /// Updates the in-memory state and queues the change, in the same order as all other changes. Returns the change's
-    /// ticket, or `None` if `make` finds nothing to change.
+    /// Updates the in-memory state and queues the change, in the same order as all other changes. Returns `false` if
+    /// `make` finds nothing to change.
     async fn queue(
         &self,
         make: impl FnOnce(&mut LogInMemory) -> Result<Option<(Change, u64, Done)>, LogError>,
-    ) -> Result<Option<u64>, LogError> {
+    ) -> Result<bool, LogError> {
         let slot = self.owner.requests.reserve().await;
         let mut state = self.shared().lock();
         state.check()?;
         let slot = slot.map_err(|_| LogError::Closed)?;
         let Some((change, ticket, done)) = make(&mut state)? else {
-            return Ok(None);
+            return Ok(false);
         };
         slot.send(Request::Change(change, ticket, done));
-        Ok(Some(ticket))
+        Ok(true)
     }
 
     /// Like [`queue`](Self::queue), but returns a [`Durable`] that waits until the change is durable.
     async fn queue_mark(
         &self,
         make: impl FnOnce(&mut LogInMemory) -> Result<Option<(Mark, u64)>, LogError>,
-    ) -> Result<Option<(u64, Durable)>, LogError> {
+    ) -> Result<Durable, LogError> {
         let (sender, receiver) = oneshot::channel();
         let queued = self.queue(|state| {
             let made = make(state)?;
             Ok(made.map(|(mark, ticket)| (Change::Mark(mark), ticket, Done::Reply(sender))))
         });
-        Ok(queued.await?.map(|ticket| (ticket, Durable(receiver))))
+        Ok(Durable(queued.await?.then_some(receiver)))
     }
 
     /// Makes a change and returns when it is durable.
@@ -308,16 +308,25 @@ impl LogStore {
         &self,
         make: impl FnOnce(&mut LogInMemory) -> Result<Option<(Mark, u64)>, LogError>,
     ) -> Result<(), LogError> {
-        match self.queue_mark(make).await? {
-            Some((_, durable)) => durable.wait().await,
-            None => Ok(()),
-        }
+        self.queue_mark(make).await?.wait().await
     }
 
     /// Makes an empty log start after `log_id`, the last log id of an existing state file, and saves `vote`.
     pub(crate) async fn begin_behind(&self, vote: Vote, log_id: LogId) -> Result<(), LogError> {
         self.change(|state| Ok(Some((Mark::Vote(vote), state.ticket())))).await?;
-        self.change(|state| Ok(state.purge(log_id).map(|ticket| (Mark::Purge(log_id), ticket)))).await
+        self.purge_upto(log_id).await
+    }
+
+    /// Drops the entries up to `log_id`, and returns when that is durable.
+    pub(crate) async fn purge_upto(&self, log_id: LogId) -> Result<(), LogError> {
+        self.queue_purge(log_id).await?.wait().await
+    }
+
+    async fn queue_purge(&self, log_id: LogId) -> Result<Durable, LogError> {
+        // openraft may purge the log while a snapshot is still being installed. Without this wait, a crash could lose
+        // both the entries and the state.
+        self.wait_applied(log_id.index).await?;
+        self.queue_mark(|state| Ok(state.purge(log_id).map(|ticket| (Mark::Purge(log_id), ticket)))).await
     }
 
     async fn truncate_since(&self, since: u64) -> Result<(), LogError> {
@@ -363,7 +372,7 @@ impl LogStore {
         self.shared().committed.load(Ordering::Acquire)
     }
 
-    pub(crate) fn note_committed(&self, index: u64) {
+    fn note_committed(&self, index: u64) {
         self.shared().committed.store(index, Ordering::Release);
     }
 
@@ -373,14 +382,15 @@ impl LogStore {
 }
 
 impl LogReader {
-    /// The [committed](LogStore::committed) entries directly after `index`, up to `bytes_max` in total.
-    pub(crate) async fn committed_after(&self, index: u64, bytes_max: u64) -> Result<Vec<Entry>, LogError> {
-        let committed = self.shared.committed.load(Ordering::Acquire);
-        if committed <= index {
-            return Ok(Vec::new());
+    /// Waits until the entries in `range` are durable, and returns them.
+    async fn synced_entries(&self, range: Range<u64>) -> Result<Vec<Entry>, LogError> {
+        loop {
+            let flushed = self.shared.flushed.notified();
+            if self.shared.lock().is_synced(range.end.saturating_sub(1))? {
+                return self.entries(range, u64::MAX).await;
+            }
+            flushed.await;
         }
-        let entries = self.entries(index + 1..committed + 1, bytes_max).await?;
-        Ok(if entries.first().is_some_and(|first| first.log_id.index == index + 1) { entries } else { Vec::new() })
     }
 
     /// The entries in `range`, up to `bytes_max` in total, but at least one.

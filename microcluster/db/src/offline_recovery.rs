@@ -98,7 +98,7 @@ impl Outline {
     /// that of the last entry here: that member may have more entries. `None` if the vote names no candidate.
     pub fn newer(&self) -> Option<(NodeId, u64, bool)> {
         let vote = self.vote?;
-        let (candidate, term) = (vote.leader_id.voted_for()?, vote.leader_id.term);
+        let (candidate, term) = (vote.leader_id.node_id, vote.leader_id.term);
         let last_term = self.last.map_or(0, |last| last.leader_id.term);
         (term > last_term && candidate != NOBODY).then_some((candidate, term, vote.committed))
     }
@@ -232,7 +232,9 @@ impl Draft {
         let index = outline.last.map_or(0, |last| last.index) + 1;
         let mark = RecoveryId { term: era * ERA_TERMS, node: node_id, index, nonce: rand::random() };
         let log_id = LogId::from(mark);
-        let membership = StoredMembership::new(Some(log_id), Membership::new(vec![voters], nodes));
+        let membership = Membership::new(vec![voters], nodes)
+            .map_err(|error| OfflineError::Corrupt { dir: self.dir.clone(), reason: error.to_string() })?;
+        let membership = StoredMembership::new(Some(log_id), membership);
         let write = || -> Result<(), ApplyError> {
             let connection = Connection::open(self.path())?;
             // Without a write-ahead log, the file has all of the state.

@@ -125,10 +125,10 @@ fn check_names(entries: &[Entry], (id, index, outcome): CompletedWrite) -> Resul
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use openraft::{CommittedLeaderId, EntryPayload, LogId};
+    use openraft::{EntryPayload, LogId};
 
     use super::*;
-    use crate::entry::{Request, RequestId, Scope};
+    use crate::entry::{LeaderId, Request, RequestId, Scope};
 
     /// Replays one entry on a database whose cluster had an SQLite that is this much newer than the linked one.
     fn replay_with_sqlite(newer_by: i32) -> Result<bool, ReplayError> {
@@ -140,7 +140,7 @@ mod tests {
              INSERT OR REPLACE INTO core_schema VALUES ('sqlite', {version})"
         );
         Connection::open(&replay.path).unwrap().execute_batch(&level).unwrap();
-        let entry = Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), 1), payload: EntryPayload::Blank };
+        let entry = Entry { log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, 1), payload: EntryPayload::Blank };
         replay.apply(chunk::encode(&[entry]).into(), None)
     }
 
@@ -160,7 +160,7 @@ mod tests {
             let (id, scope) = (RequestId { origin: 1, sequence: 1 }, Scope::User);
             let request = Request { id, answered_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope, body };
             let command = Batch { requests: vec![request] }.encode_executed(Execution::default()).unwrap();
-            let log_id = LogId::new(CommittedLeaderId::new(1, 1), 1);
+            let log_id = LogId::new(LeaderId { term: 1, node_id: 1 }, 1);
             replay.apply(chunk::encode(&[Entry { log_id, payload: EntryPayload::Normal(command) }]).into(), None)
         };
         let write = Body::Script("CREATE TABLE t AS SELECT slug('a')".to_owned());

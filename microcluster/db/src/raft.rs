@@ -1,8 +1,8 @@
 //! Raft consensus, built on openraft. Only this module holds the openraft handle; higher layers use [`Consensus`].
 //!
 //! openraft decides when an entry is committed, whether logs match, and when a follower needs a snapshot.
-//! `elections`, `check_quorum`, `leadership_transfer`, `leader_log` and `network::direct_replication` add what openraft
-//! 0.9 lacks: PreVote, CheckQuorum, leadership transfer, and replication in parallel with the leader's fsync.
+//! `elections`, `check_quorum` and `leadership_transfer` decide who leads. openraft's own versions of them have fixed
+//! timeouts, and need calls that the wire format does not have.
 
 mod adaptive_timeouts;
 mod check_quorum;
@@ -11,7 +11,6 @@ mod elections;
 mod group_apply;
 mod group_commit;
 mod leader_call;
-mod leader_log;
 mod leader_placement;
 pub(crate) mod leader_tracking;
 mod leadership_transfer;
@@ -21,6 +20,7 @@ pub(crate) mod network;
 mod openraft_facade;
 mod options;
 mod read_index;
+mod role;
 mod speed;
 mod status;
 mod turn;
@@ -58,7 +58,11 @@ pub use speed::{Lag, Speed};
 pub use status::{RaftState, Status};
 
 use crate::entry::TypeConfig;
+use crate::state::StateMachine;
 
-type Raft = openraft::Raft<TypeConfig>;
+/// A disk counts as hanging once a sync has taken this long.
+const SYNC_MAX: std::time::Duration = std::time::Duration::from_secs(5);
+
+type Raft = openraft::Raft<TypeConfig, StateMachine>;
 /// An AppendEntries request: the leader's entries, or a heartbeat.
 pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;

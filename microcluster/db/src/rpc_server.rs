@@ -208,7 +208,7 @@ async fn run(
             reply
         }
         Call::Vote(request) => service.consensus.vote(request).await,
-        Call::PreVote(last) => Reply::WouldVote(service.consensus.would_vote(last).await),
+        Call::PreVote(last) => Reply::WouldVote(service.consensus.would_vote(last)),
         Call::Confirm(vote) => {
             Reply::Confirmed(service.log.vote().is_some_and(|stored| stored.leader_id() == vote.leader_id()))
         }

@@ -8,10 +8,11 @@
 //! buffer. The payload of a membership entry is postcard.
 
 use bytes::Bytes;
-use openraft::{CommittedLeaderId, EntryPayload, Membership};
+use openraft::{EntryPayload, Membership};
 use thiserror::Error;
 
 use super::raft_types::{Command, Entry, LogId, NodeId, Peer};
+use crate::entry::LeaderId;
 
 /// The only version that this build writes and reads.
 pub(crate) const ENTRY_VERSION: u8 = 1;
@@ -114,7 +115,7 @@ pub(crate) fn decode_log_id(bytes: &[u8]) -> Option<LogId> {
     let (node_id, rest) = rest.split_first_chunk()?;
     let (index, _) = rest.split_first_chunk()?;
     Some(LogId {
-        leader_id: CommittedLeaderId::new(u64::from_le_bytes(*term), u64::from_le_bytes(*node_id)),
+        leader_id: LeaderId { term: u64::from_le_bytes(*term), node_id: u64::from_le_bytes(*node_id) },
         index: u64::from_le_bytes(*index),
     })
 }
@@ -152,14 +153,15 @@ mod tests {
             proptest::collection::vec(proptest::collection::btree_set(any::<u64>(), 0..4), 0..3),
             proptest::collection::btree_map(any::<u64>(), peer, 0..5),
         )
-            .prop_map(|(configs, nodes): (Vec<BTreeSet<u64>>, BTreeMap<u64, Peer>)| {
-                EntryPayload::Membership(Membership::new(configs, nodes))
+            .prop_map(|(configs, mut nodes): (Vec<BTreeSet<u64>>, BTreeMap<u64, Peer>)| {
+                configs.iter().flatten().for_each(|voter| _ = nodes.entry(*voter).or_default());
+                EntryPayload::Membership(Membership::new(configs, nodes).unwrap())
             });
         let command = proptest::collection::vec(any::<u8>(), 0..200)
             .prop_map(|bytes| EntryPayload::Normal(Command(Bytes::from(bytes))));
         let payload = prop_oneof![Just(EntryPayload::Blank), command, membership];
         (any::<(u64, u64, u64)>(), payload).prop_map(|((term, node, index), payload)| Entry {
-            log_id: LogId::new(CommittedLeaderId::new(term, node), index),
+            log_id: LogId::new(LeaderId { term, node_id: node }, index),
             payload,
         })
     }
@@ -221,7 +223,7 @@ mod tests {
     #[test]
     fn a_decoded_command_shares_the_buffer() {
         let entry = Entry {
-            log_id: LogId::new(CommittedLeaderId::new(1, 2), 3),
+            log_id: LogId::new(LeaderId { term: 1, node_id: 2 }, 3),
             payload: EntryPayload::Normal(Command(Bytes::from_static(b"command"))),
         };
         let bytes = encoded(&entry);
@@ -232,7 +234,9 @@ mod tests {
 
     #[test]
     fn errors_name_unknown_kinds_and_versions() {
-        let mut bytes = encoded(&Entry::default()).to_vec();
+        let mut bytes =
+            encoded(&Entry { log_id: LogId::new(LeaderId { term: 0, node_id: 0 }, 0), payload: EntryPayload::Blank })
+                .to_vec();
         bytes[1] = 9;
         let error = decode_entry(Bytes::from(bytes.clone())).unwrap_err();
         assert_eq!(error.to_string(), "log entry has the unknown kind 9");

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 
 use super::snapshot::{IncomingSnapshot, SnapshotSource};
@@ -20,21 +21,20 @@ openraft::declare_raft_types!(
         R = Applied,
         NodeId = NodeId,
         Node = Peer,
-        SnapshotData = SnapshotData,
 );
 
 /// The number of terms in an era: enough for two elections a second for fifteen years. A recovery from a lost quorum
 /// begins the next era, so its terms are higher than all earlier votes.
 pub(crate) const ERA_TERMS: u64 = 1_000_000_000;
 
-pub(crate) type Entry = openraft::Entry<TypeConfig>;
-pub(crate) type LogId = openraft::LogId<NodeId>;
-pub(crate) type Vote = openraft::Vote<NodeId>;
-pub(crate) type StorageError = openraft::StorageError<NodeId>;
-pub(crate) type StorageIOError = openraft::StorageIOError<NodeId>;
-pub(crate) type StoredMembership = openraft::StoredMembership<NodeId, Peer>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<NodeId, Peer>;
-pub(crate) type Snapshot = openraft::Snapshot<TypeConfig>;
+pub(crate) type Entry = alias::EntryOf<TypeConfig>;
+pub(crate) type LeaderId = alias::LeaderIdOf<TypeConfig>;
+pub(crate) type LogId = alias::LogIdOf<TypeConfig>;
+pub(crate) type Vote = alias::VoteOf<TypeConfig>;
+pub(crate) type Membership = openraft::Membership<NodeId, Peer>;
+pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
+pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotData>;
 
 /// A member's name and address, as recorded in the Raft membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +54,12 @@ impl fmt::Display for Peer {
 /// An encoded `Batch` of requests. The log, the network and the cache share the buffer, and only `apply` decodes it.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command(pub Bytes);
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
 
 impl fmt::Debug for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

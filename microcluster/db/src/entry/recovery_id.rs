@@ -3,10 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-use openraft::CommittedLeaderId;
 use serde::{Deserialize, Serialize};
 
 use super::raft_types::{LogId, NodeId};
+use crate::entry::LeaderId;
 
 /// Identifies a recovery by its log id and a random number. All zeros mean no recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -44,6 +44,6 @@ impl FromStr for RecoveryId {
 
 impl From<RecoveryId> for LogId {
     fn from(RecoveryId { term, node, index, .. }: RecoveryId) -> Self {
-        LogId::new(CommittedLeaderId::new(term, node), index)
+        LogId::new(LeaderId { term, node_id: node }, index)
     }
 }

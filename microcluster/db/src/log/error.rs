@@ -57,9 +57,10 @@ impl LogError {
             _ => self.to_string(),
         }
     }
+}
 
-    /// The error as openraft's append callback takes it.
-    pub(super) fn to_io(&self) -> io::Error {
-        io::Error::other(self.with_causes())
+impl From<LogError> for io::Error {
+    fn from(error: LogError) -> io::Error {
+        io::Error::other(error.with_causes())
     }
 }

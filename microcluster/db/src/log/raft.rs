@@ -1,49 +1,54 @@
 //! Implements openraft's log storage traits.
 
 use std::fmt::Debug;
+use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 
-use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
-use openraft::{AnyError, OptionalSend, RaftLogReader};
+use futures_util::{Stream, stream};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{LogIdOptionExt, OptionalSend, RaftLogReader};
 
-use super::error::LogError;
 use super::format::Mark;
 use super::state::LogInMemory;
 use super::writer::{Change, Done};
 use super::{LogReader, LogStore};
-use crate::entry::{Entry, LogId, StorageError, StorageIOError, TypeConfig, Vote};
+use crate::entry::{Entry, LogId, TypeConfig, Vote};
 
 impl RaftLogReader<TypeConfig> for LogReader {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
-        Ok(self.entries(indices(&range), u64::MAX).await.map_err(read_error)?)
+    ) -> io::Result<Vec<Entry>> {
+        Ok(self.entries(indices(&range), u64::MAX).await?)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
-        Ok(self.entries(start..end, self.read_bytes_max).await.map_err(read_error)?)
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        Ok(self.entries(start..end, self.read_bytes_max).await?)
     }
-}
 
-impl RaftLogReader<TypeConfig> for LogStore {
-    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+    /// The entries for the state machine, once they are durable here. Other members can commit an entry before that,
+    /// but a state that is ahead of its log after a crash would look like a log that has lost acknowledged entries.
+    async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
-        self.reader().try_get_log_entries(range).await
+    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend {
+        let (entries, error) = match self.synced_entries(indices(&range)).await {
+            Ok(entries) => (entries, None),
+            Err(error) => (Vec::new(), Some(Err(error.into()))),
+        };
+        stream::iter(entries.into_iter().map(Ok).chain(error))
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
-        self.reader().limited_get_log_entries(start, end).await
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.shared.lock().vote())
     }
 }
 
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = LogReader;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
-        let (last_purged_log_id, last_log_id) = self.shared().lock().ends();
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+        let (last_purged_log_id, last_log_id) = self.ends();
         Ok(LogState { last_purged_log_id, last_log_id })
     }
 
@@ -51,55 +56,36 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.reader()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let change = |state: &mut LogInMemory| Ok(Some((Mark::Vote(*vote), state.ticket())));
-        Ok(self.change(change).await.map_err(|error| StorageIOError::write_vote(AnyError::new(&error)))?)
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        Ok(self.change(|state: &mut LogInMemory| Ok(Some((Mark::Vote(*vote), state.ticket())))).await?)
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.vote())
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        self.note_committed(committed.map_or(0, |log_id| log_id.index));
+        Ok(())
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), StorageError>
+    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        self.queue_entries(entries.into_iter().collect(), callback).await.map(drop)
-    }
-
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        Ok(self.truncate_since(log_id.index).await.map_err(write_error)?)
-    }
-
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.purge_and_tell(log_id, |_| ()).await
-    }
-}
-
-impl LogStore {
-    /// Queues entries for the disk, and returns their ticket for [`LogStore::is_writing`].
-    pub(crate) async fn queue_entries(
-        &self,
-        mut entries: Vec<Entry>,
-        flushed: LogFlushed<TypeConfig>,
-    ) -> Result<Option<u64>, StorageError> {
-        let queue = self.queue(|state| {
+        let mut entries = entries.into_iter().collect();
+        let queued = self.queue(|state| {
             let ticket = state.append(&mut entries)?;
             Ok(Some((Change::Append(entries), ticket, Done::Flushed(flushed))))
         });
-        Ok(queue.await.map_err(write_error)?)
+        Ok(queued.await.map(drop)?)
     }
 
-    /// Drops the entries up to `log_id`. Calls `on_queued` with the ticket of that change before it is durable.
-    pub(crate) async fn purge_and_tell(&self, log_id: LogId, on_queued: impl FnOnce(u64)) -> Result<(), StorageError> {
-        // openraft may purge the log while a snapshot is still being installed. Without this wait, a crash could lose
-        // both the entries and the state.
-        self.wait_applied(log_id.index).await.map_err(write_error)?;
-        let purge = |state: &mut LogInMemory| Ok(state.purge(log_id).map(|ticket| (Mark::Purge(log_id), ticket)));
-        let Some((ticket, durable)) = self.queue_mark(purge).await.map_err(write_error)? else { return Ok(()) };
-        on_queued(ticket);
-        Ok(durable.wait().await.map_err(write_error)?)
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        Ok(self.truncate_since(last.next_index()).await?)
+    }
+
+    /// Does not wait for the sync, because openraft sends no heartbeats meanwhile. A purge that a crash undoes leaves a
+    /// longer log, and undoes all later changes too.
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
+        Ok(self.queue_purge(log_id).await.map(drop)?)
     }
 }
 
@@ -115,12 +101,4 @@ fn indices(range: &impl RangeBounds<u64>) -> Range<u64> {
         Bound::Unbounded => u64::MAX,
     };
     start..end
-}
-
-fn read_error(error: LogError) -> StorageIOError {
-    StorageIOError::read_logs(AnyError::new(&error))
-}
-
-fn write_error(error: LogError) -> StorageIOError {
-    StorageIOError::write_logs(AnyError::new(&error))
 }

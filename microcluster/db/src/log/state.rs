@@ -33,6 +33,8 @@ pub(super) struct SharedLog {
     pub(super) closing: CancellationToken,
     /// Notified whenever a write finds the disk full.
     pub(super) needs_space: Notify,
+    /// Notified after each group, and when the writer thread ends.
+    pub(super) flushed: Notify,
     pub(super) pace: Arc<Pace>,
     /// See [`LogStore::committed`](super::LogStore::committed).
     pub(super) committed: AtomicU64,
@@ -50,6 +52,7 @@ impl SharedLog {
             settled: 0,
             index,
             stopped: None,
+            has_ended: false,
             fsyncs: 0,
             appended: 0,
         };
@@ -58,6 +61,7 @@ impl SharedLog {
             state: Mutex::new(state),
             sync_times: latencies::times(),
             needs_space: Notify::new(),
+            flushed: Notify::new(),
             closing: CancellationToken::new(),
             pace: Arc::default(),
             committed: AtomicU64::new(0),
@@ -90,6 +94,8 @@ pub(super) struct LogInMemory {
     settled: u64,
     index: Index,
     stopped: Option<Arc<str>>,
+    /// Whether the writer thread has ended.
+    has_ended: bool,
     fsyncs: u64,
     appended: u64,
 }
@@ -128,6 +134,11 @@ impl LogInMemory {
     /// From now on, [`LogInMemory::check`] fails.
     pub(super) fn stop(&mut self, reason: Arc<str>) {
         self.stopped.get_or_insert(reason);
+    }
+
+    /// Notes that no more changes will reach the disk.
+    pub(super) fn end(&mut self) {
+        self.has_ended = true;
     }
 
     /// A ticket for a change that is about to be queued.
@@ -219,9 +230,14 @@ impl LogInMemory {
         Ok(())
     }
 
-    /// Whether the change with this ticket is still being written.
-    pub(super) fn is_writing(&self, ticket: u64) -> bool {
-        self.settled < ticket && self.stopped.is_none()
+    /// Whether all entries up to `index` that the log has are durable. Fails if they never will be.
+    pub(super) fn is_synced(&self, index: u64) -> Result<bool, LogError> {
+        let mut unsynced = self.cache.iter().rev().take_while(|cached| cached.ticket > self.settled);
+        if unsynced.all(|cached| cached.entry.log_id.index > index) {
+            return Ok(true);
+        }
+        self.check()?;
+        if self.has_ended { Err(LogError::Closed) } else { Ok(false) }
     }
 
     /// Finds the entries in `range`, up to `bytes_max` in total, but at least one.

@@ -9,10 +9,10 @@ mod restart;
 
 use bytes::Bytes;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
-use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader};
+use openraft::{EntryPayload, RaftLogReader};
 
 use super::{LogError, LogOptions, LogStore};
-use crate::entry::{Command, Entry, LogId, Vote};
+use crate::entry::{Command, Entry, LeaderId, LogId, Vote};
 pub(crate) use disk::Disk;
 
 /// Small sizes, so that a few entries fill groups, segments and the cache.
@@ -26,7 +26,7 @@ pub(crate) fn open(disk: &Disk, options: LogOptions) -> Result<LogStore, LogErro
 }
 
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(term, 7), index)
+    LogId::new(LeaderId { term, node_id: 7 }, index)
 }
 
 /// An entry with `bytes` of payload, which repeats its term and index.
@@ -53,8 +53,8 @@ struct Content {
 
 async fn content(log: &LogStore) -> Content {
     let mut log = log.clone();
-    let vote = log.read_vote().await.unwrap();
+    let vote = log.reader().read_vote().await.unwrap();
     let state = log.get_log_state().await.unwrap();
-    let entries = log.try_get_log_entries(..).await.unwrap();
+    let entries = log.reader().try_get_log_entries(..).await.unwrap();
     Content { vote, purged: state.last_purged_log_id, last: state.last_log_id, entries }
 }

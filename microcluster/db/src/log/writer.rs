@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use microcluster_client::Backoff;
-use openraft::storage::LogFlushed;
+use openraft::storage::IOFlushed;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tracing::{error, info, warn};
@@ -21,7 +21,7 @@ use crate::entry::{Entry, TypeConfig};
 use crate::support::pace::Pace;
 use crate::support::worker::{Serve, Worker};
 
-/// How many changes may wait for the writer thread. openraft has one in flight at a time.
+/// How many changes may wait for the writer thread.
 pub(super) const QUEUE_MAX: usize = 256;
 
 /// The writer thread writes a group once it has this many bytes. A large entry may exceed the limit.
@@ -48,7 +48,7 @@ pub(super) enum Change {
 /// The receiver of the result of a change.
 pub(super) enum Done {
     /// openraft's callback.
-    Flushed(LogFlushed<TypeConfig>),
+    Flushed(IOFlushed<TypeConfig>),
     /// A method of [`LogStore`](super::LogStore).
     Reply(oneshot::Sender<Result<(), LogError>>),
 }
@@ -56,7 +56,7 @@ pub(super) enum Done {
 impl Done {
     fn send(self, result: Result<(), LogError>) {
         match self {
-            Self::Flushed(callback) => callback.log_io_completed(result.map_err(|error| error.to_io())),
+            Self::Flushed(callback) => callback.io_completed(result.map_err(io::Error::from)),
             // The receiver is gone if the caller was cancelled. The change stays.
             Self::Reply(sender) => drop(sender.send(result)),
         }
@@ -161,6 +161,13 @@ impl Serve for Writer {
     }
 }
 
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.shared.lock().end();
+        self.shared.flushed.notify_waiters();
+    }
+}
+
 impl Writer {
     /// Adds a change to the group. `done` gets the result once the group is written.
     fn change(&mut self, change: Change, ticket: u64, done: Done) {
@@ -221,6 +228,7 @@ impl Writer {
         };
         self.records.clear();
         let result = result.map_err(|error| self.stop(&error));
+        self.shared.flushed.notify_waiters();
         for done in self.waiting.drain(..) {
             done.send(match &result {
                 Ok(_) => Ok(()),

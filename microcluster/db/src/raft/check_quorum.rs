@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::StreamExt;
+use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::network::SYNC_MAX;
-use super::{Consensus, Status, is_majority};
+use super::{Consensus, SYNC_MAX, Status, is_majority};
 use crate::entry::{NOBODY, Vote};
 
 impl Consensus {
@@ -47,7 +47,7 @@ impl Consensus {
     }
 
     async fn reaches_majority(&self) -> bool {
-        let membership = Arc::clone(&self.raft.server_metrics().borrow().membership_config);
+        let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
         let (mut probes, mut reached) = (self.probe_all(), BTreeSet::from([self.node_id]));
         while !is_majority(membership.membership().get_joint_config(), &reached) {
             let Some((id, response_time)) = probes.next().await else { return false };
@@ -60,7 +60,7 @@ impl Consensus {
     /// the vote if the log has grown meanwhile, and the caller then tries again.
     async fn step_down(&self, term: u64) {
         tracing::warn!(term, "stepping down as leader, because a majority of the voters does not respond");
-        if let Err(error) = self.raft.vote(VoteRequest::new(Vote::new(term, NOBODY), self.log.ends().1)).await {
+        if let Err(error) = self.elections.vote(VoteRequest::new(Vote::new(term, NOBODY), self.log.ends().1)).await {
             tracing::debug!(%error, "cannot step down");
         }
     }

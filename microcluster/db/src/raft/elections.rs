@@ -7,46 +7,43 @@
 //! - **A closed connection** from the leader means that its process has exited. The voters then skip the random delay
 //!   and campaign in node id order, preferred voters first. A candidate still needs a majority, and gets no votes
 //!   during the lease.
-//! - **Slow disks.** A vote counts only once it is durable, and openraft waits at most one lease for it. The candidate
-//!   therefore collects the votes itself first, for up to [`VOTE_TIMEOUT`], and passes the responses on to openraft.
-//!   The same holds for distant voters. After voting, a voter starts no election until the result is due, which
-//!   takes longer if its disk is slow. Of two candidates, the one with the smaller vote yields.
-//! - **Failed elections.** If openraft still gets no majority, this member reverts to follower once a majority would
-//!   vote for it, and starts over.
+//! - **Slow disks.** A vote counts only once it is durable. After voting, a voter starts no election until the result
+//!   is due, which takes longer if its disk is slow.
+//! - **A demoted voter** is a candidate until it knows that its demotion is committed. If the leader crashes before,
+//!   the others may need its vote, and its log may be the longest.
 //! - **Poor candidates** delay their elections by [`POOR_CANDIDATE_DELAY`]. A member that is waiting for an upgrade
 //!   would run none of the application's actions, one that cannot apply an entry would serve no writes, a slow one
-//!   would slow all writes down, and one that most voters cannot connect to would get no requests.
-
-mod demoted_voter;
+//!   would slow all writes down, one that most voters cannot connect to would get no requests, and a demoted one would
+//!   have to transfer leadership again.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
-use openraft::ServerState;
-use openraft::error::RaftError;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::RaftError;
 use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::{Instant as _, ServerState};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::adaptive_timeouts::Timeouts;
 use super::leader_tracking::Leadership;
 use super::network::{Call, Peers, Reply};
 use super::read_index::{Quorum, is_majority};
+use super::role::Role;
 use super::status::quorum_age;
 use super::version_floor::VersionFloor;
-use crate::entry::{LogId, NOBODY, NodeId, Peer, Vote};
+use crate::entry::{LogId, NOBODY, NodeId, TypeConfig, Vote};
 use crate::log::LogStore;
 use crate::raft::Raft;
 use crate::state::Replica;
 use crate::timeouts::Timings;
 
-/// How long votes may take, and how long a candidate blocks other elections on this member.
+/// How long a vote may keep this member from supporting another election.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much later a poor candidate starts an election. An election between the others is over by then.
 const POOR_CANDIDATE_DELAY: Duration = Duration::from_millis(1_200);
@@ -64,6 +61,9 @@ pub(crate) struct Elections {
     timeouts: Arc<Timeouts>,
     /// How long a voter on a LAN may take to respond to a PreVote.
     pre_vote_timeout: Duration,
+    /// How long after the leader's last message a voter rejects other candidates. Unlike the lease for PreVote, it is
+    /// the same on all members, so that a leader can wait for its end.
+    vote_lease: Duration,
     /// How much later the lease of another voter may end: that voter may have got one heartbeat more.
     margin: Duration,
     /// Whether this member waits for an upgrade, and leaves the lead to other members if possible.
@@ -77,7 +77,7 @@ impl Elections {
     pub fn new(quorum: Quorum, leadership: Arc<Leadership>, timings: &Timings) -> Elections {
         let floor = VersionFloor(quorum.clone());
         let Quorum { node_id, raft, log, peers, shared, timeouts } = quorum;
-        let (vote, since) = (raft.metrics().borrow().vote, Instant::now());
+        let (vote, since) = (Role::of(&raft).vote, Instant::now());
         let vote = Mutex::new(OwnVote { vote, since, candidacy: None, grants: 0, vote_time_max: Duration::ZERO });
         let (pre_vote_timeout, margin) = (timings.election.0, timings.heartbeat / 2);
         let stands_back = AtomicBool::new(false);
@@ -90,6 +90,7 @@ impl Elections {
             leadership,
             timeouts,
             pre_vote_timeout,
+            vote_lease: timings.election.1,
             margin,
             stands_back,
             vote,
@@ -108,22 +109,17 @@ impl Elections {
 
     /// Starts an election whenever there is no leader, until Raft shuts down.
     pub async fn run(&self) {
-        let mut metrics = self.raft.server_metrics();
         let mut tried = None;
         loop {
-            let (state, vote) = {
-                let now = metrics.borrow_and_update();
-                (now.state, now.vote)
-            };
-            self.note(vote);
+            let role = self.role();
             let due = async {
-                match state {
-                    ServerState::Follower | ServerState::Candidate => self.due(tried).await,
-                    _ => std::future::pending().await,
+                match self.may_campaign() {
+                    true => self.due(tried).await,
+                    false => std::future::pending().await,
                 }
             };
             tokio::select! {
-                changed = metrics.changed() => if changed.is_err() {
+                is_running = role.changed(&self.raft) => if !is_running {
                     return;
                 },
                 () = due => {
@@ -137,10 +133,10 @@ impl Elections {
     /// Starts an election in this member's turn after the connection of the leader of `vote` has ended, unless a leader
     /// sends a message before.
     pub async fn succeed(&self, vote: Vote) {
-        let leader = vote.leader_id.voted_for();
+        let leader = Some(vote.leader_id.node_id);
         let mut metrics = self.raft.server_metrics();
         let (follows, voters) = {
-            let now = metrics.borrow();
+            let now = metrics.borrow_watched();
             (now.vote == vote, now.membership_config.membership().voter_ids().collect::<Vec<_>>())
         };
         let position = position(&voters, leader, &self.leadership.preferred.lock(), self.node_id);
@@ -151,7 +147,7 @@ impl Elections {
         tokio::select! {
             biased;
             // Another member is a candidate.
-            _ = metrics.wait_for(|now| now.vote != vote) => return,
+            _ = metrics.wait_until(|now| now.vote != vote) => return,
             () = sleep_until(turn) => {}
         }
         if self.leadership.contact.last() == Some(last) {
@@ -161,38 +157,29 @@ impl Elections {
     }
 
     /// Whether this member would vote for a candidate whose log ends with `last`.
-    pub async fn would_vote(&self, last: Option<LogId>) -> bool {
-        self.vote_and_state();
-        let now = Instant::now();
-        let leads = {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow();
-            metrics.state == ServerState::Leader
-                && quorum_age(&metrics, &self.peers).is_some_and(|age| age <= self.timeouts.leader_lease())
+    pub fn would_vote(&self, last: Option<LogId>) -> bool {
+        let leads = self.role().state == ServerState::Leader && {
+            let (elected_for, lease) = (self.vote.lock().since.elapsed(), self.timeouts.leader_lease());
+            let quorum_age = quorum_age(&self.raft.metrics().borrow_watched(), &self.peers);
+            elected_for < lease || quorum_age.is_some_and(|age| age <= lease)
         };
-        let is_free = !leads && self.vote.lock().is_free() && self.lease_ends() <= now;
-        is_free && (last >= self.log.ends().1 || self.accepts_shorter_log(last).await)
+        !leads && self.vote.lock().is_free() && self.lease_ends() <= Instant::now() && last >= self.log.ends().1
     }
 
-    /// Raft's answer to a candidate. This member denies its vote while it is a candidate with a greater one.
+    /// Raft's response to a candidate.
     ///
     /// # Errors
     /// Raft's, when it has stopped.
-    pub async fn vote(&self, mut request: VoteRequest<NodeId>) -> Result<VoteResponse<NodeId>, RaftError<NodeId>> {
-        let (stored_vote, last) = (self.log.vote(), self.log.ends().1);
-        if request.last_log_id < last && self.accepts_shorter_log(request.last_log_id).await {
-            // openraft still denies the vote if the log has grown since.
-            request.last_log_id = last;
-        }
-        let is_synced = stored_vote.is_some_and(|stored_vote| stored_vote >= request.vote);
-        let _grant = {
-            let mut state = self.vote.lock();
-            if state.candidacy().is_some_and(|candidacy| candidacy > request.vote) {
-                return Ok(VoteResponse::new(stored_vote.unwrap_or_default(), last, false));
-            }
-            state.grants += 1;
-            Grant(self)
-        };
+    pub async fn vote(
+        &self,
+        mut request: VoteRequest<TypeConfig>,
+    ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+        let is_synced = self.log.vote().is_some_and(|stored| stored >= request.vote);
+        self.vote.lock().grants += 1;
+        let _grant = Grant(self);
+        let (vote, renewed_at) = self.raft.with_raft_state(|it| (*it.vote_ref(), it.vote_last_modified())).await?;
+        // openraft's own lease never expires, but it is waived for the successor of this leader.
+        request.leadership_transfer_from = renewed_at.is_none_or(|at| at.elapsed() >= self.vote_lease).then_some(vote);
         let begun = Instant::now();
         let response = self.raft.vote(request).await?;
         if response.vote_granted && !is_synced {
@@ -201,13 +188,14 @@ impl Elections {
         Ok(response)
     }
 
-    /// Becomes a candidate because the leader hands over to this member, unless another election is going on.
+    /// Becomes a candidate because the leader transfers leadership to this member, unless another election is going on.
     pub async fn campaign(&self) {
-        if !self.floor.may_lead().await {
-            return;
+        let before = self.situation();
+        // A leader that still sends messages has given the transfer up.
+        if let Some(last_contact) = self.leadership.contact.last() {
+            sleep_until(last_contact + self.vote_lease).await;
         }
-        let before = self.vote_and_state();
-        if before.1 == ServerState::Follower {
+        if self.floor.may_lead().await && before.0.state == ServerState::Follower {
             self.become_candidate(before).await;
         }
     }
@@ -221,156 +209,60 @@ impl Elections {
         if !self.floor.may_lead().await {
             return;
         }
-        let (before, last_contact) = (self.vote_and_state(), self.leadership.contact.last());
-        if !self.vote.lock().is_free() {
-            return;
-        }
-        if !matches!(before.1, ServerState::Follower | ServerState::Candidate) || !self.would_be_elected().await {
-            return;
-        }
-        if (self.vote_and_state(), self.leadership.contact.last()) != (before, last_contact) {
-            return;
-        }
-        match before.1 {
-            ServerState::Candidate => self.step_down(before.0).await,
-            _ => self.become_candidate(before).await,
+        let before = self.situation();
+        if self.vote.lock().is_free() && self.may_campaign() && self.would_be_elected().await {
+            self.become_candidate(before).await;
         }
     }
 
-    /// Collects the votes of a majority, and then has openraft do its election. Gives up if the vote or the state of
-    /// this member is no longer as `before`.
-    async fn become_candidate(&self, before: (Vote, ServerState)) {
-        let (present_vote, last_contact) = (before.0, self.leadership.contact.last());
-        let vote = Vote::new(present_vote.leader_id.term + 1, self.node_id);
-        let Some(mut candidacy) = self.begin_candidacy(vote) else { return };
-        let has_votes = self.is_voted_for(present_vote, vote).await;
-        // openraft may not know the new leader yet, because it waits for the disk.
-        let is_following =
-            || self.leadership.contact.last() != last_contact && self.leadership.contact.leader() > Some(present_vote);
-        if !has_votes || self.vote_and_state() != before || is_following() || !candidacy.renew() {
+    /// Starts the next term, unless the situation has changed since `before`, or another election is going on.
+    async fn become_candidate(&self, before: (Role, Option<Instant>)) {
+        let vote = Vote::new(before.0.vote.leader_id.term + 1, self.node_id);
+        if self.situation() != before || !self.vote.lock().begin_candidacy(vote) {
             return;
         }
         tracing::info!(?vote, "this member is a candidate");
         self.leadership.candidacies.fetch_add(1, Ordering::Relaxed);
-        match self.raft.trigger().elect().await {
-            // The candidacy ends when the vote of this member changes.
-            Ok(()) => std::mem::forget(candidacy),
-            Err(error) => tracing::debug!(%error, "this member could not become a candidate"),
+        if let Err(error) = self.raft.trigger().elect(false).await {
+            tracing::debug!(%error, "this member could not become a candidate");
         }
     }
 
-    /// Ends a failed candidacy with `own`, by a vote that names no candidate. Asked for another election, openraft
-    /// would start the next term at once. And this member cannot collect votes of that term first: it may still win in
-    /// its own term, and openraft cannot handle a leader whose followers have voted for it in a later term.
-    async fn step_down(&self, candidacy: Vote) {
-        let last = self.log.ends().1;
-        let is_elected = last.is_some_and(|last| last.leader_id == candidacy.leader_id);
-        // If it is elected, openraft may not have said so yet, because it waits for the disk. If the leader's first
-        // entry is not in the log yet either, openraft rejects the vote below, because it knows a later entry than
-        // `last`.
-        if is_elected || !self.vote.lock().is_free() {
-            return;
-        }
-        let nobody = VoteRequest::new(Vote::new(candidacy.leader_id.term, NOBODY), last);
-        if let Err(error) = self.raft.vote(nobody).await {
-            tracing::debug!(%error, "this member could not withdraw from an election");
-        }
+    /// Also has the time of the leader's last message, which openraft may not know while it waits for the disk.
+    fn situation(&self) -> (Role, Option<Instant>) {
+        (self.role(), self.leadership.contact.last())
     }
 
-    /// The vote of this member, and its state.
-    fn vote_and_state(&self) -> (Vote, ServerState) {
-        let (vote, state) = {
-            let metrics = self.raft.server_metrics();
-            let metrics = metrics.borrow();
-            (metrics.vote, metrics.state)
-        };
-        self.note(vote);
-        (vote, state)
+    fn role(&self) -> Role {
+        let role = Role::of(&self.raft);
+        self.note(role.vote);
+        role
     }
 
-    /// Makes this member a candidate with `vote`, unless another election is going on.
-    fn begin_candidacy(&self, vote: Vote) -> Option<Candidacy<'_>> {
-        let mut state = self.vote.lock();
-        state.is_free().then(|| Candidacy(self, *state.candidacy.insert((vote, Instant::now()))))
+    fn may_campaign(&self) -> bool {
+        let metrics = self.raft.server_metrics();
+        let now = metrics.borrow_watched();
+        let mut voters = now.membership_config.voter_ids().chain(now.committed_membership_config.voter_ids());
+        !matches!(now.state, ServerState::Leader | ServerState::Shutdown) && voters.any(|id| id == self.node_id)
     }
 
-    /// Whether a majority would vote for this member.
+    /// Asks all other voters at once, until a majority would vote for this member, or no majority is possible.
     async fn would_be_elected(&self) -> bool {
-        let last = self.log.ends().1;
-        self.has_majority(|id, peer| async move {
-            let patience = self.peers.extend(id, self.pre_vote_timeout);
-            let response = timeout(patience, self.peers.call(id, &peer.address, Call::PreVote(last))).await;
-            matches!(response, Ok(Ok(Reply::WouldVote(true))))
-        })
-        .await
-    }
-
-    /// Whether a majority gives `vote`, which is of the term after this member's `own`. These votes do not count yet,
-    /// because this member has not synced its own. They are kept for openraft, which asks for them again.
-    /// Also true if a voter has a greater vote, because openraft has to learn that vote.
-    async fn is_voted_for(&self, present_vote: Vote, vote: Vote) -> bool {
-        let (last, last_contact, later) = (self.log.ends().1, self.leadership.contact.last(), Notify::new());
-        let given = self.has_majority(|id, peer| {
-            let later = &later;
-            async move {
-                loop {
-                    let begun = Instant::now();
-                    let request = VoteRequest::new(vote, last);
-                    let call = Call::Vote(request.clone());
-                    let Ok(Reply::Vote(response)) = self.peers.call(id, &peer.address, call).await else {
-                        return false;
-                    };
-                    if response.vote_granted || response.vote > vote {
-                        self.peers.link(id).keep_ballot(request, response.clone());
-                    }
-                    if response.vote_granted {
-                        self.note_vote_time(begun.elapsed());
-                        return true;
-                    }
-                    if response.vote > vote {
-                        later.notify_one();
-                    }
-                    if response.vote > vote
-                        || response.last_log_id > last
-                        || self.leadership.contact.last() != last_contact
-                    {
-                        return false;
-                    }
-                    // Its lease ends later than this member's, or it is a candidate with a greater vote.
-                    sleep(self.margin).await;
-                }
-            }
-        });
-        let mut metrics = self.raft.server_metrics();
-        tokio::select! {
-            biased;
-            _ = metrics.wait_for(|now| now.vote != present_vote) => false,
-            () = later.notified() => true,
-            given = timeout(VOTE_TIMEOUT, given) => given == Ok(true) || later.notified().now_or_never().is_some(),
-        }
-    }
-
-    /// Asks all other voters at once, until a majority agrees (this member included) or no majority is possible.
-    async fn has_majority<A: Future<Output = bool>>(&self, ask: impl Fn(NodeId, Peer) -> A) -> bool {
-        let membership = Arc::clone(&self.raft.server_metrics().borrow().membership_config);
-        let membership = membership.membership();
+        let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
         let mut possible: BTreeSet<NodeId> = membership.voter_ids().collect();
-        if !possible.contains(&self.node_id) {
-            return false;
-        }
-        let mut willing = BTreeSet::from([self.node_id]);
+        let (mut willing, last) = (BTreeSet::from([self.node_id]), self.log.ends().1);
         let others = membership.nodes().filter(|(id, _)| **id != self.node_id && possible.contains(id));
-        let mut answers: FuturesUnordered<_> = others
+        let mut responses: FuturesUnordered<_> = others
             .map(|(&id, peer)| {
-                let response = ask(id, peer.clone());
-                async move { (id, response.await) }
+                let (patience, address) = (self.peers.extend(id, self.pre_vote_timeout), peer.address.clone());
+                async move { (id, timeout(patience, self.peers.call(id, &address, Call::PreVote(last))).await) }
             })
             .collect();
         let is_majority = |of: &BTreeSet<NodeId>| is_majority(membership.get_joint_config(), of);
         while !is_majority(&willing) && is_majority(&possible) {
-            match answers.next().await {
-                Some((id, true)) => _ = willing.insert(id),
-                Some((id, false)) => _ = possible.remove(&id),
+            match responses.next().await {
+                Some((id, Ok(Ok(Reply::WouldVote(true))))) => _ = willing.insert(id),
+                Some((id, _)) => _ = possible.remove(&id),
                 None => return false,
             }
         }
@@ -389,7 +281,9 @@ impl Elections {
             let due = pause.map_or_else(
                 || self.lease_ends(),
                 |pause| {
-                    let is_poor = self.stands_back() || self.leadership.is_poorly_connected.load(Ordering::Relaxed);
+                    let is_poor = self.stands_back()
+                        || self.leadership.is_poorly_connected.load(Ordering::Relaxed)
+                        || Role::of(&self.raft).state == ServerState::Learner;
                     let ended = self.lease_ends() + self.min_wait() + self.delay_if(is_poor);
                     tried.map_or(ended, |tried| tried.max(ended)) + pause
                 },
@@ -410,15 +304,15 @@ impl Elections {
     /// so that other voters go first.
     fn min_wait(&self) -> Duration {
         let (state, lease) = (*self.vote.lock(), self.timeouts.leader_lease());
-        match state.vote.leader_id.voted_for() {
+        match state.vote.leader_id.node_id {
             _ if state.has_no_candidate() => Duration::ZERO,
-            Some(id) if id == self.node_id => lease.max(state.result_timeout() * 2),
+            id if id == self.node_id => lease.max(state.result_timeout() * 2),
             _ => lease.max(state.result_timeout()),
         }
     }
 
     fn is_only_voter(&self) -> bool {
-        self.raft.server_metrics().borrow().membership_config.membership().voter_ids().eq([self.node_id])
+        self.raft.server_metrics().borrow_watched().membership_config.membership().voter_ids().eq([self.node_id])
     }
 
     /// When this member may vote for another candidate.
@@ -426,7 +320,7 @@ impl Elections {
         let OwnVote { vote, since, .. } = *self.vote.lock();
         match self.leadership.contact.last() {
             Some(last_contact) if last_contact > since => last_contact + self.timeouts.leader_lease(),
-            _ if vote.is_committed() => since + self.timeouts.leader_lease(),
+            _ if vote.is_committed() && vote.leader_id.node_id != self.node_id => since + self.timeouts.leader_lease(),
             _ => since,
         }
     }
@@ -472,6 +366,15 @@ impl OwnVote {
         self.grants == 0 && self.candidacy().is_none() && is_decided
     }
 
+    /// Makes this member a candidate with `vote`, unless another election is going on.
+    fn begin_candidacy(&mut self, vote: Vote) -> bool {
+        let is_free = self.is_free();
+        if is_free {
+            self.candidacy = Some((vote, Instant::now()));
+        }
+        is_free
+    }
+
     /// The vote that this member asks for as a candidate.
     fn candidacy(&self) -> Option<Vote> {
         self.candidacy.filter(|(_, since)| since.elapsed() < VOTE_TIMEOUT).map(|(vote, _)| vote)
@@ -479,35 +382,12 @@ impl OwnVote {
 
     /// Whether the vote is for an elected leader, or names no candidate.
     fn has_no_candidate(&self) -> bool {
-        self.vote.is_committed() || self.vote.leader_id.voted_for() == Some(NOBODY)
+        self.vote.is_committed() || self.vote.leader_id.node_id == NOBODY
     }
 
     /// How long the result of an election may take, judged by the slowest vote.
     fn result_timeout(&self) -> Duration {
         (self.vote_time_max * SYNCS_TO_RESULT).min(VOTE_TIMEOUT)
-    }
-}
-
-/// This member is a candidate for as long as this guard lives.
-struct Candidacy<'a>(&'a Elections, (Vote, Instant));
-
-impl Candidacy<'_> {
-    /// Extends the candidacy, so that this member gives no smaller vote while openraft starts the election. False if it
-    /// is already voting for another member.
-    fn renew(&mut self) -> bool {
-        let mut state = self.0.vote.lock();
-        if state.grants > 0 || state.candidacy != Some(self.1) {
-            return false;
-        }
-        self.1.1 = Instant::now();
-        state.candidacy = Some(self.1);
-        true
-    }
-}
-
-impl Drop for Candidacy<'_> {
-    fn drop(&mut self) {
-        self.0.vote.lock().candidacy.take_if(|candidacy| *candidacy == self.1);
     }
 }
 

@@ -52,17 +52,17 @@ impl GroupApply {
 
 #[cfg(test)]
 mod tests {
-    use openraft::{CommittedLeaderId, EntryPayload};
+    use openraft::EntryPayload;
 
     use super::*;
-    use crate::entry::{Entry, Vote};
+    use crate::entry::{Entry, LeaderId, Vote};
 
     #[test]
     fn drops_a_commit_index_only_if_another_follows_and_nobody_waits() {
         let (group, start) = (GroupApply::default(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
         let passes_with = |ms, committed, entry: Option<u64>, has_next| {
-            let id = |index| LogId::new(CommittedLeaderId::new(1, 1), index);
+            let id = |index| LogId::new(LeaderId { term: 1, node_id: 1 }, index);
             let entries = entry.map(|index| Entry { log_id: id(index), payload: EntryPayload::Blank });
             let mut request = AppendRequest {
                 vote: Vote::new_committed(1, 1),

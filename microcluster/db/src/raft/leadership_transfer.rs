@@ -1,5 +1,5 @@
-//! Leadership transfer. openraft 0.9 does not implement it, so the leader stops sending until its lease expires, and
-//! then asks the best successor to start an election.
+//! Leadership transfer. The leader stops sending until its lease expires, and then asks the best successor to start an
+//! election.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Call, Consensus, Lag, Raft, Status};
@@ -93,7 +94,7 @@ impl Consensus {
         for _ in 0..TRANSFER_ROUNDS {
             // Entries in flight renew the lease, so wait for them first.
             self.drained().await;
-            // openraft's lease, which does not depend on the round-trip time.
+            // The lease for votes, which does not depend on the round-trip time.
             let ((), reachable) = tokio::join!(sleep(self.timings.election.1), self.survey(successor));
             // A new leader cannot announce itself to a member that it cannot connect to.
             let reports = reachable.keys().filter_map(|id| self.connectivity.report_of(*id));
@@ -148,8 +149,8 @@ impl Consensus {
     /// Whether one of `voters` soon has the log as it is now.
     pub(super) async fn catches_up(&self, voters: &BTreeSet<NodeId>) -> bool {
         let mut metrics = self.raft.metrics();
-        let last = metrics.borrow().last_log_index;
-        let has_log = metrics.wait_for(|now| {
+        let last = metrics.borrow_watched().last_log_index;
+        let has_log = metrics.wait_until(|now| {
             let mut followers = now.replication.iter().flatten();
             followers.any(|(id, matched)| voters.contains(id) && matched.map(|log_id| log_id.index) >= last)
         });
@@ -206,7 +207,7 @@ impl Consensus {
     /// Waits until the whole log is committed and applied, for at most the length of the lease.
     async fn drained(&self) {
         let mut metrics = self.raft.metrics();
-        let all_applied = metrics.wait_for(|now| now.last_applied.map(|log_id| log_id.index) >= now.last_log_index);
+        let all_applied = metrics.wait_until(|now| now.last_applied.map(|log_id| log_id.index) >= now.last_log_index);
         timeout(self.timeouts.leader_lease(), all_applied).await.map(|_| ()).ok();
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -102,10 +103,10 @@ async fn shorten(raft: &Raft, log: &LogStore, transfers: &SnapshotTransfers, hel
     if stats.bytes < LOG_BYTES_MAX {
         return;
     }
-    let applied = raft.metrics().borrow().last_applied.map_or(0, |log_id| log_id.index);
+    let applied = raft.metrics().borrow_watched().last_applied.map_or(0, |log_id| log_id.index);
     let kept = (last - first + 1).saturating_mul(LOG_BYTES_KEPT) / stats.bytes;
     let purge_upto = applied.min(last.saturating_sub(kept)).min(held.droppable_upto(stats.bytes));
-    let stored = raft.metrics().borrow().replication.clone().unwrap_or_default().into_values().flatten();
+    let stored = raft.metrics().borrow_watched().replication.clone().unwrap_or_default().into_values().flatten();
     let positions = stored.map(|log_id| log_id.index).filter(|index| *index < purge_upto).sum();
     if std::mem::replace(lagging, positions) < positions {
         transfers.note_catching_up();

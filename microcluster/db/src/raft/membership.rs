@@ -3,18 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use openraft::error::{ChangeMembershipError, ClientWriteError, Fatal, ForwardToLeader, RaftError};
-use openraft::{ChangeMembers, LogId};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{
+    ChangeMembershipError, ClientWriteError, Fatal, ForwardReason, ForwardToLeader, LearnerNotFound, RaftError,
+};
+use openraft::{ChangeMembers, EntryPayload, Precondition};
 
 use super::Consensus;
-use crate::entry::{Error, NodeId, Peer};
+use crate::entry::{Error, LogId, Membership, NodeId, Peer, TypeConfig};
 
 /// How long a caller waits for a change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause before a retry while another change is under way.
 const CHANGE_PAUSE: Duration = Duration::from_millis(20);
 
-type Changed<T> = Result<T, RaftError<NodeId, ClientWriteError<NodeId, Peer>>>;
+type Changed<T> = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
 
 impl Consensus {
     /// Adds a learner, and returns when it has the log. After a timeout, the transfer continues, and another call waits
@@ -24,8 +27,7 @@ impl Consensus {
     /// [`Error::NotLeader`] unless this member leads; [`Error::OutcomeUnknown`] if it took too long.
     pub async fn add_learner(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
         self.changed(async {
-            // openraft restarts all replication at each membership entry, even one that changes nothing.
-            let stored = self.raft.metrics().borrow().membership_config.clone();
+            let stored = self.raft.metrics().borrow_watched().membership_config.clone();
             let added = match *stored.log_id() {
                 Some(log_id) if stored.membership().get_node(&id) == Some(&peer) => log_id,
                 _ => self.when_free(|| self.raft.add_learner(id, peer.clone(), false)).await?.log_id,
@@ -58,7 +60,7 @@ impl Consensus {
     /// # Errors
     /// As [`Consensus::add_learner`]. The next change completes one that was interrupted.
     pub async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), Error> {
-        self.changed(self.when_free(|| self.raft.change_membership(voters.clone(), true))).await
+        self.changed(self.when_free(|| self.change_voters(|_| voters.clone()))).await
     }
 
     /// Removes a voter or a learner.
@@ -66,13 +68,33 @@ impl Consensus {
     /// # Errors
     /// As [`Consensus::add_learner`].
     pub async fn remove_node(&self, id: NodeId) -> Result<(), Error> {
-        let remove = |change: fn(BTreeSet<NodeId>) -> ChangeMembers<NodeId, Peer>| {
-            self.changed(self.when_free(move || self.raft.change_membership(change(BTreeSet::from([id])), true)))
-        };
+        let removed = BTreeSet::from([id]);
         if self.status().voters.contains(&id) {
-            remove(ChangeMembers::RemoveVoters).await?;
+            self.changed(self.when_free(|| self.change_voters(|voters| voters - &removed))).await?;
         }
-        remove(ChangeMembers::RemoveNodes).await
+        let change = || ChangeMembers::RemoveNodes(removed.clone());
+        self.changed(self.when_free(|| self.raft.change_membership(change(), true))).await
+    }
+
+    /// Changes the voters by joint consensus. openraft would add or demote a single voter in one entry. But a demoted
+    /// voter of 0.1.9 or 0.1.10 votes for a log that lacks its last entries, which only a joint configuration makes safe.
+    async fn change_voters(&self, change: impl Fn(&BTreeSet<NodeId>) -> BTreeSet<NodeId>) -> Changed<()> {
+        let stored = self.raft.with_raft_state(|state| state.membership_state.effective().clone()).await?;
+        let (before, mut last_membership_log_id) = (stored.get_joint_config(), *stored.log_id());
+        let latest = before.last().cloned().unwrap_or_default();
+        let voters = change(&latest);
+        let joint = (!before.contains(&voters)).then(|| vec![latest, voters.clone()]);
+        for sets in joint.into_iter().chain([vec![voters]]) {
+            let nodes: BTreeMap<_, _> = stored.nodes().map(|(id, peer)| (*id, peer.clone())).collect();
+            let membership = Membership::new(sets, nodes).map_err(|missing| {
+                let error = ChangeMembershipError::from(LearnerNotFound { node_id: missing.node_id });
+                RaftError::APIError(ClientWriteError::from(error))
+            })?;
+            let unchanged = [Precondition::LastMembershipLogId { last_membership_log_id }];
+            let appended = self.raft.append_membership(membership, EntryPayload::Blank, unchanged).await?;
+            last_membership_log_id = Some(appended.log_id);
+        }
+        Ok(())
     }
 
     /// Waits until a node has the log up to an entry. openraft's own wait ends as soon as the node is at most some
@@ -80,7 +102,7 @@ impl Consensus {
     /// voter such a node can cost the quorum.
     ///
     /// A second round waits for the entries that were written meanwhile, which are many after a large snapshot.
-    async fn caught_up(&self, id: NodeId, log_id: LogId<NodeId>) -> Changed<()> {
+    async fn caught_up(&self, id: NodeId, log_id: LogId) -> Changed<()> {
         let (mut metrics, mut second_round) = (self.raft.metrics(), None);
         loop {
             {
@@ -100,11 +122,9 @@ impl Consensus {
         }
     }
 
-    /// Retries a change while openraft makes another, because it makes one at a time and joiners come at any
-    /// time.
+    /// Retries a change until openraft is ready for it. It makes one at a time, and joiners come at any time.
     async fn when_free<T, F: Future<Output = Changed<T>>>(&self, change: impl Fn() -> F) -> Changed<T> {
         loop {
-            self.first_entry_applied().await;
             let mut turn = self.turn.lock().await;
             // Stays set if this future is dropped.
             let was_pending = std::mem::replace(&mut turn.has_pending_entry, true);
@@ -112,43 +132,33 @@ impl Consensus {
             turn.has_pending_entry = was_pending;
             drop(turn);
             match changed {
-                Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                    ChangeMembershipError::InProgress(_),
-                ))) => {
-                    tokio::time::sleep(CHANGE_PAUSE).await;
-                }
+                Err(RaftError::APIError(error)) if is_too_early(&error) => tokio::time::sleep(CHANGE_PAUSE).await,
                 changed => return changed,
             }
         }
     }
 
-    /// A leader that inherits a joint configuration leaves it only once the remaining voters have one of its entries.
-    /// A demoted voter recognises by that entry which candidates it may vote for.
-    async fn first_entry_applied(&self) {
-        let mut metrics = self.raft.metrics();
-        let applied = metrics.wait_for(|now| {
-            now.membership_config.membership().get_joint_config().len() < 2
-                || !now.state.is_leader()
-                || now.last_applied.is_some_and(|applied| applied.leader_id == now.vote.leader_id)
-        });
-        // If Raft has stopped, the change reports that.
-        drop(applied.await);
-    }
-
     async fn changed<T>(&self, change: impl Future<Output = Changed<T>>) -> Result<(), Error> {
         match tokio::time::timeout(CHANGE_TIMEOUT, change).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
-                Err(Error::NotLeader { leader: forward.leader_node })
-            }
-            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                ChangeMembershipError::InProgress(_),
-            )))) => Err(Error::Busy { detail: "another membership change is in progress" }),
-            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
-                Err(Error::Refused { message: error.to_string() })
-            }
+            Ok(Err(RaftError::APIError(
+                ClientWriteError::ForwardToLeader(forward) | ClientWriteError::LogEntryDiscarded(forward),
+            ))) => Err(Error::NotLeader { leader: forward.leader_node }),
+            Ok(Err(RaftError::APIError(error))) => Err(Error::Refused { message: error.to_string() }),
             Ok(Err(RaftError::Fatal(error))) => Err(Error::Fatal(error.to_string())),
             Err(_) => Err(Error::OutcomeUnknown { waited: CHANGE_TIMEOUT }),
         }
+    }
+}
+
+/// Whether another change is under way, or this leader has not committed its first entry.
+fn is_too_early(error: &ClientWriteError<TypeConfig>) -> bool {
+    match error {
+        ClientWriteError::ChangeMembershipError(error) => {
+            matches!(error, ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_))
+        }
+        ClientWriteError::PreconditionFailed(_) => true,
+        ClientWriteError::ForwardToLeader(forward) => forward.reason == ForwardReason::LeaseExpired,
+        ClientWriteError::LogEntryDiscarded(_) => false,
     }
 }

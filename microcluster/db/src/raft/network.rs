@@ -1,12 +1,13 @@
 //! The Raft transport. One long-lived connection per pair of members and direction multiplexes concurrent calls, in a
 //! compact, versioned binary format. Large calls use a second connection.
 
+mod append_stream;
 mod backpressure;
 mod client;
 pub(crate) mod connection;
-mod direct_replication;
 mod link;
 pub(crate) mod message;
+mod open_calls;
 mod peer_timeout;
 pub(crate) mod progress;
 mod raft_network;
@@ -27,11 +28,11 @@ pub(super) use backpressure::Backlog;
 #[cfg(test)]
 pub(crate) use backpressure::ENTRIES_MAX as BACKLOG_ENTRIES_MAX;
 pub(crate) use client::{AtAddress, CallError, CallSlot, Peers, Route};
-pub(super) use direct_replication::{DirectReplication, OpenCall, SYNC_MAX};
 pub use message::Pong;
 #[cfg(feature = "bench")]
 pub(crate) use message::put_call;
 pub(crate) use message::{Call, Follower, LinkReport, Reply};
+pub(super) use open_calls::{OpenCall, OpenCalls};
 pub use peer_timeout::ResponseTimeout;
 pub(super) use raft_network::NetworkFactory;
 pub use recovery_generation::RecoveryGeneration;

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::error::{InitializeError, RaftError};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{InitializeError, RaftError};
+use openraft::impls::ProgressResponder;
 use openraft::raft::VoteRequest;
-use openraft::{Config, SnapshotPolicy};
+use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -17,26 +18,26 @@ use super::adaptive_timeouts::Timeouts;
 use super::connectivity::Connectivity;
 use super::elections::Elections;
 use super::group_apply::GroupApply;
-use super::leader_log::LeaderLog;
 use super::leader_tracking::Leadership;
 use super::network::restore_transfer::fetch_state;
 use super::network::{
-    Backlog, DirectReplication, NetworkFactory, OpenCall, PeerConnector, Peers, RecoveryGeneration, Reply,
-    SnapshotTransfers,
+    Backlog, NetworkFactory, OpenCall, OpenCalls, PeerConnector, Peers, RecoveryGeneration, Reply, SnapshotTransfers,
 };
-use super::read_index::{Quorum, ReadIndex, is_majority};
+use super::read_index::{Quorum, ReadIndex};
 use super::speed::CommitDelay;
 use super::status::{self, Status};
 use super::turn::Turn;
-use super::{AppendRequest, Raft, log_compaction};
-use crate::entry::{Command, Error, LogId, NodeId, Peer, Snapshot, Vote};
+use super::{AppendRequest, Raft, SYNC_MAX, log_compaction};
+use crate::entry::{Command, Error, LogId, NodeId, Peer, Snapshot, TypeConfig, Vote};
 use crate::log::LogStore;
 use crate::state::{Replica, StateMachine};
 use crate::timeouts::Timings;
 
-/// The most entries in one call. A follower gets one call per round trip, so this bounds the rate of entries that a
-/// distant follower can keep up with.
+/// The most entries in one call.
 pub(crate) const APPEND_ENTRIES_MAX: u64 = 512;
+/// openraft's lease of a leader, about a century. A leader accepts no writes once that has expired, which a fixed time
+/// would do between the responses of distant voters. [`Elections`] decides when voters may elect another leader.
+const ENDLESS_LEASE: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// This member's Raft node.
 pub(crate) struct Consensus {
@@ -64,7 +65,7 @@ pub(crate) struct Consensus {
     pub(super) transfer: tokio::sync::Mutex<()>,
     pub(super) log: LogStore,
     pub(super) shared: Arc<Replica>,
-    replication: Arc<DirectReplication>,
+    open_calls: Arc<OpenCalls>,
     /// Applies backpressure while the state machine cannot keep up with the log.
     backlog: Backlog,
 }
@@ -93,24 +94,21 @@ impl Consensus {
         let generation = Arc::new(RecoveryGeneration::new(Arc::clone(&shared), has_begun));
         let peers = Arc::new(Peers::new(connector, Arc::clone(&generation)));
         fetch_from_others(&state_machine, node_id, Arc::clone(&peers), cancelled.clone());
-        let (transfers, replication) = (SnapshotTransfers::default(), Arc::new(DirectReplication::default()));
+        let (transfers, open_calls) = (SnapshotTransfers::default(), Arc::new(OpenCalls::default()));
         let leadership = Arc::new(Leadership::default());
         let network = NetworkFactory {
-            leadership: Arc::clone(&leadership),
             peers: Arc::clone(&peers),
-            replication: Arc::clone(&replication),
+            open_calls: Arc::clone(&open_calls),
+            log: log.clone(),
             dir: state_machine.dir().to_owned(),
             transfers: transfers.clone(),
-            heartbeat: timings.heartbeat,
+            timings: timings.clone(),
             visible: Arc::clone(&shared.visible),
         };
-        let sender = Arc::clone(&replication);
-        let leading_log = LeaderLog::new(log.clone(), node_id, move |queued| sender.send(queued));
-        let raft = Raft::new(node_id, Arc::new(raft_config(&timings)?), network, leading_log, state_machine.clone());
+        let raft = Raft::new(node_id, Arc::new(raft_config(&timings)?), network, log.clone(), state_machine.clone());
         let raft = raft.await.map_err(|error| error.to_string())?;
         // Only now, because the daemon serves nothing until Raft has started. No entry is applied before an election.
         state_machine.retry_until(cancelled.clone());
-        state_machine.read_ahead_in(log.reader());
 
         let (timeouts, stop) = (Arc::new(Timeouts::new(timings.clone())), || cancelled.clone());
         // Raft may be waiting in a purge for the state machine, and must get to see its error.
@@ -120,7 +118,7 @@ impl Consensus {
             purging.stop_waiting();
         }));
         let first_status =
-            Status::from_metrics(&raft.metrics().borrow(), timeouts.quorum(), &peers, &leadership.contact);
+            Status::from_metrics(&raft.metrics().borrow_watched(), timeouts.quorum(), &peers, &leadership.contact);
         let (status_sender, status_watch) = watch::channel(first_status);
         let quorum = Quorum {
             node_id,
@@ -166,12 +164,11 @@ impl Consensus {
             transfer: tokio::sync::Mutex::default(),
             log,
             shared,
-            replication,
+            open_calls,
         });
         let (checking, placing) = (Arc::clone(&consensus), Arc::clone(&consensus));
         tasks.spawn(stop().run_until_cancelled_owned(async move { checking.check_quorum().await }));
         tasks.spawn(stop().run_until_cancelled_owned(async move { placing.probe_and_place().await }));
-        tasks.spawn(stop().run_until_cancelled_owned(consensus.heartbeats_beside_the_disk()));
         Ok(consensus)
     }
 
@@ -195,19 +192,8 @@ impl Consensus {
     /// Why Raft has stopped.
     pub fn stop_reason(&self) -> String {
         let metrics = self.raft.metrics();
-        let state = &metrics.borrow().running_state;
+        let state = &metrics.borrow_watched().running_state;
         state.as_ref().err().map_or_else(|| "Raft has stopped".to_owned(), ToString::to_string)
-    }
-
-    /// The task that sends heartbeats while openraft waits for the disk of this member.
-    fn heartbeats_beside_the_disk(&self) -> impl Future<Output = ()> + use<> {
-        let (replication, log, leadership) = (self.replication.clone(), self.log.clone(), self.leadership.clone());
-        let (metrics, heartbeat) = (self.raft.server_metrics(), self.timings.heartbeat);
-        let may_replace = move |members: &BTreeSet<NodeId>| {
-            leadership.transferring.load(Ordering::Acquire)
-                || is_majority(metrics.borrow().membership_config.membership().get_joint_config(), members)
-        };
-        async move { replication.send_heartbeats(heartbeat, &log, may_replace).await }
     }
 }
 
@@ -215,7 +201,7 @@ impl Consensus {
 impl Consensus {
     pub fn status(&self) -> Status {
         Status::from_metrics(
-            &self.raft.metrics().borrow(),
+            &self.raft.metrics().borrow_watched(),
             self.timeouts.quorum(),
             &self.peers,
             &self.leadership.contact,
@@ -223,29 +209,28 @@ impl Consensus {
     }
 
     pub fn term(&self) -> u64 {
-        self.raft.metrics().borrow().current_term
+        self.raft.metrics().borrow_watched().current_term
     }
 
     /// The index of the last durable entry on each follower, while this member is the leader.
     pub fn stored_by_followers(&self) -> BTreeMap<NodeId, u64> {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let followers = metrics.replication.iter().flatten().filter(|(id, _)| **id != self.node_id);
         followers.map(|(id, stored)| (*id, stored.map_or(0, |log_id| log_id.index))).collect()
     }
 
     /// This member's vote and the last committed log id. Waits for the Raft task; `None` if it has stopped.
     pub async fn vote_and_committed(&self) -> Option<(Vote, Option<LogId>)> {
-        self.raft.with_raft_state(|state| (*state.vote_ref(), state.committed)).await.ok()
+        self.raft.with_raft_state(|state| (*state.vote_ref(), state.local_committed().copied())).await.ok()
     }
 
     /// The term and the last log index, after all earlier proposals and before any later one. `None` if no leader is
     /// elected.
     pub async fn term_and_last_index(&self) -> Option<(u64, u64)> {
-        let log = self.log.clone();
-        let position = self.raft.with_raft_state(move |state| (*state.vote_ref(), log.stats().last_index));
-        let (vote, last_index) = position.await.ok()?;
-        vote.is_committed().then(|| (vote.leader_id.term, last_index.unwrap_or(0)))
+        let position = self.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
+        let (vote, last) = position.await.ok()?;
+        vote.is_committed().then(|| (vote.leader_id.term, last.map_or(0, |last| last.index)))
     }
 
     /// Appends an entry to the leader's log; `None` if Raft has stopped.
@@ -253,7 +238,8 @@ impl Consensus {
     /// The returned future resolves to the entry's index once it is applied, or to `None` if the outcome is unknown:
     /// another leader may have overwritten the entry here, but it may survive in other logs and still be committed.
     pub async fn propose(&self, command: Command) -> Option<impl Future<Output = Option<u64>> + use<>> {
-        let applied = self.raft.client_write_ff(command).await.ok()?;
+        let (responder, applied) = ProgressResponder::complete_only();
+        self.raft.client_write_ff(command, Some(responder)).await.ok()?;
         Some(async move { Some(applied.await.ok()?.ok()?.log_id.index) })
     }
 
@@ -274,7 +260,7 @@ impl Consensus {
 
     /// Purges the first log entries, so that a node with an empty log gets a snapshot instead of replaying the log.
     pub async fn purge_start_of_log(&self) -> Result<(), Error> {
-        if self.raft.metrics().borrow().purged.is_some() {
+        if self.raft.metrics().borrow_watched().purged.is_some() {
             return Ok(());
         }
         let failed = |error: &dyn std::fmt::Display| {
@@ -306,6 +292,10 @@ impl Consensus {
 
     /// Handles an AppendEntries RPC. `has_next` says that the next one has already arrived.
     pub async fn append(&self, mut request: AppendRequest, has_next: bool) -> Reply {
+        // Otherwise its responses to heartbeats would count towards the leader's quorum.
+        if self.log.pace().read().busy >= SYNC_MAX {
+            return Reply::Failed("the disk of this member hangs".to_owned());
+        }
         let (now, applied) = (Instant::now(), *self.shared.applied.borrow());
         self.commit_delay.note(request.leader_commit.map_or(0, |log_id| log_id.index), applied, now);
         self.group_apply.thin_out(&mut request, has_next, now);
@@ -329,13 +319,13 @@ impl Consensus {
     }
 
     /// Handles a RequestVote RPC.
-    pub async fn vote(&self, request: VoteRequest<NodeId>) -> Reply {
+    pub async fn vote(&self, request: VoteRequest<TypeConfig>) -> Reply {
         self.elections.vote(request).await.map_or_else(|error| Reply::Failed(error.to_string()), Reply::Vote)
     }
 
     /// PreVote: whether this member would vote for a candidate whose last log id is `last`.
-    pub async fn would_vote(&self, last: Option<LogId>) -> bool {
-        self.elections.would_vote(last).await
+    pub fn would_vote(&self, last: Option<LogId>) -> bool {
+        self.elections.would_vote(last)
     }
 
     /// Starts an election because the leader is transferring leadership to this member.
@@ -349,8 +339,8 @@ impl Consensus {
     }
 
     /// While the guard lives, another member is waiting for a response, so followers get the commit index immediately.
-    pub fn open_call(&self) -> OpenCall {
-        self.replication.open_call()
+    pub fn open_call(&self) -> OpenCall<'_> {
+        self.open_calls.begin()
     }
 }
 
@@ -370,11 +360,19 @@ fn raft_config(timings: &Timings) -> Result<Config, String> {
     Config {
         cluster_name: "microcluster".to_owned(),
         heartbeat_interval: millis(timings.heartbeat),
-        // The lease on a LAN, and how long openraft waits for votes that `Elections` has not collected.
-        election_timeout_min: millis(timings.election.1).saturating_sub(1),
-        election_timeout_max: millis(timings.election.1),
+        // Only for logging votes that are late.
+        election_timeout_min: millis(SYNC_MAX),
+        election_timeout_max: millis(ENDLESS_LEASE),
         // `Elections` starts the elections.
         enable_elect: false,
+        enable_leader_restore: Some(false),
+        removed_leader_step_down: StepDownPolicy::After(0),
+        // A follower that was restored from an older copy has lost acknowledged entries.
+        allow_log_reversion: Some(true),
+        // The leader replicates its entries while it syncs them.
+        broadcast_submitted_on_append: Some(true),
+        // More than `Backlog` admits, so that a stalled state machine does not block Raft.
+        state_machine_channel_size: Some(8_192),
         max_payload_entries: APPEND_ENTRIES_MAX,
         // `log_compaction` shortens the log by its bytes, not by its entries.
         snapshot_policy: SnapshotPolicy::Never,

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use openraft::async_runtime::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -24,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::adaptive_timeouts::Timeouts;
 use super::leader_tracking::Leadership;
 use super::network::{Call, Follower, Peers, Reply};
-use crate::entry::{NodeId, Peer, SubmitError, Vote};
+use crate::entry::{NodeId, SubmitError, TypeConfig, Vote};
 use crate::log::LogStore;
 use crate::raft::Raft;
 use crate::state::Replica;
@@ -36,7 +37,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the voters that confirmed the last round have, before the others are asked too.
 const HEDGE_DELAY: Duration = Duration::from_millis(1);
 
-type Metrics = RaftMetrics<NodeId, Peer>;
+type Metrics = RaftMetrics<TypeConfig>;
 type Sender = oneshot::Sender<Result<u64, SubmitError>>;
 
 /// A handle on the task that asks the quorum.
@@ -201,11 +202,15 @@ impl Quorum {
     async fn leader_state(&self) -> Result<LeaderState, SubmitError> {
         let no_leader = SubmitError::NotLeader { leader: None };
         let mut metrics = self.raft.metrics();
-        let (leads, vote, membership) = {
-            let known = metrics.wait_for(|now| !leads(now) || applies_its_own(now)).await;
-            // Raft's task is blocked while `known` is borrowed.
-            let known = known.map_err(|_| no_leader.clone())?;
-            (leads(&known), known.vote, Arc::clone(&known.membership_config))
+        let (leads, vote, membership) = loop {
+            {
+                // Raft's task is blocked while the metrics are borrowed.
+                let now = metrics.borrow_and_update();
+                if !leads(&now) || applies_its_own(&now) {
+                    break (leads(&now), now.vote, Arc::clone(&now.membership_config));
+                }
+            }
+            metrics.changed().await.map_err(|_| no_leader.clone())?;
         };
         let applied = *self.shared.applied.borrow();
         // No acknowledged write and no earlier read is beyond this index.
@@ -224,7 +229,7 @@ impl Quorum {
 }
 
 fn leads(metrics: &Metrics) -> bool {
-    let is_own = metrics.vote.is_committed() && metrics.vote.leader_id().voted_for() == Some(metrics.id);
+    let is_own = metrics.vote.is_committed() && metrics.vote.leader_id.node_id == metrics.id;
     metrics.running_state.is_ok() && metrics.state == ServerState::Leader && is_own
 }
 

@@ -7,8 +7,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use super::Consensus;
-use super::network::SYNC_MAX;
+use super::{Consensus, SYNC_MAX};
 use crate::entry::Error;
 
 /// A member lags once a committed entry has waited for this long to be applied.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -11,7 +12,8 @@ use tokio_util::sync::CancellationToken;
 use super::leader_tracking::{LeaderContact, Leadership};
 use super::network::Peers;
 use super::read_index::Quorum;
-use crate::entry::{NodeId, Peer};
+use super::role::Role;
+use crate::entry::{NodeId, Peer, TypeConfig};
 
 /// The Raft state of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +79,7 @@ impl Status {
     /// - A later leader that has sent a message leads, even if Raft's task does not know it yet because it waits for
     ///   the disk.
     pub(crate) fn from_metrics(
-        metrics: &RaftMetrics<NodeId, Peer>,
+        metrics: &RaftMetrics<TypeConfig>,
         quorum_timeout: Duration,
         peers: &Peers,
         heard: &LeaderContact,
@@ -95,7 +97,7 @@ impl Status {
         let (state, current_leader, term) = match later {
             Some(vote) => {
                 let state = if state == RaftState::Learner { state } else { RaftState::Follower };
-                (state, vote.leader_id().voted_for(), vote.leader_id().term)
+                (state, Some(vote.leader_id.node_id), vote.leader_id().term)
             }
             None => (state, metrics.current_leader, metrics.current_term),
         };
@@ -115,14 +117,14 @@ impl Status {
             has_quorum,
             voters: membership.voter_ids().collect(),
             is_joint: membership.get_joint_config().len() > 1,
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
             nodes: membership.nodes().map(|(id, peer)| (*id, peer.clone())).collect(),
         }
     }
 }
 
 /// On the leader: the time since a majority last accepted it. openraft's own figure ignores late responses.
-pub(super) fn quorum_age(metrics: &RaftMetrics<NodeId, Peer>, peers: &Peers) -> Option<Duration> {
+pub(super) fn quorum_age(metrics: &RaftMetrics<TypeConfig>, peers: &Peers) -> Option<Duration> {
     let age = |id: &NodeId| match *id == metrics.id {
         true => Some(Duration::ZERO),
         false => peers.link(*id).acknowledged_at().map(|at| at.elapsed()),
@@ -166,17 +168,11 @@ pub(crate) async fn watch_metrics(
 ) {
     let Quorum { raft, peers, timeouts, .. } = quorum;
     let mut metrics = raft.metrics();
-    let mut server_metrics = raft.server_metrics();
     loop {
-        // openraft publishes a change here first, and in `metrics` a moment later.
-        let server = server_metrics.borrow_and_update().clone();
-        let caught_up = metrics.wait_for(|metrics| {
-            (metrics.vote, metrics.state, metrics.current_leader) == (server.vote, server.state, server.current_leader)
-                && metrics.membership_config == server.membership_config
-        });
-        let _ = tokio::time::timeout(CHECK_INTERVAL, caught_up).await.map(|_| ());
+        let role = Role::of(&raft);
+        let _ = tokio::time::timeout(CHECK_INTERVAL, metrics.wait_until(|metrics| role.is_in(metrics))).await;
         let (now, next_check) = {
-            let (metrics, quorum_timeout) = (metrics.borrow(), timeouts.quorum());
+            let (metrics, quorum_timeout) = (metrics.borrow_watched(), timeouts.quorum());
             let now = Status::from_metrics(&metrics, quorum_timeout, &peers, &leadership.contact);
             let after = next_check(&now, quorum_age(&metrics, &peers), quorum_timeout, &leadership.contact);
             (now, after)
@@ -199,7 +195,7 @@ pub(crate) async fn watch_metrics(
                 status.send_modify(|status| status.state = RaftState::Shutdown);
                 return;
             }
-            changed = server_metrics.changed() => if changed.is_err() {
+            is_running = role.changed(&raft) => if !is_running {
                 status.send_modify(|status| status.state = RaftState::Shutdown);
                 return;
             },

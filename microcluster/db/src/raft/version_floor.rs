@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use openraft::async_runtime::WatchReceiver;
+
 use super::network::{AtAddress, Call, CallError, Peers, Reply};
 use super::read_index::{Quorum, is_majority};
 use crate::entry::{NodeId, Peer};
@@ -42,7 +44,7 @@ impl VersionFloor {
 
     pub(super) async fn survey(&self) -> Survey {
         let Quorum { node_id, raft, peers, .. } = &self.0;
-        let membership = Arc::clone(&raft.server_metrics().borrow().membership_config);
+        let membership = Arc::clone(&raft.server_metrics().borrow_watched().membership_config);
         let ask = |(&id, peer): (&NodeId, &Peer)| {
             let Peer { name, address } = peer.clone();
             async move {

@@ -119,13 +119,13 @@ fn compare(committed: LogId, leaders: LogId, local: Option<LogId>) -> Compared {
 
 #[cfg(test)]
 mod tests {
-    use openraft::{CommittedLeaderId, EntryPayload};
+    use openraft::EntryPayload;
 
     use super::*;
-    use crate::entry::Entry;
+    use crate::entry::{Entry, LeaderId};
 
     fn id((term, index): (u64, u64)) -> LogId {
-        LogId::new(CommittedLeaderId::new(term, 1), index)
+        LogId::new(LeaderId { term, node_id: 1 }, index)
     }
 
     /// Compares a message with a member that has entries 5 to 30: term 1 up to entry 9, then term 2. Entries up to 20

@@ -23,7 +23,7 @@ pub(crate) fn prepare(service: &Service, progress: Progress) -> Reply {
 /// Receives the snapshot that `start` announces and installs it.
 pub(crate) async fn receive(service: &Service, start: Frame, frames: &mut Frames) -> io::Result<Reply> {
     let start: SnapshotStart = start.decode().map_err(io::Error::other)?;
-    tracing::info!(size = start.size, snapshot = %start.meta.snapshot_id, "receiving a snapshot");
+    tracing::info!(size = start.size, index = start.meta.last_log_id.map(|last| last.index), "receiving a snapshot");
     // The installation would wait behind the entry that cannot be applied.
     if let Some(shortage) = &*service.shared.shortage.borrow() {
         return Ok(Reply::Failed(shortage.rejection().to_string()));
@@ -45,6 +45,6 @@ pub(crate) async fn receive(service: &Service, start: Frame, frames: &mut Frames
     if received != start.size || checksum != start.checksum {
         return Ok(Reply::Failed(format!("the received snapshot is corrupt: {received} of {} bytes", start.size)));
     }
-    let snapshot = Snapshot { meta: start.meta, snapshot: Box::new(SnapshotData::Incoming(incoming)) };
+    let snapshot = Snapshot { meta: start.meta, snapshot: SnapshotData::Incoming(incoming) };
     Ok(service.consensus.install_snapshot(start.vote, snapshot).await)
 }

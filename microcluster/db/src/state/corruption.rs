@@ -93,12 +93,12 @@ pub(crate) fn means_corruption(error: &(dyn std::error::Error + 'static)) -> boo
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
 
     use super::*;
+    use crate::entry::LeaderId;
 
     fn at(index: u64) -> Option<LogId> {
-        (index > 0).then(|| LogId::new(CommittedLeaderId::new(1, 1), index))
+        (index > 0).then(|| LogId::new(LeaderId { term: 1, node_id: 1 }, index))
     }
 
     fn standing(purged: u64, last: u64, applied: u64, snapshot: u64) -> Standing {

@@ -9,18 +9,19 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
-use openraft::storage::RaftStateMachine;
-use openraft::{AnyError, ErrorSubject, ErrorVerb, OptionalSend, RaftSnapshotBuilder};
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio_util::sync::CancellationToken;
 
 use super::budgets::Budgets;
 use super::shortage::Retry;
 use super::writer::{Replica, Writer, WriterError};
 use crate::entry::{
-    Applied, Entry, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, SnapshotMeta, StorageError,
-    StorageIOError, StoredMembership, TypeConfig,
+    Applied, Entry, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, SnapshotMeta, StoredMembership,
+    TypeConfig,
 };
-use crate::log::LogReader;
+use crate::support::errors::chain;
 use crate::support::progress::Meter;
 use crate::support::tasks;
 
@@ -29,9 +30,6 @@ pub(crate) use consistent_snapshot::{OwnState, PinnedSnapshot};
 pub use disk_space::DiskSpace;
 pub use disk_space::check_space;
 pub(crate) use disk_space::{ENOUGH_BYTES, HEADROOM_BYTES, free_bytes, watch_space};
-
-/// How many bytes of a backlog join the entries that Raft has sent.
-const BACKLOG_BYTES_MAX: u64 = 4 << 20;
 
 /// Gets the state of another member that has applied the log up to an index at least, as a file in a folder with its
 /// index. `None` when the database is closed.
@@ -47,7 +45,6 @@ pub(crate) struct StateMachine {
     applied_at_start: Option<LogId>,
     fetch: Arc<OnceLock<Box<FetchState>>>,
     retry_until: Arc<OnceLock<CancellationToken>>,
-    log: Arc<OnceLock<LogReader>>,
     failed: CancellationToken,
 }
 
@@ -63,7 +60,6 @@ impl StateMachine {
             applied_at_start,
             fetch: Arc::default(),
             retry_until: Arc::default(),
-            log: Arc::default(),
             failed: CancellationToken::new(),
         })
     }
@@ -90,21 +86,15 @@ impl StateMachine {
         drop(self.retry_until.set(cancelled));
     }
 
-    /// From now on, applies a backlog in large transactions. openraft sends the entries commit by commit, and a slow
-    /// member would never catch up that way.
-    pub fn read_ahead_in(&self, log: LogReader) {
-        self.log.get_or_init(|| log);
-    }
-
     /// Fires when a step has failed permanently. Nothing is applied afterwards.
     pub fn failed(&self) -> CancellationToken {
         self.failed.clone()
     }
 
     /// Reports that a step has failed permanently.
-    fn fail(&self, error: StorageIOError) -> StorageIOError {
+    fn fail(&self, error: impl std::error::Error + 'static) -> io::Error {
         self.failed.cancel();
-        error
+        with_causes(error)
     }
 
     async fn retry<T, E, F>(&self, mut step: impl FnMut() -> F) -> Result<T, E>
@@ -143,94 +133,87 @@ impl StateMachine {
         &self.dir
     }
 
-    async fn own(&self) -> Result<Snapshot, StorageError> {
+    /// Applies committed entries, in as few transactions as possible.
+    pub async fn apply_entries(&self, entries: Vec<Entry>) -> io::Result<()> {
+        let applied = *self.shared.applied.borrow();
+        // The state of another member may already contain them.
+        if entries.last().is_some_and(|last| (1..=applied).contains(&last.log_id.index)) {
+            return Ok(());
+        }
+        // Only once Raft runs, because openraft's test suite applies entries with gaps.
+        debug_assert!(
+            self.retry_until.get().is_none() || are_in_order(applied, &entries),
+            "entries are applied in the order of the log"
+        );
+        let mut entries: Arc<[Entry]> = entries.into();
+        loop {
+            match self.retry(|| self.writer.apply(Arc::clone(&entries))).await {
+                Err(WriterError::LacksFile { rest }) => {
+                    entries = self.replace_state(rest).await.map_err(|error| self.fail(error))?.into()
+                }
+                applied => return applied.map_err(|error| self.fail(error)),
+            }
+        }
+    }
+
+    async fn own(&self) -> io::Result<Snapshot> {
         let source = OwnState::new(Arc::clone(&self.shared));
         let meta = || {
             let state = source.clone();
             async { tasks::blocking("snapshot position", move || state.meta()).await.map_err(io::Error::other)? }
         };
-        let meta =
-            self.retry(meta).await.map_err(|error| StorageIOError::read_snapshot(None, AnyError::new(&error)))?;
-        Ok(Snapshot { meta, snapshot: Box::new(SnapshotData::Own(Arc::new(source))) })
+        let meta = self.retry(meta).await.map_err(with_causes)?;
+        Ok(Snapshot { meta, snapshot: SnapshotData::Own(Arc::new(source)) })
     }
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
-        let position =
-            self.writer.position().await.map_err(|error| StorageIOError::read_state_machine(AnyError::new(&error)))?;
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let position = self.writer.position().await.map_err(with_causes)?;
         Ok((position.last_applied, position.membership))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Applied>, StorageError>
+    async fn apply<S>(&mut self, mut committed: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut entries: Vec<Entry> = entries.into_iter().collect();
-        let count = entries.len();
-        if let Some((log, last)) = self.log.get().zip(entries.last().map(|entry| entry.log_id.index)) {
-            if last > 0 && last <= *self.shared.applied.borrow() {
-                return Ok(vec![Applied; count]);
-            }
-            let backlog = log.committed_after(last, BACKLOG_BYTES_MAX).await;
-            entries.extend(backlog.map_err(|error| self.fail(StorageIOError::read_logs(AnyError::new(&error))))?);
+        let (mut entries, mut responders) = (Vec::new(), Vec::new());
+        while let Some((entry, responder)) = committed.try_next().await.map_err(|error| self.fail(error))? {
+            entries.push(entry);
+            responders.extend(responder);
         }
-        let mut entries: Arc<[Entry]> = entries.into();
-        // Only once Raft runs, because openraft's test suite applies entries with gaps.
-        debug_assert!(
-            self.retry_until.get().is_none() || are_in_order(*self.shared.applied.borrow(), &entries),
-            "entries are applied in the order of the log"
-        );
-        let failed = |error| self.fail(StorageIOError::write_state_machine(AnyError::new(&error)));
-        loop {
-            match self.retry(|| self.writer.apply(Arc::clone(&entries))).await {
-                Err(WriterError::LacksFile { rest }) => {
-                    entries = self.replace_state(rest).await.map_err(failed)?.into()
-                }
-                applied => return applied.map(|()| vec![Applied; count]).map_err(|error| failed(error).into()),
-            }
-        }
+        self.apply_entries(entries).await?;
+        responders.into_iter().for_each(|responder| responder.send(Applied));
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotData>, StorageError> {
-        let incoming = IncomingSnapshot::create(&self.dir)
-            .map_err(|error| StorageError::from_io_error(ErrorSubject::Snapshot(None), ErrorVerb::Write, error))?;
-        Ok(Box::new(SnapshotData::Incoming(Arc::new(incoming))))
-    }
-
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Box<SnapshotData>) -> Result<(), StorageError> {
-        let failed = |error: AnyError| self.fail(StorageIOError::write_snapshot(Some(meta.signature()), error));
-        let incoming = match *snapshot {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
+        let incoming = match snapshot {
             SnapshotData::Incoming(incoming) => incoming,
             SnapshotData::Own(own) => {
                 let dir = self.dir.clone();
                 let copied = tasks::io(move || own.copy_to(&dir, &Meter::default())).await;
-                Arc::new(copied.map_err(|error| failed(AnyError::new(&error)))?.1)
+                Arc::new(copied.map_err(|error| self.fail(error))?.1)
             }
         };
         let index = meta.last_log_id.map_or(0, |log_id| log_id.index);
-        let position = self
-            .retry(|| self.writer.install(incoming.path().to_owned(), index))
-            .await
-            .map_err(|error| failed(AnyError::new(&error)))?;
-        if position.last_applied != meta.last_log_id {
-            let installed_at = position.last_applied;
-            return Err(failed(AnyError::error(format!(
-                "the snapshot's file is at the log id {installed_at:?}, not at the announced one"
-            )))
-            .into());
+        let installed = self.retry(|| self.writer.install(incoming.path().to_owned(), index)).await;
+        let installed_at = installed.map_err(|error| self.fail(error))?.last_applied;
+        if installed_at != meta.last_log_id {
+            let error = format!("the snapshot's file is at the log id {installed_at:?}, not at the announced one");
+            return Err(self.fail(io::Error::other(error)));
         }
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let snapshot = self.own().await?;
         // Before the first entry, there is no state to send.
         Ok(snapshot.meta.last_log_id.is_some().then_some(snapshot))
@@ -238,17 +221,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotData;
+
     /// The state file itself is the snapshot, so it only needs a sync. openraft then purges the log up to the snapshot.
-    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
-        let synced =
-            self.writer.sync().await.map_err(|error| StorageIOError::write_snapshot(None, AnyError::new(&error)))?;
-        let mut snapshot = self.own().await?;
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let synced = self.writer.sync().await.map_err(with_causes)?;
         // The state may have moved on since the sync, but the log may be purged only up to the synced index.
-        snapshot.meta.last_log_id = synced.last_applied;
-        snapshot.meta.last_membership = synced.membership;
-        snapshot.meta.snapshot_id = consistent_snapshot::snapshot_id(snapshot.meta.last_log_id);
-        Ok(snapshot)
+        let meta = SnapshotMeta { last_log_id: synced.last_applied, last_membership: synced.membership };
+        Ok(Snapshot { meta, ..self.own().await? })
     }
+}
+
+/// openraft shows only the message of an error.
+fn with_causes(error: impl std::error::Error + 'static) -> io::Error {
+    io::Error::other(chain(&error))
 }
 
 /// Whether the entries leave no gap after `applied` or between them, and never go back to an earlier leader.

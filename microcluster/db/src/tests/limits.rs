@@ -227,7 +227,7 @@ async fn slow_member_is_held_back() -> bool {
         written.unwrap();
     }
     let behind = || {
-        let last = slow.inner.consensus.openraft().metrics().borrow().last_log_index.unwrap_or(0);
+        let last = slow.status().last_log_index;
         last - *slow.applied_index_watch().borrow()
     };
     until("the member has what may wait", || async { behind() >= BACKLOG_ENTRIES_MAX }).await;

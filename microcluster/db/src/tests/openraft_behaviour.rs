@@ -1,21 +1,21 @@
-//! Behaviour of openraft that `direct_replication`, `raft_network` and the sequencer rely on, and that its
-//! documentation does not promise. So its version is fixed. Before an update, these tests must pass and its source must
-//! be read.
+//! Behaviour of openraft that the database relies on, and that its documentation does not promise. So its version is
+//! fixed. Before an update, these tests must pass and its source must be read.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use openraft::EntryPayload;
+use tokio::time::{Instant, sleep};
 
 use super::virtual_time;
 use crate::entry::Batch;
 use crate::harness::Cluster;
+use crate::harness::simulated_network::Links;
 
 /// How long the slow disk or network takes at least.
 const DELAY: Duration = Duration::from_millis(1_500);
 
-/// With `direct_replication`, followers sync entries before the leader does. The leader's copy must not count before it
-/// is durable.
+/// Followers may sync an entry before the leader does. The leader's copy must not count before it is durable.
 #[test]
 fn a_leader_counts_itself_only_after_its_own_flush() {
     virtual_time::run(async || {
@@ -34,10 +34,70 @@ fn a_leader_counts_itself_only_after_its_own_flush() {
     });
 }
 
-/// While a large entry is in flight, openraft gives up the call and repeats it, and `raft_network` sends a heartbeat
-/// each time. Without that, the leader would see no answer from a majority.
 #[test]
-fn a_repeated_call_renews_the_quorum() {
+fn the_leader_replicates_during_its_own_sync() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(3, "CREATE TABLE t(a)").await;
+        let sync = Duration::from_millis(50);
+        (1..=3).for_each(|id| virtual_time::slow_down_log(id, sync));
+        sleep(sync * 4).await;
+        let begun = Instant::now();
+        cluster.db(1).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
+        assert!((sync..sync * 3 / 2).contains(&begun.elapsed()), "{:?}", begun.elapsed());
+    });
+}
+
+/// After a crash, a state that is ahead of its log counts as corrupt.
+#[test]
+fn no_member_applies_an_entry_before_its_own_sync() {
+    virtual_time::run(async || {
+        for (slow, other) in [(1, 2), (2, 3)] {
+            let cluster = Cluster::with_schema(3, "CREATE TABLE t(a)").await;
+            cluster.wait_same().await;
+            let before = *cluster.db(slow).applied_index_watch().borrow();
+            virtual_time::slow_down_log(slow, DELAY);
+            let leader = cluster.db(1);
+            tokio::spawn(async move { leader.execute("INSERT INTO t VALUES (1)", ()).await });
+            sleep(Duration::from_millis(300)).await;
+            let applied = |id| *cluster.db(id).applied_index_watch().borrow();
+            assert_eq!((applied(slow), applied(other)), (before, before + 1));
+            assert!(cluster.db(slow).inner.log.committed() > before, "it knows of the commit");
+            virtual_time::slow_down_log(slow, Duration::ZERO);
+        }
+    });
+}
+
+/// A demoted voter of 0.1.9 and 0.1.10 relies on that.
+#[test]
+fn a_single_voter_is_demoted_by_joint_consensus() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(3).await;
+        let (db, first) = (cluster.db(1), cluster.db(1).status().last_log_index + 1);
+        db.set_voters([1, 2].into()).await.unwrap();
+        db.remove_node(2).await.unwrap();
+        let sets = db.inner.log.entries(first..u64::MAX).await.unwrap().into_iter().map(|entry| match entry.payload {
+            EntryPayload::Membership(membership) => format!("{:?}", membership.get_joint_config()),
+            payload => panic!("{payload:?}"),
+        });
+        assert_eq!(Vec::from_iter(sets), ["[{1, 2, 3}, {1, 2}]", "[{1, 2}]", "[{1, 2}, {1}]", "[{1}]", "[{1}]"]);
+    });
+}
+
+/// Heartbeats do not wait for their responses, so openraft sees none from these voters.
+#[test]
+fn an_idle_leader_of_distant_voters_accepts_writes() {
+    virtual_time::run(async || {
+        let links = Links::new(0);
+        links.shape(2, |_, _| (Duration::from_millis(300), 0.0));
+        let cluster = Cluster::on(2, &links).await;
+        sleep(Duration::from_secs(5)).await;
+        let nothing = Batch { requests: Vec::new() }.encode().unwrap();
+        cluster.db(1).inner.consensus.openraft().client_write(nothing).await.unwrap();
+    });
+}
+
+#[test]
+fn heartbeats_renew_the_quorum_while_a_large_entry_is_in_flight() {
     virtual_time::run(async || {
         let cluster = Cluster::new(2).await;
         let db = cluster.db(cluster.leader().await);
@@ -50,7 +110,7 @@ fn a_repeated_call_renews_the_quorum() {
         loop {
             tokio::select! {
                 written = &mut write => break assert_eq!(written.unwrap(), 1),
-                () = tokio::time::sleep(Duration::from_millis(10)) => {}
+                () = sleep(Duration::from_millis(10)) => {}
             }
             had_quorum &= db.status().has_quorum;
         }
@@ -65,18 +125,13 @@ fn a_repeated_call_renews_the_quorum() {
 fn with_raft_state_runs_behind_earlier_writes() {
     virtual_time::run(async || {
         let cluster = Cluster::new(1).await;
-        let (raft, log) = (cluster.db(1).inner.consensus.openraft().clone(), cluster.db(1).inner.log.clone());
+        let consensus = cluster.db(1).inner.consensus.clone();
         virtual_time::slow_down_log(1, Duration::from_millis(5));
         for round in 0..50 {
             let nothing = Batch { requests: Vec::new() }.encode().unwrap();
-            let written = raft.client_write_ff(nothing).await.unwrap();
-            let asked = log.clone();
-            let last = raft.with_raft_state(move |_| asked.stats().last_index).await.unwrap();
-            let index = written.await.unwrap().unwrap().log_id.index;
-            assert!(
-                last >= Some(index),
-                "round {round}: entry {index} was proposed before, and {last:?} was the last one"
-            );
+            let written = consensus.propose(nothing).await.unwrap();
+            let (_, last) = consensus.term_and_last_index().await.unwrap();
+            assert_eq!(written.await, Some(last), "round {round}");
         }
         virtual_time::slow_down_log(1, Duration::ZERO);
     });

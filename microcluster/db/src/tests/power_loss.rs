@@ -171,13 +171,13 @@ impl Round {
         assert!(purged <= applied, "{what}: what the state has lost was purged");
         assert!(applied <= last || arrived, "{what}: the state is ahead of the log");
         assert!(last.max(applied) >= self.acknowledged, "{what}: an acknowledged write is lost");
-        let entries = open.log.try_get_log_entries(..).await.unwrap();
+        let entries = open.log.reader().try_get_log_entries(..).await.unwrap();
         assert!(entries == self.history.entries(purged..last), "{what}: other entries");
         self.check_state(open, &what, applied.checked_sub(1)).await;
 
         tally.state_lost += u32::from(applied < self.applied);
         if last < applied {
-            open.log.purge(self.history.log_id(applied - 1)).await.unwrap();
+            open.log.purge_upto(self.history.log_id(applied - 1)).await.unwrap();
         }
         self.acknowledged = last.max(applied);
         self.applied = applied;
@@ -244,7 +244,7 @@ impl Round {
     async fn apply(&mut self, open: &mut Open, count: u64) -> Result<(), Dark> {
         let to = self.acknowledged.min(self.applied.saturating_add(count));
         let entries = self.history.entries(self.applied..to);
-        self.unless_dark(open.state.apply(entries).await)?;
+        self.unless_dark(open.state.apply_entries(entries).await)?;
         self.applied = to;
         Ok(())
     }
@@ -254,7 +254,7 @@ impl Round {
             return Ok(());
         }
         let purged = self.rng.random_range(open.purged + 1..=open.purgeable);
-        self.unless_dark(open.log.purge(self.history.log_id(purged - 1)).await)?;
+        self.unless_dark(open.log.purge_upto(self.history.log_id(purged - 1)).await)?;
         open.purged = purged;
         tally.purges += 1;
         Ok(())
@@ -271,13 +271,13 @@ impl Round {
         });
         // Other members have applied this entry, and later ones.
         let to = to.max(*applied);
-        leader.apply(self.history.entries(*applied..to)).await.unwrap();
+        leader.apply_entries(self.history.entries(*applied..to)).await.unwrap();
         *applied = to;
         let snapshot = leader.get_current_snapshot().await.unwrap().unwrap();
         self.arriving = Some(to);
         let (state, log) = (&mut open.state, &mut open.log);
         let installed = async { state.install_snapshot(&snapshot.meta, snapshot.snapshot.clone()).await };
-        let purged = async { log.purge(self.history.log_id(to - 1)).await };
+        let purged = async { Ok(log.purge_upto(self.history.log_id(to - 1)).await?) };
         let done = futures_util::future::try_join(installed, purged).await;
         if done.is_err() {
             tally.installs_cut += 1;

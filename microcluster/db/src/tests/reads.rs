@@ -224,7 +224,7 @@ fn a_voter_confirms_the_vote_that_it_follows_and_no_other() {
         };
         until("all follow", async || vote_of(voters[0]) == vote && vote_of(voters[1]) == vote).await;
         assert!(confirms(old, voters[0]).await && confirms(old, voters[1]).await);
-        cluster.db(voters[0]).inner.consensus.openraft().trigger().elect().await.unwrap();
+        cluster.db(voters[0]).inner.consensus.openraft().trigger().elect(false).await.unwrap();
         until("another vote", async || vote_of(voters[0]) != vote && vote_of(voters[1]) != vote).await;
         assert!(!confirms(old, voters[0]).await && !confirms(old, voters[1]).await);
     });

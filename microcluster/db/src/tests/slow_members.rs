@@ -110,6 +110,44 @@ fn a_slow_leader_transfers_leadership_only_to_a_faster_voter() {
 }
 
 #[test]
+fn a_leader_whose_disk_hangs_is_replaced_as_if_it_had_crashed() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(3, SCHEMA).await;
+        set_latency(1, LOG, 60_000);
+        let started = Instant::now();
+        for _ in 0..2 {
+            write(&cluster.db(2), 0).await.unwrap();
+        }
+        assert!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
+        set_latency(1, LOG, 0);
+    });
+}
+
+#[test]
+fn a_follower_whose_disk_hangs_counts_for_no_quorum_and_blocks_no_compaction() {
+    virtual_time::run(async || {
+        let mut cluster = Cluster::with_schema(3, SCHEMA).await;
+        set_latency(3, LOG, 600_000);
+        write(&cluster.db(1), 0).await.unwrap();
+        cluster.shorten_log_now(1).await;
+        cluster.kill(2).await;
+        until("the quorum is lost", async || !cluster.db(1).status().has_quorum).await;
+        set_latency(3, LOG, 0);
+    });
+}
+
+#[test]
+fn a_leader_keeps_its_followers_while_it_syncs_a_compaction() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(3, SCHEMA).await;
+        set_latency(1, LOG, 1_200);
+        cluster.shorten_log_now(1).await;
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(cluster.db(2).status().term, 1);
+    });
+}
+
+#[test]
 fn leadership_moves_to_the_voter_that_reaches_all_others() {
     virtual_time::run(async || {
         let links = Links::new(1);

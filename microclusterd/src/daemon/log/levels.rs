@@ -5,14 +5,11 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use tracing::subscriber::Interest;
-use tracing::{Level, Metadata, Subscriber};
+use tracing::{Metadata, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry, reload};
-
-/// The part of openraft that collects votes.
-const VOTES: &str = "openraft::core::raft_core";
 
 /// Changes the levels, if some are given, and returns those in force. The error says what is wrong with them.
 pub(in crate::daemon) type SetLevels = Arc<dyn Fn(Option<&str>) -> Result<String, String> + Send + Sync>;
@@ -55,16 +52,7 @@ impl Levels {
     }
 
     fn shows(&self, line: &Metadata<'_>) -> bool {
-        self.targets.would_enable(line.target(), line.level()) && !self.is_missing_vote(line)
-    }
-
-    /// openraft reports a candidate's request that another member did not answer as an error. That is part of each
-    /// change of the leader after a crash, so only somebody who looks for it sees it.
-    fn is_missing_vote(&self, line: &Metadata<'_>) -> bool {
-        line.target() == VOTES
-            && *line.level() == Level::ERROR
-            && line.fields().field("target").is_some()
-            && !self.targets.would_enable(VOTES, &Level::INFO)
+        self.targets.would_enable(line.target(), line.level())
     }
 }
 
@@ -99,6 +87,8 @@ impl<S: Subscriber> Layer<S> for Levels {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use tracing::Level;
+
     use super::*;
 
     #[test]
@@ -113,27 +103,5 @@ mod tests {
         assert!(rejected.contains("microcluster=loud"), "{rejected}");
         let rejected = format!("{:#}", Levels::parse("[member]=debug").unwrap_err());
         assert!(rejected.contains("spans"), "{rejected}");
-    }
-
-    #[test]
-    fn a_missing_vote_is_no_error() {
-        let lines = Arc::new(Mutex::new(Vec::new()));
-        struct Seen(Arc<Mutex<Vec<String>>>);
-        impl<S: Subscriber> Layer<S> for Seen {
-            fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
-                self.0.lock().push(format!("{event:?}"));
-            }
-        }
-        let count = |levels: &str| {
-            lines.lock().clear();
-            let log = tracing_subscriber::registry().with(Seen(lines.clone())).with(Levels::parse(levels).unwrap());
-            tracing::subscriber::with_default(log, || {
-                tracing::error!(target: VOTES, { error = "refused", target = 2 }, "while requesting vote");
-                tracing::error!(target: VOTES, "the log cannot be written");
-            });
-            lines.lock().len()
-        };
-        assert_eq!(count("warn,openraft=error"), 1);
-        assert_eq!(count("debug,openraft=info"), 2);
     }
 }

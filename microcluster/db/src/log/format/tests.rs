@@ -2,13 +2,13 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use bytes::Bytes;
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::EntryPayload;
 use proptest::collection::vec;
 use proptest::option::of as option;
 use proptest::prelude::*;
 
 use super::*;
-use crate::entry::{Command, LogId, Vote};
+use crate::entry::{Command, LeaderId, LogId, Vote};
 use crate::support::fuzz::{almost, cases};
 
 #[derive(Clone, Debug)]
@@ -18,7 +18,7 @@ enum Part {
 }
 
 fn log_id() -> impl Strategy<Value = LogId> {
-    any::<(u64, u64, u64)>().prop_map(|(term, node, index)| LogId::new(CommittedLeaderId::new(term, node), index))
+    any::<(u64, u64, u64)>().prop_map(|(term, node, index)| LogId::new(LeaderId { term, node_id: node }, index))
 }
 
 fn vote() -> impl Strategy<Value = Vote> {

@@ -229,7 +229,7 @@ async fn a_damaged_only_segment_is_refused() {
     let disk = Disk::default();
     let log = open(&disk, LogOptions { segment_bytes: 1, ..tiny() }).unwrap();
     append(&log, 1, 0..3).await;
-    openraft::storage::RaftLogStorage::purge(&mut log.clone(), super::log_id(1, 2)).await.unwrap();
+    log.purge_upto(super::log_id(1, 2)).await.unwrap();
     log.close().await;
     let names = disk.names();
     assert_eq!(names, [segment_name(2)]);
@@ -262,6 +262,6 @@ async fn a_read_finds_damage_in_an_open_log() {
     let log = open(&disk, tiny()).unwrap();
     let name = &disk.names()[0];
     disk.flip(name, 300);
-    let error = openraft::RaftLogReader::try_get_log_entries(&mut log.clone(), 0..10).await.unwrap_err();
+    let error = openraft::RaftLogReader::try_get_log_entries(&mut log.reader(), 0..10).await.unwrap_err();
     assert!(error.to_string().contains("the Raft log is corrupt: 00000000000000000001.log at byte"), "{error}");
 }

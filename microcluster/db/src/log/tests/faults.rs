@@ -32,7 +32,7 @@ async fn changes_that_wait_share_one_sync() {
     for append in &mut appends[1..] {
         assert!(poll!(append).is_pending(), "acknowledged before the sync returned");
     }
-    let readable = log.clone().try_get_log_entries(..).await.unwrap();
+    let readable = log.reader().try_get_log_entries(..).await.unwrap();
     assert_eq!(readable.len(), 102, "readable as soon as it is queued");
     disk.release_syncs();
     for result in join_all(appends).await {
@@ -54,10 +54,10 @@ async fn a_vote_is_answered_after_its_sync_and_not_readable_before() {
     assert!(poll!(&mut save).is_pending());
     disk.wait_for_held_sync();
     assert!(poll!(&mut save).is_pending());
-    assert_eq!(log.clone().read_vote().await.unwrap(), None);
+    assert_eq!(log.reader().read_vote().await.unwrap(), None);
     disk.release_syncs();
     save.await.unwrap();
-    assert_eq!(log.clone().read_vote().await.unwrap(), Some(vote));
+    assert_eq!(log.reader().read_vote().await.unwrap(), Some(vote));
 }
 
 /// Lets one operation fail. The log must then reject this change and all later ones without a retry, and open again
@@ -83,8 +83,8 @@ async fn stops_after(operation: Operation, kind: ErrorKind, name: &str) {
 
     let syncs = disk.syncs();
     assert!(log.clone().save_vote(&Vote::new(2, 1)).await.is_err());
-    assert!(log.clone().truncate(log_id(1, 3)).await.is_err());
-    assert!(log.clone().purge(log_id(1, 2)).await.is_err());
+    assert!(log.truncate_since(3).await.is_err());
+    assert!(log.purge_upto(log_id(1, 2)).await.is_err());
     assert!(log.clone().blocking_append([entry(1, 99, 1)]).await.is_err());
     assert_eq!(disk.syncs(), syncs, "a failed sync is not tried again");
     log.close().await;
@@ -191,7 +191,7 @@ async fn a_segment_that_cannot_be_removed_is_removed_when_the_log_is_opened() {
     append(&log, 1, 60..61).await;
     let segments = disk.names().len();
     disk.fail(Operation::Remove, ErrorKind::PermissionDenied);
-    log.clone().purge(log_id(1, 60)).await.unwrap();
+    log.purge_upto(log_id(1, 60)).await.unwrap();
     log.close().await;
     assert!(segments > disk.names().len() || segments == 2);
     drop(log);

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{Content, Disk, LogOptions, LogStore, content, entry, log_id, open};
-use crate::entry::{Entry, LogId, StorageError, Vote};
+use crate::entry::{Entry, LogId, Vote};
 
 const ROUNDS: u32 = 100;
 const LIVES: u64 = 8;
@@ -112,8 +112,8 @@ async fn check_range(log: &LogStore, model: &Content, disk: &Disk, rng: &mut Std
     let start = rng.random_range(0..=model.next());
     let end = rng.random_range(start..=model.next() + 2);
     let power = disk.pause_power();
-    let found = log.clone().try_get_log_entries(start..end).await.unwrap();
-    let limited = log.clone().limited_get_log_entries(start, end).await.unwrap();
+    let found = log.reader().try_get_log_entries(start..end).await.unwrap();
+    let limited = log.reader().limited_get_log_entries(start, end).await.unwrap();
     disk.resume_power(power);
     let expected: Vec<Entry> =
         model.entries.iter().filter(|entry| (start..end).contains(&entry.log_id.index)).cloned().collect();
@@ -169,13 +169,13 @@ impl Step {
         }
     }
 
-    fn start(self, mut log: LogStore) -> BoxFuture<'static, Result<(), StorageError>> {
+    fn start(self, mut log: LogStore) -> BoxFuture<'static, std::io::Result<()>> {
         async move {
             match self {
-                Self::Append(entries) => log.blocking_append(entries).await,
+                Self::Append(entries) => Ok(log.blocking_append(entries).await?),
                 Self::Vote(vote) => log.save_vote(&vote).await,
-                Self::Truncate(since) => log.truncate(since).await,
-                Self::Purge(upto) => log.purge(upto).await,
+                Self::Truncate(since) => Ok(log.truncate_since(since.index).await?),
+                Self::Purge(upto) => Ok(log.purge_upto(upto).await?),
             }
         }
         .boxed()

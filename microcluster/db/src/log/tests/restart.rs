@@ -43,12 +43,12 @@ async fn every_kind_of_change_survives_a_restart() {
         log.save_vote(&Vote::new(1, 2)).await.unwrap();
         append(&log, 1, 0..40).await;
         log = reopen(&dir, log, options.clone()).await;
-        log.truncate(log_id(1, 25)).await.unwrap();
+        log.truncate_since(25).await.unwrap();
         log = reopen(&dir, log, options.clone()).await;
         append(&log, 2, 25..50).await;
         log.save_vote(&Vote::new_committed(2, 1)).await.unwrap();
         log = reopen(&dir, log, options.clone()).await;
-        log.purge(log_id(2, 30)).await.unwrap();
+        log.purge_upto(log_id(2, 30)).await.unwrap();
         log = reopen(&dir, log, options.clone()).await;
         append(&log, 2, 50..60).await;
         log = reopen(&dir, log, options.clone()).await;
@@ -74,14 +74,14 @@ async fn segments_are_rotated_and_purged_whole() {
     assert_eq!((full.first_index, full.last_index, full.appended), (Some(0), Some(99), 100));
     assert_eq!(segments(&dir), full.segments);
 
-    log.purge(log_id(1, 49)).await.unwrap();
+    log.purge_upto(log_id(1, 49)).await.unwrap();
     log = reopen(&dir, log, tiny()).await;
     let half = log.stats();
     assert!((full.segments / 2 - 1..=full.segments / 2 + 1).contains(&half.segments), "{half:?}");
     assert_eq!((half.first_index, half.last_index), (Some(50), Some(99)));
     assert_eq!(segments(&dir), half.segments);
 
-    log.purge(log_id(1, 99)).await.unwrap();
+    log.purge_upto(log_id(1, 99)).await.unwrap();
     log = reopen(&dir, log, tiny()).await;
     let empty = log.stats();
     assert_eq!((empty.first_index, empty.last_index, empty.segments), (None, Some(99), 1));
@@ -92,11 +92,11 @@ async fn segments_are_rotated_and_purged_whole() {
 #[tokio::test]
 async fn a_purge_is_never_undone() {
     let dir = TempDir::new().unwrap();
-    let mut log = open(&dir, tiny());
+    let log = open(&dir, tiny());
     append(&log, 1, 0..30).await;
-    log.purge(log_id(1, 20)).await.unwrap();
-    log.purge(log_id(1, 10)).await.unwrap();
-    log.truncate(log_id(1, 5)).await.unwrap();
+    log.purge_upto(log_id(1, 20)).await.unwrap();
+    log.purge_upto(log_id(1, 10)).await.unwrap();
+    log.truncate_since(5).await.unwrap();
     let log = reopen(&dir, log, tiny()).await;
     let found = content(&log).await;
     assert_eq!((found.purged, found.last), (Some(log_id(1, 20)), Some(log_id(1, 20))));
@@ -109,15 +109,15 @@ async fn a_purge_is_never_undone() {
 #[tokio::test]
 async fn a_snapshot_ahead_of_the_log_replaces_it() {
     let dir = TempDir::new().unwrap();
-    let mut log = open(&dir, tiny());
+    let log = open(&dir, tiny());
     append(&log, 1, 0..30).await;
     // The snapshot is of a later term, so the entries after index 20 do not continue it.
-    log.purge(log_id(3, 20)).await.unwrap();
-    let mut log = reopen(&dir, log, tiny()).await;
+    log.purge_upto(log_id(3, 20)).await.unwrap();
+    let log = reopen(&dir, log, tiny()).await;
     let found = content(&log).await;
     assert_eq!((found.last, found.entries.len()), (Some(log_id(3, 20)), 0));
     append(&log, 3, 21..25).await;
-    log.purge(log_id(4, 500)).await.unwrap();
+    log.purge_upto(log_id(4, 500)).await.unwrap();
     append(&log, 4, 501..503).await;
     let log = reopen(&dir, log, tiny()).await;
     assert_eq!(content(&log).await.entries.len(), 2);
@@ -162,11 +162,11 @@ async fn a_read_is_bounded_but_never_empty() {
 #[tokio::test]
 async fn a_purge_does_not_disturb_a_running_read() {
     let dir = TempDir::new().unwrap();
-    let mut log = open(&dir, tiny());
+    let log = open(&dir, tiny());
     append(&log, 1, 0..50).await;
     let found = log.shared().lock().find(log.shared().storage(), 0..50, u64::MAX);
     assert!(found.needs_io());
-    log.purge(log_id(1, 49)).await.unwrap();
+    log.purge_upto(log_id(1, 49)).await.unwrap();
     log.close().await;
     assert_eq!(segments(&dir), 1);
     assert_eq!(found.read().unwrap().len(), 50);

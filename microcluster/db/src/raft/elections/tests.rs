@@ -1,9 +1,11 @@
 //! Tests elections among in-process members under network partitions.
 
-use openraft::CommittedLeaderId;
+use crate::entry::LeaderId;
+use tokio::time::sleep;
 
 use super::*;
-use crate::harness::{Cluster, until};
+use crate::harness::simulated_network::Links;
+use crate::harness::{Cluster, number, script, until};
 use crate::tests::virtual_time;
 
 #[test]
@@ -20,43 +22,71 @@ fn refuses_a_pre_vote_during_the_lease_and_for_a_shorter_log() {
         let leader = cluster.leader().await;
         let follower = cluster.db(leader % 3 + 1).inner.clone();
         let (elections, last) = (&follower.consensus.elections, follower.log.ends().1);
-        until("the leader is heard of", async || !elections.would_vote(last).await).await;
-        until("the leader leads", async || !cluster.db(leader).inner.consensus.elections.would_vote(last).await).await;
+        until("the leader is heard of", async || !elections.would_vote(last)).await;
+        until("the leader leads", async || !cluster.db(leader).inner.consensus.elections.would_vote(last)).await;
         let other = (leader + 1) % 3 + 1;
         cluster.kill(leader).await;
         cluster.isolate(other);
-        until("the lease is over", async || elections.would_vote(follower.log.ends().1).await).await;
-        assert!(!elections.would_vote(None).await);
+        until("the lease is over", async || elections.would_vote(follower.log.ends().1)).await;
+        assert!(!elections.would_vote(None));
         assert!(
-            !elections.would_vote(Some(LogId::new(CommittedLeaderId::new(0, 9), u64::MAX))).await,
+            !elections.would_vote(Some(LogId::new(LeaderId { term: 0, node_id: 9 }, u64::MAX))),
             "of an earlier term"
         );
     });
 }
 
-/// Otherwise they would vote for each other, and both wait for the result.
+#[test]
+fn a_voter_rejects_candidates_only_during_the_lease() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(3).await;
+        let inner = cluster.db(2).inner.clone();
+        let (elections, last) = (&inner.consensus.elections, inner.log.ends().1);
+        let votes = async || elections.vote(VoteRequest::new(Vote::new(9, 3), last)).await.unwrap().vote_granted;
+        sleep(elections.vote_lease * 2).await;
+        assert!(!votes().await);
+        cluster.isolate(2);
+        sleep(elections.vote_lease).await;
+        assert!(votes().await);
+    });
+}
+
 #[test]
 fn of_two_candidates_the_one_with_the_smaller_vote_gives_way() {
     virtual_time::run(async || {
         let mut cluster = Cluster::new(3).await;
-        let leader = cluster.leader().await;
-        let one = leader % 3 + 1;
-        cluster.isolate(one);
-        cluster.kill(leader).await;
-        let inner = cluster.db(one).inner.clone();
-        let (elections, last) = (&inner.consensus.elections, inner.log.ends().1);
-        let vote = |term, id| VoteRequest::new(Vote::new(term, id), last);
-        let term = elections.vote_and_state().0.leader_id.term + 1;
-        until("its lease is over", async || elections.lease_ends() <= Instant::now()).await;
-        until("it may be a candidate", async || {
-            elections.begin_candidacy(Vote::new(term, 9)).map(std::mem::forget).is_some()
-        })
-        .await;
-        assert!(elections.begin_candidacy(Vote::new(term, 9)).is_none(), "it does already");
-        assert!(!elections.vote(vote(term, 8)).await.unwrap().vote_granted);
-        until("it votes", async || elections.vote(vote(term, 10)).await.unwrap().vote_granted).await;
-        until("its vote is known", async || elections.vote_and_state().0 == Vote::new(term, 10)).await;
-        assert!(elections.vote.lock().candidacy.is_none());
+        let term = cluster.db(1).status().term;
+        cluster.wait_same().await;
+        cluster.kill(1).await;
+        for id in [2, 3] {
+            virtual_time::slow_down_log(id, Duration::from_millis(50));
+            cluster.db(id).inner.consensus.openraft().trigger().elect(false).await.unwrap();
+        }
+        until("one leads", async || cluster.db(2).status().leader == Some(3)).await;
+        assert_eq!(cluster.db(3).status().term, term + 1);
+    });
+}
+
+#[test]
+fn a_late_request_to_campaign_does_not_depose_the_leader() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(3).await;
+        let term = cluster.db(1).status().term;
+        cluster.db(2).inner.consensus.campaign().await;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(cluster.db(2).status().term, term);
+    });
+}
+
+/// Followers may have entries that the leader has lost. New entries must not get the same log ids.
+#[test]
+fn a_leader_that_restarts_does_not_lead_in_the_same_term() {
+    virtual_time::run(async || {
+        let mut cluster = Cluster::new(1).await;
+        let term = cluster.db(1).status().term;
+        cluster.kill(1).await;
+        cluster.start(1).await;
+        assert_eq!((cluster.leader().await, cluster.db(1).status().term), (1, term + 1));
     });
 }
 
@@ -74,37 +104,25 @@ fn a_later_vote_of_a_voter_with_a_shorter_log_does_not_block_an_election() {
         cluster.kill(leader).await;
         let (inner, last) = (cluster.db(shorter).inner.clone(), cluster.db(longer).inner.log.ends().1);
         let elections = &inner.consensus.elections;
-        let later = VoteRequest::new(Vote::new(elections.vote_and_state().0.leader_id.term + 5, leader), last);
+        let later = VoteRequest::new(Vote::new(elections.role().vote.leader_id.term + 5, leader), last);
         until("it votes", async || elections.vote(later.clone()).await.unwrap().vote_granted).await;
         cluster.heal();
         until("the other member leads", async || cluster.db(longer).status().is_leader()).await;
     });
 }
 
-/// With slow disks, it would otherwise begin one term after the other, and never get an answer in time.
 #[test]
-fn becomes_a_follower_again_after_a_failed_election() {
+fn a_failed_candidate_starts_no_more_terms() {
     virtual_time::run(async || {
         let mut cluster = Cluster::new(3).await;
-        let leader = cluster.leader().await;
-        let one = leader % 3 + 1;
-        cluster.isolate(one);
-        cluster.kill(leader).await;
-        let inner = cluster.db(one).inner.clone();
-        let elections = &inner.consensus.elections;
-        let own = Vote::new(elections.vote_and_state().0.leader_id.term + 1, one);
-        inner.consensus.openraft().trigger().elect().await.unwrap();
-        until("it is a candidate", async || elections.vote_and_state() == (own, ServerState::Candidate)).await;
-        let nobody = Vote::new(own.leader_id.term, NOBODY);
-        let is_follower = async || {
-            // It does this itself only if a majority would vote for it, and here no other member answers.
-            elections.step_down(own).await;
-            elections.vote_and_state() == (nobody, ServerState::Follower)
-        };
-        until("it is a follower", is_follower).await;
+        cluster.isolate(2);
+        cluster.kill(1).await;
+        let term = cluster.db(2).status().term + 1;
+        cluster.db(2).inner.consensus.openraft().trigger().elect(false).await.unwrap();
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(cluster.db(2).status().term, term);
         cluster.heal();
-        cluster.leader().await;
-        cluster.db(one).execute("CREATE TABLE t(a)", ()).await.unwrap();
+        cluster.db(2).execute("CREATE TABLE t(a)", ()).await.unwrap();
     });
 }
 
@@ -124,5 +142,29 @@ fn a_voter_that_is_cut_off_does_not_raise_the_term() {
         until("it follows", async || cluster.db(away).status().leader.is_some()).await;
         cluster.db(away).execute("CREATE TABLE t(a)", ()).await.unwrap();
         cluster.wait_same().await;
+    });
+}
+
+#[test]
+fn the_leader_crashes_when_only_the_demoted_voter_knows_of_its_demotion() {
+    virtual_time::run(async || {
+        let links = Links::new(1);
+        let mut cluster = Cluster::on(4, &links).await;
+        let leader = cluster.db(1);
+        leader.set_voters([1, 2, 3].into()).await.unwrap();
+        script(&leader, "CREATE TABLE t(a); INSERT INTO t VALUES (1)").await.unwrap();
+        cluster.wait_same().await;
+        links.shape(4, |from, to| (Duration::from_millis(if from == 3 || to == 3 { 1 } else { 40 }), 0.0));
+        let mut status = cluster.db(3).status_watch();
+        tokio::select! {
+            _ = leader.set_voters([1, 2, 4].into()) => panic!("the change was faster than the demoted voter"),
+            _ = status.wait_for(|status| !status.voters.contains(&3)) => links.silence(1, true),
+        }
+        cluster.kill(1).await;
+        sleep(Duration::from_millis(100)).await;
+        assert!([2, 4].iter().all(|id| cluster.db(*id).status().voters.contains(&3)));
+
+        script(&cluster.db(2), "INSERT INTO t VALUES (2)").await.unwrap();
+        assert_eq!(number(&cluster.db(3), "SELECT sum(a) FROM t").await, 3);
     });
 }

@@ -9,12 +9,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use openraft::error::RaftError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::errors::RaftError;
+use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::entry::{Entry, NodeId, TypeConfig, payload_bytes};
+use super::message::AppendResponse;
+use crate::entry::{Entry, TypeConfig, payload_bytes};
 use crate::raft::Raft;
 use crate::state::{DiskSpace, Replica};
 
@@ -46,19 +47,19 @@ struct Unapplied {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BacklogError {
     #[error(transparent)]
-    Raft(Box<RaftError<NodeId>>),
+    Raft(Box<RaftError<TypeConfig>>),
     #[error("this member has applied no log entries for {STUCK_MAX:?}, or its disk is full")]
     Stuck,
 }
 
-impl From<RaftError<NodeId>> for BacklogError {
-    fn from(error: RaftError<NodeId>) -> Self {
+impl From<RaftError<TypeConfig>> for BacklogError {
+    fn from(error: RaftError<TypeConfig>) -> Self {
         BacklogError::Raft(Box::new(error))
     }
 }
 
 impl Backlog {
-    /// Holds entries back for half a `heartbeat`, because the leader needs an answer within a whole one.
+    /// Holds entries back for half a `heartbeat`, because a leader of 0.1.10 needs an answer within a whole one.
     pub fn new(heartbeat: Duration) -> Backlog {
         Backlog { hold: heartbeat / 2, state: Mutex::default() }
     }
@@ -69,7 +70,7 @@ impl Backlog {
         raft: &Raft,
         shared: &Replica,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<NodeId>, BacklogError> {
+    ) -> Result<AppendResponse, BacklogError> {
         let (vote, leader_commit) = (request.vote, request.leader_commit);
         // This member will apply these entries without another message: the leader has committed them, and they are in
         // the log if the request fits. Commits of an earlier leader do not count, because Raft forgets them too.
@@ -82,8 +83,8 @@ impl Backlog {
             // Raft hears at once from the leader, learns what is committed, and checks whether the entries fit.
             let prev_log_id = request.prev_log_id;
             let empty = AppendEntriesRequest { vote, prev_log_id, leader_commit, entries: Vec::new() };
-            let response = raft.append_entries(empty).await?;
-            if !matches!(response, AppendEntriesResponse::Success) {
+            let response = raft.append_entries(empty).await?.into();
+            if response != AppendResponse::Success {
                 return Ok(response);
             }
             let mut applied = shared.applied.subscribe();
@@ -92,12 +93,12 @@ impl Backlog {
                 let now_applied = *shared.applied.borrow();
                 return match self.is_stuck(now_applied, Instant::now()) {
                     true => Err(BacklogError::Stuck),
-                    false => Ok(AppendEntriesResponse::PartialSuccess(prev_log_id)),
+                    false => Ok(AppendResponse::PartialSuccess(prev_log_id)),
                 };
             }
         }
         self.note(&request.entries);
-        Ok(raft.append_entries(request).await?)
+        Ok(raft.append_entries(request).await?.into())
     }
 
     /// Whether nothing was applied for [`STUCK_MAX`], and no error was returned for as long.
@@ -149,15 +150,15 @@ impl Backlog {
 
 #[cfg(test)]
 mod tests {
-    use openraft::{CommittedLeaderId, EntryPayload};
+    use openraft::EntryPayload;
 
     use super::*;
-    use crate::entry::{Command, LogId};
+    use crate::entry::{Command, LeaderId, LogId};
 
     fn entries(indices: std::ops::RangeInclusive<u64>, bytes: usize) -> Vec<Entry> {
         let payload = || EntryPayload::Normal(Command(vec![0; bytes].into()));
         indices
-            .map(|index| Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), index), payload: payload() })
+            .map(|index| Entry { log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, index), payload: payload() })
             .collect()
     }
 

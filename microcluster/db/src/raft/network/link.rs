@@ -1,16 +1,17 @@
 //! What this member has learned from one peer's responses.
 //!
 //! The connection records each response here when it arrives, so a response counts even if its caller has stopped
-//! waiting. openraft waits only one heartbeat interval, which is less than the round-trip time to a distant member.
+//! waiting. A heartbeat waits only until the next one is due, which is less than the round-trip time to a distant
+//! member.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::entry::{NodeId, Vote};
+use super::message::AppendResponse;
+use crate::entry::Vote;
 
 /// The round-trip time is the minimum of this many samples, so pauses and lost packets do not change it.
 const SAMPLES: usize = 3;
@@ -29,8 +30,6 @@ struct Observations {
     acknowledged_at: Option<Instant>,
     /// The greatest vote for which the peer has rejected this member as its leader.
     higher_vote: Option<Vote>,
-    /// The peer's response to this member's last request for a vote.
-    ballot: Option<(VoteRequest<NodeId>, VoteResponse<NodeId>)>,
 }
 
 impl Link {
@@ -58,13 +57,13 @@ impl Link {
     }
 
     /// Records the response to entries or to a heartbeat.
-    pub fn note_append(&self, response: &AppendEntriesResponse<NodeId>) {
+    pub fn note_append(&self, response: &AppendResponse) {
         let mut state = self.0.lock();
         match response {
-            AppendEntriesResponse::HigherVote(vote) if state.higher_vote < Some(*vote) => {
+            AppendResponse::HigherVote(vote) if state.higher_vote < Some(*vote) => {
                 state.higher_vote = Some(*vote);
             }
-            AppendEntriesResponse::HigherVote(_) => {}
+            AppendResponse::HigherVote(_) => {}
             _ => state.acknowledged_at = Some(Instant::now()),
         }
     }
@@ -78,25 +77,12 @@ impl Link {
     pub fn vote_above(&self, vote: Vote) -> Option<Vote> {
         self.0.lock().higher_vote.filter(|higher| *higher > vote)
     }
-
-    /// Keeps the peer's response to `request`, for when openraft makes the same request. To Raft this is a delayed
-    /// response, which is always safe.
-    pub fn keep_ballot(&self, request: VoteRequest<NodeId>, response: VoteResponse<NodeId>) {
-        self.0.lock().ballot = Some((request, response));
-    }
-
-    /// The peer's response to exactly this request, if it was kept.
-    pub fn take_ballot(&self, request: &VoteRequest<NodeId>) -> Option<VoteResponse<NodeId>> {
-        self.0.lock().ballot.take().filter(|(kept, _)| kept == request).map(|(_, response)| response)
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
 
     use super::*;
-    use crate::entry::LogId;
 
     #[test]
     fn the_round_trip_time_follows_a_lasting_change_but_not_a_pause() {
@@ -113,18 +99,5 @@ mod tests {
         assert_eq!(sample(8_000, 8_002), Some(2));
         let distant = [9_000, 10_000, 11_000].map(|sent_ms| sample(sent_ms, sent_ms + 300));
         assert_eq!(distant, [Some(2), Some(2), Some(300)]);
-    }
-
-    #[test]
-    fn a_ballot_answers_only_the_same_request() {
-        let (link, vote) = (Link::default(), Vote::new(3, 1));
-        let request = VoteRequest::new(vote, None);
-        let longer_log = VoteRequest::new(vote, Some(LogId::new(CommittedLeaderId::new(2, 2), 7)));
-        for (asked, is_answered) in
-            [(&request, true), (&longer_log, false), (&VoteRequest::new(Vote::new(4, 1), None), false)]
-        {
-            link.keep_ballot(request.clone(), VoteResponse::new(vote, None, true));
-            assert_eq!(link.take_ballot(asked).is_some(), is_answered, "{asked:?}");
-        }
     }
 }

@@ -5,14 +5,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use openraft::SnapshotMeta;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::codec::LengthDelimitedCodec;
 
 use crate::entry::{
-    Claimant, CodecError, LockCall, LockReply, LogId, NodeId, Peer, RecoveryId, Submission, SubmitError, Terms,
+    Claimant, CodecError, LockCall, LockReply, LogId, NodeId, RecoveryId, SnapshotMeta, Submission, SubmitError, Terms,
     TypeConfig, Vote, WriteResponse, codec,
 };
 use crate::raft::Speed;
@@ -55,7 +54,7 @@ pub(crate) enum Call {
     /// An append without entries that only brings the commit index. It is not urgent: it waits up to [`BATCH_DELAY`] to
     /// share a write with another call, and so does its reply.
     CommitIndex(AppendEntriesRequest<TypeConfig>),
-    Vote(VoteRequest<NodeId>),
+    Vote(VoteRequest<TypeConfig>),
     /// Would you vote for a candidate whose log ends with this entry?
     PreVote(Option<LogId>),
     /// Do you follow this vote? Sent by its leader.
@@ -139,7 +138,7 @@ pub(crate) struct Follower {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SnapshotStart {
     pub vote: Vote,
-    pub meta: SnapshotMeta<NodeId, Peer>,
+    pub meta: SnapshotMeta,
     pub size: u64,
     /// CRC-32C of all bytes.
     pub checksum: u32,
@@ -190,8 +189,8 @@ pub(crate) struct LinkReport {
 /// The answer to a [`Call`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
-    Append(AppendEntriesResponse<NodeId>),
-    Vote(VoteResponse<NodeId>),
+    Append(AppendResponse),
+    Vote(VoteResponse<TypeConfig>),
     Confirmed(bool),
     Submit(Result<WriteResponse, SubmitError>),
     ReadIndex(Result<u64, SubmitError>),
@@ -219,10 +218,31 @@ pub(crate) enum Reply {
     Done,
 }
 
+/// The answer to [`Call::Append`] and [`Call::CommitIndex`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum AppendResponse {
+    Success,
+    /// The member has accepted the entries only up to this one.
+    PartialSuccess(Option<LogId>),
+    /// Its log lacks the entry before the first one.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<TypeConfig>> for AppendResponse {
+    fn from(result: AppendResult<TypeConfig>) -> AppendResponse {
+        match result {
+            Ok(_) => AppendResponse::Success,
+            Err(AppendError::Conflict { .. }) => AppendResponse::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendResponse::HigherVote(vote),
+        }
+    }
+}
+
 impl Reply {
     /// Whether this is the reply of a member that follows the leader whose entries it got.
     pub fn accepts_leader(&self) -> bool {
-        matches!(self, Reply::Append(response) if !matches!(response, AppendEntriesResponse::HigherVote(_)))
+        matches!(self, Reply::Append(response) if !matches!(response, AppendResponse::HigherVote(_)))
     }
 }
 
@@ -314,7 +334,7 @@ impl Frame {
         Ok(match self.kind {
             kind::APPEND => Call::Append(decode_append(self.body)?),
             kind::COMMIT_INDEX => Call::CommitIndex(decode_append(self.body)?),
-            kind::VOTE => Call::Vote(self.decode()?),
+            kind::VOTE => self.decode().map(|(vote, last)| Call::Vote(VoteRequest::new(vote, last)))?,
             kind::PRE_VOTE => Call::PreVote(self.decode()?),
             kind::CONFIRM => Call::Confirm(self.decode()?),
             kind::SUBMIT => Call::Submit(self.decode()?),
@@ -371,7 +391,7 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Append(request) => put_append(buffer, kind::APPEND, number, request),
         Call::CommitIndex(request) => put_append(buffer, kind::COMMIT_INDEX, number, request),
         Call::Confirm(vote) => put_frame(buffer, kind::CONFIRM, number, vote),
-        Call::Vote(request) => put_frame(buffer, kind::VOTE, number, request),
+        Call::Vote(request) => put_frame(buffer, kind::VOTE, number, &(request.vote, request.last_log_id)),
         Call::PreVote(last) => put_frame(buffer, kind::PRE_VOTE, number, last),
         Call::Submit(submission) => put_frame(buffer, kind::SUBMIT, number, submission),
         Call::ReadIndex(None) => put_frame(buffer, kind::READ_INDEX, number, &()),

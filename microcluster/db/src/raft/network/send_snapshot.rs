@@ -101,7 +101,7 @@ pub(crate) async fn send(
         Err(error) = next_frame(&mut frames) => return Err(SendError::Broken(error)),
         prepared = prepare(peers, target, address, dir, snapshot) => prepared?,
     };
-    tracing::info!(peer = target, %address, size, snapshot = %meta.snapshot_id, "sending a snapshot");
+    tracing::info!(peer = target, %address, size, index = meta.last_log_id.map(|last| last.index), "sending a snapshot");
     let start = SnapshotStart { vote, meta, size, checksum };
     let sent = transmit(kind::SNAPSHOT, &start, file.path(), &mut frames, &mut writer).await;
     if let Some(copy) = Arc::into_inner(file) {
@@ -170,7 +170,7 @@ async fn prepare(
     dir: &Path,
     snapshot: Snapshot,
 ) -> Result<(SnapshotMeta, Arc<IncomingSnapshot>, (u64, u32)), SendError> {
-    let (receiver, meta, file) = match *snapshot.snapshot {
+    let (receiver, meta, file) = match snapshot.snapshot {
         SnapshotData::Incoming(file) => (Receiver { peers, target, address, bytes: None }, snapshot.meta, file),
         SnapshotData::Own(own) => {
             let (receiver, dir) = (Receiver { peers, target, address, bytes: own.announced_bytes() }, dir.to_owned());
@@ -270,7 +270,7 @@ mod tests {
     async fn the_state_is_not_copied_for_a_member_that_is_down() {
         let cluster = Cluster::new(1).await;
         let own = OwnState::new(Arc::clone(&cluster.db(1).inner.shared));
-        let snapshot = Snapshot { meta: SnapshotMeta::default(), snapshot: Box::new(SnapshotData::Own(Arc::new(own))) };
+        let snapshot = Snapshot { meta: SnapshotMeta::default(), snapshot: SnapshotData::Own(Arc::new(own)) };
         let (peers, transfers) = (Peers::new(Arc::new(Nobody), Arc::default()), SnapshotTransfers::default());
         // A copy would fail there.
         let dir = Path::new("/nowhere");

@@ -14,14 +14,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::EntryPayload;
 use tokio::time::Instant;
 
 use super::isolated::catch_panic;
 use super::position::write_position;
 use super::{Applier, ApplyError, Place, Position, RESET};
 use crate::entry::{
-    Batch, Body, Command, CompletedWrite, Entry, Execution, Failure, LogId, NodeId, Outcome, Request, Scope,
+    Batch, Body, Command, CompletedWrite, Entry, Execution, Failure, LeaderId, LogId, NodeId, Outcome, Request, Scope,
 };
 use crate::state::activity::{Activity, Kind, Listing};
 use crate::state::corruption::means_corruption;
@@ -89,7 +89,7 @@ impl Applier {
     ) -> Result<(), ApplyError> {
         self.discard_pending()?;
         let index = self.position.last_applied.map_or(0, |log_id| log_id.index) + 1;
-        let log_id = LogId::new(CommittedLeaderId::new(term, node_id), index);
+        let log_id = LogId::new(LeaderId { term, node_id }, index);
         let mut execution = Execution::default();
         let place = Place { log_id, execution: Some(execution), follows_failure: false };
         let (mut requests, mut answers, started) = (Vec::new(), Vec::new(), Instant::now());

@@ -7,10 +7,8 @@ mod extensions;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use openraft::CommittedLeaderId;
-
 use super::*;
-use crate::entry::{Body, QueryResult, RequestId, Scope, Statement};
+use crate::entry::{Body, LeaderId, QueryResult, RequestId, Scope, Statement};
 use crate::state::Level;
 
 fn entry(index: u64, sql: &str) -> Entry {
@@ -29,7 +27,7 @@ fn entry_of(index: u64, scope: Scope, body: Body) -> Entry {
         body,
     };
     let command = Batch { requests: vec![request] }.encode().unwrap();
-    Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), index), payload: EntryPayload::Normal(command) }
+    Entry { log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, index), payload: EntryPayload::Normal(command) }
 }
 
 #[test]

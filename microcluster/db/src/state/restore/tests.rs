@@ -3,11 +3,10 @@
 
 mod validation;
 
-use openraft::CommittedLeaderId;
 use proptest::prelude::*;
 
 use super::*;
-use crate::entry::{Failure, RequestId};
+use crate::entry::{Failure, LeaderId, RequestId};
 use crate::state::dump::{Contents, dump};
 use crate::support::fuzz::{almost, cases};
 
@@ -15,7 +14,7 @@ fn entry(index: u64, scope: Scope, body: Body) -> Entry {
     let id = RequestId { origin: 1, sequence: index };
     let request = Request { id, answered_below: 1, time_ms: 5, seed: 7, only_in_term: None, scope, body };
     let command = Batch { requests: vec![request] }.encode().unwrap();
-    Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), index), payload: EntryPayload::Normal(command) }
+    Entry { log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, index), payload: EntryPayload::Normal(command) }
 }
 
 /// A state at entry 1, the file of a restore, and its entry.

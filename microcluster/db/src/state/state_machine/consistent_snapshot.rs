@@ -9,7 +9,7 @@ use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
 
 use super::disk_space::{HEADROOM_BYTES, check_space};
-use crate::entry::{IncomingSnapshot, LogId, SnapshotMeta, SnapshotSource};
+use crate::entry::{IncomingSnapshot, SnapshotMeta, SnapshotSource};
 use crate::state::apply::{ApplyError, Position, read_position};
 use crate::state::feature_level::Level;
 use crate::state::reader_pool::{Readers, open_read_only};
@@ -119,11 +119,7 @@ impl PinnedSnapshot {
 
     /// openraft's description of the snapshot.
     pub fn meta(&self) -> SnapshotMeta {
-        SnapshotMeta {
-            last_log_id: self.position.last_applied,
-            last_membership: self.position.membership.clone(),
-            snapshot_id: snapshot_id(self.position.last_applied),
-        }
+        SnapshotMeta { last_log_id: self.position.last_applied, last_membership: self.position.membership.clone() }
     }
 
     /// Reads from the view.
@@ -152,9 +148,4 @@ impl PinnedSnapshot {
         target.close().map_err(|(_, error)| error)?;
         Ok(copy)
     }
-}
-
-/// The id of a snapshot is its log id, so the same state has the same id.
-pub(crate) fn snapshot_id(last_applied: Option<LogId>) -> String {
-    last_applied.map_or_else(|| "0".to_owned(), |log_id| format!("{}-{}", log_id.leader_id, log_id.index))
 }

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use openraft::{CommittedLeaderId, EntryPayload, Membership};
+use openraft::EntryPayload;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rusqlite::{Connection, OptionalExtension};
 
-use crate::entry::{Batch, Body, Entry, LogId, Peer, Request, RequestId, Scope, Statement};
+use crate::entry::{
+    Batch, Body, Command, Entry, LeaderId, LogId, Membership, Peer, Request, RequestId, Scope, Statement,
+};
 
 /// The rows of the only table by their key: a number, and the length and byte of a blob. `None` without a table.
 pub(super) type Rows = Option<BTreeMap<i64, (i64, Blob)>>;
@@ -145,8 +147,8 @@ impl History {
         request
     }
 
-    fn push(&mut self, payload: EntryPayload<crate::entry::TypeConfig>, meanings: Vec<Meaning>) {
-        let log_id = LogId::new(CommittedLeaderId::new(1, 7), self.len());
+    fn push(&mut self, payload: EntryPayload<Command, Membership>, meanings: Vec<Meaning>) {
+        let log_id = LogId::new(LeaderId { term: 1, node_id: 7 }, self.len());
         self.entries.push(Entry { log_id, payload });
         self.meanings.push(meanings);
     }

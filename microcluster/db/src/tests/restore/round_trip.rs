@@ -7,13 +7,13 @@ mod schemas;
 
 use std::path::Path;
 
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::EntryPayload;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
-use crate::entry::{Batch, Body, Entry, LogId, Outcome, Request, RequestId, Scope};
+use crate::entry::{Batch, Body, Entry, LeaderId, LogId, Outcome, Request, RequestId, Scope};
 use crate::state::dump::dump;
 use crate::state::{Applier, open_read_only, restore};
 use crate::tests::random_sql::generator;
@@ -112,7 +112,7 @@ impl Member {
         let id = RequestId { origin: 1, sequence: index };
         let request = Request { id, answered_below: index, time_ms, seed: index, only_in_term: None, scope, body };
         let command = Batch { requests: vec![request] }.encode().unwrap();
-        Entry { log_id: LogId::new(CommittedLeaderId::new(1, 1), index), payload: EntryPayload::Normal(command) }
+        Entry { log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, index), payload: EntryPayload::Normal(command) }
     }
 }
 

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use bytes::BytesMut;
-use openraft::{CommittedLeaderId, EntryPayload, Membership};
+use openraft::{EntryPayload, Membership};
 use proptest::collection::vec;
 use proptest::option::of as option;
 use proptest::prelude::*;
@@ -10,7 +10,8 @@ use tokio_util::codec::Decoder;
 
 use super::*;
 use crate::entry::{
-    AccessedTables, Body, Command, Entry, Outcome, QueryResult, Request, RequestId, Scope, Statement, Value,
+    AccessedTables, Body, Command, Entry, LeaderId, Outcome, Peer, QueryResult, Request, RequestId, Scope, Statement,
+    StoredMembership, Value,
 };
 use crate::support::fuzz::{almost, cases};
 
@@ -23,7 +24,7 @@ fn vote() -> impl Strategy<Value = Vote> {
 }
 
 fn log_id() -> impl Strategy<Value = LogId> {
-    any::<(u64, u64, u64)>().prop_map(|(term, node, index)| LogId::new(CommittedLeaderId::new(term, node), index))
+    any::<(u64, u64, u64)>().prop_map(|(term, node, index)| LogId::new(LeaderId { term, node_id: node }, index))
 }
 
 fn entry() -> impl Strategy<Value = Entry> {
@@ -31,7 +32,7 @@ fn entry() -> impl Strategy<Value = Entry> {
     let nodes = proptest::collection::btree_map(any::<u64>(), peer, 0..4);
     let membership = nodes.prop_map(|nodes| {
         let voters = nodes.keys().copied().collect();
-        EntryPayload::Membership(Membership::new(vec![voters], nodes))
+        EntryPayload::Membership(Membership::new(vec![voters], nodes).unwrap())
     });
     let command = vec(any::<u8>(), 0..60).prop_map(|bytes| EntryPayload::Normal(Command(bytes.into())));
     (log_id(), prop_oneof![Just(EntryPayload::Blank), command, membership])
@@ -213,4 +214,27 @@ fn a_wrong_count_of_entries_allocates_no_memory() {
 fn a_frame_over_the_bound_ends_the_connection() {
     let length = u32::try_from(FRAME_BYTES_MAX + 1).unwrap().to_le_bytes();
     assert!(frames().decode(&mut BytesMut::from(&length[..])).is_err());
+}
+
+/// These messages contain openraft's types, so an update of openraft could change them.
+#[test]
+fn raft_messages_keep_their_released_encoding() {
+    fn encoded(message: impl Serialize) -> Vec<u8> {
+        postcard::to_stdvec(&message).unwrap()
+    }
+    let (vote, last) = (Vote::new_committed(3, 2), Some(LogId::new(LeaderId { term: 1, node_id: 2 }, 7)));
+    let mut request = Vec::new();
+    put_call(&mut request, 1, &Call::Vote(VoteRequest::new(vote, last))).unwrap();
+    assert_eq!(only_frame(&request).body[..], [3, 2, 1, 1, 1, 2, 7]);
+    assert_eq!(encoded(Reply::Vote(VoteResponse::new(vote, last, false))), [1, 3, 2, 1, 0, 1, 1, 2, 7]);
+    assert_eq!(encoded(Reply::Append(AppendResponse::Success)), [0, 0]);
+    assert_eq!(encoded(Reply::Append(AppendResponse::PartialSuccess(last))), [0, 1, 1, 1, 2, 7]);
+    assert_eq!(encoded(Reply::Append(AppendResponse::Conflict)), [0, 2]);
+    assert_eq!(encoded(Reply::Append(AppendResponse::HigherVote(vote))), [0, 3, 3, 2, 1]);
+
+    let nodes = std::collections::BTreeMap::from([(2, Peer { name: "n".to_owned(), address: "a".to_owned() })]);
+    let last_membership = StoredMembership::new(None, Membership::new(vec![[2].into()], nodes).unwrap());
+    let start = SnapshotStart { vote, meta: SnapshotMeta { last_log_id: last, last_membership }, size: 9, checksum: 8 };
+    let (membership, unused_id) = ([0, 1, 1, 2, 1, 2, 1, b'n', 1, b'a'], [0]);
+    assert_eq!(encoded(start), [&[3, 2, 1, 1, 1, 2, 7][..], &membership, &unused_id, &[9, 8]].concat());
 }

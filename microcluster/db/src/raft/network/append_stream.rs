@@ -1,0 +1,124 @@
+//! Pipelines openraft's replication to one follower: sends each request without waiting for the earlier responses.
+//!
+//! The calls in flight together count as one for [`Route`]. So they delay other calls no more than one small call does,
+//! and nothing overtakes a large call, which takes the other connection.
+
+use std::collections::VecDeque;
+
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt, stream};
+use openraft::raft::{AppendError, AppendResult};
+
+use super::client::{ReplyReceiver, Route};
+use super::message::Call;
+use super::raft_network::{Network, RpcError, appended, failed};
+use crate::entry::{LogId, TypeConfig};
+use crate::raft::{AppendRequest, SYNC_MAX};
+
+/// How many calls may be in flight. Later entries wait in the log, and then share a call.
+const CALLS_MAX: usize = 16;
+
+type Response = Result<AppendResult<TypeConfig>, RpcError>;
+
+struct Pipeline<'a, S> {
+    network: &'a Network,
+    /// `None` once openraft has no more requests.
+    requests: Option<S>,
+    /// The call that waits for room.
+    next: Option<(Call, Sent)>,
+    in_flight: VecDeque<(ReplyReceiver, Sent)>,
+}
+
+#[derive(Clone, Copy)]
+struct Sent {
+    previous: Option<LogId>,
+    last: Option<LogId>,
+    bytes: usize,
+    /// Whether earlier entries were in flight when it was sent.
+    is_pipelined: bool,
+}
+
+/// Sends the requests and yields their responses. Ends after the first one that is not a full success.
+pub(super) fn pipeline<'a, S>(network: &'a Network, requests: S) -> BoxStream<'a, Response>
+where
+    S: Stream<Item = AppendRequest> + Send + Unpin + 'a,
+{
+    let pipeline = Pipeline { network, requests: Some(requests), next: None, in_flight: VecDeque::new() };
+    Box::pin(stream::unfold(Some(pipeline), async |pipeline| {
+        let mut pipeline = pipeline?;
+        let (response, continues) = pipeline.next_response().await?;
+        Some((response, continues.then_some(pipeline)))
+    }))
+}
+
+impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
+    /// The next response, and whether the follower has accepted all of its request.
+    async fn next_response(&mut self) -> Option<(Response, bool)> {
+        loop {
+            if let Err(error) = self.send_next() {
+                return Some((Err(error), false));
+            }
+            let has_room = self.next.is_none() && self.in_flight.len() < CALLS_MAX;
+            let (requests, oldest) = (self.requests.as_mut().filter(|_| has_room), self.in_flight.front_mut());
+            tokio::select! {
+                biased;
+                Some(request) = async { Some(requests?.next().await) } => match request {
+                    Some(request) => self.next = Some(self.call_for(request)),
+                    None => self.requests = None,
+                },
+                Some(response) = async { Some(response(self.network, oldest?).await) } => {
+                    let (_, sent) = self.in_flight.pop_front()?;
+                    let is_complete = matches!(response, Ok(Ok(last)) if last == sent.last);
+                    // A later response says more than the one to a commit index.
+                    if !is_complete || sent.has_entries() || self.in_flight.is_empty() {
+                        return Some((response, is_complete));
+                    }
+                }
+                else => return None,
+            }
+        }
+    }
+
+    fn call_for(&self, request: AppendRequest) -> (Call, Sent) {
+        self.network.note_commit(&request);
+        let (previous, last) = (request.prev_log_id, request.last_log_id());
+        let can_wait = request.entries.is_empty() && !self.network.is_commit_urgent();
+        let call = if can_wait { Call::CommitIndex(request) } else { Call::Append(request) };
+        let sent = Sent { previous, last, bytes: call.size(), is_pipelined: false };
+        (call, sent)
+    }
+
+    fn send_next(&mut self) -> Result<(), RpcError> {
+        let is_pipelined = self.in_flight.iter().any(|(_, sent)| sent.has_entries());
+        let bytes: usize = self.in_flight.iter().map(|(_, sent)| sent.bytes).sum();
+        let fits = |next: &Sent| !is_pipelined || Route::of(bytes + next.bytes) == Route::Prompt;
+        if let Some((call, sent)) = self.next.take_if(|(_, next)| fits(next)) {
+            self.in_flight.push_back((self.network.start(call)?, Sent { is_pipelined, ..sent }));
+        }
+        Ok(())
+    }
+}
+
+impl Sent {
+    fn has_entries(&self) -> bool {
+        self.previous != self.last
+    }
+}
+
+async fn response(network: &Network, (reply, sent): &mut (ReplyReceiver, Sent)) -> Response {
+    let reply = match Route::of(sent.bytes) {
+        // openraft purges no entry that is in flight, so a follower whose disk hangs must fail.
+        Route::Prompt => tokio::time::timeout(SYNC_MAX, reply).await.map_err(|_| failed("no response in time"))?,
+        // The connection fails once the transfer has stalled.
+        Route::Bulk => reply.await,
+    };
+    match appended(network.replied(reply)?, sent.previous, sent.last)? {
+        // The follower has delayed the earlier entries. openraft would conclude that it has lost them.
+        Err(AppendError::Conflict { .. }) if sent.is_pipelined => Err(failed("a call has overtaken an earlier one")),
+        result => Ok(result),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
