@@ -31,6 +31,7 @@ use super::{AppendRequest, Raft, SYNC_MAX, log_compaction};
 use crate::entry::{Command, Error, LogId, NodeId, Peer, Snapshot, TypeConfig, Vote};
 use crate::log::LogStore;
 use crate::state::{Replica, StateMachine};
+use crate::support::errors::chain;
 use crate::timeouts::Timings;
 
 /// The most entries in one call.
@@ -90,6 +91,11 @@ impl Consensus {
         let Start { node_id, log, state_machine, connector, timings } = start;
         let shared = Arc::clone(state_machine.shared());
         log.follow(shared.applied.subscribe());
+        // A crash may come after the state was replaced with a later one, but before the log has followed. openraft
+        // would not start if that log has uncommitted entries at or beyond the state's index.
+        if let Some(applied) = state_machine.applied_at_start().filter(|applied| log.ends().1 < Some(*applied)) {
+            log.purge_upto(applied).await.map_err(|error| chain(&error))?;
+        }
         let has_begun = state_machine.applied_at_start().is_some() || log.ends().1.is_some();
         let generation = Arc::new(RecoveryGeneration::new(Arc::clone(&shared), has_begun));
         let peers = Arc::new(Peers::new(connector, Arc::clone(&generation)));

@@ -5,12 +5,14 @@
 use std::time::Duration;
 
 use openraft::EntryPayload;
+use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use tokio::time::{Instant, sleep};
 
 use super::virtual_time;
-use crate::entry::Batch;
-use crate::harness::Cluster;
+use crate::entry::{Batch, Entry, LogId};
 use crate::harness::simulated_network::Links;
+use crate::harness::{Cluster, number};
+use crate::log::{LogOptions, LogStore};
 
 /// How long the slow disk or network takes at least.
 const DELAY: Duration = Duration::from_millis(1_500);
@@ -64,6 +66,26 @@ fn no_member_applies_an_entry_before_its_own_sync() {
             assert!(cluster.db(slow).inner.log.committed() > before, "it knows of the commit");
             virtual_time::slow_down_log(slow, Duration::ZERO);
         }
+    });
+}
+
+#[test]
+fn a_member_starts_with_a_state_of_a_later_term_than_the_end_of_its_log() {
+    virtual_time::run(async || {
+        let mut cluster = Cluster::with_schema(1, "CREATE TABLE t(a); INSERT INTO t VALUES (1)").await;
+        let last = cluster.db(1).inner.log.ends().1.unwrap();
+        cluster.kill(1).await;
+        cluster.start(1).await;
+        assert_eq!(number(&cluster.db(1), "SELECT count(*) FROM t").await, 1);
+        cluster.kill(1).await;
+        let mut log = LogStore::open(&cluster.dir(1).join("log"), LogOptions::default()).unwrap();
+        log.truncate_after(Some(last)).await.unwrap();
+        let stale = |after| Entry { log_id: LogId { index: last.index + after, ..last }, payload: EntryPayload::Blank };
+        log.blocking_append((1..=3).map(stale)).await.unwrap();
+        log.close().await;
+        cluster.start(1).await;
+        cluster.db(1).execute("INSERT INTO t VALUES (2)", ()).await.unwrap();
+        assert_eq!(number(&cluster.db(1), "SELECT count(*) FROM t").await, 2);
     });
 }
 
