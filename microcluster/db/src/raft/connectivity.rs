@@ -6,9 +6,11 @@
 //! that an election needs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
+use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -67,8 +69,13 @@ impl Consensus {
     pub fn link_report(&self) -> LinkReport {
         let status = self.status_watch.borrow().clone();
         let mutual = self.connectivity.mutual(self.node_id);
-        let round_trips = mutual.intersection(&status.voters).filter_map(|id| self.peers.link(*id).round_trip());
-        let quorum_round_trip = nth_fastest(round_trips.chain([Duration::ZERO]), status.voters.len() / 2);
+        let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        // While the voters change, it needs a majority of the old ones and one of the new ones.
+        let quorum_round_trip = membership.get_joint_config().iter().try_fold(Duration::ZERO, |slowest, voters| {
+            let round_trips = mutual.intersection(voters).filter_map(|id| self.peers.link(*id).round_trip());
+            let own = voters.contains(&self.node_id).then_some(Duration::ZERO);
+            Some(slowest.max(nth_fastest(round_trips.chain(own), voters.len() / 2)?))
+        });
         let is_sound = self.shared.corruption.borrow().is_none() && *self.shared.space.borrow() == DiskSpace::Enough;
         LinkReport {
             unreachable: self.connectivity.unreachable(),

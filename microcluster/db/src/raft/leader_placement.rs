@@ -79,11 +79,14 @@ impl Consensus {
             let speed = self.speed();
             log_lag(speed.lag, &mut logged);
             let is_short = self.shared.has_shortage() || *self.shared.space.borrow() < DiskSpace::Enough;
-            let faster = self.fit_voters(&status, |other| is_short || other.is_some_and(|o| speed.is_slower_than(o)));
+            let is_stalled = matches!(speed.lag, Some(Lag::Stalled(_)));
+            // A member learns the speeds only once it has applied the level that has them, and may stall before.
+            let is_faster = |other: Option<&Speed>| other.map_or(is_stalled, |other| speed.is_slower_than(other));
+            let faster = self.fit_voters(&status, |other| is_short || is_faster(other));
             let has_faster_peer = faster.iter().any(|id| Some(*id) != status.leader);
             self.leadership.has_faster_peer.store(has_faster_peer, Ordering::Relaxed);
             self.leave_if_unreachable(&status, &mut unreachable).await;
-            let is_stuck = is_short || matches!(speed.lag, Some(Lag::Stalled(_)));
+            let is_stuck = is_short || is_stalled;
             if short.is_due(status.is_leader() && is_stuck && !faster.is_empty(), SHORT_FOR, Instant::now()) {
                 tracing::warn!(to = ?faster, "transferring leadership, because this member cannot serve writes");
                 self.transfer(Successor::OneOf(&faster)).await;

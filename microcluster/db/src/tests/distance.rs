@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::virtual_time;
+use crate::entry::Membership;
 use crate::harness::simulated_network::{Blocked, Links};
 use crate::harness::{Cluster, number, until};
 use crate::{NodeId, RaftState, Unfit};
@@ -90,6 +91,21 @@ fn a_named_successor_takes_over_unless_it_is_unfit() {
         links.block(Blocked::NOTHING);
         until("it is fit", async || leader.check_successor(3).await.is_ok()).await;
         assert_eq!(leader.make_leader(3).await.unwrap(), 3);
+    });
+}
+
+#[test]
+fn an_unreachable_leader_finds_a_successor_while_the_voters_change() {
+    virtual_time::run(async || {
+        let links = Links::new(0);
+        let mut cluster = Cluster::on(4, &links).await;
+        let (raft, nodes) = (cluster.db(1).inner.consensus.openraft().clone(), cluster.db(1).status().nodes);
+        cluster.db(1).set_voters([1, 2, 3].into()).await.unwrap();
+        let joint = Membership::new(vec![[1, 2, 3].into(), [2, 3, 4].into()], nodes).unwrap();
+        raft.append_membership(joint, openraft::EntryPayload::Blank, []).await.unwrap();
+        cluster.kill(4).await;
+        links.block(Blocked::Connections([(2, 1), (3, 1)].into()));
+        until("it transfers leadership", async || matches!(cluster.db(2).status().leader, Some(2 | 3))).await;
     });
 }
 

@@ -11,7 +11,7 @@ use super::virtual_time::{self, LOG, WRITER};
 use crate::harness::simulated_network::{Blocked, Links};
 use crate::harness::{Cluster, number, script, until};
 use crate::raft::{BACKLOG_ENTRIES_MAX, Lag};
-use crate::{Error, NodeId};
+use crate::{Error, Level, NodeId, Transaction, TransactionBehavior, WriteTimeouts};
 
 const SCHEMA: &str = "CREATE TABLE t(a)";
 
@@ -47,6 +47,32 @@ fn a_slow_follower_leaves_the_others_their_throughput() {
             assert_eq!((cluster.db(2).lag(), cluster.leader().await), (None, 1));
             heal();
         }
+    });
+}
+
+#[test]
+fn a_pause_of_the_process_does_not_count_as_catching_up() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(3, SCHEMA).await;
+        cluster.wait_same().await;
+        set_latency(2, WRITER, 60_000);
+        write(&cluster.db(1), 0).await.unwrap();
+        let member = cluster.db(2).with_timeouts(WriteTimeouts::default());
+        let transaction = tokio::spawn(async move {
+            let insert = |tx: &Transaction<'_>| tx.execute("INSERT INTO t VALUES (1)", ());
+            member.transaction_with_behavior(TransactionBehavior::Immediate, insert).await
+        });
+        sleep(Duration::from_millis(100)).await;
+        tokio::time::advance(Duration::from_secs(8)).await;
+        sleep(Duration::from_millis(10)).await;
+        set_latency(2, WRITER, 0);
+        let resumed_at = Instant::now();
+        while !transaction.is_finished() {
+            write(&cluster.db(1), 0).await.unwrap();
+            sleep(Duration::from_millis(200)).await;
+        }
+        assert!(resumed_at.elapsed() < Duration::from_secs(3), "{:?}", resumed_at.elapsed());
+        transaction.await.unwrap().unwrap();
     });
 }
 
@@ -144,6 +170,17 @@ fn a_leader_keeps_its_followers_while_it_syncs_a_compaction() {
         cluster.shorten_log_now(1).await;
         sleep(Duration::from_secs(2)).await;
         assert_eq!(cluster.db(2).status().term, 1);
+    });
+}
+
+#[test]
+fn a_stalled_leader_transfers_leadership_without_knowing_the_speed_of_others() {
+    virtual_time::run(async || {
+        let cluster = Cluster::at_level(3, Level::FAIR_LOCK - 1).await;
+        script(&cluster.db(1), SCHEMA).await.unwrap();
+        set_latency(1, WRITER, 600_000);
+        until("another member leads", async || write(&cluster.db(2), 0).await.is_ok()).await;
+        set_latency(1, WRITER, 0);
     });
 }
 

@@ -97,7 +97,8 @@ impl Transactions {
     async fn use_lock(&self, lock: &Lock, group: &Arc<Group>, share: &mut CatchUpShare) {
         let (granted_at, patience) = (Instant::now(), self.forwarder.extend(CATCH_UP_TIMEOUT) + lock.shares.catch_up);
         let is_current = self.forwarder.is_compared() && self.has_applied(lock.grant.index, patience).await;
-        share.charge(granted_at, granted_at.elapsed().saturating_sub(lock.shares.catch_up));
+        // A wait takes longer than its limit only if the process was paused. The leader has then taken the lock back.
+        share.charge(granted_at, granted_at.elapsed().min(patience).saturating_sub(lock.shares.catch_up));
         if !is_current {
             return self.forwarder.release(lock).await;
         }
@@ -135,7 +136,7 @@ impl Transactions {
         let index = self.commit(lock, finished, Duration::ZERO, true).await?;
         let committed_at = Instant::now();
         let is_applied = self.has_applied(index, FLUSH_TIMEOUT).await;
-        share.charge(committed_at, committed_at.elapsed());
+        share.charge(committed_at, committed_at.elapsed().min(FLUSH_TIMEOUT));
         if is_applied { Ok(index) } else { Err(Stopped::LockLost) }
     }
 
