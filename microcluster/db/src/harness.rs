@@ -409,7 +409,7 @@ impl Cluster {
     pub async fn shorten_log_now(&self, id: NodeId) -> u64 {
         let db = self.db(id);
         let applied = *db.applied_index_watch().borrow();
-        crate::raft::purge(db.inner.consensus.openraft(), applied).await.unwrap();
+        crate::raft::purge(db.inner.consensus.openraft(), &db.inner.log, applied).await.unwrap();
         until("the log is dropped", || async { db.purged_index() >= applied }).await;
         applied
     }

@@ -376,6 +376,15 @@ impl LogStore {
         self.shared().committed.store(index, Ordering::Release);
     }
 
+    /// The index up to which Raft was asked to purge the log. Not stored.
+    pub(crate) fn due_for_purge(&self) -> u64 {
+        self.shared().due_for_purge.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn note_due_for_purge(&self, index: u64) {
+        self.shared().due_for_purge.fetch_max(index, Ordering::AcqRel);
+    }
+
     pub(crate) fn pace(&self) -> &Pace {
         &self.shared().pace
     }

@@ -38,6 +38,8 @@ pub(super) struct SharedLog {
     pub(super) pace: Arc<Pace>,
     /// See [`LogStore::committed`](super::LogStore::committed).
     pub(super) committed: AtomicU64,
+    /// See [`LogStore::due_for_purge`](super::LogStore::due_for_purge).
+    pub(super) due_for_purge: AtomicU64,
 }
 
 impl SharedLog {
@@ -65,6 +67,7 @@ impl SharedLog {
             closing: CancellationToken::new(),
             pace: Arc::default(),
             committed: AtomicU64::new(0),
+            due_for_purge: AtomicU64::new(0),
         }
     }
 

@@ -114,17 +114,22 @@ async fn shorten(raft: &Raft, log: &LogStore, transfers: &SnapshotTransfers, hel
     if purge_upto < first || transfers.is_recent() && stats.bytes < LOG_BYTES_WHILE_SENDING {
         return;
     }
-    if let Err(error) = purge(raft, purge_upto).await {
+    if let Err(error) = purge(raft, log, purge_upto).await {
         tracing::warn!(%error, bytes = stats.bytes, "cannot compact the Raft log");
     }
 }
 
-pub(crate) async fn purge(raft: &Raft, upto: u64) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+pub(crate) async fn purge(
+    raft: &Raft,
+    log: &LogStore,
+    upto: u64,
+) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     raft.trigger().snapshot().await?;
     raft.wait(Some(SYNC_TIMEOUT))
         .metrics(|metrics| metrics.snapshot.is_some_and(|log_id| log_id.index >= upto), "synced the state file")
         .await?;
     raft.trigger().purge_log(upto).await?;
+    log.note_due_for_purge(upto);
     tracing::debug!(upto, "compacted the Raft log");
     Ok(())
 }

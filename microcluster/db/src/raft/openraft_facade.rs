@@ -273,7 +273,7 @@ impl Consensus {
             tracing::warn!(%error, "cannot purge the start of the log");
             Error::Busy { detail: "the start of the log cannot be purged yet" }
         };
-        log_compaction::purge(&self.raft, 1).await.map_err(|error| failed(&error))?;
+        log_compaction::purge(&self.raft, &self.log, 1).await.map_err(|error| failed(&error))?;
         let wait = self.raft.wait(Some(self.timings.request));
         let purged = wait.metrics(|metrics| metrics.purged.is_some(), "the start of the log is purged").await;
         purged.map(drop).map_err(|error| failed(&error))

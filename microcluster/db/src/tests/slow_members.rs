@@ -163,6 +163,23 @@ fn a_follower_whose_disk_hangs_counts_for_no_quorum_and_blocks_no_compaction() {
 }
 
 #[test]
+fn a_follower_that_catches_up_slowly_blocks_no_compaction() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(3, SCHEMA).await;
+        set_latency(3, LOG, 4_000);
+        // The follower gets one of these per sync.
+        for _ in 0..5 {
+            cluster.db(1).execute("INSERT INTO t VALUES (length(?1))", ["x".repeat(600_000)]).await.unwrap();
+        }
+        let started = Instant::now();
+        cluster.shorten_log_now(1).await;
+        assert!(started.elapsed() < Duration::from_secs(9), "{:?}", started.elapsed());
+        set_latency(3, LOG, 0);
+        assert_eq!(number(&cluster.db(3), "SELECT count(*) FROM t").await, 5);
+    });
+}
+
+#[test]
 fn a_leader_keeps_its_followers_while_it_syncs_a_compaction() {
     virtual_time::run(async || {
         let cluster = Cluster::with_schema(3, SCHEMA).await;

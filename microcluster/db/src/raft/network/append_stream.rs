@@ -89,6 +89,15 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
     }
 
     fn send_next(&mut self) -> Result<(), RpcError> {
+        // openraft purges no entry that a stream has yet to send, so a slow follower would let the log grow without
+        // bound. After an error, it purges them and sends a snapshot.
+        if self
+            .next
+            .as_ref()
+            .is_some_and(|(_, next)| next.has_entries() && self.network.is_due_for_purge(next.previous))
+        {
+            return if self.in_flight.is_empty() { Err(failed("the follower is too far behind")) } else { Ok(()) };
+        }
         let is_pipelined = self.in_flight.iter().any(|(_, sent)| sent.has_entries());
         let bytes: usize = self.in_flight.iter().map(|(_, sent)| sent.bytes).sum();
         let fits = |next: &Sent| !is_pipelined || Route::of(bytes + next.bytes) == Route::Prompt;

@@ -165,14 +165,14 @@ impl Network {
     }
 
     async fn send_snapshot(&mut self, vote: Vote, snapshot: Snapshot) -> Result<Vote, SendError> {
-        let Network { shared: NetworkFactory { peers, transfers, dir, .. }, target, address, .. } = &*self;
-        let sent = send_snapshot::send(peers, transfers, *target, address, dir, vote, snapshot).await;
+        let (NetworkFactory { peers, transfers, dir, .. }, address) = (&self.shared, &self.address);
+        let sent = send_snapshot::send(peers, transfers, self.target, address, dir, vote, snapshot).await;
         match &sent {
             Ok(_) => self.snapshot_backoff = SNAPSHOT_BACKOFF,
             Err(SendError::Unreachable(_)) => {}
             Err(error) => {
                 let pause = self.snapshot_backoff.next_delay();
-                tracing::warn!(peer = self.target, address = %self.address, %error, ?pause, "sending a snapshot failed");
+                tracing::warn!(peer = self.target, %address, %error, ?pause, "sending a snapshot failed");
                 // Each attempt copies the whole state.
                 sleep(pause).await;
             }
@@ -183,6 +183,11 @@ impl Network {
     /// Call this before the request is sent.
     pub(super) fn note_commit(&self, request: &AppendRequest) {
         self.shared.visible.fetch_max(request.leader_commit.map_or(0, |committed| committed.index), Ordering::AcqRel);
+    }
+
+    /// Whether the entry after `previous` is about to be purged.
+    pub(super) fn is_due_for_purge(&self, previous: Option<LogId>) -> bool {
+        previous.map_or(0, |previous| previous.index) < self.shared.log.due_for_purge()
     }
 
     pub(super) fn is_commit_urgent(&self) -> bool {

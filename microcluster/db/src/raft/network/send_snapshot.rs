@@ -101,7 +101,8 @@ pub(crate) async fn send(
         Err(error) = next_frame(&mut frames) => return Err(SendError::Broken(error)),
         prepared = prepare(peers, target, address, dir, snapshot) => prepared?,
     };
-    tracing::info!(peer = target, %address, size, index = meta.last_log_id.map(|last| last.index), "sending a snapshot");
+    let index = meta.last_log_id.map(|last| last.index);
+    tracing::info!(peer = target, %address, size, index, "sending a snapshot");
     let start = SnapshotStart { vote, meta, size, checksum };
     let sent = transmit(kind::SNAPSHOT, &start, file.path(), &mut frames, &mut writer).await;
     if let Some(copy) = Arc::into_inner(file) {

@@ -100,7 +100,8 @@ impl World {
             }
             Compaction => drop(tokio::spawn(async move {
                 let applied = *db.applied_index_watch().borrow();
-                timeout(Duration::from_secs(10), crate::raft::purge(db.inner.consensus.openraft(), applied)).await
+                let purge = crate::raft::purge(db.inner.consensus.openraft(), &db.inner.log, applied);
+                timeout(Duration::from_secs(10), purge).await
             })),
             NewVoters if self.operator.is_idle() => {
                 self.count("changes of the voters", 1);

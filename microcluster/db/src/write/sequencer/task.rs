@@ -244,7 +244,7 @@ impl SequencerTask {
             tokio::select! {
                 biased;
                 done = &mut work => return Some(done),
-                // openraft does not answer for entries that another leader's snapshot has replaced.
+                // A deposed leader may not learn for long what has become of its entry.
                 _ = status.wait_for(|status| !status.is_leader()) => return None,
                 _ = checks.tick() => {}
             }
