@@ -177,7 +177,8 @@ impl Elections {
         let is_synced = self.log.vote().is_some_and(|stored| stored >= request.vote);
         self.vote.lock().grants += 1;
         let _grant = Grant(self);
-        let (vote, renewed_at) = self.raft.with_raft_state(|it| (*it.vote_ref(), it.vote_last_modified())).await?;
+        let (vote, renewed_at) =
+            self.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified())).await?;
         // openraft's own lease never expires, but it is waived for the successor of this leader.
         request.leadership_transfer_from = renewed_at.is_none_or(|at| at.elapsed() >= self.vote_lease).then_some(vote);
         let begun = Instant::now();
@@ -228,7 +229,7 @@ impl Elections {
         }
     }
 
-    /// Also has the time of the leader's last message, which openraft may not know while it waits for the disk.
+    /// This member's role, and the time of the leader's last message, which openraft may not have processed yet.
     fn situation(&self) -> (Role, Option<Instant>) {
         (self.role(), self.leadership.contact.last())
     }

@@ -298,7 +298,7 @@ impl Consensus {
 
     /// Handles an AppendEntries RPC. `has_next` says that the next one has already arrived.
     pub async fn append(&self, mut request: AppendRequest, has_next: bool) -> Reply {
-        // Otherwise its responses to heartbeats would count towards the leader's quorum.
+        // A follower whose disk hangs must not count towards the leader's quorum by responding to heartbeats.
         if self.log.pace().read().busy >= SYNC_MAX {
             return Reply::Failed("the disk of this member hangs".to_owned());
         }
@@ -366,7 +366,7 @@ fn raft_config(timings: &Timings) -> Result<Config, String> {
     Config {
         cluster_name: "microcluster".to_owned(),
         heartbeat_interval: millis(timings.heartbeat),
-        // Only for logging votes that are late.
+        // openraft only logs a vote that takes longer, and still counts it.
         election_timeout_min: millis(SYNC_MAX),
         election_timeout_max: millis(ENDLESS_LEASE),
         // `Elections` starts the elections.

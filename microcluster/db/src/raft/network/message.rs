@@ -224,7 +224,7 @@ pub(crate) enum AppendResponse {
     Success,
     /// The member has accepted the entries only up to this one.
     PartialSuccess(Option<LogId>),
-    /// Its log lacks the entry before the first one.
+    /// The member's log lacks the entry before the first one.
     Conflict,
     HigherVote(Vote),
 }

@@ -85,7 +85,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
     where
         S: Stream<Item = AppendRequest> + Send + Unpin + 'static,
     {
-        // So that the code below is compiled once.
+        // Boxed, so that the pipeline is compiled for one type of stream.
         let requests: BoxStream<'static, AppendRequest> = Box::pin(requests);
         match self.sends_heartbeats {
             true => stream_append_sequential(self, requests, option),
