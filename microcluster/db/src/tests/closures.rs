@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use crate::harness::{Cluster, number};
 use crate::tests::virtual_time;
 use crate::{Consistency, Error, Transaction, TransactionBehavior};
@@ -190,42 +188,26 @@ async fn defaults_and_checks_see_the_same_on_every_member() {
 }
 
 /// A follower applies its own writes a moment after it has answered them.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_sees_what_was_answered_on_its_member() {
-    let cluster = Cluster::new(3).await;
-    cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
-    // How many new rows a transaction sees after a write through its follower, and how often its closure runs. The
-    // follower applies nothing until the closure runs, or until the time is over.
-    let seen = async |held: Duration| -> Result<(i64, u32), Error> {
-        let follower = cluster.db(cluster.leader().await % 3 + 1);
-        let before = number(&follower, "SELECT count(*) FROM t").await;
-        let busy = follower.inner.shared.gate.enter_as_writer();
-        follower.execute("INSERT INTO t VALUES (1)", ()).await?;
-        let (db, runs) = (follower.clone(), Arc::new(AtomicU32::new(0)));
-        let counted = Arc::clone(&runs);
-        let count = tokio::spawn(async move {
-            let count = db.local_transaction(move |tx| {
+#[test]
+fn a_transaction_sees_what_was_answered_on_its_member() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(3, "CREATE TABLE t(a)").await;
+        let id = cluster.leader().await % 3 + 1;
+        let follower = cluster.db(id);
+        // The transaction waits for a short delay, but not for a long one.
+        for (delay, visible_rows) in [(Duration::from_millis(100), 1), (Duration::from_secs(20), 0)] {
+            let before = number(&follower, "SELECT count(*) FROM t").await;
+            virtual_time::set_latency(id, virtual_time::WRITER, delay..=delay);
+            follower.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
+            let runs = Arc::new(AtomicU32::new(0));
+            let counted = Arc::clone(&runs);
+            let count = follower.local_transaction(move |tx| {
                 counted.fetch_add(1, Ordering::SeqCst);
                 tx.query_row("SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0))
             });
-            count.await
-        });
-        let held = Instant::now() + held;
-        while runs.load(Ordering::SeqCst) == 0 && Instant::now() < held {
-            tokio::time::sleep(Duration::from_millis(1)).await;
+            assert_eq!((count.await.unwrap() - before, runs.load(Ordering::SeqCst)), (visible_rows, 1), "{delay:?}");
         }
-        drop(busy);
-        Ok((count.await.unwrap()? - before, runs.load(Ordering::SeqCst)))
-    };
-    // The wait ends after a while. A pause of the machine as long as that wait can spoil an attempt.
-    for (held, expected) in [(Duration::from_millis(100), (1, 1)), (Duration::from_secs(20), (0, 1))] {
-        for attempt in 1.. {
-            match seen(held).await {
-                Ok(found) if found == expected => break,
-                found => assert!(attempt < 4, "{found:?} after {held:?}"),
-            }
-        }
-    }
+    });
 }
 
 #[test]

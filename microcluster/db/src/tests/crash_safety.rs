@@ -12,6 +12,7 @@ use crate::harness::Cluster;
 use crate::sql::Script;
 use crate::state::determinism::{math, with_clock_in_checks};
 use crate::state::open_read_only;
+use crate::tests::virtual_time;
 use crate::{Consistency, Database, Error, QueryResult, Statement, Value, Verdict};
 
 const ROUNDS: usize = 4;
@@ -25,40 +26,42 @@ async fn run(db: &Database, sql: &str) -> Result<Vec<QueryResult>, Error> {
 }
 
 /// Each text once ended all members for good: by an error at COMMIT, as a corrupt schema, or by a panic.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_fails_on_every_member_changes_nothing() {
-    const INDEX: &str = "CREATE VIRTUAL TABLE docs USING fts5(body); INSERT INTO docs VALUES ('hello')";
-    let mut cluster = Cluster::new(3).await;
-    run(&cluster.db(1), "CREATE TABLE tag(id INTEGER PRIMARY KEY, name TEXT); INSERT INTO tag VALUES (1, 'one')")
-        .await
-        .unwrap();
-    let failures = [
-        (format!("{INDEX}; INSERT INTO tag VALUES (1, 'again')"), "UNIQUE constraint failed: tag.id"),
-        (format!("{INDEX}; SELEC 1"), "near \"SELEC\": syntax error"),
-        (format!("{INDEX}; INSERT INTO docs VALUES (1, 2)"), "docs has 1 columns but 2 values were supplied"),
-        ("CREATE TABLE IF NOT EXISTS if (name TEXT)".to_owned(), "malformed database schema (if)"),
-        ("CREATE VIEW IF NOT EXISTS if AS SELECT 1".to_owned(), "malformed database schema (if)"),
-        ("CREATE INDEX IF NOT EXISTS if ON tag (name)".to_owned(), "malformed database schema (if)"),
-    ];
-    for (text, expected) in &failures {
-        let error = run(&cluster.db(2), text).await.unwrap_err();
-        assert!(error.to_string().contains(expected), "{text}: {error}");
-    }
-    for text in ["", " ", ";", "-- c", "/* c */", "\u{feff}"] {
-        let error = cluster.db(2).batch(vec![Statement::new(text).bind(1)]).await.unwrap_err();
-        assert!(error.to_string().contains("parameter"), "{text:?}: {error}");
-    }
-    // The first request of a connection that uses these functions runs again after a reset.
-    let told = run(&cluster.db(2), &format!("{INDEX}; SELECT last_insert_rowid(), changes()")).await.unwrap();
-    let expected = vec![vec![Value::Integer(1), Value::Integer(1)]];
-    assert!(matches!(told.last(), Some(QueryResult::Rows { rows, .. }) if *rows == expected), "{told:?}");
-    for member in 1..=3 {
-        cluster.restart(member).await;
-    }
-    run(&cluster.db(3), "INSERT INTO tag VALUES (2, 'two')").await.unwrap();
-    cluster.wait_same().await;
-    let verification = cluster.db(1).verify().await.unwrap();
-    assert!(verification.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same), "{verification:?}");
+#[test]
+fn a_request_that_fails_on_every_member_changes_nothing() {
+    virtual_time::run(async || {
+        const INDEX: &str = "CREATE VIRTUAL TABLE docs USING fts5(body); INSERT INTO docs VALUES ('hello')";
+        let mut cluster = Cluster::new(3).await;
+        run(&cluster.db(1), "CREATE TABLE tag(id INTEGER PRIMARY KEY, name TEXT); INSERT INTO tag VALUES (1, 'one')")
+            .await
+            .unwrap();
+        let failures = [
+            (format!("{INDEX}; INSERT INTO tag VALUES (1, 'again')"), "UNIQUE constraint failed: tag.id"),
+            (format!("{INDEX}; SELEC 1"), "near \"SELEC\": syntax error"),
+            (format!("{INDEX}; INSERT INTO docs VALUES (1, 2)"), "docs has 1 columns but 2 values were supplied"),
+            ("CREATE TABLE IF NOT EXISTS if (name TEXT)".to_owned(), "malformed database schema (if)"),
+            ("CREATE VIEW IF NOT EXISTS if AS SELECT 1".to_owned(), "malformed database schema (if)"),
+            ("CREATE INDEX IF NOT EXISTS if ON tag (name)".to_owned(), "malformed database schema (if)"),
+        ];
+        for (text, expected) in &failures {
+            let error = run(&cluster.db(2), text).await.unwrap_err();
+            assert!(error.to_string().contains(expected), "{text}: {error}");
+        }
+        for text in ["", " ", ";", "-- c", "/* c */", "\u{feff}"] {
+            let error = cluster.db(2).batch(vec![Statement::new(text).bind(1)]).await.unwrap_err();
+            assert!(error.to_string().contains("parameter"), "{text:?}: {error}");
+        }
+        // The first request of a connection that uses these functions runs again after a reset.
+        let told = run(&cluster.db(2), &format!("{INDEX}; SELECT last_insert_rowid(), changes()")).await.unwrap();
+        let expected = vec![vec![Value::Integer(1), Value::Integer(1)]];
+        assert!(matches!(told.last(), Some(QueryResult::Rows { rows, .. }) if *rows == expected), "{told:?}");
+        for member in 1..=3 {
+            cluster.restart(member).await;
+        }
+        run(&cluster.db(3), "INSERT INTO tag VALUES (2, 'two')").await.unwrap();
+        cluster.wait_same().await;
+        let verification = cluster.db(1).verify().await.unwrap();
+        assert!(verification.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same), "{verification:?}");
+    });
 }
 
 /// By hand, for a million statements: `REQUESTS=350000 TEST_SEED=1 cargo test --workspace --lib random_requests`.

@@ -101,17 +101,19 @@ async fn a_closure_that_never_returns_loses_the_lock_at_its_deadline() {
     assert_eq!(number(&db, "SELECT sum(a) FROM t").await, 7);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_transaction_is_rolled_back() {
-    let cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
-    let db = cluster.db(1);
-    let idle = db.with_timeouts(WriteTimeouts::default().idle(SHORT)).begin().await.unwrap();
-    // This waits for the transaction of its own task.
-    db.execute("INSERT INTO t VALUES (2)", ()).await.unwrap();
-    for error in [idle.execute("DELETE FROM t", ()).await.unwrap_err(), idle.commit().await.unwrap_err()] {
-        assert!(matches!(&error, Error::RolledBack { reason } if reason.contains("idle")), "{error:?}");
-    }
-    assert_eq!(number(&db, "SELECT sum(a) FROM t").await, 2);
+#[test]
+fn an_idle_transaction_is_rolled_back() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
+        let db = cluster.db(1);
+        let idle = db.with_timeouts(WriteTimeouts::default().idle(SHORT)).begin().await.unwrap();
+        // This waits for the transaction of its own task.
+        db.execute("INSERT INTO t VALUES (2)", ()).await.unwrap();
+        for error in [idle.execute("DELETE FROM t", ()).await.unwrap_err(), idle.commit().await.unwrap_err()] {
+            assert!(matches!(&error, Error::RolledBack { reason } if reason.contains("idle")), "{error:?}");
+        }
+        assert_eq!(number(&db, "SELECT sum(a) FROM t").await, 2);
+    });
 }
 
 #[test]
@@ -188,23 +190,25 @@ async fn a_shutdown_interrupts_a_committed_entry_without_an_outcome() {
     cluster.kill(1).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_rolls_back_what_it_executed_and_could_not_commit() {
-    let cluster = Cluster::with_schema(3, "CREATE TABLE t(a)").await;
-    let id = cluster.leader().await;
-    let (leader, last) = (cluster.db(id), cluster.db(id).status().last_log_index);
-    cluster.isolate(id);
-    let write = leader.script("INSERT INTO t VALUES (1); CREATE TABLE lost(a)".to_owned());
-    let proposed = until("the entry is proposed", || async { leader.status().last_log_index > last });
-    tokio::select! {
-        written = write => panic!("{written:?}"),
-        () = proposed => {}
-    }
-    let local = leader.query_row(Consistency::Local, "SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0));
-    assert_eq!(local.await.unwrap(), Some(0), "reads do not see the open transaction");
-    script(&cluster.db(id % 3 + 1), "INSERT INTO t VALUES (2)").await.unwrap();
-    cluster.heal();
-    assert_eq!(number(&leader, "SELECT sum(a) FROM t").await, 2);
-    script(&leader, "CREATE TABLE lost(b)").await.unwrap();
-    cluster.assert_verified().await;
+#[test]
+fn a_leader_rolls_back_what_it_executed_and_could_not_commit() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(3, "CREATE TABLE t(a)").await;
+        let id = cluster.leader().await;
+        let (leader, last) = (cluster.db(id), cluster.db(id).status().last_log_index);
+        cluster.isolate(id);
+        let write = leader.script("INSERT INTO t VALUES (1); CREATE TABLE lost(a)".to_owned());
+        let proposed = until("the entry is proposed", || async { leader.status().last_log_index > last });
+        tokio::select! {
+            written = write => panic!("{written:?}"),
+            () = proposed => {}
+        }
+        let local = leader.query_row(Consistency::Local, "SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0));
+        assert_eq!(local.await.unwrap(), Some(0), "reads do not see the open transaction");
+        script(&cluster.db(id % 3 + 1), "INSERT INTO t VALUES (2)").await.unwrap();
+        cluster.heal();
+        assert_eq!(number(&leader, "SELECT sum(a) FROM t").await, 2);
+        script(&leader, "CREATE TABLE lost(b)").await.unwrap();
+        cluster.assert_verified().await;
+    });
 }

@@ -4,6 +4,7 @@ mod round_trip;
 
 use crate::database::RestoreFile;
 use crate::harness::{Cluster, until};
+use crate::tests::virtual_time;
 use crate::{Consistency, Counter, Database, Error, RestoreError, RestoreParameters, Verdict, keep_application_tables};
 
 /// The file for a restore of the present tables.
@@ -24,48 +25,54 @@ async fn texts(db: &Database, sql: &str) -> Vec<String> {
     db.query(Consistency::Linearizable, sql, (), |row| row.get(0)).await.unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_is_one_change_of_all_members() {
-    let mut cluster = Cluster::new(3).await;
-    let db = cluster.db(2);
-    let schema = "CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT, a); CREATE INDEX i ON t(a);
+#[test]
+fn a_restore_is_one_change_of_all_members() {
+    virtual_time::run(async || {
+        let mut cluster = Cluster::new(3).await;
+        let db = cluster.db(2);
+        let schema = "CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT, a); CREATE INDEX i ON t(a);
         CREATE TABLE history(number INTEGER PRIMARY KEY, at INTEGER); CREATE VIRTUAL TABLE f USING fts5(text);
         INSERT INTO t(a) VALUES ('x'), ('y'); INSERT INTO f VALUES ('a word'); INSERT INTO history(at) VALUES (1)";
-    db.script(schema.to_owned()).await.unwrap();
-    db.core().execute("INSERT INTO core_cluster_example VALUES ('old')", ()).await.unwrap();
-    let file = taken(&db).await;
-    let later =
-        "DELETE FROM t; INSERT INTO t(a) VALUES ('later'); INSERT INTO history(at) VALUES (2), (3); DROP TABLE f;
+        db.script(schema.to_owned()).await.unwrap();
+        db.core().execute("INSERT INTO core_cluster_example VALUES ('old')", ()).await.unwrap();
+        let file = taken(&db).await;
+        let later =
+            "DELETE FROM t; INSERT INTO t(a) VALUES ('later'); INSERT INTO history(at) VALUES (2), (3); DROP TABLE f;
         DROP INDEX i; CREATE TABLE other(a)";
-    db.script(later.to_owned()).await.unwrap();
-    db.core().execute("UPDATE core_cluster_example SET a = 'new'", ()).await.unwrap();
-    let mut watch = cluster.db(3).watch(["t"]);
+        db.script(later.to_owned()).await.unwrap();
+        db.core().execute("UPDATE core_cluster_example SET a = 'new'", ()).await.unwrap();
+        let mut watch = cluster.db(3).watch(["t"]);
 
-    let counters = vec![
-        Counter::new("SELECT max(number) FROM history", ["INSERT INTO history(number) VALUES (?1)"]),
-        Counter::new("SELECT max(a) FROM gone", ["INSERT INTO gone VALUES (?1)"]),
-    ];
-    let restored = db.restore(file, restore_parameters(counters), |_| ()).await.unwrap();
-    assert!(restored.without_file.is_empty() && restored.index > 0, "{restored:?}");
-    for id in 1..=3 {
-        let db = cluster.db(id);
-        assert_eq!(texts(&db, "SELECT id || a FROM t ORDER BY id").await, ["1x", "2y"]);
-        assert_eq!(texts(&db, "SELECT text FROM f WHERE f MATCH 'word'").await, ["a word"]);
-        assert_eq!(texts(&db, "SELECT a FROM core_cluster_example").await, ["new"], "the cluster's tables stay");
-        assert_eq!(texts(&db, "SELECT name FROM sqlite_schema WHERE name IN ('i', 'other')").await, ["i"]);
-        assert_eq!(texts(&db, "SELECT number || ifnull(at, '') FROM history").await, ["11", "4"], "3 was given");
-        let files = cluster.state_files(id, |name| name.starts_with("restore-") || name.starts_with("snapshot-"));
-        assert_eq!(files, [""; 0].map(std::path::PathBuf::from), "nothing is left behind");
-    }
-    watch.changed().await.unwrap();
-    db.execute("INSERT INTO t(a) VALUES ('z')", ()).await.unwrap();
-    assert_eq!(texts(&db, "SELECT CAST(max(id) AS TEXT) FROM t").await, ["4"], "AUTOINCREMENT gives no number twice");
-    let same = db.verify().await.unwrap().members.into_iter().filter(|(_, _, verdict)| *verdict == Verdict::Same);
-    assert_eq!(same.count(), 3);
-    for id in 1..=3 {
-        cluster.restart(id).await;
-    }
-    assert_eq!(texts(&cluster.db(3), "SELECT a FROM t ORDER BY id").await, ["x", "y", "z"]);
+        let counters = vec![
+            Counter::new("SELECT max(number) FROM history", ["INSERT INTO history(number) VALUES (?1)"]),
+            Counter::new("SELECT max(a) FROM gone", ["INSERT INTO gone VALUES (?1)"]),
+        ];
+        let restored = db.restore(file, restore_parameters(counters), |_| ()).await.unwrap();
+        assert!(restored.without_file.is_empty() && restored.index > 0, "{restored:?}");
+        for id in 1..=3 {
+            let db = cluster.db(id);
+            assert_eq!(texts(&db, "SELECT id || a FROM t ORDER BY id").await, ["1x", "2y"]);
+            assert_eq!(texts(&db, "SELECT text FROM f WHERE f MATCH 'word'").await, ["a word"]);
+            assert_eq!(texts(&db, "SELECT a FROM core_cluster_example").await, ["new"], "the cluster's tables stay");
+            assert_eq!(texts(&db, "SELECT name FROM sqlite_schema WHERE name IN ('i', 'other')").await, ["i"]);
+            assert_eq!(texts(&db, "SELECT number || ifnull(at, '') FROM history").await, ["11", "4"], "3 was given");
+            let files = cluster.state_files(id, |name| name.starts_with("restore-") || name.starts_with("snapshot-"));
+            assert_eq!(files, [""; 0].map(std::path::PathBuf::from), "nothing is left behind");
+        }
+        watch.changed().await.unwrap();
+        db.execute("INSERT INTO t(a) VALUES ('z')", ()).await.unwrap();
+        assert_eq!(
+            texts(&db, "SELECT CAST(max(id) AS TEXT) FROM t").await,
+            ["4"],
+            "AUTOINCREMENT gives no number twice"
+        );
+        let same = db.verify().await.unwrap().members.into_iter().filter(|(_, _, verdict)| *verdict == Verdict::Same);
+        assert_eq!(same.count(), 3);
+        for id in 1..=3 {
+            cluster.restart(id).await;
+        }
+        assert_eq!(texts(&cluster.db(3), "SELECT a FROM t ORDER BY id").await, ["x", "y", "z"]);
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

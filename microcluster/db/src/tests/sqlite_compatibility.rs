@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::count;
 use crate::harness::Cluster;
+use crate::tests::virtual_time;
 use crate::{Consistency, Contents, Database, Error, QueryResult, Statement, Value, Verdict, WriteForm};
 
 /// The `.dump` of `sqlite3` 3.40 for a database with one object of each kind.
@@ -77,47 +78,53 @@ async fn members_agree(cluster: &Cluster) {
     assert!(verification.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same), "{verification:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dump_of_sqlite3_loads_and_so_does_our_own() {
-    let mut cluster = Cluster::new(3).await;
-    let db = cluster.db(2);
-    // Sequence numbers that the dump does not contain stay.
-    done(&db, "CREATE TABLE own(id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO own VALUES (5); DELETE FROM own")
+#[test]
+fn a_dump_of_sqlite3_loads_and_so_does_our_own() {
+    virtual_time::run(async || {
+        let mut cluster = Cluster::new(3).await;
+        let db = cluster.db(2);
+        // Sequence numbers that the dump does not contain stay.
+        done(
+            &db,
+            "CREATE TABLE own(id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO own VALUES (5); DELETE FROM own",
+        )
         .await;
-    done(&db, DUMP).await;
-    let check = async |db: &Database| {
-        assert_eq!(told(db, "SELECT rowid FROM f WHERE f MATCH 'two'").await, Value::Integer(1));
-        assert_eq!(told(db, "SELECT b FROM w WHERE w MATCH 'hello'").await, Value::Text("hello".into()));
-        assert_eq!(told(db, "SELECT term FROM voc").await, Value::Text("one".into()));
-        assert_eq!(told(db, "SELECT n FROM artist").await, Value::Text("a\r\nb".into()));
-        // The trigger writes to the full-text table.
-        assert_eq!(told(db, "INSERT INTO artist(n) VALUES ('Ann') RETURNING id").await, Value::Integer(8));
-        assert_eq!(told(db, "SELECT count(*) FROM f WHERE f MATCH 'Ann'").await, Value::Integer(1));
-        assert_eq!(told(db, "INSERT INTO own DEFAULT VALUES RETURNING id").await, Value::Integer(6));
-    };
-    // A dump of the present database, for another cluster.
-    db.linearize().await.unwrap();
-    let ours = {
-        let shared = std::sync::Arc::clone(&db.inner.shared);
-        let contents = Contents { application_only: true, ..Contents::default() };
-        shared
-            .readers
-            .with(Duration::from_secs(9), |reader| crate::state::dump::dump(reader.connection(), contents))
-            .unwrap()
-    };
-    check(&db).await;
-    members_agree(&cluster).await;
-    cluster.restart(1).await;
-    members_agree(&cluster).await;
-    let other = Cluster::new(1).await;
-    done(&other.db(1), &ours).await;
-    check(&other.db(1)).await;
-    let error = run(&db, DUMP).await.unwrap_err();
-    assert!(error.to_string().contains("already exists"), "{error}");
-    // The text of `.schema` has tables that exist by then.
-    let schema = "CREATE TABLE sqlite_sequence(name,seq);\nCREATE VIRTUAL TABLE g USING fts5(title)\n/* g(title) */;
+        done(&db, DUMP).await;
+        let check = async |db: &Database| {
+            assert_eq!(told(db, "SELECT rowid FROM f WHERE f MATCH 'two'").await, Value::Integer(1));
+            assert_eq!(told(db, "SELECT b FROM w WHERE w MATCH 'hello'").await, Value::Text("hello".into()));
+            assert_eq!(told(db, "SELECT term FROM voc").await, Value::Text("one".into()));
+            assert_eq!(told(db, "SELECT n FROM artist").await, Value::Text("a\r\nb".into()));
+            // The trigger writes to the full-text table.
+            assert_eq!(told(db, "INSERT INTO artist(n) VALUES ('Ann') RETURNING id").await, Value::Integer(8));
+            assert_eq!(told(db, "SELECT count(*) FROM f WHERE f MATCH 'Ann'").await, Value::Integer(1));
+            assert_eq!(told(db, "INSERT INTO own DEFAULT VALUES RETURNING id").await, Value::Integer(6));
+        };
+        // A dump of the present database, for another cluster.
+        db.linearize().await.unwrap();
+        let ours = {
+            let shared = std::sync::Arc::clone(&db.inner.shared);
+            let contents = Contents { application_only: true, ..Contents::default() };
+            shared
+                .readers
+                .with(Duration::from_secs(9), |reader| crate::state::dump::dump(reader.connection(), contents))
+                .unwrap()
+        };
+        check(&db).await;
+        members_agree(&cluster).await;
+        cluster.restart(1).await;
+        members_agree(&cluster).await;
+        let other = Cluster::new(1).await;
+        done(&other.db(1), &ours).await;
+        check(&other.db(1)).await;
+        let error = run(&db, DUMP).await.unwrap_err();
+        assert!(error.to_string().contains("already exists"), "{error}");
+        // The text of `.schema` has tables that exist by then.
+        let schema =
+            "CREATE TABLE sqlite_sequence(name,seq);\nCREATE VIRTUAL TABLE g USING fts5(title)\n/* g(title) */;
         CREATE TABLE IF NOT EXISTS 'g_data'(id INTEGER PRIMARY KEY, block BLOB);";
-    assert_eq!(done(&db, schema).await.len(), 3);
+        assert_eq!(done(&db, schema).await.len(), 3);
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -259,11 +266,12 @@ async fn rows_that_are_added_together_may_come_in_any_order() {
     members_agree(&cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn statements_do_what_they_do_in_sqlite() {
-    let mut cluster = Cluster::new(3).await;
-    let db = cluster.db(3);
-    done(
+#[test]
+fn statements_do_what_they_do_in_sqlite() {
+    virtual_time::run(async || {
+        let mut cluster = Cluster::new(3).await;
+        let db = cluster.db(3);
+        done(
         &db,
         "CREATE TABLE task (id INTEGER PRIMARY KEY, name TEXT, updated_at TEXT DEFAULT CURRENT_TIMESTAMP, turns DEFAULT 0);
          CREATE TRIGGER task_updated AFTER UPDATE ON task BEGIN
@@ -273,59 +281,60 @@ async fn statements_do_what_they_do_in_sqlite() {
          UPDATE task SET name = 'b' WHERE id = 1;",
     )
     .await;
-    assert_eq!(told(&db, "SELECT turns FROM task").await, Value::Integer(1), "the trigger does not fire itself");
-    done(&db, "CREATE TABLE core_post (id integer NOT NULL PRIMARY KEY, title DEFAULT (floor(sqrt(17))))").await;
-    assert_eq!(told(&db, "INSERT INTO core_post DEFAULT VALUES RETURNING title").await, Value::Real(4.0));
-    for reserved in ["core_cluster_other", "core_schema", "core_token_records", "microcluster_x"] {
-        let error = run(&db, &format!("CREATE TABLE {reserved}(a)")).await.unwrap_err();
-        assert!(matches!(error, Error::Refused { .. }), "{reserved}: {error:?}");
-    }
-    let local = "CREATE TABLE l (id INTEGER PRIMARY KEY, at TEXT DEFAULT (datetime('now','localtime')))";
-    let error = run(&db, local).await.unwrap_err();
-    assert!(matches!(&error, Error::Refused { message } if message.contains("time zones")), "{error:?}");
-    for (pragma, expected) in [
-        ("PRAGMA journal_mode", Some("wal")),
-        ("PRAGMA journal_mode=WAL", Some("wal")),
-        ("PRAGMA busy_timeout=5000", Some("5000")),
-        ("PRAGMA recursive_triggers", Some("0")),
-        ("PRAGMA foreign_keys", Some("1")),
-        ("PRAGMA foreign_keys=ON", None),
-        ("PRAGMA synchronous=NORMAL", None),
-        ("PRAGMA defer_foreign_keys=ON", None),
-        ("PRAGMA user_version=3", None),
-        ("PRAGMA user_version", Some("3")),
-        ("PRAGMA optimize", None),
-        ("BEGIN; SELECT 7; COMMIT", None),
-        ("SELECT substr(sqlite_version(), 1, 2)", Some("3.")),
-    ] {
-        // Twice, because the second run uses cached statements.
-        for _ in 0..2 {
-            let text = match done(&db, pragma).await.pop() {
-                Some(QueryResult::Rows { rows, .. }) => rows.first().map(|row| match &row[0] {
-                    Value::Text(text) => text.clone(),
-                    Value::Integer(number) => number.to_string(),
-                    other => panic!("{other:?}"),
-                }),
-                _ => None,
-            };
-            assert_eq!(text.as_deref(), expected, "{pragma}");
+        assert_eq!(told(&db, "SELECT turns FROM task").await, Value::Integer(1), "the trigger does not fire itself");
+        done(&db, "CREATE TABLE core_post (id integer NOT NULL PRIMARY KEY, title DEFAULT (floor(sqrt(17))))").await;
+        assert_eq!(told(&db, "INSERT INTO core_post DEFAULT VALUES RETURNING title").await, Value::Real(4.0));
+        for reserved in ["core_cluster_other", "core_schema", "core_token_records", "microcluster_x"] {
+            let error = run(&db, &format!("CREATE TABLE {reserved}(a)")).await.unwrap_err();
+            assert!(matches!(error, Error::Refused { .. }), "{reserved}: {error:?}");
         }
-    }
-    for rejected in [
-        "BEGIN",
-        "COMMIT",
-        "BEGIN; INSERT INTO task(name) VALUES ('x')",
-        "INSERT INTO task(name) VALUES ('x'); COMMIT",
-        "BEGIN; INSERT INTO task(name) VALUES ('x'); ROLLBACK",
-        "PRAGMA journal_mode=DELETE",
-        "PRAGMA case_sensitive_like=ON",
-    ] {
-        let error = run(&db, rejected).await.unwrap_err();
-        assert!(matches!(error, Error::Refused { .. }), "{rejected}: {error:?}");
-    }
-    cluster.restart(1).await;
-    assert_eq!(told(&cluster.db(1), "PRAGMA user_version").await, Value::Integer(3));
-    members_agree(&cluster).await;
+        let local = "CREATE TABLE l (id INTEGER PRIMARY KEY, at TEXT DEFAULT (datetime('now','localtime')))";
+        let error = run(&db, local).await.unwrap_err();
+        assert!(matches!(&error, Error::Refused { message } if message.contains("time zones")), "{error:?}");
+        for (pragma, expected) in [
+            ("PRAGMA journal_mode", Some("wal")),
+            ("PRAGMA journal_mode=WAL", Some("wal")),
+            ("PRAGMA busy_timeout=5000", Some("5000")),
+            ("PRAGMA recursive_triggers", Some("0")),
+            ("PRAGMA foreign_keys", Some("1")),
+            ("PRAGMA foreign_keys=ON", None),
+            ("PRAGMA synchronous=NORMAL", None),
+            ("PRAGMA defer_foreign_keys=ON", None),
+            ("PRAGMA user_version=3", None),
+            ("PRAGMA user_version", Some("3")),
+            ("PRAGMA optimize", None),
+            ("BEGIN; SELECT 7; COMMIT", None),
+            ("SELECT substr(sqlite_version(), 1, 2)", Some("3.")),
+        ] {
+            // Twice, because the second run uses cached statements.
+            for _ in 0..2 {
+                let text = match done(&db, pragma).await.pop() {
+                    Some(QueryResult::Rows { rows, .. }) => rows.first().map(|row| match &row[0] {
+                        Value::Text(text) => text.clone(),
+                        Value::Integer(number) => number.to_string(),
+                        other => panic!("{other:?}"),
+                    }),
+                    _ => None,
+                };
+                assert_eq!(text.as_deref(), expected, "{pragma}");
+            }
+        }
+        for rejected in [
+            "BEGIN",
+            "COMMIT",
+            "BEGIN; INSERT INTO task(name) VALUES ('x')",
+            "INSERT INTO task(name) VALUES ('x'); COMMIT",
+            "BEGIN; INSERT INTO task(name) VALUES ('x'); ROLLBACK",
+            "PRAGMA journal_mode=DELETE",
+            "PRAGMA case_sensitive_like=ON",
+        ] {
+            let error = run(&db, rejected).await.unwrap_err();
+            assert!(matches!(error, Error::Refused { .. }), "{rejected}: {error:?}");
+        }
+        cluster.restart(1).await;
+        assert_eq!(told(&cluster.db(1), "PRAGMA user_version").await, Value::Integer(3));
+        members_agree(&cluster).await;
+    });
 }
 
 /// The node ids of members come from there, and must never be used twice.
