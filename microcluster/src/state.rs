@@ -73,26 +73,28 @@ struct HookCall {
     fence: Option<Fence>,
 }
 
-struct DaemonParts {
-    settings: Settings,
-    values: SharedValues,
-    /// The path prefixes of the APIs.
-    roots: BTreeSet<String>,
-    dir: StateDir,
-    lifecycle: watch::Sender<Lifecycle>,
-    commands: mpsc::Sender<Command>,
-    server_certificate: CertificateCell,
-    metrics: Metrics,
-    audit: Option<AuditLog>,
-    /// A place for each request to the application and of SQL.
-    request_slots: FairShare,
-    /// Outlives the database, which a reset or a rebuild opens again.
-    budgets: Budgets,
-    /// Cancelled when the hook `on_start` is done.
-    started: CancellationToken,
-    /// Cancelled when the daemon begins to stop.
-    stopping: CancellationToken,
-}
+microcluster_db::thread_safe!(
+    struct DaemonParts {
+        settings: Settings,
+        values: SharedValues,
+        /// The path prefixes of the APIs.
+        roots: BTreeSet<String>,
+        dir: StateDir,
+        lifecycle: watch::Sender<Lifecycle>,
+        commands: mpsc::Sender<Command>,
+        server_certificate: CertificateCell,
+        metrics: Metrics,
+        audit: Option<AuditLog>,
+        /// A place for each request to the application and of SQL.
+        request_slots: FairShare,
+        /// Outlives the database, which a reset or a rebuild opens again.
+        budgets: Budgets,
+        /// Cancelled when the hook `on_start` is done.
+        started: CancellationToken,
+        /// Cancelled when the daemon begins to stop.
+        stopping: CancellationToken,
+    }
+);
 
 impl State {
     pub(crate) fn new(

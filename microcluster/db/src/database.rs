@@ -44,7 +44,7 @@ use super::state::operation::Operation;
 use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level, reserve_row};
 use super::timeouts::{Timings, WriteTimeouts};
 use super::write::{Caller, Fence, Forwarder, Transactions, client};
-use crate::support::tasks;
+use crate::support::tasks::{self, Erased, unerase};
 
 pub use clock_offset::ClockOffset;
 pub use declared_types::DeclaredTypes;
@@ -111,21 +111,23 @@ pub struct Database {
     caller: Caller,
 }
 
-pub(super) struct Inner {
-    pub(super) consensus: Arc<Consensus>,
-    pub(super) timings: Timings,
-    pub(super) log: LogStore,
-    pub(super) shared: Arc<Replica>,
-    writer: Arc<Writer>,
-    forwarder: Arc<Forwarder>,
-    pub(super) transactions: Arc<Transactions>,
-    pub(super) service: Arc<Service>,
-    internal_schema: Vec<&'static str>,
-    reads: ReadScheduler,
-    schema_check: OnceLock<SchemaCheck>,
-    pub(super) tasks: TaskTracker,
-    pub(super) cancelled: CancellationToken,
-}
+crate::thread_safe!(
+    pub(super) struct Inner {
+        pub(super) consensus: Arc<Consensus>,
+        pub(super) timings: Timings,
+        pub(super) log: LogStore,
+        pub(super) shared: Arc<Replica>,
+        writer: Arc<Writer>,
+        forwarder: Arc<Forwarder>,
+        pub(super) transactions: Arc<Transactions>,
+        pub(super) service: Arc<Service>,
+        internal_schema: Vec<&'static str>,
+        reads: ReadScheduler,
+        schema_check: OnceLock<SchemaCheck>,
+        pub(super) tasks: TaskTracker,
+        pub(super) cancelled: CancellationToken,
+    }
+);
 
 impl Database {
     /// Returns a handle that may write to the cluster's internal tables, and uses the migration timeout.
@@ -439,6 +441,12 @@ impl Database {
         limit: Duration,
         read: impl FnOnce(&Readers, &Operation) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
+        let read: ErasedRead = Box::new(move |readers, operation| Ok(Box::new(read(readers, operation)?)));
+        Ok(unerase(self.read_erased(sql, limit, read).await?))
+    }
+
+    /// Not generic, so that it is compiled once instead of for each query.
+    async fn read_erased(&self, sql: &str, limit: Duration, read: ErasedRead) -> Result<Erased, Error> {
         let Inner { reads, shared, timings, .. } = &*self.inner;
         // A client's own SQL gets the tag by which a revocation cancels it.
         let client =
@@ -460,6 +468,8 @@ impl Database {
         reads.blocking(timings.read, start, read).await
     }
 }
+
+type ErasedRead = Box<dyn FnOnce(&Readers, &Operation) -> Result<Erased, Error> + Send>;
 
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,

@@ -13,4 +13,5 @@ pub(crate) mod pace;
 pub mod progress;
 pub mod tasks;
 pub mod test_breakpoints;
+mod thread_safe;
 pub(crate) mod worker;

@@ -5,6 +5,7 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
+use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -70,7 +71,12 @@ impl Database {
     /// # Errors
     /// [`OpenError`] names the file and the cause. Then nothing is changed.
     #[doc(hidden)]
-    pub async fn open(options: Options) -> Result<Database, OpenError> {
+    pub fn open(options: Options) -> BoxFuture<'static, Result<Database, OpenError>> {
+        // Boxed, so that Raft is compiled in this crate instead of in each that opens a database.
+        Box::pin(Database::start(options))
+    }
+
+    async fn start(options: Options) -> Result<Database, OpenError> {
         let Options { dir, node_id, is_member, connector, internal_schema, timings, budgets, runtime } = options;
         let folder = dir.clone();
         let (log, state_machine) = blocking("open", move || open_files(dir, node_id, is_member, budgets))

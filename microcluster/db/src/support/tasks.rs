@@ -1,5 +1,6 @@
 //! Task supervision. All tasks are spawned here, so that each has an owner that cancels and joins it.
 
+use std::any::Any;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
@@ -150,10 +151,26 @@ pub(crate) async fn io<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> +
 
 /// Like [`blocking`], but returns the panic itself.
 pub async fn caught<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> std::thread::Result<T> {
+    Ok(unerase(caught_erased(Box::new(move || Box::new(work()))).await?))
+}
+
+/// Not generic, so that it is compiled once instead of for each caller.
+async fn caught_erased(work: Box<dyn FnOnce() -> Erased + Send>) -> std::thread::Result<Erased> {
     let (done, result) = oneshot::channel();
     // Unwind-safe: the work's data is dropped with it, so no other code sees a half-changed value.
     spawn_blocking(Box::new(move || drop(done.send(catch_unwind(AssertUnwindSafe(work))))));
     result.await.unwrap_or_else(|_| Err(Box::new("the runtime has shut down")))
+}
+
+/// A result without its type, on its way through code that is not generic.
+pub(crate) type Erased = Box<dyn Any + Send>;
+
+/// Restores the type of a result that the caller itself has erased.
+pub(crate) fn unerase<T: 'static>(value: Erased) -> T {
+    match value.downcast() {
+        Ok(value) => *value,
+        Err(_) => unreachable!("a result changed its type"),
+    }
 }
 
 /// Starts blocking work. It is boxed, so that the compiler generates the runtime's code for it only once.
@@ -173,7 +190,7 @@ pub async fn run_on<T: Send + 'static>(runtime: &Handle, work: impl Future<Outpu
 }
 
 /// The message of a panic.
-pub fn panic_message(panic: &(dyn std::any::Any + Send)) -> &str {
+pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let literal = panic.downcast_ref::<&str>().copied();
     literal.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
 }

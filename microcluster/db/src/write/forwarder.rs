@@ -30,21 +30,23 @@ use read_index_batch::ReadIndexBatch;
 /// How many requests of this member may be in flight. The sessions of the replicated state remember as many.
 pub(crate) const IN_FLIGHT_MAX: usize = 4_096;
 
-/// Brings requests to the leader.
-pub(crate) struct Forwarder {
-    origin: u64,
-    sequence: AtomicU64,
-    in_flight: Mutex<BTreeSet<u64>>,
-    /// The highest log index of a request that this member has answered.
-    answered: AtomicU64,
-    sequencer: Sequencer,
-    read_index: ReadIndex,
-    peers: Arc<Peers>,
-    read_index_batch: ReadIndexBatch,
-    status: watch::Receiver<Status>,
-    shared: Arc<Replica>,
-    timeout: Duration,
-}
+crate::thread_safe!(
+    /// Brings requests to the leader.
+    pub(crate) struct Forwarder {
+        origin: u64,
+        sequence: AtomicU64,
+        in_flight: Mutex<BTreeSet<u64>>,
+        /// The highest log index of a request that this member has answered.
+        answered: AtomicU64,
+        sequencer: Sequencer,
+        read_index: ReadIndex,
+        peers: Arc<Peers>,
+        read_index_batch: ReadIndexBatch,
+        status: watch::Receiver<Status>,
+        shared: Arc<Replica>,
+        timeout: Duration,
+    }
+);
 
 /// The number of a request in flight, until it is dropped.
 struct Ticket<'a> {
@@ -329,6 +331,7 @@ mod tests {
     use crate::harness::{Cluster, peer};
     use crate::raft::network::testing;
     use crate::raft::{Call, PeerConnector, PeerStream};
+    use crate::tests::virtual_time;
     use crate::timeouts::WriteTimeouts;
 
     /// A leader that accepts a connection and then reads nothing.
@@ -346,33 +349,35 @@ mod tests {
         }
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_full_queue_to_the_leader_is_an_error_before_anything_is_sent() {
-        let cluster = Cluster::new(1).await;
-        let inner = &cluster.db(1).inner;
-        let peers = Arc::new(Peers::new(Arc::new(Stuck), Arc::default()));
-        let mut status = cluster.db(1).status();
-        status.leader = Some(2);
-        status.nodes.insert(2, peer(2));
-        let (_sender, status) = watch::channel(status);
-        let (sequencer, read_index) = (inner.service.sequencer.clone(), inner.consensus.read_index.clone());
-        let (timeout, cancelled) = (Duration::from_millis(300), CancellationToken::new());
-        let shared = Arc::clone(&inner.shared);
-        let (forwarder, task) =
-            Forwarder::new(sequencer, read_index, Arc::clone(&peers), status, shared, timeout, cancelled);
-        tokio::spawn(task);
-        inner.consensus.leadership.agreed.send_replace(Some(Vote::new_committed(1, 2)));
-        // More than fits into the connection.
-        let timeouts = WriteTimeouts::default().queue(Duration::ZERO).execution(Duration::ZERO);
-        let caller = Caller { scope: Scope::User, permissions: None, fence: None, timeouts };
-        let write = || forwarder.submit(&caller, Body::Script("SELECT 1 ".repeat(100)));
-        let error = write().await.unwrap_err();
-        assert!(matches!(error, Error::OutcomeUnknown { .. }), "it was sent: {error:?}");
-        let full = || peers.start(2, &peer(2).address, Call::Ping);
-        let waiting: Vec<_> = std::iter::from_fn(|| full().ok()).collect();
-        assert!(waiting.len() > 100, "{} calls wait", waiting.len());
-        for error in [write().await.map(drop), forwarder.read_index().await.map(drop)].map(Result::unwrap_err) {
-            assert!(matches!(error, Error::Busy { .. }), "{error:?}");
-        }
+    #[test]
+    fn a_full_queue_to_the_leader_is_an_error_before_anything_is_sent() {
+        virtual_time::run(async || {
+            let cluster = Cluster::new(1).await;
+            let inner = &cluster.db(1).inner;
+            let peers = Arc::new(Peers::new(Arc::new(Stuck), Arc::default()));
+            let mut status = cluster.db(1).status();
+            status.leader = Some(2);
+            status.nodes.insert(2, peer(2));
+            let (_sender, status) = watch::channel(status);
+            let (sequencer, read_index) = (inner.service.sequencer.clone(), inner.consensus.read_index.clone());
+            let (timeout, cancelled) = (Duration::from_millis(300), CancellationToken::new());
+            let shared = Arc::clone(&inner.shared);
+            let (forwarder, task) =
+                Forwarder::new(sequencer, read_index, Arc::clone(&peers), status, shared, timeout, cancelled);
+            tokio::spawn(task);
+            inner.consensus.leadership.agreed.send_replace(Some(Vote::new_committed(1, 2)));
+            // More than fits into the connection.
+            let timeouts = WriteTimeouts::default().queue(Duration::ZERO).execution(Duration::ZERO);
+            let caller = Caller { scope: Scope::User, permissions: None, fence: None, timeouts };
+            let write = || forwarder.submit(&caller, Body::Script("SELECT 1 ".repeat(100)));
+            let error = write().await.unwrap_err();
+            assert!(matches!(error, Error::OutcomeUnknown { .. }), "it was sent: {error:?}");
+            let full = || peers.start(2, &peer(2).address, Call::Ping);
+            let waiting: Vec<_> = std::iter::from_fn(|| full().ok()).collect();
+            assert!(waiting.len() > 100, "{} calls wait", waiting.len());
+            for error in [write().await.map(drop), forwarder.read_index().await.map(drop)].map(Result::unwrap_err) {
+                assert!(matches!(error, Error::Busy { .. }), "{error:?}");
+            }
+        });
     }
 }

@@ -37,6 +37,7 @@ use crate::entry::{Error, Scope};
 use crate::state::Replica;
 use crate::state::activity::Kind;
 use crate::state::operation::{CancelOnDrop, Operation, Stopped};
+use crate::support::tasks::{Erased, unerase};
 use crate::write::client;
 use connection::{ConnectionSlot, Connections};
 use queue::{Queue, Work};
@@ -74,27 +75,29 @@ type Body = Arc<dyn Fn(&Transaction<'_>) -> Returned + Send + Sync>;
 /// What a closure has returned.
 struct Returned {
     /// Its `Result`, or its panic.
-    value: std::thread::Result<Box<dyn Any + Send>>,
+    value: std::thread::Result<Erased>,
     /// Whether its writes are to be committed.
     is_ok: bool,
     /// Whether the result could be different on a later state.
     depends_on_data: bool,
 }
 
-/// The transactions of one member.
-pub(crate) struct Transactions {
-    shared: Arc<Replica>,
-    forwarder: Arc<Forwarder>,
-    connections: Connections,
-    attempts: Arc<Attempts>,
-    queue: Queue,
-    running: Arc<Semaphore>,
-    running_core: Arc<Semaphore>,
-    /// The threads of groups, including those that are stuck in a closure past its deadline.
-    group_threads: AtomicUsize,
-    /// The applied index at which a wait for this member's own writes has timed out.
-    stuck_at: AtomicU64,
-}
+crate::thread_safe!(
+    /// The transactions of one member.
+    pub(crate) struct Transactions {
+        shared: Arc<Replica>,
+        forwarder: Arc<Forwarder>,
+        connections: Connections,
+        attempts: Arc<Attempts>,
+        queue: Queue,
+        running: Arc<Semaphore>,
+        running_core: Arc<Semaphore>,
+        /// The threads of groups, including those that are stuck in a closure past its deadline.
+        group_threads: AtomicUsize,
+        /// The applied index at which a wait for this member's own writes has timed out.
+        stuck_at: AtomicU64,
+    }
+);
 
 impl Transactions {
     /// The handle, and its task for the database to spawn.
@@ -138,10 +141,7 @@ impl Transactions {
             }
             Err(panic) => Returned { value: Err(panic), is_ok: false, depends_on_data: false },
         });
-        let value = self.run_body(caller, start, body).await?.value.unwrap_or_else(|panic| resume_unwind(panic));
-        value
-            .downcast()
-            .map_or_else(|_| Err(Error::Fatal("a closure changed its type".to_owned()).into()), |result| *result)
+        unerase(self.run_body(caller, start, body).await?.value.unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
     fn run_body<'a>(
