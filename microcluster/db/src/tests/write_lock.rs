@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use tokio::time::timeout;
 
 use crate::entry::{Body, Failure, LockCall, LockReply, Outcome, Request, RequestId, Scope, TransactionGroup};
 use crate::entry::{Statement, SubmitError};
@@ -80,21 +81,26 @@ async fn a_slow_transaction_commits_next_to_a_stream_of_writes() {
     assert_eq!(number(&cluster.db(1), "SELECT count(*) FROM t").await, 1_500);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_lock_is_granted_in_the_order_of_the_calls() {
-    let cluster = Cluster::with_schema(1, COUNTER).await;
-    let db = cluster.db(1);
-    let (sequencer, holder) = (&db.inner.service.sequencer, db.begin().await.unwrap());
-    let acquire = || sequencer.lock(LockCall::Acquire { queue: Duration::from_secs(60) }, None).boxed();
-    let (mut first, mut write, mut second) = (acquire(), db.execute("UPDATE c SET n = 1", ()).boxed(), acquire());
-    assert!((&mut first).now_or_never().is_none() && (&mut write).now_or_never().is_none());
-    assert!((&mut second).now_or_never().is_none());
-    drop(holder);
-    let Ok(LockReply::Granted(first)) = first.await else { panic!("not granted") };
-    drop(sequencer.lock(LockCall::Release { lease: first.lease }, None).await);
-    let Ok(LockReply::Granted(second)) = second.await else { panic!("not granted") };
-    assert_eq!(second.index, first.index + 1, "the write had its turn between the two");
-    write.await.unwrap();
+#[test]
+fn the_lock_is_granted_in_the_order_of_the_calls() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(1, COUNTER).await;
+        let db = cluster.db(1);
+        let sequencer = &db.inner.service.sequencer;
+        // Calls without a claimant, so that no client yields for the time that they hold the lock.
+        let acquire = || sequencer.lock(LockCall::Acquire { queue: Duration::from_secs(60) }, None).boxed();
+        let Ok(LockReply::Granted(holder)) = acquire().await else { panic!("not granted") };
+        let (mut first, mut write, mut second) = (acquire(), db.execute("UPDATE c SET n = 1", ()).boxed(), acquire());
+        let pause = Duration::from_millis(50);
+        assert!(timeout(pause, &mut first).await.is_err() && timeout(pause, &mut write).await.is_err());
+        assert!(timeout(pause, &mut second).await.is_err());
+        sequencer.lock(LockCall::Release { lease: holder.lease }, None).await.unwrap();
+        let Ok(LockReply::Granted(first)) = first.await else { panic!("not granted") };
+        sequencer.lock(LockCall::Release { lease: first.lease }, None).await.unwrap();
+        let Ok(LockReply::Granted(second)) = second.await else { panic!("not granted") };
+        assert_eq!(second.index, first.index + 1, "the write had its turn between the two");
+        write.await.unwrap();
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -277,7 +283,7 @@ fn a_membership_change_waits_for_the_holder() {
         let holder = db.with_timeout(Duration::from_secs(60)).begin().await.unwrap();
         holder.execute("UPDATE c SET n = 1", ()).await.unwrap();
         let mut change = db.set_voters([leader].into()).boxed();
-        assert!(tokio::time::timeout(Duration::from_millis(200), &mut change).await.is_err());
+        assert!(timeout(Duration::from_millis(200), &mut change).await.is_err());
         holder.commit().await.unwrap();
         change.await.unwrap();
     });
