@@ -137,6 +137,15 @@ impl Running {
     }
 }
 
+/// A temporary directory in memory, where syncs are free. It is on disk if `TMPDIR` is set, or if `/dev/shm` is small,
+/// as in a container.
+pub fn scratch_dir() -> TempDir {
+    const MEMORY: &str = "/dev/shm";
+    let has_room = rustix::fs::statvfs(MEMORY).is_ok_and(|space| space.f_bavail * space.f_frsize >= 2 << 30);
+    let in_memory = (has_room && std::env::var_os("TMPDIR").is_none()).then(|| tempfile::tempdir_in(MEMORY).ok());
+    in_memory.flatten().unwrap_or_else(|| tempfile::tempdir().unwrap())
+}
+
 pub fn address(id: NodeId) -> String {
     format!("127.0.0.1:{id}")
 }
@@ -208,7 +217,7 @@ impl Cluster {
     }
 
     pub fn add_dir(&mut self, id: NodeId) -> &std::path::Path {
-        self.dirs.entry(id).or_insert_with(|| tempfile::tempdir().unwrap()).path()
+        self.dirs.entry(id).or_insert_with(scratch_dir).path()
     }
 
     pub fn running(&self) -> Running {

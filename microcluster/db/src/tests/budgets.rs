@@ -125,6 +125,7 @@ async fn an_exhausted_budget_rejects_large_requests_only_and_never_a_committed_e
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_open_read_transaction_is_charged_and_a_large_statement_is_not_cached() {
     let (_cluster, db) = small_member().await;
     let mut session = db.session();

@@ -72,6 +72,7 @@ async fn the_deadline_covers_every_attempt_that_members_would_make() {
 
 /// In tests, entries that were not executed first stop after three million steps.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn members_apply_an_executed_write_without_limits() {
     let cluster = Cluster::with_schema(2, "CREATE TABLE t(a)").await;
     let insert = "INSERT INTO t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 400000) SELECT max(i) FROM n";

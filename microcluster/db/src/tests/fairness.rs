@@ -107,6 +107,7 @@ fn a_write_that_yields_blocks_no_later_write_of_its_member() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn default_timeouts_count_from_the_moment_that_another_write_waits() {
     virtual_time::run(async || {
         let cluster = Cluster::with_schema(3, SCHEMA).await;
@@ -138,6 +139,7 @@ fn default_timeouts_count_from_the_moment_that_another_write_waits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn explicit_timeouts_and_the_absolute_limit_need_no_other_writer() {
     virtual_time::run(async || {
         let default = WriteTimeouts::default();

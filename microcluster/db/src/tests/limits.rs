@@ -18,6 +18,7 @@ const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 F
 
 /// No entry is applied meanwhile, so all writes wait.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);

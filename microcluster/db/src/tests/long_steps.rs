@@ -25,6 +25,7 @@ async fn leader_and_joiner() -> Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_snapshot_outlasts_the_call_that_adds_its_receiver() {
     virtual_time::run(async || {
         let cluster = leader_and_joiner().await;

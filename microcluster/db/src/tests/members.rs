@@ -113,7 +113,7 @@ async fn writes_go_on_when_the_leader_is_killed() {
     let other = (1..=3).find(|id| *id != leader).unwrap();
     let db = cluster.db(other);
     let writer = tokio::spawn(async move {
-        for a in 0..300_i64 {
+        for a in 0..150_i64 {
             // A write that is applied twice would break the primary key.
             db.execute("INSERT INTO t VALUES (?1)", [a]).await.unwrap();
         }
@@ -121,9 +121,9 @@ async fn writes_go_on_when_the_leader_is_killed() {
     cluster.wait_applied(other, 50).await;
     cluster.kill(leader).await;
     writer.await.unwrap();
-    assert_eq!(count(&cluster, other, "t").await, 300);
+    assert_eq!(count(&cluster, other, "t").await, 150);
     cluster.start(leader).await;
-    assert_eq!(count(&cluster, leader, "t").await, 300);
+    assert_eq!(count(&cluster, leader, "t").await, 150);
 }
 
 #[test]

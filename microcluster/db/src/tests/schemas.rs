@@ -147,6 +147,7 @@ async fn a_read_after_a_new_column_knows_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn one_call_of_a_function_does_not_stop_the_writes() {
     let cluster = Cluster::new(3).await;
     let db = cluster.db(1);

@@ -98,7 +98,7 @@ fn one_run() {
 
 fn run_in_process(seed: u64, duration: Duration) -> Result<Tally, String> {
     // The parent owns the directory, so that a failed run leaves nothing behind.
-    let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    let dir = crate::harness::scratch_dir();
     let mut output = tempfile::tempfile().unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap());
     child.args(["--exact", "tests::simulator::one_run", "--ignored", "--nocapture", "--quiet"]);

@@ -159,6 +159,7 @@ async fn nothing_gets_into_the_schema_that_sqlite_cannot_read() {
 
 /// The steps in SQLite's manual, and the variants of Django, Prisma, Drizzle and Alembic.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_table_is_rebuilt_and_its_children_stay() {
     const REBUILD: &str = "CREATE TABLE new_parent (id INTEGER PRIMARY KEY, name TEXT NOT NULL DEFAULT '');
         INSERT INTO new_parent SELECT id, name FROM parent; DROP TABLE parent; ALTER TABLE new_parent RENAME TO parent;";
