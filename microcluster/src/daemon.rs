@@ -203,7 +203,7 @@ microcluster_db::thread_safe!(
     /// What the main loop shares with the tasks that it starts, such as a join.
     struct CoreShared {
         state: State,
-        /// Requests that go on after their clients have disconnected.
+        /// Requests that continue after their clients have disconnected.
         requests: Tasks,
         /// A bootstrap, join, reset or rebuild, and tasks that run until the daemon stops.
         changes: Tasks,

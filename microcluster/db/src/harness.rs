@@ -137,8 +137,8 @@ impl Running {
     }
 }
 
-/// A temporary directory in memory, where syncs are free. It is on disk if `TMPDIR` is set, or if `/dev/shm` is small,
-/// as in a container.
+/// A temporary directory in `/dev/shm`, where syncs are fast. Falls back to the default location if `TMPDIR` is set or
+/// `/dev/shm` is small, as in a container.
 pub fn scratch_dir() -> TempDir {
     const MEMORY: &str = "/dev/shm";
     let has_room = rustix::fs::statvfs(MEMORY).is_ok_and(|space| space.f_bavail * space.f_frsize >= 2 << 30);

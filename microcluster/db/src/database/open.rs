@@ -72,7 +72,7 @@ impl Database {
     /// [`OpenError`] names the file and the cause. Then nothing is changed.
     #[doc(hidden)]
     pub fn open(options: Options) -> BoxFuture<'static, Result<Database, OpenError>> {
-        // Boxed, so that Raft is compiled in this crate instead of in each that opens a database.
+        // Boxed, so that openraft is instantiated in this crate instead of in every caller's.
         Box::pin(Database::start(options))
     }
 

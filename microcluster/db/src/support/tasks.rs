@@ -162,7 +162,7 @@ async fn caught_erased(work: Box<dyn FnOnce() -> Erased + Send>) -> std::thread:
     result.await.unwrap_or_else(|_| Err(Box::new("the runtime has shut down")))
 }
 
-/// A result without its type, on its way through code that is not generic.
+/// A type-erased result, which non-generic code can pass along.
 pub(crate) type Erased = Box<dyn Any + Send>;
 
 /// Restores the type of a result that the caller itself has erased.
