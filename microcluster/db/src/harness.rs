@@ -186,7 +186,7 @@ impl Cluster {
     }
 
     pub async fn new(size: u64) -> Cluster {
-        Cluster::at_level(size, Level::FAIR_LOCK).await
+        Cluster::at_level(size, Level::EXACT_COMMITS).await
     }
 
     /// A cluster whose own tables have this version.
@@ -196,14 +196,14 @@ impl Cluster {
 
     /// A cluster whose members each have these budgets.
     pub async fn with_budgets(size: u64, budgets: fn() -> Budgets) -> Cluster {
-        Cluster::form(size, Level::FAIR_LOCK, Net::default(), budgets).await
+        Cluster::form(size, Level::EXACT_COMMITS, Net::default(), budgets).await
     }
 
     /// A cluster on a simulated network.
     pub async fn on(size: u64, links: &Arc<Links>) -> Cluster {
         Cluster::form(
             size,
-            Level::FAIR_LOCK,
+            Level::EXACT_COMMITS,
             Net { links: Some(Arc::clone(links)), ..Net::default() },
             Budgets::default,
         )
@@ -213,7 +213,7 @@ impl Cluster {
     /// A simulated network for the members that [`Cluster::add_dir`] adds.
     pub fn without_members(links: &Arc<Links>) -> Cluster {
         let net = Arc::new(Net { links: Some(Arc::clone(links)), ..Net::default() });
-        Cluster { net, dirs: BTreeMap::new(), level: Level::FAIR_LOCK, budgets: Budgets::default }
+        Cluster { net, dirs: BTreeMap::new(), level: Level::EXACT_COMMITS, budgets: Budgets::default }
     }
 
     pub fn add_dir(&mut self, id: NodeId) -> &std::path::Path {

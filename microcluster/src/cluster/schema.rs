@@ -25,6 +25,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     PROBES,
     FRAMEWORKS,
     FAIR_LOCK,
+    EXACT_COMMITS,
 ];
 
 /// `id` is the Raft node id. AUTOINCREMENT gives no id twice, because a member that lost its log must not vote again
@@ -329,6 +330,13 @@ CREATE TRIGGER core_cluster_user_id_removed AFTER DELETE ON core_cluster_users B
 END;
 ";
 
+/// [`Level::EXACT_COMMITS`](crate::db::Level::EXACT_COMMITS). It must change the schema, like [`FRAMEWORKS`].
+const EXACT_COMMITS: &str = "
+CREATE TABLE core_cluster_rules (unused);
+DROP TABLE core_cluster_rules;
+-- Exact commits.
+";
+
 /// Why a call needs an upgrade first.
 pub(crate) const UPGRADING: &str =
     "this is available once all members have this version; `microctl cluster list` shows those that need the upgrade";
@@ -383,6 +391,11 @@ mod tests {
     #[test]
     fn the_level_of_the_fair_lock_is_its_update() {
         assert_eq!(version_of(FAIR_LOCK), Level::FAIR_LOCK);
+    }
+
+    #[test]
+    fn the_level_of_exact_commits_is_its_update() {
+        assert_eq!(version_of(EXACT_COMMITS), Level::EXACT_COMMITS);
     }
 
     #[test]

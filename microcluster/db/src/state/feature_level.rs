@@ -63,6 +63,9 @@ impl Level {
     /// want the write lock, and report their speed and progress.
     pub const FAIR_LOCK: u64 = 18;
 
+    /// From this value of [`Level::internal`] on, members know the log entries, SQL rules and calls of 0.1.13.
+    pub const EXACT_COMMITS: u64 = 19;
+
     /// The version of SQLite in the first release, and of all members and clusters that name no version.
     pub const FIRST_SQLITE: u64 = 3_054_001;
 
