@@ -6,6 +6,7 @@ mod debug_state;
 mod declared_types;
 mod deserialize;
 mod dumps;
+mod file_watch;
 mod log_chunk;
 mod membership;
 mod migrations;
@@ -360,6 +361,12 @@ impl Database {
     #[doc(hidden)]
     pub fn shortage(&self) -> watch::Receiver<Option<Shortage>> {
         self.inner.shared.shortage.subscribe()
+    }
+
+    /// The failures of this member's disk.
+    #[doc(hidden)]
+    pub fn disk(&self) -> &crate::support::disk_health::DiskHealth {
+        &self.inner.shared.disk
     }
 
     /// The size of the write-ahead log and what holds it, if that needs attention.

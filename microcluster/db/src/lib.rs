@@ -84,6 +84,7 @@ pub mod internal {
     pub use crate::state::{
         Budgets, Contents, DiskSpace, Level, ModuleVersions, Need, Shortage, SnapshotError, check_space, level,
     };
+    pub use crate::support::disk_health::DiskHealth;
     pub use crate::support::progress;
     pub use crate::timeouts::Timings;
     pub use crate::write::{Fence, RevocableWrites, periodic, with_client};

@@ -46,10 +46,10 @@
 //!
 //! openraft's task adds a change to the [`state`], where readers see it immediately, and queues it for the [`writer`]
 //! thread. That thread writes and syncs the group, adds it to the [`index`] and notifies the waiting callers. Recent
-//! entries are read from memory, older ones from their segment on a blocking thread. A write that finds the disk full
-//! is repeated until it succeeds: the same bytes go to the same place, and no sync has reported on them yet. After any
-//! other failed write, and after every failed fsync, the contents of the disk are unknown, so the log rejects all
-//! changes until it is reopened.
+//! entries are read from memory, older ones from their segment on a blocking thread. A read or a write that meets a
+//! full disk or another transient error is repeated until it succeeds: the same bytes go to the same place, and no sync
+//! has reported on them yet. After a failed fsync, also of the state, the contents of the disk are unknown, so the log
+//! rejects all changes until it is reopened.
 
 mod error;
 mod files;
@@ -65,7 +65,7 @@ pub(crate) mod tests;
 mod writer;
 
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
@@ -78,16 +78,17 @@ pub(crate) use files::LogFile;
 pub(crate) use files::Storage;
 pub(crate) use read_only::LogView;
 #[cfg(test)]
-pub(crate) use tests::{Disk, open as open_on_disk};
+pub(crate) use tests::{Disk, Injection, Operation, StorageFault, open as open_on_disk};
 
 use super::entry::{Entry, LogId, Vote};
+use crate::support::disk_health::{DiskHealth, is_transient};
 use crate::support::latencies::RawHistogram;
 use crate::support::pace::Pace;
 use crate::support::tasks;
 use files::Directory;
 use format::Mark;
 use state::{LogInMemory, SharedLog};
-use writer::{Change, Done, Request, WriterThread};
+use writer::{Change, Done, RETRY_BACKOFF, Request, WriterThread};
 
 /// Size limits of the log. The defaults are suitable for production.
 #[derive(Debug, Clone)]
@@ -175,6 +176,7 @@ impl LogStore {
     pub(crate) fn open(dir: &Path, options: LogOptions) -> Result<Self, LogError> {
         #[cfg(test)]
         if let Some(disk) = crate::tests::power_loss::vfs::disk_in(dir) {
+            let options = disk.log_options().unwrap_or(options);
             return Self::open_in(Box::new(disk), options);
         }
         let storage = Directory::open(dir).map_err(LogError::io("create", dir))?;
@@ -195,7 +197,7 @@ impl LogStore {
         let newest = newest.read()?;
         shared.lock().warm(newest);
         let dir = shared.storage().path("");
-        let (requests, thread) = writer::spawn(shared, options, scanned.tail, scanned.last_group)
+        let (requests, thread) = writer::spawn(shared, options, scanned.tail, scanned.last_group, scanned.obsolete)
             .map_err(LogError::io("start the writer thread for", dir))?;
         let owner = Owner { requests, thread: Mutex::new(thread) };
         Ok(Self { applied: Arc::default(), owner: Arc::new(owner), reader })
@@ -263,6 +265,11 @@ impl LogStore {
     /// A histogram of fsync latency since the log was opened.
     pub(crate) fn sync_times(&self) -> &RawHistogram {
         &self.shared().sync_times
+    }
+
+    /// The condition of the disk, which the state shares.
+    pub(crate) fn disk(&self) -> &Arc<DiskHealth> {
+        &self.shared().disk
     }
 
     fn shared(&self) -> &SharedLog {
@@ -404,11 +411,36 @@ impl LogReader {
 
     /// The entries in `range`, up to `bytes_max` in total, but at least one.
     async fn entries(&self, range: Range<u64>, bytes_max: u64) -> Result<Vec<Entry>, LogError> {
-        let located = self.shared.lock().find(self.shared.storage(), range, bytes_max);
-        if !located.needs_io() {
-            return located.read();
+        const ACTION: &str = "read its Raft log";
+        let (SharedLog { disk, closing, .. }, mut backoff) = (&*self.shared, RETRY_BACKOFF);
+        // Also when the caller gives up, because nothing else may read from the disk for a long time.
+        let mut _reported = None;
+        loop {
+            let located = self.shared.lock().find(self.shared.storage(), range.clone(), bytes_max);
+            if !located.needs_io() {
+                return located.read();
+            }
+            // Fails only if the runtime shuts down.
+            match tasks::caught(move || located.read()).await.map_err(|_| LogError::Closed)? {
+                Err(ref error @ LogError::Io { ref source, .. }) if is_transient(source) && !closing.is_cancelled() => {
+                    disk.note_failure(ACTION, error);
+                    _reported.get_or_insert_with(|| disk.until_dropped(ACTION));
+                }
+                read => return read,
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
         }
-        // Fails only if the runtime shuts down.
-        tasks::caught(move || located.read()).await.map_err(|_| LogError::Closed)?
+    }
+
+    /// A segment whose file is no longer in the directory. Blocks.
+    pub(crate) fn missing_segment(&self) -> std::io::Result<Option<PathBuf>> {
+        let segments = self.shared.lock().index().segments().iter().map(|segment| segment.sequence).collect::<Vec<_>>();
+        let storage = self.shared.storage();
+        let names = match storage.list() {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+            names => names?,
+        };
+        let mut expected = segments.into_iter().map(startup_scan::segment_name);
+        Ok(expected.find(|name| !names.contains(name)).map(|name| storage.path(&name)))
     }
 }

@@ -22,6 +22,7 @@ use super::state::{
     Applier, ApplyError, PinnedSnapshot, Position, Readers, SnapshotError, corruption, open_read_only, put_position,
     read_position, recovery_history, restore, state_file,
 };
+use super::support::files;
 use super::support::progress::Meter;
 
 pub use super::entry::RecoveryId;
@@ -251,7 +252,7 @@ impl Draft {
             Ok(())
         };
         write().map_err(self.state_error())?;
-        state_file::files::sync(self.path()).map_err(file_error("sync", self.path()))?;
+        files::sync(self.path()).map_err(file_error("sync", self.path()))?;
         Ok(mark)
     }
 
@@ -261,7 +262,8 @@ impl Draft {
         let Draft { dir, file } = self;
         let log_id = LogId::from(recovery);
         let state_dir = dir.join("state");
-        state_file::install(&state_dir, file.path(), log_id.index)
+        files::sync(file.path())
+            .and_then(|()| state_file::install(&state_dir, file.path(), log_id.index))
             .map_err(file_error("install the state file in", &state_dir))?;
         // In the term of the recovery, all members have voted for the member that made it.
         let leader_vote = Vote::new(log_id.leader_id.term, log_id.leader_id.node_id);
@@ -276,7 +278,7 @@ impl Draft {
             })
             .map_err(log_error(&dir))?;
         for folder in [&state_dir, &log_dir, &dir] {
-            state_file::sync_dir(folder).map_err(file_error("sync", folder))?;
+            files::sync(folder).map_err(file_error("sync", folder))?;
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ use super::log::LogStore;
 use super::raft::network::connection::{batch_delay, next_frame};
 use super::raft::network::message::{self, Call, Frame, Hello, Pong, Reply, VERSION, Welcome, kind};
 use super::raft::{Consensus, PeerStream, Route};
-use super::state::{DiskSpace, Replica, corruption};
+use super::state::{Replica, corruption};
 use super::write::{IN_FLIGHT_MAX, Sequencer};
 
 /// How many calls of one connection run at once. Further ones wait unread. A member seldom has more in flight,
@@ -230,9 +230,7 @@ async fn run(
         Call::Ping => Reply::Pong(Pong { node_id: service.node_id, applied_index: *service.shared.applied.borrow() }),
         Call::Probe => Reply::Probe(service.consensus.link_report()),
         Call::Speed => Reply::Speed(service.consensus.link_report(), service.consensus.speed()),
-        Call::Space => {
-            Reply::HasRoom(*service.shared.space.borrow() == DiskSpace::Enough && !service.shared.has_shortage())
-        }
+        Call::Space => Reply::HasRoom(service.shared.space.borrow().accepts_writes() && !service.shared.has_shortage()),
         Call::Floor => Reply::Floor,
         Call::Clock => Reply::Clock(now_ms()),
         Call::Digest(index) => Reply::Digest(service.shared.digest(index)),

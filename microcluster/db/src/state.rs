@@ -32,6 +32,7 @@ pub(crate) mod vacuum;
 mod waiters;
 mod wal_checkpoint;
 mod wal_limit;
+mod wal_recovery;
 mod writer;
 mod written_tables;
 
@@ -57,8 +58,11 @@ pub use shortage::Shortage;
 pub use state_machine::DiskSpace;
 pub use state_machine::SnapshotError;
 pub use state_machine::check_space;
-pub(crate) use state_machine::{OwnState, PinnedSnapshot, StateMachine, free_bytes, watch_space};
+pub(crate) use state_machine::{
+    OwnState, PinnedPages, PinnedSnapshot, StateMachine, check_space_for_vacuum, free_bytes, watch_space,
+};
 pub use table_watch::Watch;
 pub(crate) use waiters::ResponseSender;
+pub(crate) use wal_checkpoint::CHECKPOINT;
 pub(crate) use wal_limit::{BRIEF_READ, Holder};
 pub(crate) use writer::{Replica, Writer, WriterError};

@@ -4,7 +4,9 @@
 pub mod aligned_timers;
 pub mod backoff;
 pub mod client_key;
+pub mod disk_health;
 pub mod errors;
+pub(crate) mod files;
 #[cfg(any(test, feature = "harness"))]
 pub mod fuzz;
 pub mod latencies;

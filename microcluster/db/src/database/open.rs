@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::file_watch::watch_files;
 use super::migrations::{ModuleSchemas, Upgrade};
 use super::{Database, Inner};
 use crate::entry::{Error, NodeId, Peer, Scope};
@@ -106,8 +107,10 @@ impl Database {
         );
         tasks.spawn(task);
         let (state, state_dir) = (Arc::clone(&shared), folder.join("state"));
-        let watch_space = async move { watch_space(&state_dir, &state.space, state.applied.subscribe()).await };
+        let watch_space = async move { watch_space(&state_dir, &state).await };
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_space));
+        let watch_files = watch_files(log.clone(), Arc::clone(&shared), Arc::clone(&writer));
+        tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_files));
         let (state, trimming) = (Arc::clone(&shared), Arc::clone(&writer));
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move { trimming.keep_wal_small(&state).await }));
         let (waiting, freeing) = (log.clone(), Arc::clone(&writer));
@@ -205,9 +208,10 @@ fn open_files(
         LogError::Corrupt { .. } => corrupt(chain(&error)),
         _ => OpenError::Log { dir: dir.clone(), message: chain(&error) },
     })?;
-    let state_machine = StateMachine::open(&state_dir, budgets).map_err(|error| match means_corruption(&error) {
-        true => corrupt(chain(&error)),
-        false => OpenError::State { dir: dir.clone(), message: chain(&error) },
+    let disk = log.disk();
+    let state_machine = StateMachine::open(&state_dir, budgets, Arc::clone(disk)).map_err(|error| {
+        let message = disk.failed_sync().map_or_else(|| disk.explain(&error), str::to_owned);
+        if means_corruption(&error) { corrupt(message) } else { OpenError::State { dir: dir.clone(), message } }
     })?;
     if is_member {
         let snapshot = state_file::snapshot_index(&state_dir).map_err(folder)?;

@@ -1,9 +1,9 @@
 //! Online restore: replaces the application's tables on all members with a single log entry.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -18,6 +18,7 @@ use crate::raft::network::progress::PATIENCE;
 use crate::raft::network::restore_transfer::send_file;
 use crate::state::operation::{Operation, TIMEOUT_MAX, without_depth_limit};
 use crate::state::{Level, restore, state_file};
+use crate::support::files::File;
 use crate::support::progress::Step;
 use crate::support::tasks::{TaskLost, blocking};
 
@@ -99,11 +100,11 @@ impl Database {
         mut restore_parameters: RestoreParameters,
         reached: impl Fn(&str),
     ) -> Result<Restored, RestoreError> {
-        let (path, dir) = (file.path(), file.dir.clone());
+        let (path, dir, disk) = (file.path(), file.dir.clone(), Arc::clone(&self.inner.shared.disk));
         let step = self.steps().start("hashing a restore file", state_file::bytes(&path));
         let measured = move || -> io::Result<(u64, [u8; 32])> {
             let measured = measure(&path, &step)?;
-            state_file::sync_dir(&dir)?;
+            disk.open_and_sync(&dir)?;
             Ok(measured)
         };
         let (size, digest) = blocking("restore file", measured).await??;
@@ -178,7 +179,7 @@ impl Database {
     async fn outcome_of(&self, path: &Path, error: Error) -> Result<u64, Error> {
         let deadline = tokio::time::Instant::now() + OUTCOME_TIMEOUT;
         while tokio::time::Instant::now() < deadline {
-            if !path.exists() {
+            if matches!(path.try_exists(), Ok(false)) {
                 return Ok(*self.inner.shared.applied.borrow());
             }
             tokio::time::sleep(OUTCOME_INTERVAL).await;

@@ -1,21 +1,32 @@
-//! A temporary file with a snapshot of the live database, from which a backup is written.
+//! A snapshot of the live database, from which a backup is written.
 
-use std::path::{Path, PathBuf};
+use std::fmt;
+use std::io::{self, Read};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use rusqlite::Connection;
 
 use super::Database;
 use crate::entry::IncomingSnapshot;
-use crate::state::{OwnState, SnapshotError};
+use crate::state::{OwnState, PinnedPages, SnapshotError, state_file};
+use crate::support::files::File;
 use crate::support::tasks::{TaskLost, blocking};
 
-/// A copy of the database at one log index. Dropping it removes the file.
-#[derive(Debug)]
+/// A copy of the database at one log index. Dropping it frees its disk space.
 pub struct DatabaseCopy {
-    file: IncomingSnapshot,
+    content: Content,
+    /// The size of the SQLite file.
+    pub bytes: u64,
     /// The term and the index of the last log entry in the copy.
     pub log: (u64, u64),
+}
+
+enum Content {
+    /// Lets SQLite reset its write-ahead log while a client reads slowly.
+    File(IncomingSnapshot),
+    /// Needs no disk space.
+    Pages(Box<PinnedPages>),
 }
 
 /// Why the database was not copied.
@@ -29,9 +40,18 @@ pub enum CopyError {
 }
 
 impl DatabaseCopy {
-    /// The SQLite file.
-    pub fn path(&self) -> &Path {
-        self.file.path()
+    /// Reads the SQLite file from its start. Blocks.
+    pub fn reader(&self) -> io::Result<Box<dyn Read + '_>> {
+        Ok(match &self.content {
+            Content::File(file) => Box::new(File::open(file.path())?),
+            Content::Pages(pages) => Box::new(pages.reader()),
+        })
+    }
+}
+
+impl fmt::Debug for DatabaseCopy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DatabaseCopy").field("bytes", &self.bytes).field("log", &self.log).finish_non_exhaustive()
     }
 }
 
@@ -46,11 +66,18 @@ impl Database {
         let step = shared.steps.start("copying its database for a backup", shared.state_bytes());
         let meter = step.meter();
         let copy = move || -> Result<_, SnapshotError> {
-            let (meta, file, read_value) = OwnState::new(shared).copy(&dir, &meter, read)?;
-            // A single file, that is read where nothing can be written.
-            Connection::open(file.path())?.execute_batch("PRAGMA journal_mode = DELETE")?;
+            let state = OwnState::new(Arc::clone(&shared));
+            let (meta, bytes, content, read_value) = if state.has_space_for_copy(&dir)? {
+                let (meta, file, read_value) = state.copy(&dir, &meter, read)?;
+                // A single file, that is read where nothing can be written.
+                state_file::connect(file.path())?.execute_batch("PRAGMA journal_mode = DELETE")?;
+                (meta, std::fs::metadata(file.path())?.len(), Content::File(file), read_value)
+            } else {
+                let (meta, pages, read_value) = PinnedPages::take(&shared, read)?;
+                (meta, pages.bytes(), Content::Pages(Box::new(pages)), read_value)
+            };
             let log = meta.last_log_id.map_or((0, 0), |log_id| (log_id.leader_id.term, log_id.index));
-            Ok((DatabaseCopy { file, log }, read_value))
+            Ok((DatabaseCopy { content, bytes, log }, read_value))
         };
         Ok(blocking("copy of the database", copy).await??)
     }

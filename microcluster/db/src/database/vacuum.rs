@@ -6,8 +6,8 @@ use tokio::runtime::Handle;
 
 use super::{Consistency, Database};
 use crate::entry::{Error, IncomingSnapshot};
-use crate::state::vacuum::{CopyLost, ReadEntries, catch_up, copy_compactly};
-use crate::state::{Applier, Holder, SnapshotError, WriterError, check_space};
+use crate::state::vacuum::{CopyLost, ReadEntries, catch_up, copy_compactly, finish};
+use crate::state::{Applier, Holder, Need, SnapshotError, WriterError, check_space_for_vacuum};
 use crate::support::tasks::{TaskLost, blocking};
 
 /// The copy takes the place of the state once so few entries are missing: the writer thread applies them.
@@ -27,10 +27,8 @@ pub struct StateSize {
 /// Why the state file is as large as before.
 #[derive(Debug, thiserror::Error)]
 pub enum ShrinkError {
-    #[error(transparent)]
-    Space(#[from] SnapshotError),
     #[error("cannot copy the state file")]
-    Copy(#[from] rusqlite::Error),
+    Copy(#[from] SnapshotError),
     #[error("copying the state file was aborted")]
     GivenUp(#[from] CopyLost),
     #[error("writes arrived faster than the compacted copy could catch up")]
@@ -41,6 +39,13 @@ pub enum ShrinkError {
     Database(#[from] Error),
     #[error(transparent)]
     Lost(#[from] TaskLost),
+}
+
+impl ShrinkError {
+    /// Whether a file operation has failed, as opposed to a vacuum that does not fit or was overtaken by writes.
+    pub fn is_storage_error(&self) -> bool {
+        Need::of(self).is_some()
+    }
 }
 
 impl Database {
@@ -70,17 +75,18 @@ impl Database {
         let step = shared.steps.start("vacuuming its database", used);
         let meter = step.meter();
         let copy = move || -> Result<IncomingSnapshot, ShrinkError> {
-            check_space(&dir, used)?;
+            let space = *shared.space.borrow();
+            check_space_for_vacuum(&dir, used, space)?;
             let file = IncomingSnapshot::create(&dir).map_err(SnapshotError::from)?;
-            let opened = std::fs::File::open(file.path()).map_err(SnapshotError::from)?;
             let hold = shared.wal.hold(Holder::Vacuum);
-            copy_compactly(&shared.readers.path(), &file, opened, meter)?;
+            copy_compactly(&shared.readers.path(), &file, meter)?;
             drop(hold);
             let mut copy = Applier::open(file.path()).map_err(CopyLost::from)?;
             for _ in 0..ROUNDS_MAX {
                 let applied = *shared.applied.borrow();
                 catch_up(&mut copy, applied, &mut *read)?;
                 if *shared.applied.borrow() - applied <= ENTRIES_LEFT_MAX {
+                    finish(copy)?;
                     return Ok(file);
                 }
             }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fmt, io};
 
 use super::raft_types::SnapshotMeta;
+use crate::support::files::{self, File};
 use crate::support::progress::Meter;
 
 /// A state that can be copied while it changes.
@@ -28,7 +29,7 @@ impl IncomingSnapshot {
     pub fn create(dir: &Path) -> io::Result<IncomingSnapshot> {
         static COUNTER: AtomicU64 = AtomicU64::new(0);
         let path = dir.join(format!("snapshot-{}-{}", std::process::id(), COUNTER.fetch_add(1, Ordering::Relaxed)));
-        std::fs::File::create(&path)?;
+        File::create(&path)?;
         Ok(IncomingSnapshot(path))
     }
 
@@ -40,7 +41,7 @@ impl IncomingSnapshot {
     /// Removes the file in chunks. A file system that frees a large file at once delays the syncs of the log (ext4 with
     /// `discard`: 0.45 s for 1.2 GiB).
     pub fn remove(self) -> io::Result<()> {
-        let file = std::fs::OpenOptions::new().write(true).open(&self.0)?;
+        let file = files::open_for_writing(&self.0)?;
         let mut left = file.metadata()?.len();
         while left > 0 {
             left = left.saturating_sub(BYTES_PER_REMOVAL);
@@ -53,7 +54,8 @@ impl IncomingSnapshot {
 
 impl Drop for IncomingSnapshot {
     fn drop(&mut self) {
-        // Fails if the file was renamed into place.
-        let _ = std::fs::remove_file(&self.0);
+        if let Err(error) = files::remove_database(&self.0) {
+            tracing::warn!(%error, file = %self.0.display(), "cannot remove a copy of the state until the next start");
+        }
     }
 }

@@ -36,24 +36,25 @@ pub(crate) trait LogFile: Send + Sync + 'static {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A directory of the operating system.
-pub(super) struct Directory(PathBuf);
+/// A directory of the operating system. That of a writable log stays open, so that its sync needs no new descriptor.
+pub(super) struct Directory(PathBuf, Option<File>);
 
 impl Directory {
-    /// An existing directory.
+    /// An existing directory, for reading.
     pub(super) fn at(path: &Path) -> Self {
-        Self(path.to_owned())
+        Self(path.to_owned(), None)
     }
 
     /// Creates the directory if it is missing.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         if !path.is_dir() {
             DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-            if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-                File::open(parent)?.sync_all()?;
-            }
         }
-        Ok(Self(path.to_owned()))
+        // Also for an existing directory, because the start that created it may have failed here.
+        if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+            File::open(parent)?.sync_all()?;
+        }
+        Ok(Self(path.to_owned(), Some(File::open(path)?)))
     }
 }
 
@@ -82,7 +83,7 @@ impl Storage for Directory {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        File::open(&self.0)?.sync_all()
+        self.1.as_ref().ok_or(io::ErrorKind::PermissionDenied)?.sync_all()
     }
 
     fn path(&self, name: &str) -> PathBuf {

@@ -3,12 +3,13 @@
 use std::io;
 use std::sync::Arc;
 
-use tracing::{info, warn};
+use tracing::info;
 
 use super::error::LogError;
 use super::files::{LogFile, Storage};
 use super::format::{self, FormatError, Group, Mark, Record};
 use super::index::Index;
+use crate::support::errors::ignore_missing;
 
 /// The sequence number of the first segment of a log, and of its first group.
 pub(super) const FIRST: u64 = 1;
@@ -23,6 +24,8 @@ pub(super) struct ScannedLog {
     pub(super) tail: Option<Tail>,
     /// The number of the last group; 0 for an empty log.
     pub(super) last_group: u64,
+    /// The segments that could not be removed.
+    pub(super) obsolete: Vec<u64>,
 }
 
 /// The end of the newest segment, where the writer thread continues.
@@ -74,18 +77,19 @@ pub(super) fn scan_log(storage: &dyn Storage) -> Result<ScannedLog, LogError> {
         storage.sync_dir().map_err(LogError::io("sync the directory of", storage.path(&name)))?;
     }
     let removable = scanned.index.take_removable();
-    remove_segments(storage, leftovers.into_iter().chain(removable));
+    scanned.obsolete = leftovers.into_iter().chain(removable).collect();
+    // The writer thread repeats and reports a failed removal.
+    drop(remove_segments(storage, &mut scanned.obsolete));
     Ok(scanned)
 }
 
-/// Deletes obsolete segments. If that fails, the next opening of the log tries again.
-pub(super) fn remove_segments(storage: &dyn Storage, segments: impl IntoIterator<Item = u64>) {
-    for segment in segments {
-        let name = segment_name(segment);
-        if let Err(error) = storage.remove(&name) {
-            warn!(file = %storage.path(&name).display(), %error, "cannot remove an obsolete segment of the Raft log");
-        }
+/// Deletes obsolete segments, and leaves those in the list that remain after an error.
+pub(super) fn remove_segments(storage: &dyn Storage, segments: &mut Vec<u64>) -> Result<(), LogError> {
+    while let Some(name) = segments.first().copied().map(segment_name) {
+        ignore_missing(storage.remove(&name)).map_err(LogError::io("remove", storage.path(&name)))?;
+        segments.remove(0);
     }
+    Ok(())
 }
 
 /// Returns left-over segments, and the segments of the log in order. The log deletes its oldest segments first, but a

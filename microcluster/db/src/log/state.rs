@@ -17,6 +17,7 @@ use super::format::{self, Record};
 use super::index::{Discontinuity, Index, Purge, Segment};
 use super::read::Located;
 use crate::entry::{Entry, LogId, Vote};
+use crate::support::disk_health::DiskHealth;
 use crate::support::latencies::{self, RawHistogram};
 use crate::support::pace::Pace;
 
@@ -27,6 +28,7 @@ const ENTRY_OVERHEAD_BYTES: u64 = 64;
 pub(super) struct SharedLog {
     storage: Box<dyn Storage>,
     state: Mutex<LogInMemory>,
+    pub(super) disk: Arc<DiskHealth>,
     /// How long the syncs took.
     pub(super) sync_times: RawHistogram,
     /// See [`LogStore::stop_waiting`](super::LogStore::stop_waiting).
@@ -61,6 +63,7 @@ impl SharedLog {
         Self {
             storage,
             state: Mutex::new(state),
+            disk: Arc::default(),
             sync_times: latencies::times(),
             needs_space: Notify::new(),
             flushed: Notify::new(),

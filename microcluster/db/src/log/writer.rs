@@ -2,14 +2,13 @@
 
 use std::io;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use microcluster_client::Backoff;
 use openraft::storage::IOFlushed;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
-use tracing::{error, info, warn};
+use tracing::error;
 
 use super::LogOptions;
 use super::error::LogError;
@@ -18,8 +17,9 @@ use super::index::Discontinuity;
 use super::startup_scan::{FIRST, Tail, remove_segments, segment_name};
 use super::state::SharedLog;
 use crate::entry::{Entry, TypeConfig};
+use crate::support::disk_health::{is_full, is_transient};
 use crate::support::pace::Pace;
-use crate::support::worker::{Serve, Worker};
+use crate::support::worker::{Serve, Worker, wait_for_other_threads};
 
 /// How many changes may wait for the writer thread.
 pub(super) const QUEUE_MAX: usize = 256;
@@ -27,8 +27,8 @@ pub(super) const QUEUE_MAX: usize = 256;
 /// The writer thread writes a group once it has this many bytes. A large entry may exceed the limit.
 const GROUP_BYTES_MAX: usize = 4 << 20;
 
-/// Between the attempts of a write on a full disk.
-const FULL_DISK_BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(200));
+/// Between the attempts of a read or a write.
+pub(super) const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(200));
 
 /// A request to the writer thread.
 pub(super) enum Request {
@@ -86,6 +86,7 @@ pub(super) fn spawn(
     options: LogOptions,
     tail: Option<Tail>,
     last_group: u64,
+    obsolete: Vec<u64>,
 ) -> io::Result<(mpsc::Sender<Request>, WriterThread)> {
     let (sender, receiver) = mpsc::channel(QUEUE_MAX);
     let writer = Writer {
@@ -93,6 +94,7 @@ pub(super) fn spawn(
         options,
         tail,
         last_group,
+        obsolete,
         group: GroupEncoder::default(),
         open: None,
         records: Vec::new(),
@@ -110,6 +112,8 @@ struct Writer {
     tail: Option<Tail>,
     /// The number of the last group written.
     last_group: u64,
+    /// The segments to remove.
+    obsolete: Vec<u64>,
     /// The group being built, if `open`.
     group: GroupEncoder,
     /// The place of the group that is being built; `None` if there is no such group.
@@ -236,7 +240,12 @@ impl Writer {
             });
         }
         // After the answers, so that no caller waits for the removal.
-        remove_segments(self.shared.storage(), result.into_iter().flatten());
+        let Ok(obsolete) = result else { return };
+        self.obsolete.extend(obsolete);
+        if !self.obsolete.is_empty() {
+            let removed = remove_segments(self.shared.storage(), &mut self.obsolete);
+            self.shared.disk.note("shorten its Raft log", &removed);
+        }
     }
 
     /// One write, one sync.
@@ -249,7 +258,7 @@ impl Writer {
             (_, tail) => {
                 let segment = tail.map_or(FIRST, |tail| tail.segment + 1);
                 let name = segment_name(segment);
-                let file = with_space(&self.shared, || storage.create(&name));
+                let file = repeat(&self.shared, || storage.create(&name));
                 let file = file.map_err(LogError::io("create", storage.path(&name)))?;
                 Tail { segment, file, last_write: 0, position: 0, allocated: 0 }
             }
@@ -263,13 +272,16 @@ impl Writer {
             tail.allocated = end.next_multiple_of(self.options.allocate_bytes.max(1));
             bytes.resize((tail.allocated - tail.position) as usize, 0);
         }
-        with_space(&self.shared, || tail.file.write_at(bytes, tail.position)).map_err(io("write"))?;
+        repeat(&self.shared, || tail.file.write_at(bytes, tail.position)).map_err(io("write"))?;
         let begun = Instant::now();
-        tail.file.sync().map_err(io("sync"))?;
+        let stop = |error: &LogError| self.shared.disk.stop(error.with_causes());
+        tail.file.sync().map_err(io("sync")).inspect_err(stop)?;
         self.shared.sync_times.observe(begun.elapsed().as_secs_f64());
         if matches!(place, Place::NewSegment) {
-            storage.sync_dir().map_err(io("sync the directory of"))?;
+            storage.sync_dir().map_err(io("sync the directory of")).inspect_err(stop)?;
         }
+        // A sync of the state may have failed meanwhile.
+        self.check()?;
         tail.position = end;
         self.last_group += 1;
         self.tail = Some(tail);
@@ -294,9 +306,10 @@ impl Writer {
         Ok(state.index_mut().take_removable())
     }
 
-    /// Fails after a failed write.
+    /// Fails after a failed write, and after any failed sync of this member.
     fn check(&self) -> Result<(), LogError> {
-        self.stopped.as_ref().map_or(Ok(()), |reason| Err(LogError::Stopped(Arc::clone(reason))))
+        let reason = self.stopped.clone().or_else(|| self.shared.disk.failed_sync().map(Arc::from));
+        reason.map_or(Ok(()), |reason| Err(LogError::Stopped(reason)))
     }
 
     /// From now on, rejects all changes.
@@ -312,24 +325,23 @@ impl Writer {
     }
 }
 
-/// Repeats `write` while the disk is full. A transaction of the state machine may have filled it for a moment.
-fn with_space<T>(shared: &SharedLog, write: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    let (mut backoff, mut has_waited) = (FULL_DISK_BACKOFF, false);
+/// Repeats `write` after a transient error. A transaction of the state machine may have filled the disk for a moment.
+fn repeat<T>(shared: &SharedLog, write: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    const ACTION: &str = "write its Raft log";
+    let (mut backoff, mut has_waited) = (RETRY_BACKOFF, false);
     loop {
         match write() {
-            Err(error)
-                if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-                    && !shared.closing.is_cancelled() =>
-            {
-                if !std::mem::replace(&mut has_waited, true) {
-                    warn!(%error, "the Raft log is waiting for disk space");
+            Err(error) if is_transient(&error) && !shared.closing.is_cancelled() => {
+                has_waited = true;
+                shared.disk.note_failure(ACTION, &error);
+                if is_full(&error) {
+                    shared.needs_space.notify_one();
                 }
-                shared.needs_space.notify_one();
-                thread::sleep(backoff.next_delay());
+                wait_for_other_threads(backoff.next_delay());
             }
             written => {
                 if has_waited && written.is_ok() {
-                    info!("the Raft log has disk space again");
+                    shared.disk.note_success(ACTION);
                 }
                 return written;
             }

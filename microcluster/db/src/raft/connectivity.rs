@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::network::{Call, CallError, LinkReport, Reply};
 use super::{Consensus, Speed, Status};
 use crate::entry::NodeId;
-use crate::state::{DiskSpace, Level};
+use crate::state::Level;
 
 /// The result of the last probe of each peer.
 #[derive(Debug, Default)]
@@ -76,7 +76,7 @@ impl Consensus {
             let own = voters.contains(&self.node_id).then_some(Duration::ZERO);
             Some(slowest.max(nth_fastest(round_trips.chain(own), voters.len() / 2)?))
         });
-        let is_sound = self.shared.corruption.borrow().is_none() && *self.shared.space.borrow() == DiskSpace::Enough;
+        let is_sound = self.shared.corruption.borrow().is_none() && self.shared.space.borrow().accepts_writes();
         LinkReport {
             unreachable: self.connectivity.unreachable(),
             quorum_round_trip: quorum_round_trip.filter(|_| status.voters.contains(&self.node_id)),

@@ -18,7 +18,6 @@ use super::leadership_transfer::Successor;
 use super::network::LinkReport;
 use super::{Consensus, Lag, Speed, Status};
 use crate::entry::NodeId;
-use crate::state::DiskSpace;
 use crate::support::aligned_timers;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -78,7 +77,7 @@ impl Consensus {
             }
             let speed = self.speed();
             log_lag(speed.lag, &mut logged);
-            let is_short = self.shared.has_shortage() || *self.shared.space.borrow() < DiskSpace::Enough;
+            let is_short = self.shared.has_shortage() || !self.shared.space.borrow().accepts_writes();
             let is_stalled = matches!(speed.lag, Some(Lag::Stalled(_)));
             // A member learns the speeds only once it has applied the level that has them, and may stall before.
             let is_faster = |other: Option<&Speed>| other.map_or(is_stalled, |other| speed.is_slower_than(other));

@@ -22,6 +22,8 @@ const LOG_BYTES_WHILE_SENDING: u64 = 1 << 30;
 const LOG_BYTES_WHILE_HELD: u64 = 256 << 20;
 /// How much of a log that is too large is kept.
 const LOG_BYTES_KEPT: u64 = 8 << 20;
+/// The same two sizes on a nearly full disk. The log frees whole segments of 8 MiB.
+const SHORT_LOG_BYTES: (u64, u64) = (12 << 20, 2 << 20);
 /// How often the size is checked while entries are applied, or while the log is too large.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long syncing the state may take.
@@ -48,6 +50,11 @@ impl HeldEntries {
     pub fn hold(&self) -> LogHold {
         self.from.store(0, Ordering::Relaxed);
         LogHold(self.from.clone())
+    }
+
+    /// How large the log may grow, and how much of it is then kept.
+    fn limits(&self) -> (u64, u64) {
+        if *self.space.borrow() == DiskSpace::Enough { (LOG_BYTES_MAX, LOG_BYTES_KEPT) } else { SHORT_LOG_BYTES }
     }
 
     /// The last entry that may be dropped from a log of this size. The bounds of the disk come before a hold.
@@ -80,12 +87,15 @@ pub(crate) async fn run(
     cancelled: CancellationToken,
 ) {
     let look = async {
-        let mut lagging = 0;
+        let (mut lagging, mut space) = (0, held.space.clone());
         loop {
             tokio::time::sleep(INTERVAL).await;
             shorten(&raft, &log, &transfers, &held, &mut lagging).await;
-            if log.stats().bytes < LOG_BYTES_MAX && applied.changed().await.is_err() {
-                return;
+            if log.stats().bytes < held.limits().0 {
+                tokio::select! {
+                    changed = applied.changed() => if changed.is_err() { return },
+                    Ok(()) = space.changed() => {}
+                }
             }
         }
     };
@@ -100,11 +110,12 @@ pub(crate) async fn run(
 async fn shorten(raft: &Raft, log: &LogStore, transfers: &SnapshotTransfers, held: &HeldEntries, lagging: &mut u64) {
     let stats = log.stats();
     let (Some(first), Some(last)) = (stats.first_index, stats.last_index) else { return };
-    if stats.bytes < LOG_BYTES_MAX {
+    let (bytes_max, bytes_kept) = held.limits();
+    if stats.bytes < bytes_max {
         return;
     }
     let applied = raft.metrics().borrow_watched().last_applied.map_or(0, |log_id| log_id.index);
-    let kept = (last - first + 1).saturating_mul(LOG_BYTES_KEPT) / stats.bytes;
+    let kept = (last - first + 1).saturating_mul(bytes_kept) / stats.bytes;
     let purge_upto = applied.min(last.saturating_sub(kept)).min(held.droppable_upto(stats.bytes));
     let stored = raft.metrics().borrow_watched().replication.clone().unwrap_or_default().into_values().flatten();
     let positions = stored.map(|log_id| log_id.index).filter(|index| *index < purge_upto).sum();

@@ -125,6 +125,13 @@ impl Consensus {
             failed.cancelled().await;
             purging.stop_waiting();
         }));
+        let (disk, closing, stopping) = (Arc::clone(&shared.disk), log.clone(), raft.clone());
+        tasks.spawn(stop().run_until_cancelled_owned(async move {
+            disk.stopped().await;
+            closing.stop_waiting();
+            // `Consensus::shutdown` reports a panic.
+            drop(stopping.shutdown().await);
+        }));
         let first_status =
             Status::from_metrics(&raft.metrics().borrow_watched(), timeouts.quorum(), &peers, &leadership.contact);
         let (status_sender, status_watch) = watch::channel(first_status);
@@ -199,6 +206,9 @@ impl Consensus {
 
     /// Why Raft has stopped.
     pub fn stop_reason(&self) -> String {
+        if let Some(reason) = self.shared.disk.failed_sync() {
+            return format!("{reason}; repair the disk or free space on it, and start the daemon again");
+        }
         let metrics = self.raft.metrics();
         let state = &metrics.borrow_watched().running_state;
         state.as_ref().err().map_or_else(|| "Raft has stopped".to_owned(), ToString::to_string)

@@ -4,10 +4,10 @@ use std::io;
 use std::sync::Arc;
 
 use super::Service;
-use crate::entry::{IncomingSnapshot, Snapshot, SnapshotData};
+use crate::entry::{Snapshot, SnapshotData};
 use crate::raft::network::connection::Frames;
 use crate::raft::network::message::{Frame, Reply, SnapshotStart};
-use crate::raft::network::progress::start_receiving;
+use crate::raft::network::progress::{note_failure, start_receiving};
 use crate::raft::network::receive_file::receive_file;
 use crate::support::progress::Progress;
 
@@ -35,16 +35,21 @@ pub(crate) async fn receive(service: &Service, start: Frame, frames: &mut Frames
     if let Err(differs) = service.agree_on_snapshot(start.vote, start.meta.last_log_id).await {
         return Ok(Reply::Failed(differs.to_string()));
     }
-    let incoming = Arc::new(IncomingSnapshot::create(&service.dir.join("state"))?);
-    let mut checksum = 0;
-    let received = receive_file(frames, incoming.path(), start.size, &step, |chunk| {
+    let (dir, mut checksum) = (service.dir.join("state"), 0);
+    let stored = receive_file(frames, &dir, start.size, &step, |chunk| {
         service.consensus.note_leader(start.vote);
         checksum = crc32c::crc32c_append(checksum, chunk);
     });
-    let received = received.await?;
+    let (incoming, received) = match stored.await? {
+        Ok(stored) => stored,
+        Err(error) => {
+            note_failure(&service.shared, &step, &error);
+            return Ok(Reply::Failed(error.to_string()));
+        }
+    };
     if received != start.size || checksum != start.checksum {
         return Ok(Reply::Failed(format!("the received snapshot is corrupt: {received} of {} bytes", start.size)));
     }
-    let snapshot = Snapshot { meta: start.meta, snapshot: SnapshotData::Incoming(incoming) };
+    let snapshot = Snapshot { meta: start.meta, snapshot: SnapshotData::Incoming(Arc::new(incoming)) };
     Ok(service.consensus.install_snapshot(start.vote, snapshot).await)
 }

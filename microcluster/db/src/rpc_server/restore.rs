@@ -7,13 +7,14 @@ use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, WriteHalf};
 
 use super::Service;
-use crate::entry::{IncomingSnapshot, SnapshotSource};
+use crate::entry::SnapshotSource;
 use crate::raft::PeerStream;
 use crate::raft::network::connection::Frames;
 use crate::raft::network::message::{self, Frame, Reply, RestoreFileStart, StateStart, kind};
 use crate::raft::network::receive_file::receive_file as receive;
 use crate::raft::network::send_snapshot::{CHUNK_BYTES, CHUNK_TIMEOUT, bounded, measure};
 use crate::state::{OwnState, check_space, restore, state_file};
+use crate::support::files;
 use crate::support::tasks::{self, blocking};
 
 /// Stores the file that `start` announces, where the log entry of the restore finds it.
@@ -25,19 +26,17 @@ pub(crate) async fn receive_file(service: &Service, start: Frame, frames: &mut F
     }
     tracing::info!(size = start.size, "receiving a restore file");
     let step = service.shared.steps.start("receiving a restore file", start.size);
-    let (incoming, mut digest) = (IncomingSnapshot::create(&dir)?, Sha256::new());
-    let received = receive(frames, incoming.path(), start.size, &step, |chunk| digest.update(chunk)).await?;
+    let mut digest = Sha256::new();
+    let (incoming, received) = match receive(frames, &dir, start.size, &step, |chunk| digest.update(chunk)).await? {
+        Ok(stored) => stored,
+        Err(error) => return Ok(Reply::Failed(error.to_string())),
+    };
     if received != start.size || *digest.finalize() != start.digest {
         return Ok(Reply::Failed(format!("the received file is corrupt: {received} of {} bytes", start.size)));
     }
-    let path = restore::file_path(&dir, start.file);
-    blocking("restore file", move || {
-        std::fs::rename(incoming.path(), path)?;
-        state_file::sync_dir(&dir)
-    })
-    .await
-    .map_err(io::Error::other)??;
-    Ok(Reply::Stored)
+    let (path, disk) = (restore::file_path(&dir, start.file), Arc::clone(&service.shared.disk));
+    let stored = tasks::io(move || files::rename(incoming.path(), path).and_then(|()| disk.open_and_sync(&dir))).await;
+    Ok(stored.map_or_else(|error| Reply::Failed(error.to_string()), |()| Reply::Stored))
 }
 
 /// Removes the file of a restore that has failed before its log entry.

@@ -22,21 +22,7 @@ pub enum Verb {
 impl Verb {
     /// The verb of the first statement: its first word, or the first one after the tables of `WITH`.
     pub fn of(sql: &str) -> Verb {
-        // SQLite skips a vertical tab that follows other white space.
-        let words = tokens(sql).map(|(_, token)| token).filter(|token| *token != "\u{b}");
-        let mut words = words.skip_while(|token| *token == ";");
-        let Some(mut word) = words.next() else { return Verb::None };
-        if word.eq_ignore_ascii_case("WITH") {
-            // The verb follows the parenthesis that closes a table, where `AS` or a comma could follow instead.
-            let (mut depth, mut follows_table) = (0_i64, false);
-            let verb = words.find(|word| {
-                let is_verb = follows_table && !is_any(word, &["AS", ","]);
-                depth += i64::from(*word == "(") - i64::from(*word == ")");
-                follows_table = depth == 0 && *word == ")";
-                is_verb
-            });
-            word = verb.unwrap_or_default();
-        }
+        let Some(word) = keyword(sql) else { return Verb::None };
         let verbs: [(&[&str], Verb); 4] = [
             (&["INSERT", "REPLACE"], Verb::Insert),
             (&["UPDATE", "DELETE"], Verb::Change),
@@ -44,6 +30,17 @@ impl Verb {
             (&["PRAGMA"], Verb::Pragma),
         ];
         verbs.into_iter().find(|(keywords, _)| is_any(word, keywords)).map_or(Verb::Other, |(_, verb)| verb)
+    }
+
+    /// Whether the first statement is a `DELETE` or a `DROP`.
+    pub(crate) fn deletes(sql: &str) -> bool {
+        keyword(sql).is_some_and(|word| is_any(word, &["DELETE", "DROP"]))
+    }
+
+    /// Whether the first statement is a query, a pragma or transaction control, none of which stores a row.
+    pub(crate) fn stores_nothing(sql: &str) -> bool {
+        let harmless = ["SELECT", "VALUES", "PRAGMA", "BEGIN", "COMMIT", "END", "SAVEPOINT", "RELEASE", "ROLLBACK"];
+        keyword(sql).is_none_or(|word| is_any(word, &harmless))
     }
 
     /// Whether the statement inserts, updates or deletes rows.
@@ -55,6 +52,26 @@ impl Verb {
     pub fn writes(self) -> bool {
         self.changes_rows() || self == Verb::Define
     }
+}
+
+/// The keyword that decides the [`Verb`] of the first statement.
+fn keyword(sql: &str) -> Option<&str> {
+    // SQLite skips a vertical tab that follows other white space.
+    let words = tokens(sql).map(|(_, token)| token).filter(|token| *token != "\u{b}");
+    let mut words = words.skip_while(|token| *token == ";");
+    let word = words.next()?;
+    if !word.eq_ignore_ascii_case("WITH") {
+        return Some(word);
+    }
+    // The verb follows the parenthesis that closes a table, where `AS` or a comma could follow instead.
+    let (mut depth, mut follows_table) = (0_i64, false);
+    let verb = words.find(|word| {
+        let is_verb = follows_table && !is_any(word, &["AS", ","]);
+        depth += i64::from(*word == "(") - i64::from(*word == ")");
+        follows_table = depth == 0 && *word == ")";
+        is_verb
+    });
+    Some(verb.unwrap_or_default())
 }
 
 fn is_any(word: &str, keywords: &[&str]) -> bool {

@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 
 use super::apply::ApplyError;
-use super::state_file;
 use crate::entry::{LogId, NodeId, Vote, is_corruption};
+use crate::support::files;
 
 /// A file in the database folder with the reason why the database must not be used any more. Removed with the folder.
 const MARKER: &str = "condemned";
@@ -50,15 +50,15 @@ impl Standing {
 pub(crate) fn condemn(dir: &Path, node_id: NodeId, reason: &str) -> io::Result<()> {
     let path = dir.join(MARKER);
     fs::write(&path, format!("{node_id} {reason}"))?;
-    fs::File::open(&path)?.sync_all()?;
-    state_file::sync_dir(dir)
+    files::sync(&path)?;
+    files::sync(dir)
 }
 
 /// Leaves a note for the member that replaces this database. The caller syncs `dir`, by condemning the database.
 pub(crate) fn note_divergence(dir: &Path, detail: &str) -> io::Result<()> {
     let path = dir.join(DIVERGENCE_NOTE);
     fs::write(&path, detail)?;
-    fs::File::open(&path)?.sync_all()
+    files::sync(&path)
 }
 
 /// The reason why the database of this node in `dir` must not be used; `None` if it may be used. Ignores the reason of

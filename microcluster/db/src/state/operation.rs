@@ -23,6 +23,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::sql::Verb;
 use crate::support::client_key::ClientKey;
 use account::Account;
 
@@ -60,6 +61,8 @@ pub struct Operation {
     has_fault: AtomicBool,
     /// The start of the current statement.
     statement: Mutex<String>,
+    /// The current statement is a `DELETE` or a `DROP`.
+    is_deleting: AtomicBool,
     account: Option<Account>,
 }
 
@@ -77,8 +80,9 @@ impl Operation {
 
     /// Starts an operation that only [`Operation::stop`] interrupts.
     pub fn unlimited() -> Operation {
-        let (stopped, has_fault, statement, paused_us) = Default::default();
-        Operation { started: Instant::now(), paused_us, timeout: None, stopped, has_fault, statement, account: None }
+        let (stopped, has_fault, statement, is_deleting, paused_us) = Default::default();
+        let started = Instant::now();
+        Operation { started, paused_us, timeout: None, stopped, has_fault, statement, is_deleting, account: None }
     }
 
     /// Counts the operation's memory and files against the share of `client`.
@@ -164,6 +168,7 @@ impl Operation {
     /// Records the statement that runs next.
     pub fn note_statement(&self, sql: &str) {
         let end = (0..=STATEMENT_BYTES_MAX.min(sql.len())).rfind(|end| sql.is_char_boundary(*end));
+        self.is_deleting.store(Verb::deletes(sql), Ordering::Relaxed);
         let mut statement = self.statement.lock();
         statement.clear();
         statement.push_str(&sql[..end.unwrap_or_default()]);

@@ -43,7 +43,7 @@ pub use sql_file::SqlFileError;
 pub use sql_file::load_sql;
 
 /// The prefix of restore files in the state directory.
-const PREFIX: &str = "restore-";
+pub(super) const PREFIX: &str = "restore-";
 /// A file that no entry has named after this time is removed.
 const FILE_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
@@ -96,13 +96,13 @@ pub(crate) fn apply(
     if applier.earlier_outcome(request.id).is_some() {
         return Ok((applier.apply(std::slice::from_ref(entry))?, false));
     }
-    if !file.exists() {
+    if !file.try_exists().map_err(ApplyError::Copy)? {
         return Err(ApplyError::LacksFile { index: entry.log_id.index });
     }
     match attempt(|| make_state(applier, present, file, entry, &request, restore_parameters)) {
         // All members have the same file, so this is the same on each.
         Err(ApplyError::Sqlite(error)) if !is_of_machine(&error) => {
-            if is_corruption(&error) && !is_sound(&Connection::open(file)?)? {
+            if is_corruption(&error) && !is_sound(&state_file::connect(file)?)? {
                 return Err(ApplyError::LacksFile { index: entry.log_id.index });
             }
             let failure = Failure::Sql { message: cut(format!("the tables cannot be restored: {error}")) };
@@ -111,7 +111,7 @@ pub(crate) fn apply(
         made => made?,
     }
     // Without a write-ahead log, so that a rename moves all of it.
-    let new = Connection::open(file)?;
+    let new = state_file::connect(file)?;
     new.execute_batch("PRAGMA journal_mode = DELETE")?;
     let missing = || ApplyError::Entry { index: entry.log_id.index, source: DecodeError::Empty };
     let outcome = Deduplication::load(&new)?.earlier_outcome(request.id).ok_or_else(missing)?;
@@ -154,7 +154,7 @@ fn decode(entry: &Entry) -> Result<(Request, RestoreParameters), ApplyError> {
 
 /// The last log id that was applied to the file; `None` for a file that is not a state yet.
 fn position_in(file: &Path) -> Result<Option<LogId>, ApplyError> {
-    let connection = Connection::open(file)?;
+    let connection = state_file::connect(file)?;
     let sql = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'microcluster_raft')";
     if !connection.query_row(sql, [], |row| row.get::<_, bool>(0))? {
         return Ok(None);

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::corruption::means_corruption;
 use super::state_machine::free_bytes;
 use crate::entry::Error;
-use crate::support::errors::chain;
+use crate::support::disk_health::{DiskHealth, is_transient};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_secs(30));
 /// A fault that is over within this many attempts is not reported.
@@ -53,8 +53,7 @@ pub struct Shortage {
 pub struct Panicked(pub String);
 
 impl Need {
-    /// `None` if no retry can help: a file is corrupt or of another version, or a sync has failed. After a failed sync,
-    /// the next one may report success for data that is not on the disk.
+    /// `None` if no retry can help, as with a file that is corrupt or of another version.
     pub fn of(error: &(dyn StdError + 'static)) -> Option<Need> {
         if means_corruption(error) {
             return None;
@@ -67,10 +66,12 @@ impl Need {
                     _ => Need::Repair,
                 });
             }
-            match error.downcast_ref::<io::Error>().map(io::Error::kind) {
-                Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => Some(Need::DiskSpace),
+            let of_file = error.downcast_ref::<io::Error>();
+            match of_file.map(io::Error::kind) {
+                Some(io::ErrorKind::StorageFull) => Some(Need::DiskSpace),
+                Some(io::ErrorKind::QuotaExceeded) => Some(Need::Repair),
                 Some(io::ErrorKind::OutOfMemory) => Some(Need::Memory),
-                _ => error.is::<Panicked>().then_some(Need::Repair),
+                _ => (of_file.is_some_and(is_transient) || error.is::<Panicked>()).then_some(Need::Repair),
             }
         })
     }
@@ -107,11 +108,12 @@ pub(super) struct Retry<'a> {
     /// The folder of the state.
     pub dir: &'a Path,
     pub shortage: &'a watch::Sender<Option<Shortage>>,
+    pub disk: &'a DiskHealth,
     pub cancelled: &'a CancellationToken,
 }
 
 impl Retry<'_> {
-    /// Runs `step` until it succeeds, fails permanently, or the database shuts down.
+    /// Runs `step` until it succeeds, fails permanently, a sync has failed, or the database shuts down.
     pub async fn run<T, E, F>(&self, mut step: impl FnMut() -> F) -> Result<T, E>
     where
         E: StdError + 'static,
@@ -121,14 +123,14 @@ impl Retry<'_> {
         loop {
             let started = Instant::now();
             let result = step().await;
-            let need = result.as_ref().err().and_then(|error| Need::of(error));
+            let need = result.as_ref().err().and_then(|error| Need::of(error)).filter(|_| self.disk.check().is_ok());
             let (Err(error), Some(need)) = (&result, need) else {
                 if failures > QUIET_ATTEMPTS && self.shortage.send_replace(None).is_some() && result.is_ok() {
                     tracing::info!(failures, "this member applies committed writes again");
                 }
                 return result;
             };
-            let shortage = Shortage { need, free_bytes: free_bytes(self.dir).ok(), cause: chain(error) };
+            let shortage = Shortage { need, free_bytes: free_bytes(self.dir).ok(), cause: self.disk.explain(error) };
             failures = failures.saturating_add(1);
             let mut pause = backoff.next_delay();
             if failures > QUIET_ATTEMPTS && !self.cancelled.is_cancelled() {

@@ -1,35 +1,52 @@
 //! Locates and replaces the SQLite state file, `state-N.db`. The pointer file `current` names it, so a snapshot is
 //! installed with one atomic rename.
 
-pub(crate) mod files;
-
 use std::fs;
-use std::io;
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::support::errors::ignore_missing;
-#[cfg(test)]
-use crate::tests::power_loss::files as disk;
-#[cfg(not(test))]
-use files as disk;
+use parking_lot::Mutex;
+use rusqlite::{Connection, OpenFlags};
 
+use super::operation::vfs;
+use crate::support::disk_health::DiskHealth;
+use crate::support::files::{self, File, with_suffix};
+
+pub(crate) use crate::support::files::remove_database as remove;
+
+/// The prefix of state files.
+pub(super) const PREFIX: &str = "state-";
 const POINTER: &str = "current";
 
 /// The present state file; the first one if the folder has none yet.
 pub(crate) fn current(dir: &Path) -> io::Result<PathBuf> {
-    if let Some((generation, _)) = read_pointer(dir)? {
-        return Ok(dir.join(generation_name(generation)));
+    let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    if names.iter().any(|name| name == POINTER) {
+        return Ok(dir.join(generation_name(parse_pointer(&files::read_to_string(dir.join(POINTER))?)?.0)));
     }
     // `current` is written before the first state file.
-    for entry in fs::read_dir(dir)? {
-        let name = entry?.file_name();
-        if name.to_str().is_some_and(is_state) {
-            let what = format!("the file {POINTER}, which names the active state file, is missing next to {name:?}");
-            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
-        }
+    if let Some(name) = names.iter().find(|name| name.to_str().is_some_and(is_state)) {
+        let what = format!("the file {POINTER}, which names the active state file, is missing next to {name:?}");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, what));
     }
     point_to(dir, 1, 0)?;
+    files::sync(dir)?;
     Ok(dir.join(generation_name(1)))
+}
+
+/// Creates an empty state file, unless it exists.
+pub(super) fn create_missing(path: &Path) -> io::Result<()> {
+    match File::create_new(path) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Opens an existing file of the state directory. Every connection that can write there must use this VFS, which
+/// notices failed syncs.
+pub(crate) fn connect(path: &Path) -> rusqlite::Result<Connection> {
+    vfs::open(path, OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX, None)
 }
 
 /// The present state file, if there is one.
@@ -39,7 +56,7 @@ pub(crate) fn existing(dir: &Path) -> io::Result<Option<PathBuf>> {
 
 /// The log index of the snapshot with which the present state file began; 0 if the file began empty.
 pub(crate) fn snapshot_index(dir: &Path) -> io::Result<u64> {
-    Ok(read_pointer(dir)?.map_or(0, |(_, snapshot)| snapshot))
+    Ok(parse_pointer(&files::read_to_string(dir.join(POINTER))?)?.1)
 }
 
 /// A file under the name of the next state file.
@@ -49,35 +66,56 @@ pub(crate) struct Staged {
     snapshot: u64,
 }
 
-/// Replaces the present state file with `file`, and returns its new path. `file` must be a complete SQLite file in
-/// `dir`, with the snapshot of the log index `snapshot`. The caller removes the old file with [`remove`], because
-/// connections may still use it.
+/// Replaces the present state file with `file`, and returns its new path. `file` must be a complete and synced SQLite
+/// file in `dir`, with the snapshot of the log index `snapshot`. The caller removes the old file with [`remove`],
+/// because connections may still use it.
 pub(crate) fn install(dir: &Path, file: &Path, snapshot: u64) -> io::Result<PathBuf> {
-    stage(dir, file, snapshot)?.activate()
+    stage(dir, existing(dir)?.as_deref(), file, snapshot)?.activate(&DiskHealth::default())
 }
 
-/// The first half of [`install`]. After an error, `file` still has its name.
-pub(crate) fn stage(dir: &Path, file: &Path, snapshot: u64) -> io::Result<Staged> {
-    let generation = read_pointer(dir)?.map_or(0, |(generation, _)| generation) + 1;
+/// The first half of [`install`], for the successor of `present`. After an error, `file` still has its name.
+pub(crate) fn stage(dir: &Path, present: Option<&Path>, file: &Path, snapshot: u64) -> io::Result<Staged> {
+    let generation = present.and_then(|path| generation_of(path.file_name()?.to_str()?)).unwrap_or(0) + 1;
     let path = dir.join(generation_name(generation));
     remove(&path)?;
-    disk::sync(file).map_err(permanent)?;
-    disk::rename(file, &path)?;
+    files::rename(file, &path)?;
     Ok(Staged { dir: dir.to_owned(), generation, snapshot })
 }
 
 impl Staged {
     /// The second half of [`install`]. It can be repeated.
-    pub fn activate(&self) -> io::Result<PathBuf> {
-        sync_dir(&self.dir).map_err(permanent)?;
+    pub fn activate(&self, health: &DiskHealth) -> io::Result<PathBuf> {
+        health.open_and_sync(&self.dir)?;
         point_to(&self.dir, self.generation, self.snapshot)?;
+        health.open_and_sync(&self.dir)?;
         Ok(self.dir.join(generation_name(self.generation)))
     }
 }
 
-/// Hides the kind of a failed sync, so that no caller takes it for a shortage and repeats it.
-fn permanent(error: io::Error) -> io::Error {
-    io::Error::other(format!("a sync has failed: {error}"))
+/// The files that the writer thread has open, with their inodes if known.
+#[derive(Default)]
+pub struct LiveFiles(Mutex<Vec<(PathBuf, Option<u64>)>>);
+
+impl LiveFiles {
+    /// Called once the state file at `path` is open.
+    pub(super) fn set(&self, path: &Path) {
+        let identified = |path: PathBuf| {
+            let inode = fs::metadata(&path).ok().map(|file| file.ino());
+            (path, inode)
+        };
+        let (state, wal) = (identified(path.to_owned()), identified(with_suffix(path, "-wal")));
+        *self.0.lock() = vec![state, wal, (path.with_file_name(POINTER), None)];
+    }
+
+    /// One that was deleted or replaced. Blocks.
+    pub fn missing(&self) -> Option<PathBuf> {
+        let files = self.0.lock().clone();
+        let is_missing = |(path, inode): &(PathBuf, Option<u64>)| match fs::metadata(path) {
+            Ok(file) => inode.is_some_and(|inode| inode != file.ino()),
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
+        files.into_iter().find(is_missing).map(|(path, _)| path)
+    }
 }
 
 /// The size of a file; 0 if it is missing or cannot be measured.
@@ -92,7 +130,7 @@ pub(crate) fn wal_bytes(path: &Path) -> u64 {
 
 /// Shortens a state file's write-ahead log. SQLite has no locks on that file, so it may be opened and closed.
 pub(crate) fn cut_wal(path: &Path, bytes: u64) -> io::Result<()> {
-    fs::OpenOptions::new().write(true).open(with_suffix(path, "-wal"))?.set_len(bytes)
+    files::open_for_writing(&with_suffix(path, "-wal"))?.set_len(bytes)
 }
 
 /// Removes all other state files, and what interrupted snapshots left.
@@ -110,29 +148,26 @@ pub(crate) fn remove_others(dir: &Path) -> io::Result<()> {
 
 /// Brings all committed transactions onto stable storage. A checkpoint has already synced its pages in the state file,
 /// so this function syncs the write-ahead log. It must not open the state file itself, because closing it would drop
-/// SQLite's locks on the file.
-pub(crate) fn sync(path: &Path) -> io::Result<()> {
-    ignore_missing(disk::sync(&with_suffix(path, "-wal"))).map_err(permanent)?;
+/// SQLite's locks on the file. The writer thread's connection must be open.
+pub(crate) fn sync(path: &Path, health: &DiskHealth) -> io::Result<()> {
+    health.open_and_sync(&with_suffix(path, "-wal"))?;
     // SQLite does not sync the name of a write-ahead log that an earlier process has created.
-    path.parent().map_or(Ok(()), sync_dir).map_err(permanent)
-}
-
-/// Syncs the folder, so that names created or renamed in it survive a power loss.
-pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
-    disk::sync_dir(dir)
+    path.parent().map_or(Ok(()), |dir| health.open_and_sync(dir))
 }
 
 /// The present generation, and the log index of the snapshot with which it began.
 fn read_pointer(dir: &Path) -> io::Result<Option<(u64, u64)>> {
-    let text = match fs::read_to_string(dir.join(POINTER)) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
+    match files::read_to_string(dir.join(POINTER)) {
+        Ok(text) => parse_pointer(&text).map(Some),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn parse_pointer(text: &str) -> io::Result<(u64, u64)> {
     let mut words = text.split_whitespace();
-    let generation = words.next().and_then(|name| name.strip_prefix("state-")?.strip_suffix(".db")?.parse().ok());
-    match (generation, words.next().unwrap_or("0").parse(), words.next()) {
-        (Some(generation), Ok(snapshot), None) => Ok(Some((generation, snapshot))),
+    match (words.next().and_then(generation_of), words.next().unwrap_or("0").parse(), words.next()) {
+        (Some(generation), Ok(snapshot), None) => Ok((generation, snapshot)),
         _ => {
             let what = format!("the file {POINTER} names no state file: {text:?}");
             Err(io::Error::new(io::ErrorKind::InvalidData, what))
@@ -140,34 +175,25 @@ fn read_pointer(dir: &Path) -> io::Result<Option<(u64, u64)>> {
     }
 }
 
+/// Each attempt writes the whole file, so a failed sync can be repeated. The caller syncs the directory.
 fn point_to(dir: &Path, generation: u64, snapshot: u64) -> io::Result<()> {
     let temporary = dir.join("current.tmp");
-    disk::write(&temporary, &format!("{} {snapshot}\n", generation_name(generation)))?;
-    disk::sync(&temporary)?;
-    disk::rename(&temporary, &dir.join(POINTER))?;
-    sync_dir(dir)
+    let mut file = File::create(&temporary)?;
+    file.write_all(format!("{} {snapshot}\n", generation_name(generation)).as_bytes())?;
+    file.sync_all()?;
+    files::rename(&temporary, dir.join(POINTER))
 }
 
 fn generation_name(generation: u64) -> String {
-    format!("state-{generation}.db")
+    format!("{PREFIX}{generation}.db")
+}
+
+fn generation_of(name: &str) -> Option<u64> {
+    name.strip_prefix(PREFIX)?.strip_suffix(".db")?.parse().ok()
 }
 
 fn is_state(name: &str) -> bool {
-    name.starts_with("state-") && name.ends_with(".db")
-}
-
-/// Removes a state file, and SQLite's files beside it.
-pub(crate) fn remove(path: &Path) -> io::Result<()> {
-    for path in [path.to_owned(), with_suffix(path, "-wal"), with_suffix(path, "-shm")] {
-        ignore_missing(disk::remove(&path))?;
-    }
-    Ok(())
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    PathBuf::from(name)
+    name.starts_with(PREFIX) && name.ends_with(".db")
 }
 
 #[cfg(test)]

@@ -2,11 +2,13 @@
 
 mod consistent_snapshot;
 mod disk_space;
+mod pinned_pages;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt};
@@ -14,13 +16,15 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio_util::sync::CancellationToken;
 
+use super::apply::Position;
 use super::budgets::Budgets;
-use super::shortage::Retry;
+use super::shortage::{Need, Retry};
 use super::writer::{Replica, Writer, WriterError};
 use crate::entry::{
     Applied, Entry, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, SnapshotMeta, StoredMembership,
     TypeConfig,
 };
+use crate::support::disk_health::DiskHealth;
 use crate::support::errors::chain;
 use crate::support::progress::Meter;
 use crate::support::tasks;
@@ -29,7 +33,11 @@ pub use consistent_snapshot::SnapshotError;
 pub(crate) use consistent_snapshot::{OwnState, PinnedSnapshot};
 pub use disk_space::DiskSpace;
 pub use disk_space::check_space;
-pub(crate) use disk_space::{ENOUGH_BYTES, HEADROOM_BYTES, free_bytes, watch_space};
+pub(crate) use disk_space::{ENOUGH_BYTES, HEADROOM_BYTES, check_space_for_vacuum, free_bytes, watch_space};
+pub(crate) use pinned_pages::PinnedPages;
+
+/// The pause before a sync that could not start is repeated.
+const SYNC_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Gets the state of another member that has applied the log up to an index at least, as a file in a folder with its
 /// index. `None` when the database is closed.
@@ -50,8 +58,8 @@ pub(crate) struct StateMachine {
 
 impl StateMachine {
     /// Opens the state in `dir` and starts its writer thread. Blocks.
-    pub fn open(dir: &Path, budgets: Budgets) -> Result<StateMachine, WriterError> {
-        let (writer, shared, position) = Writer::start(dir, budgets)?;
+    pub fn open(dir: &Path, budgets: Budgets, disk: Arc<DiskHealth>) -> Result<StateMachine, WriterError> {
+        let (writer, shared, position) = Writer::start(dir, budgets, disk)?;
         let applied_at_start = position.last_applied;
         Ok(StateMachine {
             writer: Arc::new(writer),
@@ -103,8 +111,25 @@ impl StateMachine {
         F: Future<Output = Result<T, E>>,
     {
         match self.retry_until.get() {
-            Some(cancelled) => Retry { dir: &self.dir, shortage: &self.shared.shortage, cancelled }.run(step).await,
+            Some(cancelled) => {
+                let Replica { shortage, disk, .. } = &*self.shared;
+                Retry { dir: &self.dir, shortage, disk, cancelled }.run(step).await
+            }
             None => step().await,
+        }
+    }
+
+    /// Syncs the state. Unless a sync itself has failed, errors are waited out, and entries are applied meanwhile.
+    async fn sync(&self) -> Result<Position, WriterError> {
+        const ACTION: &str = "compact its Raft log";
+        loop {
+            let (synced, disk) = (self.writer.sync().await, &self.shared.disk);
+            let is_transient = synced.as_ref().is_err_and(|error| disk.check().is_ok() && Need::of(error).is_some());
+            disk.note(ACTION, &synced);
+            let Some(cancelled) = self.retry_until.get().filter(|_| is_transient) else { return synced };
+            if cancelled.run_until_cancelled(tokio::time::sleep(SYNC_RETRY_PAUSE)).await.is_none() {
+                return synced;
+            }
         }
     }
 
@@ -162,7 +187,7 @@ impl StateMachine {
             let state = source.clone();
             async { tasks::blocking("snapshot position", move || state.meta()).await.map_err(io::Error::other)? }
         };
-        let meta = self.retry(meta).await.map_err(with_causes)?;
+        let meta = self.retry(meta).await.map_err(|error| io::Error::other(self.shared.disk.explain(&error)))?;
         Ok(Snapshot { meta, snapshot: SnapshotData::Own(Arc::new(source)) })
     }
 }
@@ -225,7 +250,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
 
     /// The state file itself is the snapshot, so it only needs a sync. openraft then purges the log up to the snapshot.
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let synced = self.writer.sync().await.map_err(with_causes)?;
+        let synced = self.sync().await.map_err(with_causes)?;
         // The state may have moved on since the sync, but the log may be purged only up to the synced index.
         let meta = SnapshotMeta { last_log_id: synced.last_applied, last_membership: synced.membership };
         Ok(Snapshot { meta, ..self.own().await? })

@@ -1,16 +1,18 @@
 //! Shrinks the state file after large deletions: a vacuumed copy catches up with the log and replaces it.
 
-use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::mpsc;
 
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::OpenFlags;
 
 use super::apply::{Applier, ApplyError};
 use super::determinism::install_for_schema;
-use super::operation::without_depth_limit;
+use super::operation::{vfs, without_depth_limit};
+use super::state_machine::SnapshotError;
 use crate::entry::{Entry, IncomingSnapshot, is_restore};
+use crate::support::files::File;
 use crate::support::progress::Meter;
 
 /// Reads entries of the log.
@@ -30,16 +32,18 @@ pub enum CopyLost {
     Purged,
     #[error("the tables were restored in the meantime")]
     Restored,
+    #[error("another connection uses the copy")]
+    InUse,
     #[error(transparent)]
     Apply(#[from] ApplyError),
     #[error("cannot read the log")]
     Log(#[from] io::Error),
 }
 
-/// Writes a compact copy of the state to an empty file, which is open as `file`. The rows keep their rowids.
-pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot, file: File, meter: Meter) -> rusqlite::Result<()> {
-    let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let mut connection = Connection::open_with_flags(state, flags)?;
+/// Writes a compact copy of the state to an empty file. The rows keep their rowids.
+pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot, meter: Meter) -> Result<(), SnapshotError> {
+    let file = File::open(to.path())?;
+    let mut connection = vfs::open(state, OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX, None)?;
     install_for_schema(&connection)?;
     let mut synced = 0;
     let mut sync = move || {
@@ -50,9 +54,23 @@ pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot, file: File, me
         synced += unsynced;
         file.sync_data().and_then(|()| meter.advance(unsynced))
     };
-    let should_stop = move || sync().inspect_err(|error| tracing::warn!(%error, "stopping a vacuum")).is_err();
+    let (failed, failure) = mpsc::channel();
+    let should_stop = move || sync().map_err(|error| failed.send(error)).is_err();
     connection.progress_handler(STEPS_PER_CHECK, Some(should_stop))?;
-    without_depth_limit(|| connection.execute("VACUUM INTO ?1", [to.path().to_string_lossy()])).map(drop)
+    let copied = without_depth_limit(|| connection.execute("VACUUM INTO ?1", [to.path().to_string_lossy()]));
+    match failure.try_recv() {
+        Ok(error) => Err(error.into()),
+        Err(_) => Ok(copied.map(drop)?),
+    }
+}
+
+/// Closes the copy as a single file, which a rename moves completely. A close alone would ignore a failed checkpoint.
+pub(crate) fn finish(copy: Applier) -> Result<(), CopyLost> {
+    let mode = copy.connection().query_row("PRAGMA journal_mode = DELETE", [], |row| row.get::<_, String>(0));
+    match mode.map_err(ApplyError::from)?.as_str() {
+        "delete" => Ok(()),
+        _ => Err(CopyLost::InUse),
+    }
 }
 
 /// Applies the log to the copy until it is at the entry `until`.

@@ -5,7 +5,6 @@
 //! copies most of them while the writer thread continues. The writer thread copies only the last few, and SQLite then
 //! resets the WAL.
 
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,13 +12,15 @@ use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rusqlite::{Connection, OpenFlags, Transaction, TransactionBehavior, ffi};
+use rusqlite::{Connection, Transaction, TransactionBehavior};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::corruption::means_corruption;
+use super::operation::vfs::MainFile;
 use super::state_file;
 use super::state_machine::free_bytes;
 use super::writer::WriterError;
+use crate::support::disk_health::DiskHealth;
 use crate::support::errors::chain;
 use crate::support::worker::{Serve, Worker};
 
@@ -30,9 +31,11 @@ const PAGES_LEFT_MAX: i32 = 500;
 /// The writer thread's connection waits this long for a lock.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// From SQLite's file format: the WAL has a header, and then a frame with a header for each page.
-const WAL_HEADER_BYTES: i64 = 32;
-const FRAME_HEADER_BYTES: i64 = 24;
+pub(super) const WAL_HEADER_BYTES: u64 = 32;
+pub(super) const FRAME_HEADER_BYTES: u64 = 24;
 const JOBS_MAX: usize = 4;
+/// The name of a checkpoint in [`DiskHealth`].
+pub(crate) const CHECKPOINT: &str = "checkpoint its database";
 
 enum Job {
     Checkpoint { path: PathBuf },
@@ -44,6 +47,7 @@ enum Job {
 pub(super) struct Checkpointer {
     running: Mutex<Option<(mpsc::Sender<Job>, Worker)>>,
     progress: Arc<Progress>,
+    health: Arc<DiskHealth>,
 }
 
 /// Shared by the writer thread and the checkpoint thread.
@@ -59,13 +63,13 @@ struct Progress {
 }
 
 impl Checkpointer {
-    /// Starts the thread, which reports a corrupt file through `corruption`.
-    pub fn start(corruption: watch::Sender<Option<String>>) -> io::Result<Checkpointer> {
+    /// Starts the thread, which reports a corrupt file through `corruption`, and other failures to `health`.
+    pub fn start(corruption: watch::Sender<Option<String>>, health: Arc<DiskHealth>) -> io::Result<Checkpointer> {
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
         let progress = Arc::new(Progress::default());
-        let thread = Thread { open: None, progress: Arc::clone(&progress), corruption, is_failing: false };
+        let thread = Thread { open: None, progress: Arc::clone(&progress), corruption, health: Arc::clone(&health) };
         let thread = Worker::spawn(thread, receiver)?;
-        Ok(Checkpointer { running: Mutex::new(Some((jobs, thread))), progress })
+        Ok(Checkpointer { running: Mutex::new(Some((jobs, thread))), progress, health })
     }
 
     /// Replaces SQLite's automatic checkpoints on the writer thread's connection.
@@ -85,8 +89,7 @@ impl Checkpointer {
         if progress.is_nearly_done.swap(false, Ordering::AcqRel) {
             match checkpoint(connection, path) {
                 Err(error) if means_corruption(&error) => return Err(error),
-                Err(error) => tracing::debug!(error = %chain(&error), "the next checkpoint copies the rest"),
-                Ok(_) => {}
+                copied => self.health.note(CHECKPOINT, &copied),
             }
             return Ok(());
         }
@@ -162,16 +165,13 @@ struct Thread {
     open: Option<Open>,
     progress: Arc<Progress>,
     corruption: watch::Sender<Option<String>>,
-    /// Whether the last checkpoint has failed, which was logged.
-    is_failing: bool,
+    health: Arc<DiskHealth>,
 }
 
 /// The open state file.
 struct Open {
     path: PathBuf,
     connection: Connection,
-    /// For syncs. Stays open as long as the connection, because closing it drops SQLite's locks on the file.
-    file: Option<File>,
 }
 
 impl Serve for Thread {
@@ -210,9 +210,7 @@ impl Thread {
         }
         // SQLite syncs the file only with the last page. Without this sync, the writer thread would have to wait for
         // all pages.
-        if let Some(file) = &open.file {
-            file.sync_data()?;
-        }
+        MainFile::of(&open.connection)?.sync()?;
         // Even if no page is left, because the writer thread may have added some since.
         self.progress.is_nearly_done.store(true, Ordering::Release);
         Ok(())
@@ -222,34 +220,30 @@ impl Thread {
         let copied = self.open(path).and_then(|open| checkpoint(&open.connection, path)).map(drop);
         self.note(&copied);
         match copied {
-            Err(error) if means_corruption(&error) || is_failed_sync(&error) => Err(error),
+            Err(error) if means_corruption(&error) => Err(error),
             // What was not copied is in the WAL, and syncing that needs no space.
-            _ => Ok(state_file::sync(path)?),
+            _ => Ok(state_file::sync(path, &self.health)?),
         }
     }
 
     fn open(&mut self, path: &Path) -> Result<&Open, WriterError> {
         if self.open.as_ref().is_none_or(|open| open.path != path) {
             self.open = None;
-            let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-            let connection = Connection::open_with_flags(path, flags)?;
+            let connection = state_file::connect(path)?;
             connection.execute_batch("PRAGMA synchronous = NORMAL; PRAGMA wal_autocheckpoint = 0")?;
-            // Without the file, SQLite's own sync does the work later.
-            let file = File::open(path).ok();
-            self.open = Some(Open { path: path.to_owned(), connection, file });
+            self.open = Some(Open { path: path.to_owned(), connection });
         }
         self.open.as_ref().ok_or(WriterError::Ended)
     }
 
     fn note(&mut self, copied: &Result<(), WriterError>) {
-        let was_failing = std::mem::replace(&mut self.is_failing, copied.is_err());
+        self.health.note(CHECKPOINT, copied);
         let Err(error) = copied else { return };
         if means_corruption(error) {
             self.corruption.send_replace(Some(chain(error)));
         }
-        if !was_failing {
-            tracing::warn!(error = %chain(error), "cannot copy the write-ahead log into the state file");
-        }
+        // SQLite opens a file for reading if it cannot open it for writing, and such a connection would never recover.
+        self.open = None;
     }
 }
 
@@ -280,7 +274,7 @@ pub(super) fn cut_unused(connection: &Connection, path: &Path) -> Result<(), Wri
     let counts = |row: &rusqlite::Row<'_>| Ok((row.get::<_, bool>(0)?, row.get::<_, i64>(1)?));
     let (false, frames @ 0..) = connection.query_row("PRAGMA wal_checkpoint(NOOP)", [], counts)? else { return Ok(()) };
     let page_bytes: i64 = connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
-    let used = (WAL_HEADER_BYTES + frames * (FRAME_HEADER_BYTES + page_bytes)).cast_unsigned();
+    let used = WAL_HEADER_BYTES + frames.cast_unsigned() * (FRAME_HEADER_BYTES + page_bytes.cast_unsigned());
     if state_file::wal_bytes(path) <= used {
         return Ok(());
     }
@@ -309,10 +303,6 @@ pub(super) fn check_growth(connection: &Connection, path: &Path) -> Result<(), W
         }
         _ => Ok(()),
     }
-}
-
-fn is_failed_sync(error: &WriterError) -> bool {
-    matches!(error, WriterError::Sqlite(error) if error.sqlite_extended_error_code() == Some(ffi::SQLITE_IOERR_FSYNC))
 }
 
 #[cfg(test)]

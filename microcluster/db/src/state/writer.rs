@@ -16,18 +16,20 @@ use super::apply::{Applier, ApplyError, Candidate, Position};
 use super::budgets::Budgets;
 use super::digest::{Digest, Digests};
 use super::file_lock::FileLock;
-use super::operation::Quotas;
+use super::operation::{Quotas, vfs};
 use super::reader_pool::Readers;
 use super::recovery_history::recoveries;
 use super::shortage::{Panicked, Shortage};
-use super::state_file;
+use super::state_file::{self, LiveFiles};
 use super::state_machine::DiskSpace;
 use super::table_watch::TableClock;
 use super::vacuum::{CopyLost, ReadEntries};
 use super::waiters::Waiters;
 use super::wal_checkpoint::Checkpointer;
 use super::wal_limit::Wal;
+use super::wal_recovery;
 use crate::entry::{ClusterClock, Command, Entry, NodeId, RecoveryId};
+use crate::support::disk_health::DiskHealth;
 use crate::support::pace::Pace;
 use crate::support::progress::Steps;
 use crate::support::worker::Worker;
@@ -63,7 +65,9 @@ crate::thread_safe!(
         pub corruption: watch::Sender<Option<String>>,
         /// The last recovery from a lost quorum in the history of the state; all zeros if there was none.
         pub recovery: watch::Sender<RecoveryId>,
-        /// The room on the disk of the state.
+        pub disk: Arc<DiskHealth>,
+        pub live_files: LiveFiles,
+        /// The free space on the disk of the state.
         pub space: watch::Sender<DiskSpace>,
         /// What this member lacks in order to apply the next committed entry; `None` while it applies entries.
         pub shortage: watch::Sender<Option<Shortage>>,
@@ -182,14 +186,22 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Opens the state in `dir` and starts the thread.
-    pub fn start(dir: &Path, budgets: Budgets) -> Result<(Writer, Arc<Replica>, Position), WriterError> {
+    pub fn start(
+        dir: &Path,
+        budgets: Budgets,
+        disk: Arc<DiskHealth>,
+    ) -> Result<(Writer, Arc<Replica>, Position), WriterError> {
+        vfs::watch_directory(dir, &disk)?;
         let path = state_file::current(dir)?;
+        // The pointer may be only in the page cache, and the disk may still name a file that is about to be removed.
+        disk.open_and_sync(dir)?;
         state_file::remove_others(dir)?;
         super::determinism::check_build().map_err(ApplyError::from)?;
+        state_file::create_missing(&path)?;
+        wal_recovery::recover(dir, &path, &disk)?;
         let mut applier = Applier::open(&path)?;
-        // A killed process may have left its last transactions only in the page cache. openraft counts the present
-        // state as a snapshot, and could purge the log up to it.
-        state_file::sync(&path)?;
+        // openraft counts the present state as a snapshot, and could purge the log up to it.
+        state_file::sync(&path, &disk)?;
         let position = applier.position().clone();
         let applied = position.last_applied.map_or(0, |log_id| log_id.index);
         let corruption = watch::Sender::new(None);
@@ -207,6 +219,8 @@ impl Writer {
             visible: Arc::new(AtomicU64::new(applied)),
             corruption,
             recovery: watch::Sender::new(last_recovery(&applier)?),
+            disk,
+            live_files: LiveFiles::default(),
             space: watch::Sender::new(DiskSpace::Enough),
             shortage: watch::Sender::new(None),
             wal: Wal::default(),
@@ -215,7 +229,8 @@ impl Writer {
             known_version: AtomicU64::default(),
         });
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
-        let checkpointer = Arc::new(Checkpointer::start(shared.corruption.clone())?);
+        let checkpointer = Arc::new(Checkpointer::start(shared.corruption.clone(), Arc::clone(&shared.disk))?);
+        shared.live_files.set(&path);
         checkpointer.follow(applier.connection_mut())?;
         let state = WriterThread::new(dir, path, applier, &shared, &checkpointer);
         // A crash may have left a write-ahead log that fills the disk.
@@ -251,8 +266,8 @@ impl Writer {
         }
     }
 
-    /// Replaces the state with the snapshot in `file`, taken at the log index `snapshot`. After an error, the call can
-    /// be repeated.
+    /// Replaces the state with the snapshot in the synced `file`, taken at the log index `snapshot`. After an error,
+    /// the call can be repeated.
     pub async fn install(&self, file: PathBuf, snapshot: u64) -> Result<Position, WriterError> {
         self.ask(|done| Job::Install { file, snapshot, done }).await
     }

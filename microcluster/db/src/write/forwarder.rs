@@ -136,8 +136,11 @@ impl Forwarder {
         if let Some(shortage) = self.shared.shortage.borrow().as_ref().filter(|_| scope == Scope::User) {
             return Err(shortage.rejection());
         }
+        if let Some(reason) = self.shared.disk.lost_file().filter(|_| scope == Scope::User) {
+            return Err(Error::Damaged { message: reason.to_owned() });
+        }
         // Whether the log has room is for the leader to say.
-        if *self.shared.space.borrow() < DiskSpace::Enough && !may_use_reserve(scope, body, DiskSpace::Reserve) {
+        if !self.shared.space.borrow().accepts_writes() && !may_use_reserve(scope, body, DiskSpace::Reserve) {
             return Err(Error::NoRoom { message: NO_SPACE.to_owned() });
         }
         Ok(())

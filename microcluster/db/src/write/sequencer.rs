@@ -19,7 +19,7 @@ use super::disk_reserve::may_use_reserve;
 use crate::entry::{Body, Claimant, LockCall, LockReply, Scope, Submission, SubmitError, Terms, WriteResponse};
 use crate::raft::Consensus;
 use crate::state::operation::TIMEOUT_MAX;
-use crate::state::{DiskSpace, Replica, Writer};
+use crate::state::{Replica, Writer};
 use lock_queue::Queue;
 use task::SequencerTask;
 
@@ -140,10 +140,6 @@ impl Sequencer {
 
     fn check_space(&self, scope: Scope, body: &Body) -> Result<(), SubmitError> {
         let space = *self.shared.space.borrow();
-        if space == DiskSpace::Enough || may_use_reserve(scope, body, space) {
-            Ok(())
-        } else {
-            Err(SubmitError::NoRoom)
-        }
+        if space.accepts_writes() || may_use_reserve(scope, body, space) { Ok(()) } else { Err(SubmitError::NoRoom) }
     }
 }

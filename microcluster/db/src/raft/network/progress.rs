@@ -33,3 +33,8 @@ pub(crate) fn start_receiving(shared: &Replica, dir: &Path, bytes: u64) -> io::R
     shared.steps.set_notice(notice);
     space.map(|()| step).map_err(io::Error::other)
 }
+
+/// Lists why this member could not store the snapshot of `step`.
+pub(crate) fn note_failure(shared: &Replica, step: &Step, error: &io::Error) {
+    shared.steps.set_notice(Some(Progress { error: Some(error.to_string()), ..step.progress() }));
+}

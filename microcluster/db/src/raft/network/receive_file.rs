@@ -1,12 +1,13 @@
 //! Receives a file that another member sends in chunks.
 
-use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
 use super::connection::{Frames, next_frame};
 use super::message::{MessageError, kind};
 use super::send_snapshot::{CHUNK_TIMEOUT, bounded};
+use crate::entry::IncomingSnapshot;
+use crate::support::files::open_for_writing;
 use crate::support::progress::Step;
 use crate::support::tasks;
 
@@ -14,17 +15,21 @@ use crate::support::tasks;
 /// wait.
 const SYNC_BYTES: u64 = 8 << 20;
 
-/// Writes chunks of `size` bytes in total to the file, and syncs it. `note` sees each chunk. Returns how many bytes
-/// came.
+/// Writes chunks of `size` bytes in total to a new file in `dir`, and syncs it. `note` sees each chunk. Returns the
+/// file and how many bytes came. The outer error is the connection's, and the inner one the disk's.
 pub(crate) async fn receive_file(
     frames: &mut Frames,
-    path: &Path,
+    dir: &Path,
     size: u64,
     step: &Step,
     mut note: impl FnMut(&[u8]),
-) -> io::Result<u64> {
-    let path = path.to_owned();
-    let mut file = tasks::io(move || File::create(path)).await?;
+) -> io::Result<io::Result<(IncomingSnapshot, u64)>> {
+    let dir = dir.to_owned();
+    let create = move || IncomingSnapshot::create(&dir).and_then(|new| Ok((open_for_writing(new.path())?, new)));
+    let (mut file, incoming) = match tasks::io(create).await {
+        Ok(created) => created,
+        Err(error) => return Ok(Err(error)),
+    };
     let (mut received, mut synced) = (0_u64, 0_u64);
     while received < size {
         let frame = bounded(CHUNK_TIMEOUT, next_frame(frames)).await?;
@@ -42,8 +47,10 @@ pub(crate) async fn receive_file(
             file.write_all(&frame.body)?;
             if is_sync_due { file.sync_data().map(|()| file) } else { Ok(file) }
         };
-        file = tasks::io(write).await?;
+        file = match tasks::io(write).await {
+            Ok(file) => file,
+            Err(error) => return Ok(Err(error)),
+        };
     }
-    tasks::io(move || file.sync_all()).await?;
-    Ok(received)
+    Ok(tasks::io(move || file.sync_all()).await.map(|()| (incoming, received)))
 }

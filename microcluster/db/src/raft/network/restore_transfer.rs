@@ -10,7 +10,7 @@ use tokio::io::AsyncWriteExt;
 use super::client::Peers;
 use super::connection::next_frame;
 use super::message::{self, Reply, RestoreFileStart, StateStart, kind};
-use super::progress::{start_receiving, steps_of};
+use super::progress::{note_failure, start_receiving, steps_of};
 use super::receive_file::receive_file;
 use super::send_snapshot::{SendError, transmit};
 use crate::entry::{IncomingSnapshot, NodeId, Peer};
@@ -78,9 +78,10 @@ async fn fetch_from(
     }
     let start: StateStart = response.decode().map_err(io::Error::other)?;
     let step = start_receiving(shared, dir, start.size)?;
-    let (incoming, mut checksum) = (IncomingSnapshot::create(dir)?, 0);
+    let mut checksum = 0;
     let note = |chunk: &[u8]| checksum = crc32c::crc32c_append(checksum, chunk);
-    let received = receive_file(&mut frames, incoming.path(), start.size, &step, note).await?;
+    let stored = receive_file(&mut frames, dir, start.size, &step, note).await?;
+    let (incoming, received) = stored.inspect_err(|error| note_failure(shared, &step, error))?;
     if received != start.size || checksum != start.checksum {
         return Err(io::Error::other(format!("the received state is corrupt: {received} of {} bytes", start.size)));
     }

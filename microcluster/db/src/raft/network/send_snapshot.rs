@@ -18,6 +18,7 @@ use super::message::{self, Call, Reply, SnapshotStart, kind};
 use super::progress::PATIENCE;
 use crate::entry::{IncomingSnapshot, NodeId, Snapshot, SnapshotData, SnapshotMeta, Vote};
 use crate::support::errors::chain;
+use crate::support::files::File;
 use crate::support::progress::{INTERVAL, Meter, Progress, Step};
 use crate::support::tasks;
 
@@ -141,7 +142,7 @@ pub(super) async fn transmit(
     message::put_frame(&mut buffer, kind, 1, start).map_err(io::Error::other)?;
     writer.write_all(&buffer).await?;
     let path = file.to_owned();
-    let source = Arc::new(tasks::io(move || std::fs::File::open(path)).await?);
+    let source = Arc::new(tasks::io(move || File::open(path)).await?);
     loop {
         let (source, mut chunk) = (Arc::clone(&source), Vec::with_capacity(CHUNK_BYTES));
         let read = move || (&*source).take(CHUNK_BYTES as u64).read_to_end(&mut chunk).map(|_| chunk);
@@ -228,7 +229,7 @@ impl Receiver<'_> {
 }
 
 pub(crate) fn measure(path: &Path, meter: &Meter) -> io::Result<(u64, u32)> {
-    let mut file = std::fs::File::open(path)?;
+    let mut file = File::open(path)?;
     let mut chunk = vec![0; CHUNK_BYTES];
     let (mut size, mut checksum) = (0, 0);
     loop {

@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 
 use super::allocator::allocated_bytes;
 use super::{Operation, Stopped, check_running, is_first_run, note_fault, with_current};
-use crate::sql::begins_with;
 use crate::state::Budgets;
 use crate::state::state_machine::{DiskSpace, HEADROOM_BYTES, free_bytes};
 use crate::support::client_key::ClientKey;
@@ -209,9 +208,7 @@ pub(crate) fn guarded_dir() -> Option<PathBuf> {
 
 /// Whether a first run may add `bytes` to the disk of `dir`. Only a deletion may use the headroom and the reserve.
 pub(crate) fn may_use_disk(dir: &Path, bytes: u64) -> bool {
-    let statement = with_current(Operation::statement).unwrap_or_default();
-    let deletes = ["DELETE", "DROP"].iter().any(|word| begins_with(&statement, &[word]));
-    match deletes {
+    match with_current(|operation| operation.is_deleting.load(Ordering::Relaxed)).unwrap_or(false) {
         true => leaves(dir, bytes, DiskSpace::Reserve),
         false => leaves(dir, bytes.saturating_add(HEADROOM_BYTES), DiskSpace::Enough),
     }
@@ -226,7 +223,7 @@ pub(crate) fn require_disk_space(bytes: u64) {
 
 fn leaves(dir: &Path, bytes: u64, least: DiskSpace) -> bool {
     let fault = match free_bytes(dir) {
-        Ok(free) if DiskSpace::of(free.saturating_sub(bytes), DiskSpace::Enough) >= least => return true,
+        Ok(free) if DiskSpace::of(free.saturating_sub(bytes), 0, DiskSpace::Enough) >= least => return true,
         Ok(_) => Stopped::NoSpace,
         Err(_) => Stopped::Io(rusqlite::ffi::SQLITE_IOERR_FSTAT),
     };

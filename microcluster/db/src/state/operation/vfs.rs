@@ -1,13 +1,16 @@
-//! A SQLite VFS over the default one. It reports each failed file access to the operation of its thread, and lets
-//! `growth` limit the size of files.
+//! A SQLite VFS over the default one. It reports each failed file access to the operation of its thread, lets `growth`
+//! limit the size of files, and keeps every connection from changing a member's state after a failed sync.
 
 // SQLite's interface for file systems uses raw pointers. By its documentation, a registered VFS must live until the
 // process exits, each pointer that a method gets is valid during the call, and a file's is valid until its `xClose`.
 #![allow(unsafe_code)]
 
 mod growth;
+mod main_file;
+mod member_files;
 
-use std::ffi::{CStr, CString, c_int, c_void};
+use std::ffi::{CStr, CString, OsStr, c_int, c_void};
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use parking_lot::Mutex;
@@ -15,6 +18,10 @@ use rusqlite::{Connection, OpenFlags, ffi};
 
 use super::{Stopped, note_fault};
 use growth::Growth;
+use member_files::MemberFile;
+
+pub(crate) use main_file::MainFile;
+pub(crate) use member_files::watch_directory;
 
 /// Replaces the clock of a VFS.
 pub(crate) type Clock = unsafe extern "C" fn(*mut ffi::sqlite3_vfs, *mut i64) -> c_int;
@@ -33,11 +40,13 @@ struct Vfs {
 struct File {
     base: ffi::sqlite3_file,
     growth: Growth,
+    /// `None` outside of the state directories.
+    member: Option<Box<MemberFile>>,
     /// For a database, its open write-ahead log; for that log, the database. Otherwise null.
     partner: *mut File,
 }
 
-/// A file of the inner VFS.
+/// An open file, usually of the inner VFS.
 #[derive(Clone, Copy)]
 struct Inner(*mut ffi::sqlite3_file);
 
@@ -104,6 +113,26 @@ fn access(error: c_int, call: impl FnOnce() -> c_int) -> c_int {
     noted(call())
 }
 
+/// Like [`access`], and tells the file's member the cause of a failure.
+fn access_file(member: Option<&MemberFile>, error: c_int, call: impl FnOnce() -> c_int) -> c_int {
+    access(error, || {
+        let code = call();
+        member.map_or(code, |member| member.noted(code))
+    })
+}
+
+/// Like [`access_file`], for an access that changes the file.
+fn change_file(member: Option<&MemberFile>, error: c_int, call: impl FnOnce() -> c_int) -> c_int {
+    if member.is_some_and(MemberFile::is_frozen) { noted(error) } else { access_file(member, error, call) }
+}
+
+/// # Safety
+/// `file` must be a file of this VFS that stays open for `'a`.
+unsafe fn member<'a>(file: *mut ffi::sqlite3_file) -> Option<&'a MemberFile> {
+    // SAFETY: `open_file` has initialised the field.
+    unsafe { (*file.cast::<File>()).member.as_deref() }
+}
+
 unsafe extern "C" fn open_file(
     vfs: *mut ffi::sqlite3_vfs,
     name: ffi::sqlite3_filename,
@@ -113,14 +142,18 @@ unsafe extern "C" fn open_file(
 ) -> c_int {
     let (vfs, inner) = (unsafe { (*vfs.cast::<Vfs>()).inner }, inner(file));
     unsafe { ((*file).pMethods, (*inner.0).pMethods) = (std::ptr::null(), std::ptr::null()) };
+    // SAFETY: the name is a C string, or null for a temporary file.
+    let path = (!name.is_null()).then(|| Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(name) }.to_bytes())));
+    let member = path.and_then(MemberFile::at);
+    let flags = member.as_ref().map_or(flags, |member| member.restrict(flags));
     let open = || unsafe { (*vfs).xOpen.map_or(ffi::SQLITE_CANTOPEN, |open| open(vfs, name, inner.0, flags, out)) };
-    let code = access(ffi::SQLITE_CANTOPEN, open);
+    let code = access_file(member.as_deref(), ffi::SQLITE_CANTOPEN, open);
     // SQLite closes a file with methods also if it failed to open.
     if unsafe { (*inner.0).pMethods }.is_null() {
         return code;
     }
     let (file, base) = (file.cast::<File>(), ffi::sqlite3_file { pMethods: &raw const METHODS });
-    unsafe { file.write(File { base, growth: Growth::new(flags), partner: std::ptr::null_mut() }) };
+    unsafe { file.write(File { base, growth: Growth::new(flags), member, partner: std::ptr::null_mut() }) };
     if flags & ffi::SQLITE_OPEN_WAL != 0 {
         let database = unsafe { ffi::sqlite3_database_file_object(name) }.cast::<File>();
         unsafe { ((*file).partner, (*database).partner) = (database, file) };
@@ -140,10 +173,28 @@ unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
 
 unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, bytes: *const c_void, count: c_int, offset: i64) -> c_int {
     let written = unsafe { std::slice::from_raw_parts(bytes.cast::<u8>(), count.unsigned_abs() as usize) };
+    let write = || call!(inner(file), xWrite(bytes, count, offset));
     match noted(unsafe { &mut (*file.cast::<File>()).growth }.before_write(inner(file), written, offset)) {
-        ffi::SQLITE_OK => access(ffi::SQLITE_IOERR_WRITE, || call!(inner(file), xWrite(bytes, count, offset))),
+        ffi::SQLITE_OK => change_file(unsafe { member(file) }, ffi::SQLITE_IOERR_WRITE, write),
         code => code,
     }
+}
+
+unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, size: i64) -> c_int {
+    change_file(unsafe { member(file) }, ffi::SQLITE_IOERR_TRUNCATE, || call!(inner(file), xTruncate(size)))
+}
+
+unsafe extern "C" fn sync(file: *mut ffi::sqlite3_file, flags: c_int) -> c_int {
+    let sync = || call!(inner(file), xSync(flags));
+    access(ffi::SQLITE_IOERR_FSYNC, || unsafe { member(file) }.map_or_else(sync, |member| member.sync(sync)))
+}
+
+/// The last connection takes an exclusive lock when it closes, to checkpoint and delete the write-ahead log.
+unsafe extern "C" fn lock(file: *mut ffi::sqlite3_file, level: c_int) -> c_int {
+    if level == ffi::SQLITE_LOCK_EXCLUSIVE && unsafe { member(file) }.is_some_and(MemberFile::is_frozen) {
+        return ffi::SQLITE_IOERR_LOCK;
+    }
+    call!(inner(file), xLock(level))
 }
 
 unsafe extern "C" fn shm_lock(file: *mut ffi::sqlite3_file, offset: c_int, count: c_int, flags: c_int) -> c_int {
@@ -166,18 +217,15 @@ macro_rules! forward {
     ($name:ident, $method:ident ( $($argument:ident: $kind:ty),* ) $(, $error:ident)?) => {
         unsafe extern "C" fn $name(file: *mut ffi::sqlite3_file $(, $argument: $kind)*) -> c_int {
             let call = || call!(inner(file), $method($($argument),*));
-            $(let call = || access(ffi::$error, call);)?
+            $(let call = || access_file(unsafe { member(file) }, ffi::$error, call);)?
             call()
         }
     };
 }
 
 forward!(read, xRead(bytes: *mut c_void, count: c_int, offset: i64), SQLITE_IOERR_READ);
-forward!(truncate, xTruncate(size: i64), SQLITE_IOERR_TRUNCATE);
-forward!(sync, xSync(flags: c_int), SQLITE_IOERR_FSYNC);
 forward!(file_size, xFileSize(size: *mut i64), SQLITE_IOERR_FSTAT);
 forward!(shm_map, xShmMap(page: c_int, bytes: c_int, extend: c_int, out: *mut *mut c_void), SQLITE_IOERR_SHMMAP);
-forward!(lock, xLock(level: c_int));
 forward!(unlock, xUnlock(level: c_int));
 forward!(check_reserved_lock, xCheckReservedLock(out: *mut c_int));
 forward!(file_control, xFileControl(operation: c_int, argument: *mut c_void));

@@ -9,10 +9,11 @@ use crate::state::apply::ApplyError;
 use crate::state::authorizer::{BOOKKEEPING_PREFIX, SEQUENCES, is_cluster_table};
 use crate::state::determinism::install_for_schema;
 use crate::state::dump::{columns, rowid_name};
+use crate::state::state_file;
 
 /// Copies the tables of the cluster and of the replication from `present` into `file`, in one transaction.
 pub(super) fn take_over(file: &Path, present: &Path) -> Result<(), ApplyError> {
-    let new = Connection::open(file)?;
+    let new = state_file::connect(file)?;
     // Indexes of the application may use these functions.
     install_for_schema(&new)?;
     new.execute_batch("PRAGMA journal_mode = DELETE; PRAGMA synchronous = FULL; PRAGMA foreign_keys = OFF")?;

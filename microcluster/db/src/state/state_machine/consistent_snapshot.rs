@@ -13,8 +13,10 @@ use crate::entry::{IncomingSnapshot, SnapshotMeta, SnapshotSource};
 use crate::state::apply::{ApplyError, Position, read_position};
 use crate::state::feature_level::Level;
 use crate::state::reader_pool::{Readers, open_read_only};
+use crate::state::state_file;
 use crate::state::wal_limit::Holder;
 use crate::state::writer::Replica;
+use crate::support::files::File;
 use crate::support::progress::Meter;
 
 /// The number of pages in one step of the copy: 1 MiB.
@@ -54,29 +56,26 @@ impl OwnState {
         Ok(PinnedSnapshot::take(&self.0.readers)?.meta())
     }
 
-    /// Copies the present state into a new file in `dir`, and reads from the same view. A client decides how long such
-    /// a copy lives, so it leaves the headroom free, unless the member cannot apply writes anyway.
+    /// Whether `dir` has space for a copy for a client. The client decides how long that lives, so it has to leave the
+    /// headroom free.
+    pub(crate) fn has_space_for_copy(&self, dir: &Path) -> Result<bool, SnapshotError> {
+        let size = PinnedSnapshot::take(&self.0.readers)?.bytes()?;
+        match check_space(dir, size.saturating_add(HEADROOM_BYTES)) {
+            Err(SnapshotError::DiskFull { .. }) => Ok(false),
+            checked => checked.map(|()| !self.0.has_shortage()),
+        }
+    }
+
+    /// Copies the present state into a new file in `dir`, and reads from the same view.
     pub(crate) fn copy<T>(
         &self,
         dir: &Path,
         meter: &Meter,
         read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
     ) -> Result<(SnapshotMeta, IncomingSnapshot, T), SnapshotError> {
-        self.copy_leaving(dir, meter, if self.0.has_shortage() { 0 } else { HEADROOM_BYTES }, read)
-    }
-
-    fn copy_leaving<T>(
-        &self,
-        dir: &Path,
-        meter: &Meter,
-        spare_bytes: u64,
-        read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
-    ) -> Result<(SnapshotMeta, IncomingSnapshot, T), SnapshotError> {
         let _hold = self.0.wal.hold(Holder::Copy);
         let pinned = PinnedSnapshot::take(&self.0.readers)?;
-        let size = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size";
-        let size: i64 = pinned.read(|connection| connection.query_row(size, [], |row| row.get(0)))?;
-        check_space(dir, size.cast_unsigned().saturating_add(spare_bytes))?;
+        check_space(dir, pinned.bytes()?)?;
         let read_value = pinned.read(read)?;
         Ok((pinned.meta(), pinned.copy_to(dir, meter)?, read_value))
     }
@@ -84,7 +83,7 @@ impl OwnState {
 
 impl SnapshotSource for OwnState {
     fn copy_to(&self, dir: &Path, meter: &Meter) -> io::Result<(SnapshotMeta, IncomingSnapshot)> {
-        let (meta, file, ()) = self.copy_leaving(dir, meter, 0, |_| Ok(())).map_err(io::Error::other)?;
+        let (meta, file, ()) = self.copy(dir, meter, |_| Ok(())).map_err(io::Error::other)?;
         Ok((meta, file))
     }
 
@@ -109,12 +108,26 @@ pub(crate) struct PinnedSnapshot {
 impl PinnedSnapshot {
     /// Pins the present state.
     pub fn take(readers: &Readers) -> Result<PinnedSnapshot, SnapshotError> {
-        readers.connect(|path| -> Result<PinnedSnapshot, SnapshotError> {
-            let connection = open_read_only(path)?;
-            connection.execute_batch("BEGIN")?;
-            let position = read_position(&connection)?;
-            Ok(PinnedSnapshot { connection, position })
-        })
+        readers.connect(PinnedSnapshot::open)
+    }
+
+    pub(super) fn open(path: &Path) -> Result<PinnedSnapshot, SnapshotError> {
+        let connection = open_read_only(path)?;
+        connection.execute_batch("BEGIN")?;
+        let position = read_position(&connection)?;
+        Ok(PinnedSnapshot { connection, position })
+    }
+
+    /// Moves the view to the present state.
+    pub(super) fn renew(&mut self) -> Result<(), SnapshotError> {
+        self.connection.execute_batch("ROLLBACK; BEGIN")?;
+        self.position = read_position(&self.connection)?;
+        Ok(())
+    }
+
+    fn bytes(&self) -> Result<u64, SnapshotError> {
+        let size = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size";
+        self.read(|connection| connection.query_row(size, [], |row| row.get(0)).map(i64::cast_unsigned))
     }
 
     /// openraft's description of the snapshot.
@@ -127,14 +140,14 @@ impl PinnedSnapshot {
         Ok(read(&self.connection)?)
     }
 
-    /// Copies the view into a new file in `dir`. Writes go on meanwhile.
+    /// Copies the view into a new, synced file in `dir`. Writes continue meanwhile.
     pub fn copy_to(&self, dir: &Path, meter: &Meter) -> Result<IncomingSnapshot, SnapshotError> {
         let copy = IncomingSnapshot::create(dir)?;
-        let mut target = Connection::open(copy.path())?;
+        let mut target = state_file::connect(copy.path())?;
         target.execute_batch("PRAGMA synchronous = OFF; PRAGMA journal_mode = OFF")?;
         let page_bytes: u32 = self.connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
         let backup = Backup::new(&self.connection, &mut target)?;
-        let file = std::fs::File::open(copy.path())?;
+        let file = File::open(copy.path())?;
         for step in 1.. {
             if backup.step(PAGES_PER_STEP)? != StepResult::More {
                 break;
@@ -146,6 +159,8 @@ impl PinnedSnapshot {
         }
         drop(backup);
         target.close().map_err(|(_, error)| error)?;
+        // Only a sync reports pages that the kernel has failed to write. They would be read back as zeros.
+        file.sync_all()?;
         Ok(copy)
     }
 }

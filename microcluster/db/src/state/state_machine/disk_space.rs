@@ -2,27 +2,35 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
-
 use super::consistent_snapshot::SnapshotError;
+use crate::state::state_file;
+use crate::state::writer::Replica;
 use crate::support::aligned_timers::due;
+use crate::support::tasks::blocking;
 
 /// A snapshot leaves this many bytes of the disk free, because the logs grow while it is copied. With less, the member
 /// takes no writes of clients.
-const RESERVE_BYTES: u64 = 64 << 20;
+pub(super) const RESERVE_BYTES: u64 = 64 << 20;
 /// The member takes writes again from this many free bytes on.
 pub(crate) const ENOUGH_BYTES: u64 = 80 << 20;
 /// Temporary files, large writes and backups leave this much free above the reserve. The logs grow into it meanwhile,
 /// so one large request does not make the member reject all writes.
 pub(crate) const HEADROOM_BYTES: u64 = 48 << 20;
+/// Free pages of the state file count towards the reserve only while the disk itself has this much, because the Raft log
+/// and the write-ahead log cannot use them.
+const LOGS_BYTES: u64 = 32 << 20;
+/// They count again from this many free bytes on.
+const LOGS_ENOUGH_BYTES: u64 = 40 << 20;
 /// With less, the member takes no log entries at all: Raft would hang at the first one without space.
 const LAST_BYTES: u64 = 16 << 20;
 /// How often the disk is looked at while entries are applied.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How often it is looked at otherwise, because other programs may fill it.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How much room a member has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,44 +40,66 @@ pub enum DiskSpace {
     None,
     /// Room for removals of members, and for statements that delete rows.
     Reserve,
+    /// The state file has free pages for new rows, but the disk has only the space for short logs.
+    FreePages,
     Enough,
 }
 
 #[allow(missing_docs)]
 impl DiskSpace {
-    pub fn of(free: u64, before: DiskSpace) -> DiskSpace {
+    /// The level of a disk with `free` bytes, on which the state file has `reusable` bytes in free pages.
+    pub fn of(free: u64, reusable: u64, before: DiskSpace) -> DiskSpace {
+        let enough = if before == DiskSpace::Enough { RESERVE_BYTES } else { ENOUGH_BYTES };
+        let (logs, rows) =
+            if before.accepts_writes() { (LOGS_BYTES, RESERVE_BYTES) } else { (LOGS_ENOUGH_BYTES, ENOUGH_BYTES) };
         match free {
             ..LAST_BYTES => DiskSpace::None,
-            LAST_BYTES..RESERVE_BYTES => DiskSpace::Reserve,
-            RESERVE_BYTES..ENOUGH_BYTES if before < DiskSpace::Enough => DiskSpace::Reserve,
-            _ => DiskSpace::Enough,
+            _ if free >= enough => DiskSpace::Enough,
+            _ if free >= logs && free.saturating_add(reusable) >= rows => DiskSpace::FreePages,
+            _ => DiskSpace::Reserve,
         }
+    }
+
+    /// Whether clients may write.
+    pub fn accepts_writes(self) -> bool {
+        self >= DiskSpace::FreePages
     }
 }
 
 /// Fails if the disk of `dir` has no room for `needed` bytes and the logs beside them. A member that cannot write its
 /// log would hang.
 pub fn check_space(dir: &Path, needed: u64) -> Result<(), SnapshotError> {
+    check_space_leaving(dir, needed, RESERVE_BYTES)
+}
+
+/// Like [`check_space`]. On a full disk, a vacuum may use the reserve, because it frees more.
+pub(crate) fn check_space_for_vacuum(dir: &Path, needed: u64, space: DiskSpace) -> Result<(), SnapshotError> {
+    check_space_leaving(dir, needed, if space == DiskSpace::Enough { RESERVE_BYTES } else { LAST_BYTES })
+}
+
+fn check_space_leaving(dir: &Path, needed: u64, left: u64) -> Result<(), SnapshotError> {
     let free = free_bytes(dir)?;
-    if free < needed.saturating_add(RESERVE_BYTES) {
+    if free < needed.saturating_add(left) {
         return Err(SnapshotError::DiskFull { needed, free });
     }
     Ok(())
 }
 
-/// Keeps `space` up to date, and says when it changes. `applied` tells of new entries.
-pub(crate) async fn watch_space(dir: &Path, space: &watch::Sender<DiskSpace>, mut applied: watch::Receiver<u64>) {
+/// Keeps [`Replica::space`] up to date, and says when it changes.
+pub(crate) async fn watch_space(dir: &Path, shared: &Arc<Replica>) {
+    let (space, mut applied, mut reusable) = (&shared.space, shared.applied.subscribe(), 0);
     loop {
-        let before = *space.borrow();
-        match free_bytes(dir) {
-            Ok(free) => {
-                let now = DiskSpace::of(free, before);
-                if now != before {
-                    say(dir, now, free);
-                    space.send_replace(now);
-                }
+        let (before, free) = (*space.borrow(), free_bytes(dir));
+        shared.disk.note("measure its free disk space", &free);
+        if let Ok(free) = free {
+            if free < ENOUGH_BYTES {
+                reusable = reusable_bytes(shared).await.unwrap_or(reusable);
             }
-            Err(error) => tracing::warn!(%error, "cannot determine the free space on the database disk"),
+            let now = DiskSpace::of(free, reusable, before);
+            if now != before {
+                say(dir, now, free);
+                space.send_replace(now);
+            }
         }
         tokio::time::sleep(INTERVAL).await;
         if *space.borrow() == DiskSpace::Enough {
@@ -81,10 +111,27 @@ pub(crate) async fn watch_space(dir: &Path, space: &watch::Sender<DiskSpace>, mu
     }
 }
 
+/// By how much the rows can grow before the state file does.
+async fn reusable_bytes(shared: &Arc<Replica>) -> Option<u64> {
+    let shared = Arc::clone(shared);
+    let measure = move || {
+        let sql = "SELECT (page_count - freelist_count) * page_size
+            FROM pragma_page_count, pragma_freelist_count, pragma_page_size";
+        let used = shared.readers.with(READ_TIMEOUT, |reader| {
+            Ok(reader.connection().query_row(sql, [], |row| row.get(0)).map(i64::cast_unsigned)?)
+        });
+        Some(state_file::bytes(&shared.readers.path()).saturating_sub(used.ok()?))
+    };
+    blocking("free pages", measure).await.ok()?
+}
+
 fn say(dir: &Path, now: DiskSpace, free: u64) {
     let disk = dir.display();
     match now {
         DiskSpace::Enough => tracing::info!(%disk, free, "the disk has free space again; this member accepts writes"),
+        DiskSpace::FreePages => {
+            tracing::warn!(%disk, free, "the disk is nearly full; this member accepts writes into its free pages");
+        }
         DiskSpace::Reserve => tracing::error!(
             %disk, free,
             "the disk is full except for its reserve: this member rejects client writes other than DELETE and DROP; \
@@ -119,8 +166,21 @@ mod tests {
     #[test]
     fn a_member_takes_writes_again_only_with_some_more_room() {
         use DiskSpace::{Enough, None, Reserve};
-        let of = |mib: u64, before| DiskSpace::of(mib << 20, before);
+        let of = |mib: u64, before| DiskSpace::of(mib << 20, 0, before);
         assert_eq!([of(15, Enough), of(16, None), of(63, Enough)], [None, Reserve, Reserve]);
         assert_eq!([of(64, Enough), of(79, Reserve), of(80, Reserve)], [Enough, Reserve, Enough]);
+    }
+
+    #[test]
+    fn free_pages_hold_rows_but_no_logs() {
+        use DiskSpace::{FreePages, None, Reserve};
+        let of = |mib: u64, reusable: u64, before| DiskSpace::of(mib << 20, reusable << 20, before);
+        assert_eq!([of(60, 19, Reserve), of(60, 20, Reserve)], [Reserve, FreePages]);
+        assert_eq!([of(60, 4, FreePages), of(60, 3, FreePages)], [FreePages, Reserve]);
+        assert_eq!(
+            [of(39, 999, Reserve), of(32, 999, FreePages), of(31, 999, FreePages)],
+            [Reserve, FreePages, Reserve]
+        );
+        assert_eq!(of(15, 999, FreePages), None);
     }
 }

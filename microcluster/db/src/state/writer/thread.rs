@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use rusqlite::Connection;
 use rusqlite::config::DbConfig;
 use tokio::sync::{mpsc, oneshot};
 
@@ -21,11 +20,12 @@ use crate::state::operation::{Operation, without_depth_limit};
 use crate::state::restore;
 use crate::state::shortage::{Need, Panicked};
 use crate::state::state_file::{self, Staged};
-use crate::state::vacuum::{ReadEntries, catch_up};
+use crate::state::vacuum::{ReadEntries, catch_up, finish};
 use crate::state::wal_checkpoint::{Checkpointer, check_growth};
 use crate::state::wal_limit::{Holder, WalLimit};
 use crate::state::written_tables::Written;
 use crate::support::errors::chain;
+use crate::support::files;
 use crate::support::pace::Pace;
 use crate::support::tasks::panic_message;
 use crate::support::test_breakpoints;
@@ -305,9 +305,8 @@ impl WriterThread {
         let index = self.applied_index().unwrap_or(0);
         let mut copy = Applier::open(file)?;
         catch_up(&mut copy, index, read)?;
-        drop(copy);
-        // Without a write-ahead log, so that the rename moves all of it.
-        Connection::open(file)?.execute_batch("PRAGMA journal_mode = DELETE")?;
+        finish(copy)?;
+        files::sync(file)?;
         self.attempt(|state| state.replace(file, index))
     }
 
@@ -325,7 +324,7 @@ impl WriterThread {
         shared.visible.fetch_max(snapshot, Ordering::AcqRel);
         let _entered = shared.gate.enter_as_writer();
         self.applier.discard_pending()?;
-        self.staged = Some(state_file::stage(&self.dir, file, snapshot)?);
+        self.staged = Some(state_file::stage(&self.dir, Some(&self.path), file, snapshot)?);
         self.staged_from = Some(file.to_owned());
         self.switch_to_staged()?;
         self.publish(self.applied_index().unwrap_or(0), Written { everything: true, ..Written::default() });
@@ -334,13 +333,14 @@ impl WriterThread {
 
     fn switch_to_staged(&mut self) -> Result<(), WriterError> {
         let Some(staged) = &self.staged else { return Ok(()) };
-        let path = staged.activate()?;
+        let path = staged.activate(&self.shared.disk)?;
         let mut applier = Applier::open(&path)?;
         let recovery = last_recovery(&applier)?;
         self.checkpointer.follow(applier.connection_mut())?;
         (self.applier, self.staged) = (applier, None);
         self.checkpointer.close();
         let old = std::mem::replace(&mut self.path, path.clone());
+        self.shared.live_files.set(&path);
         self.shared.readers.switch(path);
         if let Err(error) = state_file::remove(&old) {
             tracing::warn!(%error, file = %old.display(), "cannot remove a replaced state file until the next start");

@@ -1,0 +1,86 @@
+//! Connects the files that SQLite opens in a member's state directory to that member's [`DiskHealth`].
+
+use std::collections::BTreeMap;
+use std::ffi::c_int;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use rusqlite::ffi;
+
+use crate::state::{restore, state_file};
+use crate::support::disk_health::DiskHealth;
+
+/// A VFS is global, and a process may run several members.
+static DIRECTORIES: Mutex<BTreeMap<PathBuf, Weak<DiskHealth>>> = Mutex::new(BTreeMap::new());
+
+/// A file in a member's state directory.
+pub(super) struct MemberFile {
+    health: Arc<DiskHealth>,
+    path: PathBuf,
+    role: Role,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    State,
+    /// A committed restore changes this file in place, and then makes it the state.
+    Restore,
+    /// Its owner discards it after any error.
+    Copy,
+}
+
+/// Reports the files that are opened in `dir` from now on to `health`.
+pub(crate) fn watch_directory(dir: &Path, health: &Arc<DiskHealth>) -> io::Result<()> {
+    // SQLite resolves links too.
+    let dir = dir.canonicalize()?;
+    let mut directories = DIRECTORIES.lock();
+    directories.retain(|_, health| health.strong_count() > 0);
+    directories.insert(dir, Arc::downgrade(health));
+    Ok(())
+}
+
+impl MemberFile {
+    pub fn at(path: &Path) -> Option<Box<MemberFile>> {
+        let health = DIRECTORIES.lock().get(path.parent()?)?.upgrade()?;
+        let role = match path.file_name()?.to_str()? {
+            name if name.starts_with(state_file::PREFIX) => Role::State,
+            name if name.starts_with(restore::PREFIX) => Role::Restore,
+            _ => Role::Copy,
+        };
+        Some(Box::new(MemberFile { health, path: path.to_owned(), role }))
+    }
+
+    /// The flags for opening the file. A new connection must not replace a deleted state with an empty one.
+    pub fn restrict(&self, flags: c_int) -> c_int {
+        let is_state = self.role == Role::State && flags & ffi::SQLITE_OPEN_MAIN_DB != 0;
+        if is_state { flags & !ffi::SQLITE_OPEN_CREATE } else { flags }
+    }
+
+    /// Whether the file must stay as it is, because a sync has failed.
+    #[inline]
+    pub fn is_frozen(&self) -> bool {
+        self.role != Role::Copy && self.health.failed_sync().is_some()
+    }
+
+    pub fn sync(&self, sync: impl FnOnce() -> c_int) -> c_int {
+        if self.role == Role::Copy {
+            return self.noted(sync());
+        }
+        let sync = || if sync() == ffi::SQLITE_OK { Ok(()) } else { Err(io::Error::last_os_error()) };
+        self.health.sync(&self.path, sync).map_or(ffi::SQLITE_IOERR_FSYNC, |()| ffi::SQLITE_OK)
+    }
+
+    /// Records the cause if `code`, which a method of the inner VFS has just returned, is a failure.
+    #[inline]
+    pub fn noted(&self, code: c_int) -> c_int {
+        if matches!(code & 0xff, ffi::SQLITE_IOERR | ffi::SQLITE_FULL | ffi::SQLITE_CANTOPEN)
+            && code != ffi::SQLITE_IOERR_SHORT_READ
+        {
+            // The source of `sqlite3_system_errno` too.
+            self.health.note_os_error(&self.path, io::Error::last_os_error());
+        }
+        code
+    }
+}
