@@ -216,6 +216,11 @@ impl Cluster {
         Cluster { net, dirs: BTreeMap::new(), level: Level::EXACT_COMMITS, budgets: Budgets::default }
     }
 
+    /// Sets the budgets of the members that start from now on.
+    pub fn set_budgets(&mut self, budgets: fn() -> Budgets) {
+        self.budgets = budgets;
+    }
+
     pub fn add_dir(&mut self, id: NodeId) -> &std::path::Path {
         self.dirs.entry(id).or_insert_with(scratch_dir).path()
     }

@@ -30,6 +30,7 @@ mod simulator;
 mod slow_members;
 mod sqlite_compatibility;
 mod statistics;
+mod storage_faults;
 mod transaction_api;
 mod vacuum;
 mod version_floor;

@@ -4,6 +4,7 @@
 mod corruption;
 mod disk;
 mod faults;
+mod injection;
 mod power_loss;
 mod restart;
 
@@ -13,7 +14,8 @@ use openraft::{EntryPayload, RaftLogReader};
 
 use super::{LogError, LogOptions, LogStore};
 use crate::entry::{Command, Entry, LeaderId, LogId, Vote};
-pub(crate) use disk::Disk;
+pub(crate) use disk::{Disk, Operation};
+pub(crate) use injection::{Injection, StorageFault};
 
 /// Small sizes, so that a few entries fill groups, segments and the cache.
 pub(crate) fn tiny() -> LogOptions {

@@ -16,7 +16,8 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
         let log = LogStore::open(&dir.path().join("log"), self.0.clone()).unwrap();
         let state = dir.path().join("state");
         std::fs::create_dir(&state).unwrap();
-        Ok((dir, log, StateMachine::open(&state, Default::default()).unwrap()))
+        let state = StateMachine::open(&state, Default::default(), log.disk().clone()).unwrap();
+        Ok((dir, log, state))
     }
 }
 

@@ -130,7 +130,8 @@ impl Round {
     /// Opens both as the daemon does.
     fn open(&self, options: LogOptions) -> Result<Open, Dark> {
         let log = self.unless_dark(open_on_disk(&self.machine.log, options))?;
-        let state = self.unless_dark(StateMachine::open(self.machine.folder(), Default::default()))?;
+        let state =
+            self.unless_dark(StateMachine::open(self.machine.folder(), Default::default(), log.disk().clone()))?;
         log.follow(state.shared().applied.subscribe());
         Ok(Open { log, state, purgeable: 0, purged: 0, pinned: None })
     }
@@ -267,7 +268,7 @@ impl Round {
         self.history.grow(to, &mut self.rng);
         let (leader, applied, _) = self.leader.get_or_insert_with(|| {
             let machine = Machine::new();
-            (StateMachine::open(machine.folder(), Default::default()).unwrap(), 0, machine)
+            (StateMachine::open(machine.folder(), Default::default(), Default::default()).unwrap(), 0, machine)
         });
         // Other members have applied this entry, and later ones.
         let to = to.max(*applied);

@@ -12,7 +12,7 @@ pub(super) async fn taken(db: &Database) -> RestoreFile {
     db.linearize().await.unwrap();
     let (copy, ()) = db.copy(|_| Ok(())).await.unwrap();
     let file = db.restore_file();
-    std::fs::copy(copy.path(), file.path()).unwrap();
+    std::io::copy(&mut copy.reader().unwrap(), &mut std::fs::File::create(file.path()).unwrap()).unwrap();
     keep_application_tables(&file.path(), &[], &[]).unwrap();
     file
 }

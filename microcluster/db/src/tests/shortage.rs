@@ -120,3 +120,17 @@ async fn a_snapshot_that_can_never_be_installed_stops_raft() {
     cluster.db(1).add_node(2, crate::harness::peer(2)).await.unwrap();
     until("Raft stops", async || cluster.db(2).status().is_shut_down()).await;
 }
+
+#[test]
+fn a_member_notices_each_lost_file_and_accepts_no_more_writes() {
+    for lost in ["state/state-1.db", "state/state-1.db-wal", "state/current", "log/00000000000000000001.log"] {
+        super::virtual_time::run(async || {
+            let cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
+            let (db, path) = (cluster.db(1), cluster.dir(1).join(lost));
+            std::fs::remove_file(&path).unwrap();
+            until("the loss is noticed", || async { db.corruption().borrow().is_some() }).await;
+            let error = db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap_err().to_string();
+            assert!(error.contains(&format!("{lost} was deleted")), "{error}");
+        });
+    }
+}

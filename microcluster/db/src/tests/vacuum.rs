@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::harness::{Cluster, until};
-use crate::{Consistency, Error};
+use crate::harness::{Cluster, number, script, until};
+use crate::{Consistency, DiskSpace, Error};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
@@ -75,7 +75,7 @@ async fn a_follower_without_any_room_waits() {
     let space = cluster.db(follower).space();
     until("the follower has seen it", || async {
         db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
-        *space.borrow() == crate::DiskSpace::None
+        *space.borrow() == DiskSpace::None
     })
     .await;
     let before = cluster.db(follower).status().last_log_index;
@@ -85,4 +85,77 @@ async fn a_follower_without_any_room_waits() {
     assert!(cluster.db(follower).status().last_log_index <= before + 1);
     fs::remove_file(&free).unwrap();
     cluster.wait_same().await;
+}
+
+#[test]
+fn a_full_cluster_deletes_in_any_form_and_reuses_the_free_pages() {
+    super::virtual_time::run(async || {
+        let cluster = Cluster::with_schema(3, "CREATE TABLE t(a); CREATE TABLE large(a)").await;
+        let db = cluster.db(2);
+        db.script(
+            "INSERT INTO t VALUES (1), (2), (3), (4), (5); INSERT INTO large VALUES (zeroblob(3500000))".to_owned(),
+        )
+        .await
+        .unwrap();
+        cluster.wait_same().await;
+        let set_free = async |mib: u64, expected| {
+            for id in 1..=3 {
+                fs::write(cluster.dir(id).join("free-bytes"), (mib << 20).to_string()).unwrap();
+                until("the member has seen it", || async { *cluster.db(id).space().borrow() == expected }).await;
+            }
+        };
+        for id in 1..=3 {
+            cluster.shorten_log_now(id).await;
+        }
+        set_free(50, DiskSpace::Reserve).await;
+        let is_rejected = async |sql| matches!(db.script(String::from(sql)).await, Err(Error::NoRoom { .. }));
+        assert!(is_rejected("INSERT INTO t VALUES (6)").await);
+        assert!(is_rejected("DELETE FROM t WHERE a = 0; WITH x AS (SELECT 6) INSERT INTO t SELECT * FROM x").await);
+
+        script(&db, "BEGIN; DELETE FROM t WHERE a = 1; SELECT 1; COMMIT").await.unwrap();
+        db.execute("WITH x AS (SELECT 2) DELETE FROM t WHERE a IN x", ()).await.unwrap();
+        db.try_transaction(|tx| tx.execute("DELETE FROM t WHERE a = 3", ())).await.unwrap();
+        let mut session = db.session();
+        for sql in ["BEGIN", "SAVEPOINT s", "DELETE FROM t WHERE a = 4", "RELEASE s", "COMMIT"] {
+            session.execute(sql, ()).await.unwrap();
+        }
+        assert_eq!(number(&db, "SELECT sum(a) FROM t").await, 5);
+
+        db.execute("DROP TABLE large", ()).await.unwrap();
+        set_free(78, DiskSpace::FreePages).await;
+        db.execute("INSERT INTO t VALUES (6)", ()).await.unwrap();
+        assert!(is_rejected("INSERT INTO t VALUES (zeroblob(6000000))").await, "the WAL cannot use free pages");
+    });
+}
+
+/// The view is in the file, in the write-ahead log, or in both, and later writes and checkpoints do not change it.
+#[test]
+fn a_backup_on_a_full_disk_is_a_consistent_snapshot() {
+    super::virtual_time::run(async || {
+        let cluster = Cluster::with_schema(1, "CREATE TABLE t(a); CREATE INDEX i ON t(a)").await;
+        let db = cluster.db(1);
+        fs::write(cluster.dir(1).join("free-bytes"), (100 << 20).to_string()).unwrap();
+        let change = "UPDATE t SET a = randomblob(3000); INSERT INTO t VALUES (randomblob(3000))";
+        let sum = "SELECT group_concat(hex(substr(a, -4))) FROM (SELECT a FROM t ORDER BY rowid)";
+        for round in 0..6 {
+            script(&db, change).await.unwrap();
+            if round % 2 == 0 {
+                cluster.shorten_log_now(1).await;
+            }
+            let (copy, expected) =
+                db.copy(move |view| view.query_row(sum, [], |row| row.get::<_, String>(0))).await.unwrap();
+            for _ in 0..2 {
+                script(&db, change).await.unwrap();
+                cluster.shorten_log_now(1).await;
+            }
+            let file = tempfile::NamedTempFile::new().unwrap();
+            assert_eq!(std::io::copy(&mut copy.reader().unwrap(), &mut file.as_file()).unwrap(), copy.bytes);
+            let file = rusqlite::Connection::open(file.path()).unwrap();
+            let text = |sql| file.query_row(sql, [], |row| row.get::<_, String>(0)).unwrap();
+            assert_eq!(
+                [text("PRAGMA integrity_check"), text("PRAGMA journal_mode"), text(sum)],
+                ["ok", "delete", &expected]
+            );
+        }
+    });
 }

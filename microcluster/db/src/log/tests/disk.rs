@@ -11,6 +11,8 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt};
 
+use super::injection::{Injection, StorageFault};
+use crate::log::LogOptions;
 use crate::log::files::{LogFile, Storage};
 
 const SECTOR_BYTES: usize = 512;
@@ -38,6 +40,9 @@ struct State {
     boot: u64,
     /// How many more operations work before the power fails, in all folders of the machine.
     power: Arc<Mutex<Option<u64>>>,
+    /// The planned fault, in all folders of the machine.
+    injection: Arc<Mutex<Option<Injection>>>,
+    log_options: Option<LogOptions>,
     faults: Vec<(Operation, io::ErrorKind)>,
     is_full: bool,
     syncs_held: bool,
@@ -62,25 +67,36 @@ enum Change {
 
 /// The operations that tests can let fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Operation {
+pub(crate) enum Operation {
     Create,
+    Open,
+    Read,
     Write,
+    Truncate,
     Sync,
     SyncDir,
+    Rename,
     Remove,
     Other,
+}
+
+impl Operation {
+    pub(super) fn is_sync(self) -> bool {
+        matches!(self, Operation::Sync | Operation::SyncDir)
+    }
 }
 
 impl Disk {
     /// An empty folder of the same machine.
     pub(crate) fn beside(&self) -> Self {
-        let state = State { power: Arc::clone(&self.lock().power), ..State::default() };
+        let own = self.lock();
+        let state = State { power: Arc::clone(&own.power), injection: Arc::clone(&own.injection), ..State::default() };
         Self(Arc::new(Shared { state: Mutex::new(state), changed: Condvar::new() }))
     }
 
     /// Gives a file another name, atomically.
     pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut state = self.operate(Operation::Other)?;
+        let mut state = self.operate(Operation::Rename, from)?;
         let inode = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         state.names.insert(to.to_owned(), inode);
         state.pending_names.push(vec![(from.to_owned(), None), (to.to_owned(), Some(inode))]);
@@ -90,6 +106,40 @@ impl Disk {
     /// While the disk is full, no write may extend a file. Returns whether it was full before.
     pub(crate) fn set_full(&self, is_full: bool) -> bool {
         std::mem::replace(&mut self.lock().is_full, is_full)
+    }
+
+    /// Sets the options of a log that a database opens on this disk.
+    pub(crate) fn set_log_options(&self, options: LogOptions) {
+        self.lock().log_options = Some(options);
+    }
+
+    pub(crate) fn log_options(&self) -> Option<LogOptions> {
+        self.lock().log_options.clone()
+    }
+
+    /// Plans a fault for the machine, and returns the one before.
+    pub(crate) fn set_injection(&self, injection: Option<Injection>) -> Option<Injection> {
+        std::mem::replace(&mut self.lock().injection.lock(), injection)
+    }
+
+    pub(crate) fn injection(&self) -> Option<Injection> {
+        self.lock().injection.lock().clone()
+    }
+
+    /// Ends the planned fault, and keeps its record.
+    pub(crate) fn disarm(&self) {
+        self.lock().injection.lock().iter_mut().for_each(Injection::disarm);
+    }
+
+    /// Fails if the planned fault hits an operation that needs nothing else from this disk.
+    pub(crate) fn inject(&self, operation: Operation, name: &str) -> io::Result<()> {
+        self.lock().inject(operation, name)
+    }
+
+    /// The bytes that a write has stored before it failed with `error`.
+    pub(crate) fn written_part<'a>(&self, bytes: &'a [u8], error: &io::Error) -> &'a [u8] {
+        let is_short = self.injection().is_some_and(|injection| injection.fault == StorageFault::ShortWrite);
+        &bytes[..if is_short && error.raw_os_error().is_some() { bytes.len() / 2 } else { 0 }]
     }
 
     /// Whether the power has failed.
@@ -222,9 +272,10 @@ impl Disk {
         self.0.state.lock()
     }
 
-    fn operate(&self, operation: Operation) -> io::Result<MutexGuard<'_, State>> {
+    fn operate(&self, operation: Operation, name: &str) -> io::Result<MutexGuard<'_, State>> {
         let mut state = self.lock();
         state.spend(operation)?;
+        state.inject(operation, name)?;
         Ok(state)
     }
 }
@@ -232,6 +283,10 @@ impl Disk {
 impl State {
     fn power(&self) -> MutexGuard<'_, Option<u64>> {
         self.power.lock()
+    }
+
+    fn inject(&self, operation: Operation, name: &str) -> io::Result<()> {
+        self.injection.lock().as_mut().map_or(Ok(()), |injection| injection.check(operation, name))
     }
 
     fn spend(&mut self, operation: Operation) -> io::Result<()> {
@@ -248,6 +303,11 @@ impl State {
 }
 
 impl Contents {
+    fn write(&mut self, offset: usize, bytes: &[u8]) {
+        write(&mut self.live, offset, bytes);
+        self.pending.push(Change::Write(offset, bytes.to_vec()));
+    }
+
     fn write_back(&mut self) {
         for change in std::mem::take(&mut self.pending) {
             match change {
@@ -295,34 +355,34 @@ fn write(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
 
 impl Storage for Disk {
     fn list(&self) -> io::Result<Vec<String>> {
-        Ok(self.operate(Operation::Other)?.names.keys().cloned().collect())
+        Ok(self.operate(Operation::Other, "")?.names.keys().cloned().collect())
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn LogFile>> {
-        let mut state = self.operate(Operation::Create)?;
+        let mut state = self.operate(Operation::Create, name)?;
         state.inodes += 1;
         let inode = state.inodes;
         state.files.insert(inode, Contents::default());
         state.names.insert(name.to_owned(), inode);
         state.pending_names.push(vec![(name.to_owned(), Some(inode))]);
-        Ok(Arc::new(Handle { disk: self.clone(), inode, boot: state.boot }))
+        Ok(Arc::new(Handle { disk: self.clone(), name: name.to_owned(), inode, boot: state.boot }))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn LogFile>> {
-        let state = self.operate(Operation::Other)?;
+        let state = self.operate(Operation::Open, name)?;
         let inode = *state.names.get(name).ok_or(io::ErrorKind::NotFound)?;
-        Ok(Arc::new(Handle { disk: self.clone(), inode, boot: state.boot }))
+        Ok(Arc::new(Handle { disk: self.clone(), name: name.to_owned(), inode, boot: state.boot }))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let mut state = self.operate(Operation::Remove)?;
+        let mut state = self.operate(Operation::Remove, name)?;
         state.names.remove(name).ok_or(io::ErrorKind::NotFound)?;
         state.pending_names.push(vec![(name.to_owned(), None)]);
         Ok(())
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        let mut state = self.operate(Operation::SyncDir)?;
+        let mut state = self.operate(Operation::SyncDir, "")?;
         state.pending_names.clear();
         state.durable_names = state.names.clone();
         Ok(())
@@ -335,13 +395,15 @@ impl Storage for Disk {
 
 struct Handle {
     disk: Disk,
+    /// The name under which it was opened.
+    name: String,
     inode: u64,
     boot: u64,
 }
 
 impl Handle {
     fn with<T>(&self, operation: Operation, run: impl FnOnce(&mut Contents) -> io::Result<T>) -> io::Result<T> {
-        let mut state = self.disk.operate(operation)?;
+        let mut state = self.disk.operate(operation, &self.name)?;
         if state.boot != self.boot {
             return Err(io::Error::other("the process that opened the file has ended"));
         }
@@ -355,7 +417,7 @@ impl LogFile for Handle {
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
-        self.with(Operation::Other, |file| {
+        self.with(Operation::Read, |file| {
             let found = file.live.get(offset as usize..).and_then(|rest| rest.get(..buf.len()));
             buf.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
             Ok(())
@@ -364,18 +426,22 @@ impl LogFile for Handle {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let is_full = self.disk.lock().is_full;
-        self.with(Operation::Write, |file| {
+        let written = self.with(Operation::Write, |file| {
             if is_full && offset as usize + bytes.len() > file.live.len() {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            write(&mut file.live, offset as usize, bytes);
-            file.pending.push(Change::Write(offset as usize, bytes.to_vec()));
+            file.write(offset as usize, bytes);
             Ok(())
+        });
+        written.inspect_err(|error| {
+            if let part @ [_, ..] = self.disk.written_part(bytes, error) {
+                self.disk.lock().files.get_mut(&self.inode).unwrap().write(offset as usize, part);
+            }
         })
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.with(Operation::Other, |file| {
+        self.with(Operation::Truncate, |file| {
             set_len(&mut file.live, len as usize);
             file.pending.push(Change::SetLen(len as usize));
             Ok(())
@@ -399,7 +465,7 @@ impl LogFile for Handle {
         let mut state = self.disk.lock();
         if synced.is_err() && *state.power() != Some(0) && state.boot == self.boot {
             // As on Linux: after a failed sync, the data stays readable and counts as written.
-            state.files.get_mut(&self.inode).unwrap().pending.clear();
+            state.files.get_mut(&self.inode).unwrap().pending.retain(|change| matches!(change, Change::SetLen(_)));
         }
         synced
     }

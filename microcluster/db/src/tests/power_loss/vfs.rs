@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use rusqlite::ffi;
 
-use crate::log::{Disk, LogFile, Storage};
+use crate::log::{Disk, LogFile, Operation, Storage};
 
 /// The disks under the folders.
 static MOUNTED: Mutex<BTreeMap<PathBuf, Disk>> = Mutex::new(BTreeMap::new());
@@ -54,6 +54,7 @@ struct File {
 /// The same file on the disk in memory.
 struct Record {
     disk: Disk,
+    name: String,
     file: Arc<dyn LogFile>,
     /// Whether the folder must be synced too, as SQLite does with the first sync of a new journal.
     syncs_folder: bool,
@@ -114,13 +115,16 @@ unsafe extern "C" fn open(
     unsafe { (*file).pMethods = std::ptr::null() };
     let is_new = !path(name).is_some_and(Path::exists);
     if is_new && flags & ffi::SQLITE_OPEN_CREATE == 0 {
-        return ffi::SQLITE_CANTOPEN;
+        return failed(&std::io::Error::from_raw_os_error(libc::ENOENT), ffi::SQLITE_CANTOPEN);
     }
-    let Ok(found) = on_disk(&disk, &short, path(name).filter(|_| !is_new)) else { return ffi::SQLITE_IOERR };
+    let found = match on_disk(&disk, &short, path(name).filter(|_| !is_new)) {
+        Ok(found) => found,
+        Err(error) => return failed(&error, ffi::SQLITE_CANTOPEN),
+    };
     let code = unsafe { open(default, name, inner(file), flags, out) };
     if code == ffi::SQLITE_OK {
         let journals = ffi::SQLITE_OPEN_WAL | ffi::SQLITE_OPEN_MAIN_JOURNAL;
-        let record = Record { disk, file: found, syncs_folder: is_new && flags & journals != 0 };
+        let record = Record { disk, name: short, file: found, syncs_folder: is_new && flags & journals != 0 };
         let base = ffi::sqlite3_file { pMethods: &raw const METHODS };
         unsafe { file.cast::<File>().write(File { base, record: Some(Box::new(record)) }) };
     }
@@ -133,15 +137,21 @@ pub(super) fn on_disk(disk: &Disk, name: &str, existing: Option<&Path>) -> std::
         return disk.open(name);
     }
     let contents = existing.map(std::fs::read).transpose()?;
-    let file = disk.create(name)?;
-    if let Some(contents) = contents {
-        // The file has its space already.
-        let was_full = disk.set_full(false);
-        let written = file.write_at(&contents, 0);
-        disk.set_full(was_full);
-        written?;
-    }
-    Ok(file)
+    let Some(contents) = contents else { return disk.create(name) };
+    // The file has been written already.
+    let (was_full, injection) = (disk.set_full(false), disk.set_injection(None));
+    let file = disk.create(name).and_then(|file| file.write_at(&contents, 0).map(|()| file));
+    disk.set_full(was_full);
+    disk.set_injection(injection);
+    file
+}
+
+/// Fails as SQLite's own VFS does, which leaves the cause in `errno`.
+fn failed(error: &std::io::Error, code: c_int) -> c_int {
+    let is_full = error.kind() == std::io::ErrorKind::StorageFull;
+    let errno = error.raw_os_error().unwrap_or(if is_full { libc::ENOSPC } else { libc::EIO });
+    unsafe { *libc::__errno_location() = errno };
+    if is_full && code == ffi::SQLITE_IOERR_WRITE { ffi::SQLITE_FULL } else { code }
 }
 
 unsafe extern "C" fn delete(_: *mut ffi::sqlite3_vfs, name: *const c_char, sync_folder: c_int) -> c_int {
@@ -171,17 +181,25 @@ unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
 
 unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, bytes: *const c_void, count: c_int, offset: i64) -> c_int {
     let written = unsafe { std::slice::from_raw_parts(bytes.cast::<u8>(), count as usize) };
-    match record(file).file.write_at(written, offset as u64) {
-        Err(error) if error.kind() == std::io::ErrorKind::StorageFull => return ffi::SQLITE_FULL,
-        Err(_) => return ffi::SQLITE_IOERR_WRITE,
-        Ok(()) => {}
+    let write = |count| unsafe { (*(*inner(file)).pMethods).xWrite.unwrap()(inner(file), bytes, count, offset) };
+    let Err(error) = record(file).file.write_at(written, offset as u64) else { return write(count) };
+    if let part @ [_, ..] = record(file).disk.written_part(written, &error) {
+        write(part.len() as c_int);
     }
-    unsafe { (*(*inner(file)).pMethods).xWrite.unwrap()(inner(file), bytes, count, offset) }
+    failed(&error, ffi::SQLITE_IOERR_WRITE)
+}
+
+unsafe extern "C" fn read(file: *mut ffi::sqlite3_file, bytes: *mut c_void, count: c_int, offset: i64) -> c_int {
+    let record = record(file);
+    if let Err(error) = record.disk.inject(Operation::Read, &record.name) {
+        return failed(&error, ffi::SQLITE_IOERR_READ);
+    }
+    unsafe { (*(*inner(file)).pMethods).xRead.unwrap()(inner(file), bytes, count, offset) }
 }
 
 unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, size: i64) -> c_int {
-    if record(file).file.set_len(size as u64).is_err() {
-        return ffi::SQLITE_IOERR_TRUNCATE;
+    if let Err(error) = record(file).file.set_len(size as u64) {
+        return failed(&error, ffi::SQLITE_IOERR_TRUNCATE);
     }
     unsafe { (*(*inner(file)).pMethods).xTruncate.unwrap()(inner(file), size) }
 }
@@ -189,11 +207,17 @@ unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, size: i64) -> c_int 
 /// Only on the disk in memory, because a real sync takes time.
 unsafe extern "C" fn sync(file: *mut ffi::sqlite3_file, _: c_int) -> c_int {
     let record = record(file);
-    if record.file.sync().is_err() {
-        return ffi::SQLITE_IOERR_FSYNC;
+    if let Err(error) = record.file.sync() {
+        return failed(&error, ffi::SQLITE_IOERR_FSYNC);
     }
-    if std::mem::take(&mut record.syncs_folder) && record.disk.sync_dir().is_err() {
-        return ffi::SQLITE_IOERR_DIR_FSYNC;
+    // SQLite ignores a failure of this sync, so it is no opportunity for a fault.
+    if std::mem::take(&mut record.syncs_folder) {
+        let injection = record.disk.set_injection(None);
+        let synced = record.disk.sync_dir();
+        record.disk.set_injection(injection);
+        if let Err(error) = synced {
+            return failed(&error, ffi::SQLITE_IOERR_DIR_FSYNC);
+        }
     }
     ffi::SQLITE_OK
 }
@@ -207,7 +231,6 @@ macro_rules! forward {
     };
 }
 
-forward!(read, xRead(bytes: *mut c_void, count: c_int, offset: i64));
 forward!(file_size, xFileSize(size: *mut i64));
 forward!(lock, xLock(level: c_int));
 forward!(unlock, xUnlock(level: c_int));
