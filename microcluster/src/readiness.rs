@@ -130,6 +130,7 @@ async fn own(state: &State) -> Vec<Outcome> {
             let applies = node.shortage().map_or(Ok(()), |shortage| {
                 Err(Error::unavailable(format!("this member cannot apply a committed write: {shortage}")))
             });
+            let applies = node.check_intact().map_err(Error::unavailable).and(applies);
             let (has_quorum, lag) = node.quorum_and_lag().await;
             let keeps_up = lag.map_or(Ok(()), |lag| Err(Error::unavailable(format!("this member {lag}"))));
             (applies.and(node.upgrades.check_serving().map_err(Error::from)).and(keeps_up), has_quorum)

@@ -7,6 +7,7 @@ mod lazy_database;
 mod lifecycle;
 mod log_levels;
 mod metrics_collectors;
+mod pending_rebuild;
 mod shared_values;
 mod user_removal;
 mod versions;
@@ -42,6 +43,7 @@ pub use lazy_database::LazyDatabase;
 pub(crate) use lifecycle::{Lifecycle, LifecycleError};
 pub(crate) use log_levels::LogLevels;
 pub(crate) use metrics_collectors::{Measurement, Measurements};
+pub(crate) use pending_rebuild::PendingRebuild;
 pub(crate) use shared_values::{PartError, SharedValues};
 pub(crate) use user_removal::UserCleanup;
 

@@ -29,7 +29,7 @@ impl Client {
     /// The backup contains the cluster's private keys. Keep it secret.
     ///
     /// # Errors
-    /// See [`Error`]; 503 without a quorum, 507 if the member lacks the disk space for the copy.
+    /// See [`Error`]; 503 without a quorum, 507 if the member's disk fills up during the copy.
     pub async fn backup(&self, local: bool) -> Result<BackupStream, Error> {
         let path = if local { "/core/1.0/backup?local=1" } else { "/core/1.0/backup" };
         let client = self.with_hook_timeout();

@@ -71,6 +71,10 @@ pub struct MemberReport {
     /// wrong or a firewall blocks it. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reaches_others: bool,
+    /// The member's daemon is running, but its database is missing or corrupt, and it waits for a majority to rebuild
+    /// it. Omitted if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_data: bool,
 }
 
 impl From<Member> for MemberReport {
@@ -83,6 +87,7 @@ impl From<Member> for MemberReport {
             never_votes: false,
             disk_hangs: false,
             reaches_others: false,
+            lacks_data: false,
         }
     }
 }

@@ -25,6 +25,12 @@ pub struct MemberProbe {
     /// What the member needs, if it cannot apply a committed write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shortage: Option<String>,
+    /// The file operations that fail and are repeated, each with its cause, such as "write its Raft log: …".
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub storage_errors: Vec<String>,
+    /// Why the member's database is unusable, if no other member can rebuild it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
     /// The size of the member's write-ahead log and what holds it, if that needs attention.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub large_wal: Option<String>,

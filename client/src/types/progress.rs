@@ -21,6 +21,9 @@ pub struct StepProgress {
     /// Why the member cannot receive a snapshot. The transfer is retried.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Why the member's database is unusable, while it waits for a majority to rebuild it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
 }
 
 impl fmt::Display for StepProgress {

@@ -16,6 +16,7 @@ pub(super) mod health;
 pub(super) mod internal;
 pub(super) mod log_levels;
 pub(super) mod metrics;
+pub(super) mod rebuild;
 pub(super) mod registrations;
 pub(super) mod repair;
 pub(super) mod sql;

@@ -2,9 +2,7 @@
 //!
 //! `tar xzf` and `sha256sum -c SHA256SUMS` can read it. Everything is streamed, so memory use is constant.
 
-use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
-use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -21,7 +19,7 @@ const STATE: &str = "state.db";
 const SUMS: &str = "SHA256SUMS";
 
 /// Writes a backup of the SQLite file `state`, whose size is in the description.
-pub(super) fn write<W: Write>(to: W, description: &BackupDescription, state: &Path) -> io::Result<W> {
+pub(super) fn write<W: Write>(to: W, description: &BackupDescription, state: impl Read) -> io::Result<W> {
     let mut tar = tar::Builder::new(GzEncoder::new(to, Compression::fast()));
     let time = description.made_at.unix_seconds().try_into().unwrap_or(0);
     let mut put = |name: &str, bytes: u64, content: &mut dyn Read| {
@@ -35,7 +33,7 @@ pub(super) fn write<W: Write>(to: W, description: &BackupDescription, state: &Pa
     };
     let text = serde_json::to_vec_pretty(description)?;
     let mut sums = put(DESCRIPTION, text.len() as u64, &mut text.as_slice())?;
-    let mut state = BufReader::with_capacity(BUFFER_BYTES, File::open(state)?);
+    let mut state = BufReader::with_capacity(BUFFER_BYTES, state);
     sums.push_str(&put(STATE, description.database_bytes, &mut state)?);
     put(SUMS, sums.len() as u64, &mut sums.as_bytes())?;
     tar.into_inner()?.finish()
@@ -97,9 +95,7 @@ mod tests {
     }
 
     fn written(content: &[u8]) -> Vec<u8> {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), content).unwrap();
-        write(Vec::new(), &description(content.len()), file.path()).unwrap()
+        write(Vec::new(), &description(content.len()), content).unwrap()
     }
 
     fn read_back(archive: &[u8]) -> Result<(BackupDescription, Vec<u8>), ArchiveError> {

@@ -1,7 +1,6 @@
 //! Makes a backup on one member, while the cluster keeps serving.
 
 use std::io::{self, BufWriter, Write};
-use std::path::Path;
 
 use bytes::Bytes;
 use futures_util::{Stream, stream};
@@ -14,7 +13,7 @@ use super::cluster_identity::Identity;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
 use crate::db::progress::Step;
-use crate::db::{self, CopyError, DatabaseCopy, Level, SnapshotError, level};
+use crate::db::{self, CopyError, DatabaseCopy, Level, Need, SnapshotError, level};
 use crate::error::{Chain, Error};
 use crate::state::State;
 use crate::tasks::blocking;
@@ -36,10 +35,8 @@ pub(crate) struct CreatedBackup {
 pub(crate) enum CreateError {
     #[error("{0}; without a quorum, this member may lack the newest writes: `--local` backs up its own replica")]
     NoQuorum(#[source] db::Error),
-    #[error("cannot copy the database")]
-    Copy(#[from] CopyError),
-    #[error("cannot read the copy of the database")]
-    Read(#[from] io::Error),
+    #[error("cannot copy the database: {cause}")]
+    Copy { cause: String, is_disk_full: bool },
 }
 
 /// Copies the database with all writes that the cluster has acknowledged, or this member's replica if `is_local`.
@@ -52,35 +49,34 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
         None if !is_local => Identity::establish(node).await.ok(),
         identity => identity,
     };
-    let (copy, (rows, level)) = node.system_db.copy(|db| Ok((members::all(db)?, level(db)?))).await?;
+    let (copy, (rows, level)) =
+        node.system_db.copy(|db| Ok((members::all(db)?, level(db)?))).await.map_err(|error| {
+            let is_disk_full = Need::of(&error) == Some(Need::DiskSpace)
+                || matches!(error, CopyError::Snapshot(SnapshotError::DiskFull { .. }));
+            CreateError::Copy { cause: node.system_db.disk().explain(&error), is_disk_full }
+        })?;
     let cluster = node.cluster_certificate.current().fingerprint();
     let mut description = BackupDescription::new(FORMAT, node.now(), node.name.clone(), cluster);
     description.version = state.version().to_owned();
     description.sdk_version = Some(env!("CARGO_PKG_VERSION").to_owned());
     description.owner = identity.map(|identity| identity.to_string());
     (description.log_term, description.log_index) = copy.log;
-    describe_state(&mut description, rows, &level, copy.path())?;
+    describe_state(&mut description, rows, &level, copy.bytes);
     Ok(CreatedBackup { description, copy, step: node.system_db.steps().start("writing a backup", 0) })
 }
 
 /// Puts the members, the level and the size of a database into the description of its backup.
-pub(super) fn describe_state(
-    description: &mut BackupDescription,
-    members: Vec<MemberRow>,
-    level: &Level,
-    file: &Path,
-) -> io::Result<()> {
+pub(super) fn describe_state(description: &mut BackupDescription, members: Vec<MemberRow>, level: &Level, bytes: u64) {
     let joined = members.into_iter().filter(|row| !row.role.is_joining());
     description.members = joined.map(|row| (row.identity.name, row.identity.address)).collect();
     description.schema = level.all_kinds().collect();
-    description.database_bytes = std::fs::metadata(file)?.len();
-    Ok(())
+    description.database_bytes = bytes;
 }
 
 impl CreatedBackup {
     /// Writes the backup. Blocks.
     pub fn write<W: Write>(&self, to: W) -> io::Result<W> {
-        Ok(checksummed_archive::write(Counted(to, &self.step), &self.description, self.copy.path())?.0)
+        Ok(checksummed_archive::write(Counted(to, &self.step), &self.description, self.copy.reader()?)?.0)
     }
 
     /// Returns the backup as a stream, and the task that feeds it. An incomplete stream ends with an error.
@@ -139,10 +135,8 @@ impl From<CreateError> for Error {
         let message = Chain(&error).to_string();
         match &error {
             CreateError::NoQuorum(_) => Error::unavailable(error.to_string()).retry_after(1),
-            CreateError::Copy(CopyError::Snapshot(SnapshotError::DiskFull { .. })) => {
-                Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
-            }
-            _ => Error::internal("the backup failed; the daemon's log says why").caused_by(error),
+            CreateError::Copy { is_disk_full: true, .. } => Error::new(StatusCode::INSUFFICIENT_STORAGE, message),
+            CreateError::Copy { .. } => Error::internal(message),
         }
     }
 }

@@ -207,7 +207,7 @@ pub(super) mod tests {
         );
         backup.owner.clone_from(&files.lineage.owner);
         let path = files.path(made_at);
-        checksummed_archive::write(fs::File::create(&path).unwrap(), &backup, database.path()).unwrap();
+        checksummed_archive::write(fs::File::create(&path).unwrap(), &backup, database.reopen().unwrap()).unwrap();
         path
     }
 

@@ -46,6 +46,8 @@ pub(crate) struct Liveness {
     lagging: Mutex<BTreeSet<NodeId>>,
     /// When members have asked this one whether they are members: they reach it.
     heard_from: Mutex<HashMap<NodeId, Instant>>,
+    /// When members have asked this one to rebuild them.
+    damaged: Mutex<HashMap<Name, Instant>>,
     /// The members that answer this one, and do not reach it.
     not_reached_by: Mutex<Vec<Name>>,
     /// Members whose wrong clocks are in this leader's log already.
@@ -65,6 +67,7 @@ impl Liveness {
             stalled: Mutex::default(),
             lagging: Mutex::default(),
             heard_from: Mutex::default(),
+            damaged: Mutex::default(),
             not_reached_by: Mutex::default(),
             wrong_clocks: Mutex::default(),
             last_roles: Mutex::default(),
@@ -121,6 +124,17 @@ impl Liveness {
     /// A member has connected to this one.
     pub fn record_contact(&self, id: NodeId) {
         self.heard_from.lock().insert(id, Instant::now());
+    }
+
+    /// A member has asked to be rebuilt. It repeats that until a leader agrees.
+    pub fn record_damage(&self, name: Name) {
+        let mut damaged = self.damaged.lock();
+        damaged.retain(|_, asked_at| asked_at.elapsed() < HEARD_TIME);
+        damaged.insert(name, Instant::now());
+    }
+
+    fn is_damaged(&self, name: &Name) -> bool {
+        self.damaged.lock().get(name).is_some_and(|asked_at| asked_at.elapsed() < HEARD_TIME)
     }
 
     fn has_heard_from(&self, id: NodeId) -> bool {

@@ -96,6 +96,16 @@ impl LocalMember {
         self.system_db.shortage().borrow().as_ref().map(ToString::to_string)
     }
 
+    /// Why this member's database is unusable. With other members, a rebuild starts immediately.
+    pub fn damage(&self) -> Option<String> {
+        self.system_db.corruption().borrow().clone()
+    }
+
+    /// Fails if this member's database is unusable.
+    pub fn check_intact(&self) -> Result<(), String> {
+        self.damage().map_or(Ok(()), |damage| Err(format!("the database is missing or corrupt: {damage}")))
+    }
+
     /// Catches up with the leader. `timeout` is for a LAN, and grows with the distance to the leader.
     pub async fn linearize_within(&self, timeout: Duration) -> Result<Result<(), db::Error>, Elapsed> {
         tokio::time::timeout(self.system_db.extend_timeout(timeout), self.system_db.linearize()).await

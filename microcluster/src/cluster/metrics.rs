@@ -56,9 +56,11 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     let help =
         "1 if this member cannot apply a committed write, for lack of disk space or memory or after an I/O error";
     gauge("microcluster_apply_blocked", help, system_db.shortage().borrow().is_some().into());
+    let help = "Kinds of background file operations that are failing; `microctl status` names them";
+    gauge("microcluster_storage_errors", help, system_db.disk().failures().len() as u64);
     gauge("microcluster_disk_free_bytes", "Free disk space available to the daemon", stats.disk.free_bytes);
     let full = match *system_db.space().borrow() {
-        DiskSpace::Enough => 0,
+        DiskSpace::Enough | DiskSpace::FreePages => 0,
         DiskSpace::Reserve => 1,
         DiskSpace::None => 2,
     };

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use crate::aligned_timers::due;
-use crate::db::{Database, NodeId, StateSize};
+use crate::db::{Database, DiskSpace, NodeId, StateSize};
 use crate::error::Chain;
 use crate::tasks::Tasks;
 
@@ -13,32 +13,56 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(60);
 const TURN: Duration = Duration::from_secs(600);
 /// The database becomes smaller when so many bytes and a quarter of it are unused.
 const UNUSED_BYTES_MIN: u64 = 64 << 20;
+/// The same two values on a nearly full disk, where members do not take turns either.
+const URGENT_INTERVAL: Duration = Duration::from_secs(2);
+const URGENT_BYTES_MIN: u64 = 8 << 20;
+/// The name of a vacuum in `status`.
+const VACUUM: &str = "vacuum its database";
 
-/// Makes the database smaller when it is this member's turn and much of the file is unused.
+/// Makes the database smaller when much of the file is unused, and it is this member's turn or its disk is nearly full.
 pub(crate) async fn keep_small(system_db: Database, id: NodeId, tasks: Tasks) {
+    let (mut space, disk) = (system_db.space(), system_db.disk());
+    let mut pause = URGENT_INTERVAL;
     loop {
+        let urgent = async {
+            tokio::time::sleep(pause).await;
+            if !disk.is_failing(VACUUM) && space.wait_for(|space| *space < DiskSpace::Enough).await.is_err() {
+                std::future::pending().await
+            }
+        };
         tokio::select! {
             () = tasks.stopping() => return,
             () = due(LOOK_INTERVAL) => {}
+            () = urgent => {}
         }
+        let is_urgent = *space.borrow() < DiskSpace::Enough;
         let nodes: Vec<NodeId> = system_db.status().nodes.into_keys().collect();
         let now = system_db.now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        if !is_turn(now, &nodes, id) {
+        if !is_urgent && !disk.is_failing(VACUUM) && !is_turn(now, &nodes, id) {
             continue;
         }
-        let before = match system_db.state_size().await {
-            Ok(size) if is_worth_it(size) => size,
-            _ => continue,
-        };
-        match system_db.shrink().await {
-            Ok(()) => tracing::info!(bytes = before.bytes, unused = before.unused, "shrank the database file"),
-            Err(e) => tracing::warn!(error = %Chain(&e), "cannot reclaim the space of deleted rows now"),
+        let Ok(before) = system_db.state_size().await else { continue };
+        if !is_worth_it(before, is_urgent) {
+            disk.note_success(VACUUM);
+            pause = URGENT_INTERVAL;
+            continue;
         }
+        let shrunk = system_db.shrink().await;
+        pause = if shrunk.is_ok() { URGENT_INTERVAL } else { (pause * 2).min(LOOK_INTERVAL) };
+        match shrunk {
+            Err(e) if e.is_storage_error() => {
+                disk.note_failure(VACUUM, &e);
+                continue;
+            }
+            Err(e) => tracing::warn!(error = %Chain(&e), "cannot reclaim the space of deleted rows now"),
+            Ok(()) => tracing::info!(bytes = before.bytes, unused = before.unused, "shrank the database file"),
+        }
+        disk.note_success(VACUUM);
     }
 }
 
-fn is_worth_it(size: StateSize) -> bool {
-    size.unused >= UNUSED_BYTES_MIN && size.unused >= size.bytes / 4
+fn is_worth_it(size: StateSize, is_urgent: bool) -> bool {
+    size.unused >= if is_urgent { URGENT_BYTES_MIN } else { UNUSED_BYTES_MIN } && size.unused >= size.bytes / 4
 }
 
 /// Whether it is the turn of the member `id`, at a time since 1970.
@@ -61,7 +85,8 @@ mod tests {
 
     #[test]
     fn a_little_space_is_not_worth_a_copy() {
-        let worth = |bytes: u64, unused: u64| is_worth_it(StateSize { bytes: bytes << 20, unused: unused << 20 });
+        let worth =
+            |bytes: u64, unused: u64| is_worth_it(StateSize { bytes: bytes << 20, unused: unused << 20 }, false);
         assert_eq!([worth(100, 63), worth(100, 64), worth(1000, 64), worth(1000, 250)], [false, true, false, true]);
     }
 }

@@ -62,23 +62,26 @@ impl Core {
         shared.is_rebuilding.store(true, Ordering::Relaxed);
         self.shared.changes.spawn("rebuild", async move {
             // On disk before the others are asked, because this id is invalid as soon as they agree.
-            node.system_db.mark_for_rebuild(reason).await;
-            shared.rebuild(corrupt).await;
+            node.system_db.mark_for_rebuild(reason.clone()).await;
+            shared.rebuild(corrupt, reason).await;
         });
     }
 }
 
 impl CoreShared {
     /// Rebuilds this member. Afterwards it is a member again, it has forgotten its cluster, or the daemon stops.
-    pub(super) async fn rebuild(&self, corrupt: CorruptMember) {
+    pub(super) async fn rebuild(&self, corrupt: CorruptMember, damage: String) {
         self.is_rebuilding.store(true, Ordering::Relaxed);
+        self.state.set_pending_rebuild(Some((corrupt.name.clone(), damage)));
         if corrupt.node.is_none()
             && let Some(recovery) = self.last_recovery().await
         {
             // So that members of another recovery reject this one.
             corrupt.peers.stem_from(Arc::new(RecoveryGeneration::noted(recovery)));
         }
-        let rebuilt = match corrupt.ask(self).await {
+        let answer = corrupt.ask(self).await;
+        self.state.set_pending_rebuild(None);
+        let rebuilt = match answer {
             Ok(readmission) => self.join_again(corrupt, readmission).await,
             Err(InitError::Gone) => {
                 self.is_rebuilding.store(false, Ordering::Relaxed);

@@ -35,7 +35,7 @@ use crate::memory_release::keep_releasing;
 use crate::presence::Memory;
 use crate::readiness::Health;
 use crate::runtimes::Runtimes;
-use crate::state::{InitError, Lifecycle, Measurements, State};
+use crate::state::{InitError, Lifecycle, Measurements, PendingRebuild, State};
 use crate::tasks::{Tasks, blocking};
 use crate::tls::CertificateCell;
 use crate::trust_store::Trust;
@@ -57,6 +57,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let (runtimes, threads) = Runtimes::start().map_err(no_threads)?;
     values.insert(Arc::new(runtimes));
     values.insert(Arc::new(Backups::default()));
+    values.insert(Arc::new(PendingRebuild::default()));
     values.insert(Arc::new(Progress::default()));
     values.insert(Arc::new(HeldSessions::default()));
     let presence_groups = jobs.iter().filter_map(Job::presence_group).map(str::to_owned);
@@ -233,7 +234,7 @@ impl CoreShared {
                 drop(tcp);
                 self.state.set_lifecycle(Lifecycle::Initialising(None));
                 let shared = self.clone();
-                self.changes.spawn("rebuild", async move { shared.rebuild(corrupt).await });
+                self.changes.spawn("rebuild", async move { shared.rebuild(corrupt, e.to_string()).await });
                 return Ok(());
             }
             opened => opened.map_err(failed)?,

@@ -12,6 +12,7 @@ use microcluster_client::{Client, Error, ServerStatus, Timestamp};
 
 use self::details::Details;
 use self::evidence::Survey;
+use self::problems::Problem;
 use super::exit_code::advice;
 use super::output::{Format, Look, Rendered, note};
 use super::program_name::named;
@@ -60,17 +61,24 @@ impl Arguments {
                 // A daemon without a cluster has only its public status.
                 let status = client.status().await?;
                 // It may be joining or rebuilding.
-                for step in client.progress().await.unwrap_or_default() {
-                    note(&step.to_string());
+                let steps = client.progress().await.unwrap_or_default();
+                let damage = steps.iter().find_map(|step| {
+                    Some(Problem::AwaitsRebuild { member: step.member.clone(), reason: step.damage.clone()? })
+                });
+                let damage = damage.map(|damage| named(&damage.to_string()));
+                if damage.is_none() {
+                    steps.iter().for_each(|step| note(&step.to_string()));
+                    if status.address.is_some() {
+                        return Err(error.into());
+                    }
                 }
-                if status.address.is_some() {
-                    return Err(error.into());
-                }
-                let text = match format {
-                    Some(format) => {
+                let text = match (format, damage) {
+                    (Some(format), damage) => {
+                        damage.iter().for_each(|damage| note(damage));
                         format.render(Look::of_stdout(), &status, |status| details::without_cluster(status, &error))?
                     }
-                    None => Rendered::message(&named(&without_cluster(&status, &error))),
+                    (None, Some(damage)) => Rendered::message(&(damage + "\n")),
+                    (None, None) => Rendered::message(&named(&without_cluster(&status, &error))),
                 };
                 (text, false)
             }

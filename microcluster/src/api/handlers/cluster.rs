@@ -14,7 +14,6 @@ use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
 use crate::api::{ListenerKind, go_joiner, leader_forwarding};
 use crate::cluster::fleet::filter::members_where;
-use crate::cluster::join::rebuild_admission::{Readmission, RebuildRequest};
 use crate::cluster::join::{Claim, JoinerVersions};
 use crate::cluster::{ConfirmError, Confirmation, HookRejection, JoinerState, Membership, Peers, Removal, RemoveError};
 use crate::error::{Error, Result};
@@ -171,15 +170,6 @@ pub async fn joiner_drop(
 ) -> Result<ApiResponse<Empty>> {
     state.node()?.joins.drop_joiner(name, claim.member_id, claim.secret).await?;
     Ok(EMPTY)
-}
-
-/// POST `/core/internal/cluster/{name}/rebuild`: a member with corrupt files rejoins.
-pub async fn member_readmit(
-    state: State,
-    PathName(name): PathName,
-    Body(request): Body<RebuildRequest>,
-) -> Result<ApiResponse<Readmission>> {
-    Ok(ApiResponse(state.node()?.joins.readmit(name, request).await?))
 }
 
 /// GET `/core/internal/membership`: whether the caller's certificate belongs to a member. A member that was removed

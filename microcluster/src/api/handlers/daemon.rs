@@ -46,7 +46,7 @@ pub async fn ready_show(state: State) -> Result<ApiResponse<Empty>> {
             let ready = match node.quorum_and_lag().await {
                 (false, _) => Err("the cluster has no quorum: too few members can be reached".to_owned()),
                 (true, Some(lag)) => Err(format!("this member {lag}")),
-                (true, None) => node.announcer.check_recorded().await,
+                (true, None) => node.check_intact().and(node.announcer.check_recorded().await),
             };
             ready.map(|()| EMPTY).map_err(|reason| Error::unavailable(reason).retry_after(1))
         }
@@ -109,7 +109,7 @@ pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<Dae
         name: node.name.clone(),
         address: node.address,
         version: state.version().into(),
-        ready: quorum && lag.is_none() && state.is_started() && node.shortage().is_none(),
+        ready: quorum && lag.is_none() && state.is_started() && node.shortage().or(node.damage()).is_none(),
         role,
         leader,
         quorum,

@@ -99,6 +99,9 @@ pub async fn database_repair(state: State, PathName(name): PathName) -> Result<A
 
 /// GET `/core/1.0/database/progress`
 pub async fn progress_list(state: State) -> Result<ApiResponse<Vec<StepProgress>>> {
+    if let Some(step) = state.pending_rebuild() {
+        return Ok(ApiResponse(vec![step]));
+    }
     let node = state.joined_node()?;
     let mut members = node.system_db.steps_of_others().await;
     members.insert(0, (node.name.to_string(), node.system_db.steps().list()));

@@ -39,7 +39,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "The backup as `tar.gz`. An incomplete transfer is aborted with an error.",
             ))
             .fails(503, "There is no quorum.")
-            .fails(507, "The member has too little free disk space for a copy."),
+            .fails(507, "The member's disk has filled up during the copy."),
         post("/core/1.0/backup/flush", "Upload the remaining log to S3", backup::backup_flush)
             .leader()
             .long()
@@ -92,7 +92,7 @@ pub(super) fn routes() -> Vec<Route> {
         get("/core/1.0/database/progress", "List the progress of long steps", database::progress_list)
             .reserved()
             .groups(&[VIEWERS])
-            .phase(Phase::Joining)
+            .phase(Phase::Always)
             .details("Snapshots, verifications, backups, restores and vacuums, on all reachable members."),
         get("/core/1.0/database/activity", "List running statements and transactions", activity::activity_list)
             .admins()

@@ -3,7 +3,7 @@
 use http::Method;
 
 use crate::api::body_limits::CONTROL_BODY_MAX;
-use crate::api::handlers::{certificates, cluster, database, internal, registrations, repair, users};
+use crate::api::handlers::{certificates, cluster, database, internal, rebuild, registrations, repair, users};
 use crate::api::route::{Access, Phase, Route, TLS};
 use crate::db::Level;
 
@@ -13,7 +13,7 @@ pub(super) fn routes() -> Vec<Route> {
         with_token(Route::new(Method::POST, "/core/internal/cluster", cluster::joiner_admit)).since(Level::FLOOR),
         with_token(Route::new(Method::POST, "/core/internal/cluster/{name}/confirm", cluster::joiner_confirm)).on(TLS),
         with_token(Route::new(Method::POST, "/core/internal/cluster/{name}/drop", cluster::joiner_drop)).on(TLS),
-        Route::new(Method::POST, "/core/internal/cluster/{name}/rebuild", cluster::member_readmit).on(TLS).leader(),
+        Route::new(Method::POST, "/core/internal/cluster/{name}/rebuild", rebuild::member_readmit).on(TLS),
         Route::new(Method::PUT, "/core/internal/cluster/{name}/address", repair::member_moved)
             .on(TLS)
             .body_max(CONTROL_BODY_MAX),

@@ -183,7 +183,7 @@ impl RestorePoint {
         (description.log_term, description.log_index) = replay.position();
         description.made_at = self.made_at;
         let (rows, level) = replay.finish(|db| Ok((members::all(db)?, level(db)?))).map_err(not_applied)?;
-        describe_state(&mut description, rows, &level, &state).map_err(failed)?;
+        describe_state(&mut description, rows, &level, fs::metadata(&state).map_err(failed)?.len());
         self.write(&description, &state, &backup).map_err(failed)?;
         Ok(backup)
     }
@@ -206,7 +206,7 @@ impl RestorePoint {
 
     fn write(&self, description: &BackupDescription, state: &Path, to: &Path) -> io::Result<()> {
         let file = BufWriter::new(Bounded::new(File::create(to)?, Some(self.folder.clone())));
-        checksummed_archive::write(file, description, state)?.flush()?;
+        checksummed_archive::write(file, description, File::open(state)?)?.flush()?;
         fs::remove_file(state)
     }
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::Certificates;
 use super::expiry_warnings::{DATES_INTERVAL, warn};
-use crate::error::Chain;
 
 /// Pause after a change, so that a busy database does not cause a read for every write.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -18,9 +17,7 @@ pub(crate) async fn keep_certificates(certificates: Arc<Certificates>) {
     let mut dates = tokio::time::interval(DATES_INTERVAL);
     loop {
         let installed = certificates.install_all().await;
-        if let Err(e) = &installed {
-            tracing::error!(error = %Chain(e), "cannot install a cluster-wide certificate");
-        }
+        certificates.system_db.disk().note("install a cluster-wide certificate", &installed);
         tokio::time::sleep(PAUSE).await;
         tokio::select! {
             () = tokio::time::sleep(RETRY_PAUSE), if installed.is_err() => {}

@@ -51,6 +51,8 @@ impl Liveness {
             (report.clock_ahead_ms, report.labels, report.never_votes) = (clock, labels, never_votes);
             report.disk_hangs = stalled.contains(report.member.name.as_str());
             report.reaches_others = report.member.status == MemberStatus::Unreachable && self.has_heard_from(row_id);
+            report.lacks_data =
+                report.member.status == MemberStatus::Unreachable && self.is_damaged(&report.member.name);
             report
         });
         Ok(members.collect())

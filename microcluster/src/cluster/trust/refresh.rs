@@ -10,7 +10,6 @@ use microcluster_client::{Address, Client, Error, Fingerprint, Member, MemberLoc
 
 use crate::cluster::trust::TrustRefresher;
 use crate::db;
-use crate::error::Chain;
 use crate::tasks::blocking;
 use crate::trust_store::{TrustSet, TrustedAs, TrustedMember};
 
@@ -19,6 +18,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Timeout of an attempt to catch up with the leader, and the pause before a retry.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(500);
+/// The name of a write of the trust store in `status`, and the pause before a failed one is repeated.
+const STORE: &str = "write its trust store";
+const STORE_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// The shortest time between two questions to other members. Any client can show an unknown certificate.
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout for telling another member of a new one.
@@ -41,7 +43,7 @@ pub(crate) async fn keep_trust(keeper: Arc<TrustRefresher>) {
             tracing::warn!(error = %e, "cannot read the member table");
         }
         // Requests can change the trusted members too.
-        if trusted.has_changed().unwrap_or(false) {
+        if trusted.has_changed().unwrap_or(false) || keeper.system_db.disk().is_failing(STORE) {
             trusted.mark_unchanged();
             store(&keeper).await;
         }
@@ -55,6 +57,7 @@ pub(crate) async fn keep_trust(keeper: Arc<TrustRefresher>) {
                 }
                 store(&keeper).await;
             }
+            () = tokio::time::sleep(STORE_RETRY_PAUSE), if keeper.system_db.disk().is_failing(STORE) => {}
             () = keeper.unauthenticated.notified() => {
                 keeper.fetch_members().await;
                 tokio::time::sleep(ASK_INTERVAL).await;
@@ -197,16 +200,15 @@ async fn ask(client: Client) -> Result<Vec<Member>, NoResponse> {
     response.map_err(|e| if matches!(e, Error::Tls { .. }) { NoResponse::OtherCertificate } else { NoResponse::Failed })
 }
 
-/// Writes the cache. A failure is only logged, because the table is authoritative and the next change retries.
+/// Writes the cache. A failure stops nothing, because the table is authoritative; [`keep_trust`] retries.
 async fn store(keeper: &TrustRefresher) {
     let _storing = keeper.storing.lock().await;
     let members = keeper.local.trust.current();
     keeper.local.peers.retain(&members);
     let path = keeper.local.dir.truststore();
     match blocking("trust store", move || members.store(&path)).await {
-        Ok(Ok(())) => {}
-        Ok(Err(e)) => tracing::warn!(error = %Chain(&e), "cannot write the trust store"),
-        Err(e) => tracing::warn!(error = %e, "cannot write the trust store"),
+        Ok(stored) => keeper.system_db.disk().note(STORE, &stored),
+        Err(lost) => keeper.system_db.disk().note_failure(STORE, &lost),
     }
 }
 

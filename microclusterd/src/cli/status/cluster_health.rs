@@ -13,7 +13,10 @@ pub(in crate::cli) fn headline(problems: &[Problem]) -> &'static str {
     // The worst is the first.
     match problems.first() {
         None => "The cluster is healthy.",
-        Some(Problem::NoQuorum { .. }) => "The cluster has no quorum and cannot accept writes:",
+        Some(Problem::NoQuorum { .. } | Problem::MajorityWithoutData { .. }) => {
+            "The cluster has no quorum and cannot accept writes:"
+        }
+        Some(Problem::Damaged { .. }) => "The cluster's only database is unusable:",
         Some(Problem::NotReached { .. } | Problem::CutOff) => "This member has no quorum and cannot accept writes:",
         Some(Problem::TooManyFullDisks { .. }) => "The cluster is out of disk space and cannot accept writes:",
         Some(Problem::NoneApplies) => "The cluster cannot apply a committed write, and accepts no others:",
@@ -37,7 +40,7 @@ pub(in crate::cli) fn verdict(survey: &Survey, problems: &[Problem]) -> String {
     let is_online = |member: &&MemberReport| member.member.status.is_online();
     let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
     // The daemon still names the last leader after the quorum is lost.
-    let has_quorum = !matches!(problems.first(), Some(Problem::NoQuorum { .. }));
+    let has_quorum = !matches!(problems.first(), Some(Problem::NoQuorum { .. } | Problem::MajorityWithoutData { .. }));
     let leader = status.leader.as_ref().filter(|_| has_quorum);
     let leader = leader.map_or_else(|| "no leader".to_owned(), |leader| format!("the leader is {}", leader.name));
     let count = match status.members {

@@ -15,6 +15,24 @@ pub(in crate::cli) use self::diagnosis::of;
 pub(in crate::cli) enum Problem {
     #[error("{}", no_quorum(unresponsive))]
     NoQuorum { unresponsive: String },
+    #[error(
+        "Too few voters have data: the database is missing or corrupt on {members}. Follow the disaster recovery \
+         guide: stop all daemons, and run on a member that has its data: microctl cluster edit"
+    )]
+    MajorityWithoutData { members: String },
+    #[error(
+        "The database of {member} is missing or corrupt: {reason}. No other member can rebuild it. Bootstrap a new \
+         cluster from a backup: microctl init NAME ADDRESS --bootstrap --restore FILE"
+    )]
+    Damaged { member: String, reason: String },
+    #[error(
+        "The database of {member} is missing or corrupt: {reason}. It is rebuilt once a majority of the voters runs \
+         with their data. If that cannot happen, follow the disaster recovery guide: run microctl cluster edit on a \
+         member that has its data, or bootstrap a new cluster from a backup."
+    )]
+    AwaitsRebuild { member: String, reason: String },
+    #[error("{member} cannot {failure}. Fix that; it keeps trying.")]
+    Storage { member: String, failure: String },
     /// The other members have a quorum.
     #[error("This member cannot reach the leader. Other members still accept writes.")]
     CutOff,
@@ -78,7 +96,10 @@ pub(in crate::cli) enum Problem {
     UnresponsiveInUpgrade { member: String },
     #[error("{member} does not trust this member. Check its log.")]
     NotTrusted { member: String },
-    #[error("Another daemon is using the address of {member}. Run there: microctl cluster readdress IP:PORT")]
+    #[error(
+        "Another daemon is using the address of {member}. Run there: microctl cluster readdress IP:PORT. If it is an \
+         old copy of {member}, run: microctl cluster remove {member} --force, and join it with an empty state directory."
+    )]
     OtherDaemon { member: String },
     #[error("The disk of {member} is full, so it cannot accept writes. Free some disk space.")]
     DiskFull { member: String },
@@ -161,6 +182,8 @@ impl Problem {
         matches!(
             self,
             Problem::NoQuorum { .. }
+                | Problem::MajorityWithoutData { .. }
+                | Problem::Damaged { .. }
                 | Problem::CutOff
                 | Problem::NoWrites { .. }
                 | Problem::NotReached { .. }
@@ -193,6 +216,10 @@ mod tests {
         vec![
             Problem::NoQuorum { unresponsive: String::new() },
             Problem::NoQuorum { unresponsive: text() },
+            Problem::MajorityWithoutData { members: text() },
+            Problem::Damaged { member: text(), reason: text() },
+            Problem::AwaitsRebuild { member: text(), reason: text() },
+            Problem::Storage { member: text(), failure: text() },
             Problem::CutOff,
             Problem::NoWrites { reason: text() },
             Problem::Unconfirmed { members: text(), reason: text() },

@@ -25,8 +25,11 @@ pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
     let is_applying =
         |write: &RunningStatement| write.kind == StatementKind::Apply && write.member == report.status.name.as_str();
     let is_only_busy = !lacks_majority(survey) && report.slow_writes.iter().any(is_applying);
-    if !has_quorum(survey) && !is_only_busy && (!is_not_reached || unreachable(survey).next().is_some()) {
-        let names = unreachable(survey).map(|report| &report.member.name);
+    let without_data = || survey.members.iter().filter(|report| report.lacks_data);
+    if blocks_majority(survey, without_data()) && !has_quorum(survey) {
+        problems.push(Problem::MajorityWithoutData { members: list(without_data().map(|report| &report.member.name)) });
+    } else if !has_quorum(survey) && !is_only_busy && (!is_not_reached || unreachable(survey).next().is_some()) {
+        let names = unreachable(survey).filter(|report| !report.lacks_data).map(|report| &report.member.name);
         let (running, down): (Vec<&Name>, Vec<&Name>) = names.partition(|name| is_reached(survey, name));
         let others_write =
             survey.probes.iter().any(|(name, probe)| *name != report.status.name && probe.write.error.is_none());
@@ -52,6 +55,8 @@ pub(super) fn of_member(survey: &Survey, report: &MemberReport, is_upgrading: bo
         MemberStatus::NotFound => Some(Problem::OtherDaemon { member }),
         _ if failing.is_empty() || name == contact && !survey.report.not_reached_by.is_empty() => None,
         _ if !is_unreachable || is_reached(survey, name) => Some(Problem::Link { from: list(failing), to: member }),
+        // Without a quorum, that is reported instead. With one, its rebuild is starting.
+        _ if report.lacks_data => has_quorum(survey).then_some(Problem::Joining { member }),
         _ if report.reaches_others => Some(Problem::OneWay { member }),
         // The member may be restarting, and `cluster upgrade --without` needs no removal.
         _ if is_upgrading => Some(Problem::UnresponsiveInUpgrade { member }),
@@ -74,8 +79,13 @@ fn unreachable(survey: &Survey) -> impl Iterator<Item = &MemberReport> {
 }
 
 fn lacks_majority(survey: &Survey) -> bool {
+    blocks_majority(survey, unreachable(survey))
+}
+
+/// Whether the other voters are no majority without these members.
+fn blocks_majority<'a>(survey: &Survey, members: impl Iterator<Item = &'a MemberReport>) -> bool {
     let votes = |report: &&MemberReport| report.member.role == Role::Voter;
-    let missing = unreachable(survey).filter(votes).count();
+    let missing = members.filter(votes).count();
     missing > 0 && 2 * missing >= survey.members.iter().filter(votes).count()
 }
 
@@ -115,6 +125,18 @@ mod tests {
         // A leader before 0.1.4 reports no links.
         survey.probe_mut("c2").links.clear();
         assert_eq!(found(&survey), [Problem::UnresponsiveHere { member: "c3".into() }]);
+    }
+
+    #[test]
+    fn only_a_majority_without_data_is_sent_to_disaster_recovery() {
+        let mut survey = Survey::example("c1", &["ONLINE", "UNREACHABLE", "UNREACHABLE"]);
+        survey.members[1].lacks_data = true;
+        assert_eq!(problems::of(&survey, Timestamp::now()), [Problem::NoQuorum { unresponsive: "c3".into() }]);
+        survey.members[2].lacks_data = true;
+        assert_eq!(
+            problems::of(&survey, Timestamp::now()),
+            [Problem::MajorityWithoutData { members: "c2, c3".into() }]
+        );
     }
 
     #[test]

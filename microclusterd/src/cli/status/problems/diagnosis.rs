@@ -39,6 +39,7 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     if report.slow_writes.is_empty() && !problems.iter().any(Problem::stops_writes) {
         problems.extend(probes::of_writes(survey, waits.is_some()));
     }
+    problems.extend(shortages::storage_errors(survey));
     let diverged = report.divergences.iter().filter_map(|event| event.member.clone());
     problems.extend(diverged.map(|member| Problem::Diverged { member }));
     for member in members {
@@ -62,6 +63,7 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
         && report.upgrade.is_none()
         && report.lag.is_none()
         && !is_short(status.name.as_str())
+        && !problems.iter().any(|problem| matches!(problem, Problem::Damaged { .. }))
     {
         problems.push(Problem::NotStarted);
     }

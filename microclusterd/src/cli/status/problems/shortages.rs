@@ -1,4 +1,5 @@
-//! Members that cannot apply a committed write or receive a snapshot, and write-ahead logs that cannot shrink.
+//! Members that cannot apply a committed write, receive a snapshot or use their files, and write-ahead logs that cannot
+//! shrink.
 
 use super::Problem;
 use crate::cli::status::evidence::Survey;
@@ -14,7 +15,19 @@ pub(super) fn of(survey: &Survey) -> Vec<Problem> {
         .steps
         .iter()
         .filter_map(|step| Some(Problem::Snapshot { member: step.member.clone(), reason: step.error.clone()? }));
-    stops_writes.then_some(Problem::NoneApplies).into_iter().chain(members).chain(snapshots).collect()
+    let damaged = survey
+        .probes
+        .iter()
+        .filter_map(|(name, probe)| Some(Problem::Damaged { member: name.to_string(), reason: probe.damage.clone()? }));
+    damaged.chain(stops_writes.then_some(Problem::NoneApplies)).chain(members).chain(snapshots).collect()
+}
+
+/// The failing file operations, except on members whose shortage has the same cause.
+pub(super) fn storage_errors(survey: &Survey) -> impl Iterator<Item = Problem> {
+    survey.probes.iter().filter(|(_, probe)| probe.shortage.is_none()).flat_map(|(name, probe)| {
+        let failures = probe.storage_errors.iter().cloned();
+        failures.map(|failure| Problem::Storage { member: name.to_string(), failure })
+    })
 }
 
 pub(super) fn is_short(survey: &Survey, member: &str) -> bool {

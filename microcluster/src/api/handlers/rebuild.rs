@@ -1,0 +1,24 @@
+//! The handler for members that need to be rebuilt.
+
+use axum::extract::{FromRequest, Request};
+use axum::response::{IntoResponse, Response};
+
+use crate::api::envelope::ApiResponse;
+use crate::api::extract::{Body, PathName};
+use crate::api::leader_forwarding::{self, Outcome};
+use crate::cluster::join::rebuild_admission::RebuildRequest;
+use crate::error::Result;
+use crate::state::State;
+
+/// POST `/core/internal/cluster/{name}/rebuild`: a member with corrupt files rejoins. The request is noted before it is
+/// forwarded, because a majority without data leaves no leader, and `status` has to say why.
+pub async fn member_readmit(state: State, PathName(name): PathName, request: Request) -> Result<Response> {
+    let node = state.node()?;
+    node.liveness.record_damage(name.clone());
+    let request = match leader_forwarding::to_leader(&state, request).await? {
+        Outcome::Here(request) => request,
+        Outcome::Answered(response) => return Ok(response),
+    };
+    let Body(request) = Body::<RebuildRequest>::from_request(request, &state).await?;
+    Ok(ApiResponse(node.joins.readmit(name, request).await?).into_response())
+}
