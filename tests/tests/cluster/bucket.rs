@@ -2,7 +2,7 @@
 
 mod client;
 mod ownership;
-mod server;
+pub mod server;
 
 use std::fs;
 use std::time::Duration;

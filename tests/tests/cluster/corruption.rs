@@ -206,7 +206,7 @@ async fn a_member_restored_from_an_older_snapshot_catches_up() {
 }
 
 /// Copies the state directory at one moment, as a snapshot of the machine does.
-async fn copy(member: &Daemon) -> TempDir {
+pub async fn copy(member: &Daemon) -> TempDir {
     let copy = tempfile::tempdir().unwrap();
     member.suspend().await;
     cp(&member.dir(), copy.path());
@@ -215,7 +215,7 @@ async fn copy(member: &Daemon) -> TempDir {
 }
 
 /// Replaces the state directory of a stopped member by a snapshot.
-fn restore(member: &Daemon, copy: &Path) {
+pub fn restore(member: &Daemon, copy: &Path) {
     fs::remove_dir_all(member.dir()).unwrap();
     fs::create_dir(member.dir()).unwrap();
     cp(copy, &member.dir());

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use cluster_tests::preload::library;
-use cluster_tests::{Daemon, TestCluster, eventually, microctl};
+use cluster_tests::{Daemon, TestCluster, eventually, microctl, status_says};
 use microcluster_client::{Error, Role, SqlRequest};
 use serde_json::json;
 
@@ -28,15 +28,6 @@ async fn until_said(asked: &Daemon, sentence: &str) {
         let _ = asked.client().timeout(Duration::from_millis(200)).sql(&SqlRequest::new(INSERT)).await;
         let status = microctl(asked, &["status"]).await.done();
         if status.contains(sentence) { Ok(()) } else { Err(status) }
-    })
-    .await;
-}
-
-/// Waits until `microctl status` does not have this sentence any more.
-async fn until_forgotten(asked: &Daemon, sentence: &str) {
-    eventually(&format!("the status does not say: {sentence}"), async || {
-        let status = microctl(asked, &["status"]).await.done();
-        if status.contains(sentence) { Err(status) } else { Ok(()) }
     })
     .await;
 }
@@ -67,7 +58,7 @@ async fn members_with_full_disks_leave_the_writes_to_the_one_with_room() {
     [full, also_full].iter().for_each(|daemon| set_free(daemon, None));
     eventually("the member takes writes again", async || full.try_sql(INSERT).await).await;
     assert_eq!(other.sql("SELECT a FROM t").await, [[json!(1)]]);
-    until_forgotten(other, "cannot accept writes").await;
+    status_says(other, "The cluster is healthy.").await;
 }
 
 /// A library whose syncs do not end while a file exists.
@@ -106,7 +97,7 @@ async fn a_stand_by_takes_the_vote_of_a_voter_whose_disk_hangs() {
         daemon.environment("TEST_DISK_HANGS", own.to_str().unwrap());
         daemon
     });
-    let cluster = TestCluster::of(daemons.collect()).await;
+    let mut cluster = TestCluster::of(daemons.collect()).await;
     cluster.any().sql("CREATE TABLE t (a)").await;
     let leader = &cluster.members[cluster.leader().await];
     let voters = leader.members().await.unwrap().into_iter().filter(|member| member.role == Role::Voter);
@@ -123,7 +114,11 @@ async fn a_stand_by_takes_the_vote_of_a_voter_whose_disk_hangs() {
     .await;
     until_said(leader, &format!("{hung} is reachable, but its disk is unresponsive.")).await;
     fs::remove_file(format!("{}{}", switch.display(), &hung.as_str()[1..])).unwrap();
-    until_forgotten(leader, "its disk is unresponsive").await;
+    let (leader, hung) = (cluster.leader().await, cluster.members.iter().position(|member| *member.name() == hung));
+    let hung = &mut cluster.members[hung.unwrap()];
+    assert!(hung.stop().await.success());
+    hung.start_again().await;
+    status_says(&cluster.members[leader], "The cluster is healthy.").await;
 }
 
 /// The leader reaches both followers, so the cluster has a quorum, but no majority can store a log entry.
@@ -145,5 +140,5 @@ async fn a_cluster_without_room_names_the_full_disks() {
 
     full.iter().for_each(|daemon| set_free(daemon, None));
     eventually("the cluster takes writes again", async || asked.try_sql(INSERT).await).await;
-    until_forgotten(asked, "Too many disks").await;
+    status_says(asked, "The cluster is healthy.").await;
 }

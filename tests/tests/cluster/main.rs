@@ -42,6 +42,8 @@ mod sqlite_versions;
 mod stale_state;
 mod status_evidence;
 mod step_crash;
+mod storage_advice;
+mod storage_faults;
 mod subscribers;
 mod tools;
 mod verify;

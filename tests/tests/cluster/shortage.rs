@@ -76,7 +76,8 @@ async fn a_follower_with_a_smaller_disk_stays_up_and_catches_up() {
 
     fs::remove_file(&switches[small]).unwrap();
     assert_eq!(eventually("it catches up", async || follower.try_sql(COUNT).await).await, [[json!(3)]]);
-    assert_eq!(follower.log().matches("and keeps trying").count(), 1, "{}", follower.log());
+    assert_eq!(follower.log().matches("committed write, and keeps trying").count(), 1, "{}", follower.log());
+    status_says(leader, "The cluster is healthy.").await;
 }
 
 #[tokio::test]
@@ -105,11 +106,17 @@ async fn members_that_all_lack_space_restart_and_name_ways_out_that_work() {
     microctl(&new, &["init", "new", &address, "--bootstrap", "--restore", backup.to_str().unwrap()]).await.done();
     assert_eq!(new.sql(COUNT).await, [[json!(1)]]);
 
-    switches.iter().for_each(|switch| fs::remove_file(switch).unwrap());
-    for member in &mut cluster.members {
-        // The simulated disk has no more free space than before, so only a restart ends the backoff early.
-        member.kill();
+    status_says(&new, "The cluster is healthy.").await;
+
+    let larger = switches.each_ref().map(|_| tempfile::tempdir().unwrap());
+    for ((member, switch), larger) in cluster.members.iter_mut().zip(&switches).zip(&larger) {
+        assert!(member.stop().await.success());
+        let state = member.dir();
+        member.keep_state_in(larger.path());
+        member.take_over(&state);
+        fs::remove_file(switch).unwrap();
         member.spawn();
     }
+    status_says(cluster.any(), "The cluster is healthy.").await;
     assert_eq!(eventually("the write is applied", async || cluster.any().try_sql(COUNT).await).await, [[json!(2)]]);
 }

@@ -1,0 +1,134 @@
+/* A preloaded library that fails the n-th file operation below TEST_DISK_DIR. The test and the daemon share the plan
+ * through the file TEST_DISK_PLAN. */
+#define _GNU_SOURCE
+#include <errno.h>
+#include <fcntl.h>
+#include <pthread.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+enum operation { OPEN, CREATE, READ, WRITE, SYNC, RENAME, REMOVE };
+
+/* The fields of `Plan` in disk.rs. */
+static volatile struct {
+    int error, operations, skip, is_lasting, is_short, includes_database;
+    int hits, is_first_sync, has_failed_final_sync;
+} *plan;
+static const char *directory;
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+
+__attribute__((constructor)) static void map_plan(void) {
+    int file = (int)syscall(SYS_openat, AT_FDCWD, getenv("TEST_DISK_PLAN"), O_RDWR);
+    directory = getenv("TEST_DISK_DIR");
+    plan = mmap(NULL, sizeof *plan, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    if (plan == MAP_FAILED) abort();
+    close(file);
+}
+
+static int is_database(const char *path) { return strstr(path, "/database/log") || strstr(path, "/state/state-"); }
+
+/* A run of the same operation on the same file counts as two opportunities at most. */
+static int is_due(enum operation operation, const char *path) {
+    static char last_path[4096];
+    static int last_operation, run;
+    if (plan->hits > 0) return plan->is_lasting && plan->is_first_sync == (operation == SYNC);
+    run = last_operation == (int)operation && strcmp(last_path, path) == 0 ? run + 1 : 1;
+    last_operation = operation;
+    snprintf(last_path, sizeof last_path, "%s", path);
+    if (run > 2 || plan->skip-- > 0) return 0;
+    plan->is_first_sync = operation == SYNC;
+    return 1;
+}
+
+static int fails(enum operation operation, const char *path) {
+    if (plan == NULL || plan->error == 0 || !(plan->operations >> operation & 1)) return 0;
+    if (strncmp(path, directory, strlen(directory)) != 0 || (is_database(path) && !plan->includes_database)) return 0;
+    /* A file that exists cannot be reported as missing to a reader: it would rightly conclude that there is none. */
+    if (plan->error == ENOENT && operation == OPEN) return 0;
+    pthread_mutex_lock(&lock);
+    int is_hit = is_due(operation, path);
+    plan->hits += is_hit;
+    pthread_mutex_unlock(&lock);
+    if (is_hit) errno = plan->error;
+    return is_hit;
+}
+
+static const char *path_of(int file, char path[static 4096]) {
+    char link[64];
+    path[0] = 0;
+    if (plan == NULL || plan->error == 0) return path;
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    ssize_t length = readlink(link, path, 4095);
+    path[length > 0 ? length : 0] = 0;
+    return path;
+}
+
+static int file_fails(enum operation operation, int file) {
+    char path[4096];
+    return fails(operation, path_of(file, path));
+}
+
+static int open_file(const char *path, int flags, va_list rest) {
+    int mode = flags & O_CREAT || (flags & O_TMPFILE) == O_TMPFILE ? va_arg(rest, int) : 0;
+    return fails(flags & O_CREAT ? CREATE : OPEN, path) ? -1 : (int)syscall(SYS_openat, AT_FDCWD, path, flags, mode);
+}
+
+#define OPEN_AS(name) \
+    int name(const char *path, int flags, ...) { \
+        va_list rest; \
+        va_start(rest, flags); \
+        int file = open_file(path, flags, rest); \
+        va_end(rest); \
+        return file; \
+    }
+OPEN_AS(open)
+OPEN_AS(open64)
+
+ssize_t read(int file, void *bytes, size_t count) {
+    return file_fails(READ, file) ? -1 : syscall(SYS_read, file, bytes, count);
+}
+
+ssize_t pread64(int file, void *bytes, size_t count, off64_t offset) {
+    return file_fails(READ, file) ? -1 : syscall(SYS_pread64, file, bytes, count, offset);
+}
+
+ssize_t write(int file, const void *bytes, size_t count) {
+    if (!file_fails(WRITE, file)) return syscall(SYS_write, file, bytes, count);
+    return plan->is_short && count > 1 ? syscall(SYS_write, file, bytes, count / 2) : -1;
+}
+
+ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
+    if (!file_fails(WRITE, file)) return syscall(SYS_pwrite64, file, bytes, count, offset);
+    return plan->is_short && count > 1 ? syscall(SYS_pwrite64, file, bytes, count / 2, offset) : -1;
+}
+
+/* A failed sync of a temporary file drops its pages, so that the file is corrupt if it is used all the same. */
+static int sync_file(long call, int file) {
+    char path[4096];
+    struct stat status;
+    if (!fails(SYNC, path_of(file, path))) return (int)syscall(call, file);
+    int error = errno;
+    const char *name = strrchr(path, '/') + 1;
+    if (name[0] == '.' || strncmp(name, "snapshot-", 9) == 0) {
+        if (fstat(file, &status) != 0 || truncate(path, 0) != 0 || truncate(path, status.st_size) != 0) perror(path);
+    } else if (is_database(path) || strstr(path, "/state/restore-") || strcmp(name, "state") == 0) {
+        plan->has_failed_final_sync = 1;
+    }
+    errno = error;
+    return -1;
+}
+
+int fsync(int file) { return sync_file(SYS_fsync, file); }
+int fdatasync(int file) { return sync_file(SYS_fdatasync, file); }
+
+int rename(const char *from, const char *to) {
+    return fails(RENAME, from) ? -1 : (int)syscall(SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0);
+}
+
+int unlink(const char *path) { return fails(REMOVE, path) ? -1 : (int)syscall(SYS_unlinkat, AT_FDCWD, path, 0); }
