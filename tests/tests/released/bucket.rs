@@ -47,6 +47,11 @@ async fn bucket_of_0_1_6_restores_to_each_point_in_time() {
     restore_each_point_in_time("776816e").await;
 }
 
+#[tokio::test]
+async fn bucket_of_0_1_12_restores_to_each_point_in_time() {
+    restore_each_point_in_time("735678b").await;
+}
+
 async fn restore_each_point_in_time(commit: &str) {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(commit);
     let read = |file: &str| fs::read(released.join(file)).unwrap();

@@ -121,6 +121,14 @@ async fn state_of_0_1_6_opens_completely() {
     }
 }
 
+/// This state has the cluster level 18, and all four examples.
+#[tokio::test]
+async fn state_of_0_1_12_opens_completely() {
+    if !ran_in_own_network("manifest::state_of_0_1_12_opens_completely") {
+        open_state("735678b").await;
+    }
+}
+
 /// The state has three members, and may have one member of each of the examples `kv`, `inventory`, `minik8s` and
 /// `hypercloud`. All were killed with SIGKILL.
 async fn open_state(commit: &str) {

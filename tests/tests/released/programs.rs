@@ -4,8 +4,8 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Version 0.1.11.
-pub const PREVIOUS_RELEASE: &str = "bc452a4";
+/// Version 0.1.12.
+pub const PREVIOUS_RELEASE: &str = "735678b";
 /// The last version below the version floor.
 pub const VERSION_0_1_4: &str = "1267e06";
 
