@@ -91,6 +91,11 @@ impl Replay {
         Ok(later.is_some())
     }
 
+    /// The times of the entries of a segment that have one, in log order.
+    pub fn times_ms(piece: Bytes) -> Result<Vec<i64>, ReplayError> {
+        Ok(chunk::decode(piece)?.iter().filter_map(chunk::time_ms).collect())
+    }
+
     /// The term and the index of the last applied entry.
     pub fn position(&self) -> (u64, u64) {
         self.applier.position().last_applied.map_or((0, 0), |log_id| (log_id.leader_id.term, log_id.index))

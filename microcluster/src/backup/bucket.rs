@@ -1,5 +1,6 @@
 //! The backups of a cluster in S3: full backups, and the log between them.
 
+mod clock_steps;
 mod encryption;
 mod manual_upload;
 mod object_names;
@@ -22,6 +23,7 @@ use crate::db::ReplayError;
 use crate::error::chain;
 use crate::s3::{AddressError, S3, S3Address, S3Error, SettingsError};
 use crate::tasks::TaskLost;
+use clock_steps::Ambiguous;
 use encryption::{DecryptError, Key, KeyError};
 
 pub(super) use encryption::Encryption;
@@ -88,6 +90,11 @@ pub(super) enum BucketError {
     #[error("{address} does not cover {at}: {nearest}; `microctl backup list {address}` shows the recoverable ranges")]
     NotCovered { address: String, at: Timestamp, nearest: String },
     #[error(
+        "{address} cannot be restored to {at}: the cluster's clock stepped back, so the times from about {from} to \
+         {until} are ambiguous; choose an earlier or a later time, or omit --at to get the newest state"
+    )]
+    Ambiguous { address: String, at: Timestamp, from: Timestamp, until: Timestamp },
+    #[error(
         "{address} lacks the log segment with entry {index}; the last recoverable time before it is --at {reached}"
     )]
     LacksPart { address: String, index: u64, reached: Timestamp },
@@ -103,6 +110,13 @@ pub(super) enum BucketError {
     Folder { folder: PathBuf, source: io::Error },
     #[error(transparent)]
     Lost(#[from] TaskLost),
+}
+
+impl BucketError {
+    fn ambiguous(address: String, at_ms: i64, times: &Ambiguous) -> BucketError {
+        let (last_ms, next_ms) = clock_steps::seconds_around(times);
+        BucketError::Ambiguous { address, at: timestamp(at_ms), from: timestamp(last_ms), until: timestamp(next_ms) }
+    }
 }
 
 impl BackupBucket {

@@ -1,6 +1,7 @@
 //! Backups to S3, and point-in-time recovery.
 
 mod client;
+mod clock_steps;
 mod ownership;
 mod server;
 

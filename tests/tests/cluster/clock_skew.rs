@@ -8,7 +8,7 @@ use cluster_tests::{Daemon, TestCluster, eventually, microctl};
 use microcluster_client::{Client, TicketRequest, Timestamp, TokenRequest, UserRequest};
 
 /// A library that adds seconds to the clock of each process that preloads it.
-const SHIFTED_CLOCK: &str = r#"
+pub const SHIFTED_CLOCK: &str = r#"
 #define _GNU_SOURCE
 #include <stdlib.h>
 #include <sys/syscall.h>
@@ -25,7 +25,7 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
 }
 "#;
 
-fn shift(daemon: &mut Daemon, library: &Path, seconds: i64) {
+pub fn shift(daemon: &mut Daemon, library: &Path, seconds: i64) {
     daemon.environment("LD_PRELOAD", library.to_str().unwrap());
     daemon.environment("TEST_CLOCK_AHEAD", &seconds.to_string());
 }

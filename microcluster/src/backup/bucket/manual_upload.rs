@@ -106,11 +106,20 @@ impl BackupBucket {
         encryption: Encryption,
         backup: &BackupDescription,
     ) -> Result<bool, BucketError> {
+        let owner = self.stored_description(stored, encryption).await?.and_then(|stored| stored.owner);
+        Ok(owner.is_none() || owner == backup.owner)
+    }
+
+    /// Reads the description at the start of a stored backup. `None` if it cannot be decrypted or parsed.
+    pub(super) async fn stored_description(
+        &self,
+        stored: &Object,
+        encryption: Encryption,
+    ) -> Result<Option<BackupDescription>, BucketError> {
         let start = self.s3.read(&stored.name, 0..stored.bytes.min(DESCRIPTION_WITHIN_BYTES as u64)).await?;
         let key = self.key.as_ref().filter(|_| encryption != Encryption::Plain);
         let plain = Decrypter::start(key, &stored.name, &start)
             .and_then(|(mut decrypter, rest)| decrypter.push(rest, start.len() as u64 == stored.bytes));
-        let owner = plain.ok().and_then(|plain| describe(plain.as_slice()).ok()??.owner);
-        Ok(owner.is_none() || owner == backup.owner)
+        Ok(plain.ok().and_then(|plain| describe(plain.as_slice()).ok()?))
     }
 }

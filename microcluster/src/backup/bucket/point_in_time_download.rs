@@ -4,10 +4,12 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use microcluster_client::{BackupDescription, Timestamp};
 use tokio::sync::{Semaphore, mpsc};
 
+use super::clock_steps::{Ambiguous, check_cut, check_included};
 use super::object_names::{Full, Part, milliseconds, timestamp};
 use super::point_in_time_selection::Route;
 use super::{BackupBucket, BucketError, no_backup};
@@ -26,9 +28,6 @@ const READS_MAX: usize = 16;
 const READ_AHEAD_KIB: u32 = 16 << 10;
 /// The most bytes of entries in a segment. The leader writes a few MiB, or one large entry.
 const PART_BYTES_MAX: u64 = 1 << 30;
-/// The entries of a segment are at most this much later than its name says. A later time comes from a wrong clock, and
-/// must not stop the replay.
-const PART_LATE_MAX_MS: i64 = 60_000;
 
 /// A downloaded log segment.
 struct Downloaded {
@@ -46,7 +45,8 @@ impl BackupBucket {
     /// after it.
     ///
     /// # Errors
-    /// If the bucket does not cover the time or lacks an object, the key does not match, or S3 fails.
+    /// If the bucket does not cover the time or lacks an object, the key does not match, or S3 fails. Also if the time
+    /// is ambiguous, because the cluster's clock has stepped back by more than 10 s.
     pub async fn fetch(
         &self,
         at: Option<Timestamp>,
@@ -82,22 +82,42 @@ impl BackupBucket {
             return Ok(full);
         }
         let at_ms = at.map(milliseconds);
-        let Route { full: source, parts, reached_ms, .. } = self.route(at_ms).await?;
+        let Route { full: source, parts, last_ms, doubtful, .. } = self.route(at_ms).await?;
+        for part in doubtful {
+            self.check_earlier(part, at_ms.unwrap_or(i64::MAX)).await?;
+        }
         let total = parts.iter().fold(source.object.bytes, |total, part| total.saturating_add(part.object.bytes));
         let mut count = |more| count(more, total);
         self.download_to(&source.object, folder, &full, &mut count).await?;
         let (sender, downloads) = mpsc::channel(1);
         let moment = RestorePoint {
+            address: self.to_string(),
             url: self.s3.address.url(&source.object.name),
             source,
             folder: folder.to_owned(),
             until_ms: at_ms,
-            made_at: timestamp(at_ms.unwrap_or(reached_ms)),
+            made_at: timestamp(at_ms.unwrap_or(last_ms)),
         };
         let replayed = blocking("replay", move || moment.make(&full, downloads));
         let (downloaded, replayed) = tokio::join!(self.download_parts(parts, sender, &mut count), replayed);
         downloaded?;
         Ok(replayed.map_err(BucketError::from)??)
+    }
+
+    /// Fails if a segment that the full backup includes has an entry after `at_ms`.
+    async fn check_earlier(&self, part: Part, at_ms: i64) -> Result<(), BucketError> {
+        let (downloaded, address) = (self.download_part(part).await?, self.to_string());
+        blocking("log segment", move || downloaded.check(downloaded.unzip()?, check_included, at_ms, &address)).await?
+    }
+
+    async fn download_part(&self, part: Part) -> Result<Downloaded, BucketError> {
+        let mut zipped = Vec::new();
+        let append = |chunk: Vec<u8>| {
+            zipped.extend(chunk);
+            Ok(())
+        };
+        self.download(&part.object, append).await?;
+        Ok(Downloaded { url: self.s3.address.url(&part.object.name), part, zipped })
     }
 
     async fn download_to(
@@ -129,13 +149,7 @@ impl BackupBucket {
         let download = |part: Part| async move {
             let kib = u32::try_from(part.object.bytes >> 10).unwrap_or(u32::MAX).min(READ_AHEAD_KIB);
             let permit = read_ahead.acquire_many(kib).await;
-            let mut zipped = Vec::new();
-            let append = |chunk: Vec<u8>| {
-                zipped.extend(chunk);
-                Ok(())
-            };
-            self.download(&part.object, append).await?;
-            Ok::<_, BucketError>((Downloaded { url: self.s3.address.url(&part.object.name), part, zipped }, permit))
+            Ok::<_, BucketError>((self.download_part(part).await?, permit))
         };
         let mut downloads = stream::iter(parts).map(download).buffered(READS_MAX);
         while let Some((downloaded, _permit)) = downloads.next().await.transpose()? {
@@ -148,8 +162,39 @@ impl BackupBucket {
     }
 }
 
+impl Downloaded {
+    fn unzip(&self) -> Result<Bytes, BucketError> {
+        let mut entries = Vec::new();
+        match checksummed_archive::unzipped(self.zipped.as_slice()).take(PART_BYTES_MAX).read_to_end(&mut entries) {
+            Ok(_) => Ok(entries.into()),
+            Err(error) => {
+                let source = SourceError::Archive(checksummed_archive::corrupt(error));
+                Err(BucketError::Unpack { url: self.url.clone(), source })
+            }
+        }
+    }
+
+    /// Runs a check of the module `clock_steps` on the times of the entries.
+    fn check(
+        &self,
+        entries: Bytes,
+        check: fn(&Part, &[i64], i64) -> Result<(), Ambiguous>,
+        at_ms: i64,
+        address: &str,
+    ) -> Result<(), BucketError> {
+        let times_ms = Replay::times_ms(entries).map_err(|source| self.failed(source))?;
+        check(&self.part, &times_ms, at_ms).map_err(|times| BucketError::ambiguous(address.to_owned(), at_ms, &times))
+    }
+
+    fn failed(&self, source: ReplayError) -> BucketError {
+        BucketError::Replay { url: self.url.clone(), source }
+    }
+}
+
 /// The state to reconstruct.
 struct RestorePoint {
+    /// The address of the bucket.
+    address: String,
     /// The address of the full backup.
     url: String,
     source: Full,
@@ -175,7 +220,7 @@ impl RestorePoint {
         let mut replay = Replay::open(&state, schema::INTERNAL.len() as u64).map_err(not_applied)?;
         replay.requires_all_names = description.sdk_version.is_some();
         while let Some(downloaded) = downloads.blocking_recv() {
-            if self.apply(&mut replay, downloaded)? {
+            if self.apply(&mut replay, &downloaded)? {
                 break;
             }
         }
@@ -189,19 +234,15 @@ impl RestorePoint {
     }
 
     /// Applies a segment, and returns whether the target time is reached.
-    fn apply(&self, replay: &mut Replay, Downloaded { url, part, zipped }: Downloaded) -> Result<bool, BucketError> {
-        let mut entries = Vec::new();
-        if let Err(error) =
-            checksummed_archive::unzipped(zipped.as_slice()).take(PART_BYTES_MAX).read_to_end(&mut entries)
-        {
-            return Err(BucketError::Unpack { url, source: SourceError::Archive(checksummed_archive::corrupt(error)) });
+    fn apply(&self, replay: &mut Replay, downloaded: &Downloaded) -> Result<bool, BucketError> {
+        let entries = downloaded.unzip()?;
+        let is_reached = replay.apply(entries.clone(), self.until_ms).map_err(|source| downloaded.failed(source))?;
+        match self.until_ms.filter(|_| is_reached) {
+            Some(at_ms) => downloaded.check(entries, check_cut, at_ms, &self.address)?,
+            None if replay.position().1 == downloaded.part.last => {}
+            None => return Err(downloaded.failed(ReplayError::Lacks { index: replay.position().1 + 1 })),
         }
-        let until_ms = self.until_ms.filter(|until| *until < part.until_ms.saturating_add(PART_LATE_MAX_MS));
-        match replay.apply(entries.into(), until_ms) {
-            Ok(is_reached) if is_reached || replay.position().1 == part.last => Ok(is_reached),
-            Ok(_) => Err(BucketError::Replay { url, source: ReplayError::Lacks { index: replay.position().1 + 1 } }),
-            Err(source) => Err(BucketError::Replay { url, source }),
-        }
+        Ok(is_reached)
     }
 
     fn write(&self, description: &BackupDescription, state: &Path, to: &Path) -> io::Result<()> {

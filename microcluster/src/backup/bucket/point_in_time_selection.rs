@@ -1,14 +1,14 @@
 //! Computes the recoverable time ranges of a bucket, and the objects that make up one point in time.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use microcluster_client::Timestamp;
+use microcluster_client::{BackupDescription, Timestamp};
 use serde::Serialize;
 
-use super::object_names::{Full, Part, Run, timestamp};
+use super::clock_steps::{ClockSteps, is_step, seconds_around};
+use super::object_names::{Full, Part, Run, milliseconds, timestamp};
 use super::{BackupBucket, BucketError};
 use crate::backup::offline_check::BackupError;
 use crate::s3::S3Error;
@@ -34,6 +34,8 @@ pub(in crate::backup) struct Coverage {
     pub ranges: Vec<Restorable>,
     /// For each missing log segment, the index of its first entry and the last recoverable time before it.
     pub holes: BTreeMap<u64, Timestamp>,
+    /// Whether the newest times are ambiguous, so that new segments do not extend the last range.
+    pub is_clock_behind: bool,
 }
 
 /// A full backup, and the log segments that follow it without a gap.
@@ -44,6 +46,10 @@ pub(super) struct Route {
     pub parts: Vec<Part>,
     /// The last point in time that they cover.
     pub reached_ms: i64,
+    /// The time of the last segment. It is earlier than `reached_ms` after a backward step of the clock.
+    pub last_ms: i64,
+    /// Earlier segments that must have no entry after the point in time.
+    pub doubtful: Vec<Part>,
     /// The index of the first missing entry, if later ones exist.
     missing: Option<u64>,
 }
@@ -78,13 +84,32 @@ impl Coverage {
         }
         coverage
     }
+
+    /// Removes the ambiguous times from the ranges.
+    fn without(mut self, steps: &ClockSteps, fulls: &[Full]) -> Coverage {
+        let piece = |from_ms: i64, until_ms: i64| {
+            let full_backups = fulls.iter().filter(|full| (from_ms..=until_ms).contains(&full.made_at_ms)).count();
+            let (from, until) = (timestamp(from_ms), timestamp(until_ms));
+            (from_ms <= until_ms).then_some(Restorable { from, until, full_backups })
+        };
+        for (last_ms, next_ms) in steps.ambiguous.iter().map(seconds_around) {
+            let split = |range: Restorable| match (milliseconds(range.from), milliseconds(range.until)) {
+                (from_ms, until_ms) if until_ms <= last_ms || from_ms >= next_ms => [Some(range), None],
+                (from_ms, until_ms) => [piece(from_ms, last_ms), piece(next_ms, until_ms)],
+            };
+            self.ranges = self.ranges.into_iter().flat_map(split).flatten().collect();
+        }
+        Coverage { is_clock_behind: steps.is_behind, ..self }
+    }
 }
 
 impl Route {
     /// Follows the segments from a full backup up to the first one that reaches `until_ms`. Two leaders may both have
     /// written an entry, so segments can overlap.
-    fn new(full: &Full, parts: &[Part], until_ms: i64) -> Route {
-        let mut route = Route { full: full.clone(), parts: Vec::new(), reached_ms: full.made_at_ms, missing: None };
+    pub fn new(full: &Full, parts: &[Part], until_ms: i64) -> Route {
+        let (reached_ms, last_ms) = (full.made_at_ms, full.made_at_ms);
+        let mut route =
+            Route { full: full.clone(), parts: Vec::new(), reached_ms, last_ms, doubtful: Vec::new(), missing: None };
         let mut next = full.index + 1;
         for part in parts.iter().filter(|part| part.last >= full.index) {
             if part.first > next {
@@ -96,11 +121,20 @@ impl Route {
                 (next, route.missing) = (part.last + 1, None);
             }
             route.reached_ms = route.reached_ms.max(part.until_ms);
+            if part.until_ms > 0 {
+                let is_back = is_step(route.reached_ms, part.until_ms);
+                route.last_ms = if is_back { part.until_ms } else { route.reached_ms };
+            }
             if part.until_ms >= until_ms {
                 break;
             }
         }
         route
+    }
+
+    /// The index of the last entry.
+    pub fn last_index(&self) -> u64 {
+        self.parts.last().map_or(self.full.index, |part| part.last)
     }
 
     /// The last whole second that can be restored.
@@ -110,7 +144,8 @@ impl Route {
 }
 
 impl BackupBucket {
-    /// Returns the recoverable time ranges, oldest first. Reads only the names of the objects.
+    /// Returns the recoverable time ranges, oldest first. Reads only the names of the objects. The ranges omit
+    /// the times that a backward step of the cluster's clock has made ambiguous.
     ///
     /// # Errors
     /// If S3 does not respond or rejects a request, or there is no backup at this address.
@@ -119,39 +154,42 @@ impl BackupBucket {
             return Err(BucketError::OneFile { address: self.to_string() }.into());
         }
         let fulls = self.all_fulls().await.map_err(BucketError::from)?;
-        let Coverage { ranges, .. } = self.coverage(&fulls).await.map_err(BucketError::from)?;
-        if ranges.is_empty() { Err(BucketError::Empty { address: self.to_string() }.into()) } else { Ok(ranges) }
+        if fulls.is_empty() {
+            return Err(BucketError::Empty { address: self.to_string() }.into());
+        }
+        Ok(self.coverage(&fulls).await.map_err(BucketError::from)?.ranges)
     }
 
     /// Lists the log that follows these full backups.
     pub(in crate::backup) async fn coverage(&self, fulls: &[Full]) -> Result<Coverage, S3Error> {
-        let (mut fulls, mut logs) = (fulls.to_vec(), BTreeMap::new());
-        fulls.sort_by_key(|full| full.index);
-        for (run, index) in fulls.iter().filter_map(|full| Some((full.run?, full.index))) {
-            if let Entry::Vacant(log) = logs.entry(run) {
-                log.insert(self.spans(run, index).await?);
-            }
-        }
-        fulls.sort_by_key(|full| full.made_at_ms);
-        Ok(Coverage::new(&fulls, &logs))
+        let (logs, steps) = self.survey_log(fulls).await?;
+        let mut fulls = fulls.to_vec();
+        fulls.sort_by_key(|full| (full.made_at_ms, full.index));
+        Ok(Coverage::new(&fulls, &logs).without(&steps, &fulls))
     }
 
     /// The objects for a point in time, or for the newest state.
     pub(super) async fn route(&self, at_ms: Option<i64>) -> Result<Route, BucketError> {
         let (address, until_ms) = (self.to_string(), at_ms.unwrap_or(i64::MAX));
         let fulls = self.all_fulls().await?;
+        // The clock may have stepped back over this time at any later point of the log.
+        let steps = if at_ms.is_some() { self.survey_log(&fulls).await?.1 } else { ClockSteps::default() };
+        if let Some(times) = steps.around(until_ms) {
+            return Err(BucketError::ambiguous(address, until_ms, &times));
+        }
         let (earlier, later) = fulls.split_at(fulls.partition_point(|full| full.made_at_ms <= until_ms));
         let manual = earlier.iter().rfind(|full| full.run.is_none()).map(|full| Route::new(full, &[], until_ms));
-        // By run and index, because the clock of the cluster may have been wrong for a while.
-        let newest =
-            earlier.iter().filter_map(|full| Some((full.run?, full))).max_by_key(|(run, full)| (*run, full.index));
-        let logged = match newest {
-            Some((run, full)) => Some(Route::new(full, &self.parts(run, full.index, until_ms).await?, until_ms)),
+        let logged = match newest_in_log(earlier) {
+            Some((run, full)) => {
+                let route = Route::new(full, &self.parts(run, full.index, until_ms).await?, until_ms);
+                Some(Route { doubtful: steps.doubtful(full, until_ms), ..route })
+            }
             None => None,
         };
-        // The time of a manual backup is rounded up, so a log that ends within that second can have later writes.
-        let rounding_ms = |route: &Route| if at_ms.is_none() && route.full.run.is_none() { 1000 } else { 0 };
-        let best = manual.into_iter().chain(logged).max_by_key(|route| route.reached_ms - rounding_ms(route));
+        let best = match (manual, logged) {
+            (Some(manual), Some(logged)) if at_ms.is_none() => Some(self.newer(manual, logged).await?),
+            (manual, logged) => manual.into_iter().chain(logged).max_by_key(|route| route.reached_ms),
+        };
         let next = later.first().map(|full| timestamp(full.made_at_ms));
         let nearest = match (best, next) {
             (Some(route), _) if route.reached_ms >= until_ms => return Ok(route),
@@ -167,6 +205,24 @@ impl BackupBucket {
         Err(BucketError::NotCovered { address, at: timestamp(until_ms), nearest })
     }
 
+    /// Chooses between a manual backup and the end of the log.
+    async fn newer(&self, manual: Route, logged: Route) -> Result<Route, BucketError> {
+        // The time of a manual backup is rounded up, so a log that ends within that second can have later writes.
+        if manual.last_ms - 1000 <= logged.last_ms {
+            return Ok(logged);
+        }
+        // A clock that was ahead may have dated the manual backup.
+        let (of_manual, of_log) = (self.description(&manual.full).await?, self.description(&logged.full).await?);
+        let is_in_log = of_manual.zip(of_log).is_some_and(|(of_manual, of_log)| {
+            of_manual.owner.is_some() && of_manual.owner == of_log.owner && of_manual.log_index < logged.last_index()
+        });
+        Ok(if is_in_log { logged } else { manual })
+    }
+
+    async fn description(&self, full: &Full) -> Result<Option<BackupDescription>, BucketError> {
+        self.stored_description(&full.object, self.encryption_of(&full.object).await?).await
+    }
+
     /// The segments of a run from this entry on, until one of them reaches `until_ms` without a gap.
     async fn parts(&self, run: Run, index: u64, until_ms: i64) -> Result<Vec<Part>, S3Error> {
         let (mut parts, mut next) = (Vec::new(), index + 1);
@@ -180,6 +236,11 @@ impl BackupBucket {
         self.visit_parts(run, index, collect).await?;
         Ok(parts)
     }
+}
+
+/// The last of these full backups that a log follows. By run and index, because their times may be wrong.
+pub(super) fn newest_in_log(fulls: &[Full]) -> Option<(Run, &Full)> {
+    fulls.iter().filter_map(|full| Some((full.run?, full))).max_by_key(|(run, full)| (*run, full.index))
 }
 
 #[cfg(test)]
@@ -210,7 +271,7 @@ mod tests {
         for &(first, last, second) in parts {
             merge(&mut spans, Part::parse(object(Part::name(run, first, last, second * 1000, 0))).unwrap());
         }
-        let Coverage { ranges, holes } =
+        let Coverage { ranges, holes, .. } =
             Coverage::new(&fulls.iter().map(full).collect::<Vec<_>>(), &[(run, spans)].into());
         let range = |range: &Restorable| (range.from.unix_seconds(), range.until.unix_seconds(), range.full_backups);
         (ranges.iter().map(range).collect(), holes.into_keys().collect())

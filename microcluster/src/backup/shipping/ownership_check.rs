@@ -140,7 +140,7 @@ impl Shipper<'_> {
         let names: Vec<String> = kept.iter().map(|full| full.object.name.clone()).collect();
         let is_complete = books.scanned.as_ref() != Some(&names);
         let fulls = if is_complete { kept } else { &kept[kept.len().saturating_sub(1)..] };
-        let Coverage { ranges, holes } = self.shipping.bucket.coverage(fulls).await?;
+        let Coverage { ranges, holes, is_clock_behind } = self.shipping.bucket.coverage(fulls).await?;
         if let Some((_, since)) = holes.iter().find(|(index, _)| !books.ledger.holes.contains(index)) {
             self.report_loss(books, &format!("a log segment after {since} is"));
         }
@@ -153,7 +153,7 @@ impl Shipper<'_> {
             let ranges = ranges.map(|range| BackupRange::new(range.from, range.until, range.full_backups as u64));
             self.shipping.known.send_modify(|known| {
                 known.shared.ranges = ranges.collect();
-                known.is_last_range_growing = newest.is_some() && gap.is_none();
+                known.is_last_range_growing = newest.is_some() && gap.is_none() && !is_clock_behind;
             });
             books.scanned = Some(names);
         }

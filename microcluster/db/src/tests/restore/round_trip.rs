@@ -1,5 +1,5 @@
-//! A property: after any history that the cluster accepts, restoring a backup and loading a dump both give the same
-//! schema and rows.
+//! A property: after any history that the cluster accepts, restoring a backup, loading a dump and replaying the log all
+//! give the same schema and rows. The history includes restarts, and steps of the clock in both directions.
 //!
 //! `TEST_SCHEMAS=10000` runs more histories than the default.
 
@@ -13,7 +13,8 @@ use rand::{RngExt, SeedableRng};
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
-use crate::entry::{Batch, Body, Entry, LeaderId, LogId, Outcome, Request, RequestId, Scope};
+use crate::entry::{Batch, Body, Entry, LeaderId, LogId, Outcome, Request, RequestId, Scope, chunk};
+use crate::point_in_time_replay::Replay;
 use crate::state::dump::dump;
 use crate::state::{Applier, open_read_only, restore};
 use crate::tests::random_sql::generator;
@@ -24,6 +25,7 @@ const SCHEMAS: usize = 40;
 const STATEMENTS: usize = 30;
 /// September 2001.
 const HISTORY_TIME_MS: i64 = 1_000_000_000_000;
+const CLOCK_ERROR_MAX_MS: i64 = 400 * 86_400_000;
 
 #[test]
 #[ignore = "slow"]
@@ -45,7 +47,14 @@ fn round_trip(seed: u64) -> usize {
     assert!(member.run(Scope::User, first));
     let names = schemas::names(&mut rng);
     let mut history = Vec::new();
+    let mut faults = StdRng::seed_from_u64(seed);
     for _ in 0..STATEMENTS {
+        if faults.random_bool(0.1) {
+            member.time_ms = HISTORY_TIME_MS + faults.random_range(-CLOCK_ERROR_MAX_MS..CLOCK_ERROR_MAX_MS);
+        }
+        if faults.random_bool(0.1) {
+            member = member.restart(dir.path());
+        }
         let sql = match has_standard_schema && rng.random_bool(0.7) {
             true => generator::statement(&mut rng),
             false => schemas::statement(&mut rng, &names),
@@ -57,6 +66,13 @@ fn round_trip(seed: u64) -> usize {
     let context = format!("TEST_SEED={seed}, history {history:#?}");
     let state = open_read_only(&dir.path().join(Member::STATE)).unwrap();
     let expected = contents(&state);
+
+    let replayed = dir.path().join("replayed.db");
+    let mut replay = Replay::open(&replayed, u64::MAX).unwrap();
+    for segment in member.log.chunks(7) {
+        assert!(!replay.apply(chunk::encode(segment).into(), None).unwrap(), "{context}");
+    }
+    assert!(replay.finish(|db| Ok(contents(db))).unwrap() == expected, "log: {context}");
 
     let backup = restore::file_path(dir.path(), 1);
     state.backup("main", &backup, None::<fn(_)>).unwrap();
@@ -82,13 +98,16 @@ fn round_trip(seed: u64) -> usize {
 struct Member {
     applier: Applier,
     index: u64,
+    time_ms: i64,
+    log: Vec<Entry>,
 }
 
 impl Member {
     const STATE: &str = "state-1.db";
 
     fn new(dir: &Path) -> Member {
-        let mut member = Member { applier: Applier::open(&dir.join(Self::STATE)).unwrap(), index: 0 };
+        let applier = Applier::open(&dir.join(Self::STATE)).unwrap();
+        let mut member = Member { applier, index: 0, time_ms: HISTORY_TIME_MS, log: Vec::new() };
         let level = format!(
             "CREATE TABLE core_schema(kind TEXT PRIMARY KEY, version INTEGER);
              INSERT INTO core_schema VALUES ('internal', {});
@@ -100,15 +119,21 @@ impl Member {
         member
     }
 
+    fn restart(self, dir: &Path) -> Member {
+        drop(self.applier);
+        Member { applier: Applier::open(&dir.join(Self::STATE)).unwrap(), ..self }
+    }
+
     /// Returns whether the script was accepted.
     fn run(&mut self, scope: Scope, script: &str) -> bool {
         let entry = self.next_entry(scope, Body::Script(script.to_owned()));
+        self.log.push(entry.clone());
         matches!(self.applier.apply(&[entry]).unwrap()[..], [(_, _, Outcome::Done(_))])
     }
 
     fn next_entry(&mut self, scope: Scope, body: Body) -> Entry {
         self.index += 1;
-        let (index, time_ms) = (self.index, HISTORY_TIME_MS);
+        let (index, time_ms) = (self.index, self.time_ms);
         let id = RequestId { origin: 1, sequence: index };
         let request = Request { id, answered_below: index, time_ms, seed: index, only_in_term: None, scope, body };
         let command = Batch { requests: vec![request] }.encode().unwrap();
