@@ -179,9 +179,9 @@ impl Counter {
         self.add(1.0);
     }
 
-    /// Adds a number. Ignores negative numbers.
+    /// Adds a number. Ignores negative numbers. Adding 0 exports the series, so that its first increase shows.
     pub fn add(&self, number: f64) {
-        if number > 0.0 {
+        if number >= 0.0 {
             self.0.raw().inc_by(number);
         }
     }

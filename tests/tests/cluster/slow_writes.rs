@@ -55,7 +55,7 @@ async fn a_slow_write_is_listed_reported_and_cancelled() {
     let metrics = http_body_util::BodyExt::collect(metrics.into_body()).await.unwrap().to_bytes();
     let metrics = String::from_utf8_lossy(&metrics);
     let slow = metrics.lines().find_map(|line| line.strip_prefix("microcluster_slow_writes_total "));
-    assert!(slow.is_some_and(|count| count != "0"), "{metrics}");
+    assert!(slow.is_some_and(|count| count != "0.0"), "{metrics}");
     assert_eq!(follower.sql("INSERT INTO t VALUES (1); SELECT count(*) FROM t").await, [[json!(1)]]);
     cluster.all_same(3).await;
 }
