@@ -121,6 +121,20 @@ impl State {
         let Some(health) = self.shared::<Health>() else { return Vec::new() };
         health.outcomes(self).await.into_iter().map(|outcome| (outcome.name, outcome.failure)).collect()
     }
+
+    /// Runs the check of `/livez`.
+    ///
+    /// # Errors
+    /// If the Raft thread has been stuck for a minute, for example in a log subscriber that blocks. The daemon should
+    /// then be restarted. A slow disk or a lost quorum is no error.
+    pub async fn check_liveness(&self) -> Result<()> {
+        let Some(watchdog) = self.runtimes().watchdog else { return Ok(()) };
+        let Some(stuck) = watchdog.stuck_for().await else { return Ok(()) };
+        Err(Error::unavailable(format!(
+            "the Raft thread has been stuck for {} s; check that the log is being read, and restart the daemon",
+            stuck.as_secs()
+        )))
+    }
 }
 
 /// The checks of the daemon itself, except whether it stops.

@@ -2,12 +2,16 @@
 //! nor a handler that blocks can cause an election or fail a liveness probe.
 
 mod log_limit;
+mod watchdog;
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use microcluster_db::support::tasks::run_on;
 use tokio::runtime::{Builder, Handle, Runtime};
+
+use watchdog::{STUCK_MAX, Watchdog};
 
 /// The control runtime has as many workers as the application's, up to this number, because it runs all TLS handshakes.
 const CONTROL_WORKERS_MAX: usize = 4;
@@ -23,6 +27,8 @@ pub(crate) struct Runtimes {
     pub raft: Handle,
     /// Accept loops, TLS handshakes, heartbeats, health checks and status.
     pub control: Handle,
+    /// Watches the Raft thread, if there is one.
+    pub watchdog: Option<Arc<Watchdog>>,
 }
 
 /// Owns the threads of the Raft and control runtimes. Dropping it cancels their tasks.
@@ -36,12 +42,13 @@ impl Runtimes {
         // The first task of the only worker. It returns immediately, so it needs no owner.
         raft.spawn(async { log_limit::install() });
         let control = threads.add("control", app.metrics().num_workers().min(CONTROL_WORKERS_MAX))?;
-        Ok((Runtimes { app, raft, control }, threads))
+        let watchdog = Some(Watchdog::start(&raft, STUCK_MAX));
+        Ok((Runtimes { app, raft, control, watchdog }, threads))
     }
 
     /// Runs everything on the current runtime.
     pub fn current() -> Runtimes {
-        Runtimes { app: Handle::current(), raft: Handle::current(), control: Handle::current() }
+        Runtimes { app: Handle::current(), raft: Handle::current(), control: Handle::current(), watchdog: None }
     }
 }
 

@@ -257,7 +257,7 @@ impl Member {
     /// Pauses the daemon. To the other members it looks like a machine whose packets are dropped.
     pub fn pause(&mut self) {
         let (_, handle) = self.running.as_ref().expect("the member must be running");
-        let Runtimes { app, raft, control } = handle.state().runtimes();
+        let Runtimes { app, raft, control, .. } = handle.state().runtimes();
         self.paused = Some([app, raft, control].map(|runtime| {
             let ((hold, held), (blocks, is_blocked)) = (mpsc::channel::<()>(), mpsc::channel::<()>());
             // Blocks the only worker of the runtime.

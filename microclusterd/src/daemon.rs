@@ -20,14 +20,14 @@ use anyhow::Context as _;
 use clap::Args;
 use clap::builder::{FalseyValueParser, RangedU64ValueParser};
 use microcluster::db::WriteTimeouts;
-use microcluster::{BackupBucket, BackupSchedule, Builder, Daemon, Issuers, RunError};
+use microcluster::{BackupBucket, BackupSchedule, Builder, Daemon, Issuers, Metrics, RunError};
 use microcluster_client::Address;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::parse_duration;
 use crate::escape;
 pub use environment::parse;
-use log::{Log, LogFile};
+use log::{Log, LogFile, Queue};
 #[cfg(all(test, feature = "apiserver"))]
 pub(crate) use reference::Microclusterd;
 #[cfg(feature = "apiserver")]
@@ -172,29 +172,32 @@ impl Options {
 
     /// Not generic, so that applications do not compile it again.
     fn run_boxed(self, state_dir: PathBuf, describe: Box<dyn FnOnce(Builder) -> Builder + '_>) -> ExitCode {
+        let log = match self.log.init() {
+            Ok(log) => log,
+            Err(error) => {
+                // `eprintln!` would panic when standard error is closed.
+                let _ = io::stderr().write_all(error_line(&error).as_bytes());
+                return ExitCode::FAILURE;
+            }
+        };
         let run = || {
-            let log = self.log.init()?;
             environment::warn_of_unknown();
-            let levels = log.levels;
-            tokio::runtime::Builder::new_multi_thread()
+            let (levels, lines) = (log.levels.clone(), log.lines.clone());
+            let runtime = tokio::runtime::Builder::new_multi_thread()
                 .worker_threads(worker_threads())
                 .enable_all()
                 .build()
-                .context("cannot start the asynchronous runtime")?
-                .block_on(with_log(
-                    log.file,
-                    describe(self.builder(state_dir)?.log_levels(move |change| levels(change))).run(),
-                ))
+                .context("cannot start the asynchronous runtime")?;
+            let builder = self.builder(state_dir)?.log_levels(move |change| levels(change));
+            let builder = builder.measure(move |_, metrics| {
+                measure_log(&lines, &metrics);
+                std::future::ready(Ok(()))
+            });
+            runtime.block_on(with_log(log.file.clone(), describe(builder).run()))
         };
-        let ended: anyhow::Result<()> = run();
-        match ended {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => {
-                // `eprintln!` would panic when standard error is closed.
-                let _ = writeln!(io::stderr(), "Error: {}", escape::text(&format!("{error:#}")));
-                ExitCode::FAILURE
-            }
-        }
+        let error = run().err().as_ref().map(error_line);
+        log.finish(error.as_deref());
+        if error.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
     }
 
     fn builder(self, state_dir: PathBuf) -> anyhow::Result<Builder> {
@@ -254,6 +257,16 @@ impl Options {
             None => builder,
         })
     }
+}
+
+fn error_line(error: &anyhow::Error) -> String {
+    format!("Error: {}\n", escape::text(&format!("{error:#}")))
+}
+
+#[allow(clippy::cast_precision_loss)]
+fn measure_log(lines: &Queue, metrics: &Metrics) {
+    let help = "Log lines dropped because their destination was blocked, slow or full";
+    metrics.counter("microcluster_log_lines_dropped_total", help).add(lines.dropped() as f64);
 }
 
 /// Runs a daemon, and opens its log file again after each HUP.

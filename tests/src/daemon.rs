@@ -319,7 +319,23 @@ impl Daemon {
     /// The log of all runs so far.
     #[must_use]
     pub fn log(&self) -> String {
+        self.wait_for_log();
         fs::read_to_string(self.log_path()).unwrap_or_default()
+    }
+
+    /// Waits up to two seconds until the daemon has written its queued lines. Its threads `log` sleep only then.
+    pub fn wait_for_log(&self) {
+        let Some(process) = &self.process else { return };
+        let is_writing = |task: fs::DirEntry| {
+            let stat = fs::read_to_string(task.path().join("stat")).unwrap_or_default();
+            stat.contains("(log) R") || stat.contains("(log) D")
+        };
+        for _ in 0..2_000 {
+            if !fs::read_dir(format!("/proc/{}/task", process.id())).into_iter().flatten().flatten().any(is_writing) {
+                return;
+            }
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        }
     }
 
     /// A client for the control socket.

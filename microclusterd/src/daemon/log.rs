@@ -4,21 +4,23 @@ mod escaped;
 mod file;
 mod journald;
 mod levels;
+mod queue;
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::env::VarError;
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::builder::FalseyValueParser;
 use clap::{Args, ValueEnum};
-use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::{Layer, Registry, fmt};
 
 use escaped::Escaped;
 pub(super) use file::LogFile;
 use journald::Journald;
 use levels::{Levels, SetLevels};
+pub(super) use queue::Queue;
 
 /// The options of the log.
 #[derive(Debug, Args)]
@@ -54,6 +56,22 @@ pub(super) struct Running {
     pub levels: SetLevels,
     /// The file, if the log goes into one.
     pub file: Option<LogFile>,
+    /// The lines on their way to the file or to standard error.
+    pub lines: Queue,
+    stderr: Queue,
+}
+
+impl Running {
+    /// Writes the remaining lines, and `message` to standard error. Returns soon, even if nobody reads them.
+    pub fn finish(self, message: Option<&str>) {
+        if self.file.is_some() {
+            self.lines.flush_before_exit();
+        }
+        if let Some(message) = message {
+            self.stderr.push(message.as_bytes());
+        }
+        self.stderr.flush_before_exit();
+    }
 }
 
 impl Log {
@@ -63,23 +81,26 @@ impl Log {
             |path: &Path| LogFile::open(path).with_context(|| format!("cannot open the log file {}", path.display()));
         let file = self.log_file.as_deref().map(open).transpose()?;
         let levels = Levels::parse(&self.levels()?)?;
-        Ok(Running { levels: levels.install(self.layer(file.clone())), file })
+        let no_thread = "cannot start the thread that writes the log";
+        let stderr = Queue::start(|line| io::stderr().write_all(line)).context(no_thread)?;
+        let lines = match file.clone() {
+            Some(file) => Queue::start(move |line| file.write(line)).context(no_thread)?,
+            None => stderr.clone(),
+        };
+        queue_panics(lines.clone(), stderr.clone());
+        Ok(Running { levels: levels.install(self.layer(lines.clone())), file, lines, stderr })
     }
 
-    /// Writes the lines.
-    fn layer(&self, file: Option<LogFile>) -> Box<dyn Layer<Registry> + Send + Sync> {
-        let writer = match &file {
-            Some(file) => BoxMakeWriter::new(file.clone()),
-            None => BoxMakeWriter::new(io::stderr),
-        };
-        // The library would report a failed write to standard error on standard error, and panic.
-        let layer = fmt::layer().with_writer(writer).log_internal_errors(false);
+    /// Formats the lines.
+    fn layer(&self, lines: Queue) -> Box<dyn Layer<Registry> + Send + Sync> {
+        // The library would report its own errors directly on standard error, which can block or panic.
+        let layer = fmt::layer().with_writer(lines).log_internal_errors(false);
         match self.log_format {
             LogFormat::Json => layer.json().map_event_format(Escaped).boxed(),
             LogFormat::Journald => layer.with_ansi(false).event_format(Escaped(Journald::default())).boxed(),
             LogFormat::Text => {
                 let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-                let has_colours = file.is_none() && io::stderr().is_terminal() && !unwanted;
+                let has_colours = self.log_file.is_none() && io::stderr().is_terminal() && !unwanted;
                 layer.with_ansi(has_colours).map_fmt_fields(Escaped).boxed()
             }
         }
@@ -102,4 +123,20 @@ impl Log {
             (false, false) => "warn,openraft=off",
         }
     }
+}
+
+/// Writes the waiting lines before a panic's message, because the process may abort. The previous hook writes directly
+/// to standard error, so it runs only if that is not blocked.
+fn queue_panics(lines: Queue, stderr: Queue) {
+    let previous = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        lines.catch_up();
+        if stderr.catch_up() {
+            return previous(panic);
+        }
+        let (thread, backtrace) = (std::thread::current(), Backtrace::capture());
+        let backtrace =
+            if backtrace.status() == BacktraceStatus::Captured { backtrace.to_string() } else { String::new() };
+        stderr.push(format!("thread '{}' {panic}\n{backtrace}", thread.name().unwrap_or("<unnamed>")).as_bytes());
+    }));
 }

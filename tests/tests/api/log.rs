@@ -1,11 +1,13 @@
-//! The daemon's log file and log rotation.
+//! The daemon's log: its file, log rotation, and a destination that blocks.
 
 use std::fs;
+use std::io::{BufRead, BufReader, PipeReader, Write};
 use std::os::unix::fs::PermissionsExt;
-use std::process::Stdio;
+use std::process::{Child, Stdio};
 
 use cluster_tests::{Daemon, eventually};
-use rustix::process::Signal;
+use microcluster_client::LogLevels;
+use rustix::process::{Pid, Signal, kill_process};
 
 #[tokio::test]
 async fn hup_opens_a_new_log_file_after_a_rotation() {
@@ -14,6 +16,7 @@ async fn hup_opens_a_new_log_file_after_a_rotation() {
     let mut daemon = Daemon::new("c1");
     daemon.arguments(["--log-file", path.to_str().unwrap()]);
     daemon.start_again().await;
+    daemon.wait_for_log();
     let log = || fs::read_to_string(&path).unwrap_or_default();
     assert!(log().contains("waiting to be initialised"), "{}", log());
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777 & !0o640, 0);
@@ -41,4 +44,72 @@ async fn a_daemon_does_not_start_without_its_log_file() {
     let said = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert!(said.contains("/nowhere/at/all/log"), "{said}");
+}
+
+#[tokio::test]
+async fn a_blocked_log_stops_nothing_and_its_lost_lines_are_counted() {
+    let daemon = Daemon::new("c1");
+    let (mut process, stderr) = Blocked::start(&daemon);
+    eventually("the daemon starts", async || daemon.client().ready().await).await;
+    daemon.bootstrap().await;
+    let metrics = daemon.client().metrics().await.unwrap();
+    for counter in ["log_lines_dropped", "slow_writes"] {
+        assert!(metrics.contains(&format!("\nmicrocluster_{counter}_total 0.0\n")), "{counter} starts at 0: {metrics}");
+    }
+    // The level is logged, so each of these requests adds a long line.
+    let levels = LogLevels::new(format!("info,openraft=off,{}=off", "x".repeat(40_000)));
+    for _ in 0..40 {
+        daemon.client().set_log_levels(&levels).await.unwrap();
+    }
+    daemon.sql("CREATE TABLE t (v)").await;
+    let metrics = daemon.client().metrics().await.unwrap();
+    let dropped = metrics.lines().find_map(|line| line.strip_prefix("microcluster_log_lines_dropped_total "));
+    assert!(dropped.unwrap().parse::<f64>().unwrap() > 0.0, "{metrics}");
+
+    let lines = std::thread::spawn(|| BufReader::new(stderr).lines().map(Result::unwrap).collect::<Vec<_>>());
+    assert_eq!(process.stop().await, Some(0));
+    let mut lines = lines.join().unwrap();
+    lines.retain(|line| (1..1_000).contains(&line.len()));
+    assert!(lines.iter().any(|line| line.contains("dropped log lines")), "{lines:#?}");
+    assert!(lines.iter().any(|line| line.ends_with(" stopped")), "{lines:#?}");
+}
+
+#[tokio::test]
+async fn a_daemon_exits_although_its_log_is_blocked() {
+    let daemon = Daemon::new("c1");
+    let (mut process, _stderr) = Blocked::start(&daemon);
+    eventually("the daemon starts", async || daemon.client().ready().await).await;
+    // The state directory is locked, so this one exits with an error message.
+    let (mut second, _second_stderr) = Blocked::start(&daemon);
+    assert_eq!(second.exit_code().await, Some(1));
+    assert_eq!(process.stop().await, Some(0));
+}
+
+/// A daemon whose standard error is a full pipe. Dropping this kills it.
+struct Blocked(Child);
+
+impl Blocked {
+    fn start(daemon: &Daemon) -> (Blocked, PipeReader) {
+        let (reader, mut writer) = std::io::pipe().unwrap();
+        rustix::io::ioctl_fionbio(&writer, true).unwrap();
+        while writer.write(&[b'\n'; 4096]).is_ok() {}
+        rustix::io::ioctl_fionbio(&writer, false).unwrap();
+        (Blocked(daemon.command().stderr(writer).spawn().unwrap()), reader)
+    }
+
+    async fn stop(&mut self) -> Option<i32> {
+        kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
+        self.exit_code().await
+    }
+
+    async fn exit_code(&mut self) -> Option<i32> {
+        eventually("the daemon exits", async || self.0.try_wait().unwrap().ok_or("it runs")).await.code()
+    }
+}
+
+impl Drop for Blocked {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
 }

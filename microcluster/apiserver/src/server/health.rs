@@ -18,6 +18,8 @@ pub(crate) async fn health(state: &State, caller: &Caller, path: &str, parameter
     let mut outcomes = vec![("ping".to_owned(), None)];
     if endpoint != "livez" {
         outcomes.extend(path_listing::checks(state).await);
+    } else if let Err(error) = state.check_liveness().await {
+        outcomes.push(("raft".to_owned(), Some(error.message().to_owned())));
     }
     // Reasons can name members and paths, so they are not for all clients.
     if !matches!(caller, Caller::Socket | Caller::Member(_) | Caller::User(_)) {

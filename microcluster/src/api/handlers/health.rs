@@ -9,9 +9,12 @@ use crate::api::Caller;
 use crate::readiness::{Health, Outcome};
 use crate::state::State;
 
-/// GET `/livez`: succeeds as long as the daemon answers at all.
-pub(in crate::api) async fn live_show() -> Response {
-    answer(StatusCode::OK, "ok\n".to_owned())
+/// GET `/livez`: succeeds unless the daemon needs a restart.
+pub(in crate::api) async fn live_show(state: State) -> Response {
+    match state.check_liveness().await {
+        Ok(()) => answer(StatusCode::OK, "ok\n".to_owned()),
+        Err(error) => answer(StatusCode::SERVICE_UNAVAILABLE, format!("failed    raft: {}\n", error.message())),
+    }
 }
 
 /// GET `/readyz`: whether this daemon can take requests.

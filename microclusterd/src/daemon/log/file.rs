@@ -1,13 +1,12 @@
 //! A log file that can be reopened after log rotation.
 
 use std::fs::{File, OpenOptions};
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use tracing_subscriber::fmt::MakeWriter;
 
 /// The daemon's user and its group can read the log.
 const MODE: u32 = 0o640;
@@ -34,13 +33,11 @@ impl LogFile {
         *self.file.write() = file;
         Ok(())
     }
-}
 
-impl<'a> MakeWriter<'a> for LogFile {
-    type Writer = Arc<File>;
-
-    fn make_writer(&'a self) -> Arc<File> {
-        self.file.read().clone()
+    /// Appends a line. Blocks, but holds no lock meanwhile.
+    pub(crate) fn write(&self, line: &[u8]) -> io::Result<()> {
+        let mut file = Arc::clone(&self.file.read());
+        file.write_all(line)
     }
 }
 
@@ -52,7 +49,6 @@ fn append(path: &Path) -> io::Result<File> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use std::fs;
-    use std::io::Write;
 
     use super::*;
 
@@ -61,11 +57,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (path, old) = (dir.path().join("log"), dir.path().join("log.1"));
         let log = LogFile::open(&path).unwrap();
-        log.make_writer().write_all(b"one\n").unwrap();
+        log.write(b"one\n").unwrap();
         fs::rename(&path, &old).unwrap();
-        log.make_writer().write_all(b"two\n").unwrap();
+        log.write(b"two\n").unwrap();
         log.reopen().unwrap();
-        log.make_writer().write_all(b"three\n").unwrap();
+        log.write(b"three\n").unwrap();
         assert_eq!(fs::read_to_string(&old).unwrap(), "one\ntwo\n");
         assert_eq!(fs::read_to_string(&path).unwrap(), "three\n");
     }
