@@ -12,6 +12,7 @@ mod sql_grants;
 mod table;
 mod token_hashing;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -101,14 +102,9 @@ impl Users {
 
     /// All users with their valid credentials.
     pub async fn list(&self) -> Result<Vec<UserRecord>, UserError> {
-        let (users, credentials) = self.system_db.read(Consistency::Linearizable, table::all).await?;
+        let rows = self.system_db.read(Consistency::Linearizable, table::all).await?;
         let now = self.local.now();
-        let record = |(name, groups): (Name, Vec<Name>)| {
-            let valid = credentials.iter().filter(|(user, credential)| *user == name && credential.expires_at > now);
-            let valid = valid.map(|(_, credential)| credential.public()).collect();
-            UserRecord::new(name, groups, valid)
-        };
-        Ok(users.into_iter().map(record).collect())
+        Ok(records(rows, |credential| credential.expires_at > now))
     }
 
     /// How many credentials end soon, or have ended without a later one: see [`UserRecord::ending`].
@@ -116,14 +112,9 @@ impl Users {
         if !self.is_enabled() {
             return Ok(0);
         }
-        let (users, credentials) = self.system_db.read(Consistency::Local, table::all).await?;
+        let rows = self.system_db.read(Consistency::Local, table::all).await?;
         let now = self.local.now();
-        let ending = users.into_iter().map(|(name, groups)| {
-            let of_user =
-                credentials.iter().filter(|(user, _)| *user == name).map(|(_, credential)| credential.public());
-            UserRecord::new(name.clone(), groups, of_user.collect()).ending(now).len()
-        });
-        Ok(ending.sum())
+        Ok(records(rows, |_| true).iter().map(|user| user.ending(now).len()).sum())
     }
 
     /// Makes a user, or another credential of a user. Returns an invitation or a bearer token.
@@ -280,6 +271,19 @@ impl Users {
     fn is_enabled(&self) -> bool {
         self.system_db.has_version(schema::users_version())
     }
+}
+
+/// Each user with those of its credentials that pass the filter.
+fn records((users, credentials): table::Rows, filter: impl Fn(&CredentialRow) -> bool) -> Vec<UserRecord> {
+    let mut by_user: HashMap<Name, Vec<_>> = HashMap::new();
+    for (user, credential) in credentials.into_iter().filter(|(_, credential)| filter(credential)) {
+        by_user.entry(user).or_default().push(credential.public());
+    }
+    let record = |(name, groups): (Name, Vec<Name>)| {
+        let credentials = by_user.remove(&name).unwrap_or_default();
+        UserRecord::new(name, groups, credentials)
+    };
+    users.into_iter().map(record).collect()
 }
 
 /// Keeps the users in memory equal to the tables, and ends credentials when they expire.

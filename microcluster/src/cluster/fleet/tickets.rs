@@ -106,12 +106,12 @@ impl Fleet {
             if names.contains(name) {
                 return Err(db::Error::other(TicketError::NameTaken { name: name.clone() }));
             }
-            if names.len() >= TICKETS_MAX {
+            let fresh_pair = || (fresh.certificate.pem.clone(), fresh.key_pem().expose().to_owned());
+            let (certificate, key) = tx.query_optional(SELECT_KEY, (), key_pair)?.unwrap_or_else(fresh_pair);
+            if names.len() >= TICKETS_MAX && !evict_expired(tx, now)? {
                 let (count, max) = (names.len() as u64 + 1, TICKETS_MAX as u64);
                 return Err(db::Error::other(TicketError::TooMany { what: "tickets", count, max }));
             }
-            let fresh_pair = || (fresh.certificate.pem.clone(), fresh.key_pem().expose().to_owned());
-            let (certificate, key) = tx.query_optional(SELECT_KEY, (), key_pair)?.unwrap_or_else(fresh_pair);
             let expiry = if expires_at.is_zero() { 0 } else { expires_at.unix_seconds() };
             tx.execute(
                 "INSERT INTO core_cluster_tickets \
@@ -148,14 +148,7 @@ impl Fleet {
     /// Revokes a ticket, and forgets the machines that wait with it.
     pub async fn revoke_ticket(&self, name: Name) -> Result<(), TicketError> {
         let revoked = name.clone();
-        let revoke = move |tx: &Transaction<'_>| {
-            registrations::forget_ticket(tx, &revoked)?;
-            match tx.execute("DELETE FROM core_cluster_tickets WHERE name = ?1", [revoked.as_str()])? {
-                0 => Err(db::Error::other(TicketError::NotFound { name: revoked.clone() })),
-                _ => Ok(()),
-            }
-        };
-        self.system_db.local_transaction(revoke).await?;
+        self.system_db.local_transaction(move |tx| revoke(tx, &revoked)).await?;
         tracing::info!(ticket = %name, "a ticket was revoked");
         Ok(())
     }
@@ -184,6 +177,22 @@ pub fn all(db: &Connection) -> rusqlite::Result<Vec<TicketRow>> {
 /// All tickets, by name.
 pub fn all_in(tx: &Transaction<'_>) -> Result<Vec<TicketRow>, db::Error> {
     tx.query(SELECT, (), from_row)
+}
+
+fn revoke(tx: &Transaction<'_>, name: &Name) -> Result<(), db::Error> {
+    registrations::forget_ticket(tx, name)?;
+    match tx.execute("DELETE FROM core_cluster_tickets WHERE name = ?1", [name.as_str()])? {
+        0 => Err(db::Error::other(TicketError::NotFound { name: name.clone() })),
+        _ => Ok(()),
+    }
+}
+
+/// Revokes the ticket that expired first. Returns whether there is one.
+fn evict_expired(tx: &Transaction<'_>, now: Timestamp) -> Result<bool, db::Error> {
+    let sql =
+        "SELECT name FROM core_cluster_tickets WHERE expires_at BETWEEN 1 AND ?1 ORDER BY expires_at, name LIMIT 1";
+    let Some(name) = tx.query_optional(sql, [now.unix_seconds()], |row| parsed(row, 0))? else { return Ok(false) };
+    revoke(tx, &name).map(|()| true)
 }
 
 /// Counts the approval of a machine.
@@ -217,4 +226,31 @@ pub fn time(row: &Row<'_>, column: usize) -> rusqlite::Result<Timestamp> {
 
 pub fn labels(row: &Row<'_>, column: usize) -> rusqlite::Result<Labels> {
     serde_json::from_str(&row.get::<_, String>(column)?).map_err(|e| bad_text(column, e))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::cluster::schema;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn only_expired_tickets_are_evicted_and_the_oldest_first() {
+        let (_cluster, db) = schema::database().await;
+        let remaining = db.local_transaction(|tx| {
+            let sql = "INSERT INTO core_cluster_tickets \
+                       (name, secret, certificate, key, created_at, expires_at, uses_max, uses, labels, approve) \
+                       VALUES (?1, ?1, '', '', 1, ?2, 0, 0, '{}', 0)";
+            for ticket in [("a", 0), ("b", 20), ("c", 10), ("d", 40)] {
+                tx.execute(sql, ticket)?;
+            }
+            let mut remaining = Vec::new();
+            while evict_expired(tx, Timestamp::from_unix_seconds(30).unwrap())? {
+                let sql = "SELECT group_concat(name, '' ORDER BY name) FROM core_cluster_tickets";
+                remaining.push(tx.query_row(sql, (), |row| row.get::<_, String>(0))?);
+            }
+            Ok(remaining)
+        });
+        assert_eq!(remaining.await.unwrap(), ["abd", "ad"]);
+    }
 }

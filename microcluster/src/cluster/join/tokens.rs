@@ -13,6 +13,9 @@ use crate::cluster::members::{self, RowRole, parsed};
 use crate::db::{self, Consistency, Database, Transaction};
 use crate::join_token::{self, JoinToken};
 
+/// Expired tokens stay, because the clock may be wrong. Beyond this number, each new token evicts the two oldest.
+const EXPIRED_MAX: usize = 1_000;
+
 /// One row of the token table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TokenRow {
@@ -103,13 +106,15 @@ pub fn add(
     {
         return Err(db::Error::other(AddError::MemberExists { name: name.clone() }));
     }
-    if let Some(present) = all_in(tx)?.into_iter().find(|row| row.name == *name) {
-        let is_in_use = members.iter().any(|row| row.token_id == Some(present.id));
-        if !present.is_expired(now) || is_in_use {
-            return Err(db::Error::other(AddError::NameTaken { name: name.clone() }));
-        }
-        delete(tx, present.id)?;
+    let is_replaceable = |row: &TokenRow| row.is_expired(now) && members.iter().all(|one| one.token_id != Some(row.id));
+    let (present, mut others): (Vec<_>, Vec<_>) = all_in(tx)?.into_iter().partition(|row| row.name == *name);
+    if !present.iter().all(is_replaceable) {
+        return Err(db::Error::other(AddError::NameTaken { name: name.clone() }));
     }
+    others.retain(is_replaceable);
+    others.sort_by_key(|row| row.expires_at);
+    others.truncate(others.len().saturating_sub(EXPIRED_MAX).min(2));
+    present.iter().chain(&others).try_for_each(|row| delete(tx, row.id))?;
     tx.execute(INSERT, (name.as_str(), secret.expose(), expires_at.to_string())).map(drop)
 }
 
@@ -265,5 +270,26 @@ mod tests {
         let unused = db.read(Consistency::Local, unused).await.unwrap();
         let names: Vec<_> = unused.iter().map(|token| token.name.as_str()).collect();
         assert_eq!(names, ["c2", "unused"]);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_oldest_expired_tokens_are_evicted_if_there_are_many() {
+        let (_cluster, db) = schema::database().await;
+        let at = |second: usize| Timestamp::from_unix_seconds(second.try_into().unwrap()).unwrap();
+        let first_names = db.local_transaction(move |tx| {
+            for number in 1..=EXPIRED_MAX + 4 {
+                tx.execute(INSERT, (format!("t{number:04}"), number.to_string(), at(number).to_string()))?;
+            }
+            // A joiner uses the oldest one.
+            members::insert(tx, &NewMember { token_id: Some(1), ..new_member(2, RowRole::Pending) })?;
+            let mut first_names = Vec::new();
+            for name in ["x", "y", "z"] {
+                add(tx, &name.parse().unwrap(), &join_token::new_secret(), Timestamp::ZERO, Timestamp::now())?;
+                let rows = all_in(tx)?;
+                first_names.push(format!("{} {}", rows[0].name, rows[1].name));
+            }
+            Ok(first_names)
+        });
+        assert_eq!(first_names.await.unwrap(), ["t0001 t0004", "t0001 t0005", "t0001 t0005"]);
     }
 }

@@ -4,7 +4,7 @@ use microcluster_client::{CredentialKind, CredentialRecord, Fingerprint, Name, S
 use rusqlite::{Connection, Row};
 
 use super::UserError;
-use super::limits::{CREDENTIALS_MAX, GROUPS_MAX, OWN_CREDENTIALS_MAX, USERS_MAX, check_count};
+use super::limits::{self, CREDENTIALS_MAX, GROUPS_MAX, OWN_CREDENTIALS_MAX, check_count};
 use crate::cluster::members::{bad_text, parsed};
 use crate::db::{self, Transaction};
 
@@ -73,8 +73,7 @@ pub(super) fn grant(tx: &Transaction<'_>, grant: &Grant, now: Timestamp) -> Resu
             return Err(db::Error::other(UserError::TooManyGroups { count: wanted.len(), max: GROUPS_MAX }));
         }
         None => {
-            let users = tx.query_row("SELECT count(*) FROM core_cluster_users", (), |row| row.get(0))?;
-            check_count(users, USERS_MAX, "users")?;
+            limits::admit_user(tx, now)?;
             let values = (grant.user.as_str(), joined(&wanted));
             tx.execute("INSERT INTO core_cluster_users (name, member_of) VALUES (?1, ?2)", values)?;
         }
@@ -85,6 +84,7 @@ pub(super) fn grant(tx: &Transaction<'_>, grant: &Grant, now: Timestamp) -> Resu
     let (of_user, all) = tx.query_row(valid, values, |row| Ok((row.get(0)?, row.get(1)?)))?;
     check_count(of_user, OWN_CREDENTIALS_MAX, "credentials of this user")?;
     check_count(all, CREDENTIALS_MAX, "credentials")?;
+    limits::evict_credentials(tx, now)?;
     insert(tx, &grant.user, &grant.credential)
 }
 
@@ -341,5 +341,38 @@ mod tests {
         db.local_transaction(move |tx| revoke(tx, &alice, fingerprint)).await.unwrap();
         assert_eq!(rows(&db).await.1, []);
         assert!(begin(0).await.is_err(), "the token is not valid any more");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn expired_users_and_credentials_are_evicted_only_at_a_limit() {
+        let (_cluster, db) = schema::database().await;
+        // 9,999 users with two tokens each. Both tokens of u1 and u2 have expired, and one of u3.
+        let fill = format!(
+            "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 9999)
+                 INSERT INTO core_cluster_users SELECT 'u' || i, '' FROM n;
+             INSERT INTO core_cluster_credentials (fingerprint, user, kind, created_at, expires_at)
+                 SELECT printf('%064d', u.rowid * 2 + column1), name, 'token', 0,
+                     iif(u.rowid * 2 + column1 <= 6, u.rowid * 2 + column1, {})
+                 FROM core_cluster_users u, (VALUES (0), (1))",
+            after(DAY).unix_seconds()
+        );
+        db.local_transaction(move |tx| tx.execute_batch(&fill)).await.unwrap();
+        let add =
+            async |user: &str, token: &str| granted(&db, user, &[], credential(CredentialKind::Token, token)).await;
+        let expired = async || {
+            let sql =
+                "SELECT group_concat(user, ' ' ORDER BY user) FROM core_cluster_credentials WHERE expires_at <= 6";
+            db.query_row(Consistency::Local, sql, (), |row| row.get::<_, Option<String>>(0)).await.unwrap().flatten()
+        };
+        add("alice", "1").await.unwrap();
+        add("alice", "2").await.unwrap();
+        assert_eq!(expired().await.as_deref(), Some("u1 u1 u2 u2 u3"));
+        add("alice", "3").await.unwrap();
+        assert_eq!(expired().await.as_deref(), Some("u1 u2 u2 u3"), "the limit of credentials");
+        add("bob", "4").await.unwrap();
+        assert_eq!(expired().await.as_deref(), Some("u2 u2 u3"), "the limit of users");
+        add("carol", "5").await.unwrap();
+        assert!(add("dave", "6").await.unwrap_err().contains("10000 users"));
+        assert_eq!(expired().await.as_deref(), Some("u3"));
     }
 }
