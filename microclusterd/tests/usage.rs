@@ -122,12 +122,14 @@ fn wrong_usage_is_exit_code_2_and_prints_nothing_on_standard_output() {
 #[test]
 fn the_daemon_knows_the_options_of_its_unit() {
     let unit = include_str!("../../packaging/microclusterd.service");
-    let command = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/microclusterd ")).unwrap();
-    let arguments: Vec<_> = command.split(' ').chain(["--help"]).collect();
-    let output = run(MICROCLUSTERD, &arguments);
-    assert_eq!(output.status.code(), Some(0), "{output:?}");
-    let unknown = run(MICROCLUSTERD, &["--no-such-option", "--help"]);
-    assert_eq!(unknown.status.code(), Some(2), "the help hides wrong options");
+    assert!(unit.contains("\nExecStart=/usr/bin/microclusterd\n"), "a flag would override /etc/default/microclusterd");
+    let help = String::from_utf8(run(MICROCLUSTERD, &["--help"]).stdout).unwrap();
+    let variables: Vec<_> =
+        unit.lines().filter_map(|line| line.strip_prefix("Environment=")?.split_once('=')).collect();
+    assert_eq!(variables.len(), 3);
+    for (name, _) in variables {
+        assert!(help.contains(&format!("[env: {name}=")), "{name}: {help}");
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@ import hashlib
 import lzma
 import os
 
-from .files import ROOT, Entry, commit_seconds, tar
+from .files import ROOT, Entry, commit_seconds, gzipped, tar
 
 FILES = {
     "packaging/microclusterd.service": "usr/lib/systemd/system/microclusterd.service",
@@ -12,13 +12,22 @@ FILES = {
     "doc/alerts.yml": "usr/share/microclusterd/alerts.yml",
     "doc/dashboard.json": "usr/share/microclusterd/dashboard.json",
 }
+# What `programs.help_texts` generates, and where it is installed.
+HELP = (
+    ("man", "usr/share/man/man1/microctl.1.gz"),
+    ("daemon", "usr/share/man/man8/microclusterd.8.gz"),
+    ("bash", "usr/share/bash-completion/completions/microctl"),
+    ("zsh", "usr/share/zsh/vendor-completions/_microctl"),
+    ("fish", "usr/share/fish/vendor_completions.d/microctl.fish"),
+)
 SCRIPTS = ROOT / "packaging/debian"
 
 
-def package(version, arch, binaries, texts):
+def package(version, arch, binaries, texts, generated):
     data = [Entry(f"usr/bin/{name}", program, 0o755) for name, program in binaries.items()]
     data += [Entry(path, (ROOT / source).read_bytes()) for source, path in FILES.items()]
     data += [Entry(f"usr/share/doc/microclusterd/{name}", text) for name, text in texts.items()]
+    data += [Entry(path, gzipped(generated[name]) if path.endswith(".gz") else generated[name]) for name, path in HELP]
     data.append(Entry("usr/share/doc/microclusterd/copyright", copyright_file()))
     size_kib = sum(len(entry.data) // 1024 + 1 for entry in data)
     values = {"version": upstream_version(version), "arch": arch, "size_kib": size_kib, "maintainer": maintainer()}

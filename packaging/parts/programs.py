@@ -86,6 +86,21 @@ def try_out(target, built):
             daemon.wait()
 
 
+def help_texts(target: Target, built: dict[str, Path]) -> dict[str, bytes]:
+    """The manual pages and the shell completions, as the programs print them."""
+
+    def printed(program: str, *arguments: str) -> bytes:
+        command = [*target.emulator, str(built[program]), *arguments]
+        # The help shows the values of the daemon's variables.
+        return subprocess.check_output(command, env={"PATH": os.environ["PATH"]}, timeout=TIMEOUT_SECONDS)
+
+    lines = printed("microclusterd", "--help").replace(b"\\", b"\\e").replace(b"-", b"\\-").splitlines()
+    daemon = [b".TH MICROCLUSTERD 8", b".SH NAME", b"microclusterd \\- the microcluster daemon", b".SH DESCRIPTION"]
+    daemon += [b".nf", *(b"\\&" + line for line in lines), b".fi", b".SH SEE ALSO", b".BR microctl (1)", b""]
+    texts = {shell: printed("microctl", "completions", shell) for shell in ("bash", "zsh", "fish")}
+    return texts | {"man": printed("microctl", "man"), "daemon": b"\n".join(daemon)}
+
+
 def free_address():
     with socket.create_server(("127.0.0.1", 0)) as listener:
         return "{}:{}".format(*listener.getsockname())
