@@ -121,7 +121,8 @@ impl FeedChange {
         let write = || {
             // Numbers and texts always have a JSON form.
             let json = serde_json::to_string(&self.change).unwrap_or_default();
-            format!("id: {}\ndata: {json}\n\n", self.number).into()
+            // Without spare capacity, because the ring buffer keeps it.
+            format!("id: {}\ndata: {json}\n\n", self.number).into_bytes().into_boxed_slice().into()
         };
         self.event.get_or_init(write).clone()
     }

@@ -27,6 +27,9 @@ const FRAME_BYTES_MAX: usize = 40 << 20;
 pub(crate) const BATCH_DELAY: Duration = Duration::from_millis(1);
 /// Kind and call number.
 const HEADER_BYTES: usize = 9;
+/// A shorter entry is copied out of its frame. The log's cache counts only the entry's own size, but a slice would keep
+/// the connection's whole read buffer, which on a quiet cluster is mostly heartbeats.
+const SHARED_ENTRY_BYTES_MIN: usize = 32 << 10;
 
 /// The first frame, from the member that connects.
 #[derive(Debug, Serialize, Deserialize)]
@@ -482,7 +485,9 @@ fn decode_append(body: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, Messag
         if rest.len() < length {
             return Err(MessageError::Short(rest.len()));
         }
-        entries.push(codec::decode_entry(rest.split_to(length))?);
+        let entry = rest.split_to(length);
+        let entry = if length < SHARED_ENTRY_BYTES_MIN { Bytes::copy_from_slice(&entry) } else { entry };
+        entries.push(codec::decode_entry(entry)?);
     }
     Ok(AppendEntriesRequest {
         vote: head.vote,

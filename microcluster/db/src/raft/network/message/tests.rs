@@ -238,3 +238,16 @@ fn raft_messages_keep_their_released_encoding() {
     let (membership, unused_id) = ([0, 1, 1, 2, 1, 2, 1, b'n', 1, b'a'], [0]);
     assert_eq!(encoded(start), [&[3, 2, 1, 1, 1, 2, 7][..], &membership, &unused_id, &[9, 8]].concat());
 }
+
+#[test]
+fn a_short_entry_does_not_keep_the_read_buffer() {
+    let payload = EntryPayload::Normal(Command(vec![7; 100].into()));
+    let entries = vec![Entry { log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, 1), payload }];
+    let sent = AppendEntriesRequest { vote: Vote::new(1, 1), prev_log_id: None, leader_commit: None, entries };
+    let mut buffer = Vec::new();
+    encode_append(&mut buffer, &sent).unwrap();
+    let buffer = Bytes::from(buffer);
+    let received = decode_append(buffer.clone()).unwrap();
+    assert!(buffer.is_unique());
+    assert_eq!(received.entries, sent.entries);
+}
