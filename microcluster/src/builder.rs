@@ -230,6 +230,18 @@ impl Builder {
         self
     }
 
+    /// Sets whether a member that has missed [`Hooks::on_new_member`] or [`Hooks::post_remove`] runs it later, because
+    /// it was down, partitioned or busy, or because a join was rolled back. Recommended. Default: `false`, because such
+    /// calls come after the join or removal has completed.
+    ///
+    /// Each member records whom its application has been told of. The record starts as
+    /// [`State::known_members`](crate::State::known_members) in `post_bootstrap`, `post_join` or `on_start`, without
+    /// calls. A late call runs after `on_start`. If it fails, it is retried with backoff and shows in the status.
+    pub fn reconcile_hooks(mut self, reconcile: bool) -> Self {
+        self.application.hooks.is_reconciling = reconcile;
+        self
+    }
+
     /// Sets whether a removed member runs `on_stop` before it leaves the cluster and `on_start` afterwards, as if the
     /// daemon had restarted. Use this if the application starts its services in `on_start`. Default: `false`.
     pub fn restart_hooks(mut self, restart: bool) -> Self {

@@ -1,6 +1,7 @@
 //! A member's view of its cluster and the operations on it: member rows, Raft membership and trust.
 
 pub(crate) mod certificates;
+pub(crate) mod departures;
 pub(crate) mod divergence_check;
 pub(crate) mod dns;
 mod events;
@@ -8,6 +9,7 @@ pub(crate) mod fan_out;
 pub(crate) mod fleet;
 mod hook_calls;
 pub(crate) mod join;
+pub(crate) mod known_members;
 mod leader_preference;
 mod liveness;
 mod local;
@@ -31,6 +33,7 @@ pub(crate) use fleet::{MarkError, RegisterError, TicketError, keep_fleet};
 pub use hook_calls::RoleStatus;
 pub(crate) use hook_calls::{Confirmation, HookError, HookRejection, NodeHooks, RoleChanges};
 pub(crate) use join::{AdmitError, ConfirmError, JoinerState};
+pub use known_members::Departure;
 pub(crate) use leader_preference::{LeaderError, make_leader};
 pub(crate) use liveness::{HeartbeatError, keep_heartbeat, keep_time};
 pub(crate) use local::LocalMember;

@@ -38,6 +38,7 @@ use tracing::{Instrument, Span};
 
 use self::application_parts::ApplicationParts;
 use self::member_tasks::Running;
+use self::pre_init_listener::PreInit;
 use self::second_cluster_guard::PreviousCluster;
 use self::servers::Servers;
 use self::signals::{SecondSignal, Signal, Signals};
@@ -209,7 +210,7 @@ microcluster_db::thread_safe!(
         changes: Tasks,
         /// The running parts of a member. `None` while the daemon is not a member.
         running: Mutex<Option<Running>>,
-        pre_init: Mutex<Option<(Listener, Tasks)>>,
+        pre_init: Mutex<PreInit>,
         servers: Arc<Servers>,
         /// Set during a rebuild: the database may stop then.
         is_rebuilding: AtomicBool,
@@ -229,6 +230,12 @@ impl Core {
                 Some(command) = self.commands.recv() => match command {
                     Command::Initialise { request, span, answer } => self.begin_initialise(request, span, answer),
                     Command::Reset { force, span, answer } => self.begin_reset(force, &span, answer),
+                    Command::Leave { id, answer } => {
+                        if self.shared.state.node().is_ok_and(|node| node.id == id) {
+                            self.begin_leave();
+                        }
+                        answer.send(Ok(())).ok();
+                    }
                     Command::SetServerCertificate { new, answer } => {
                         // Not in a task, so that no bootstrap or join begins with the old certificate.
                         answer.send(self.shared.set_server_certificate(new).await).ok();

@@ -1,6 +1,7 @@
 //! Lifecycle hooks: application code that runs when the daemon or its cluster changes.
 
 mod order_and_failures;
+mod reconciler;
 mod runner;
 
 use std::collections::BTreeMap;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 
 use microcluster_client::{DaemonConfig, InitConfig, MemberLocal, Name};
 
-pub use crate::cluster::RoleStatus;
+pub use crate::cluster::{Departure, RoleStatus};
 use crate::error::Result;
 use crate::state::State;
 
@@ -54,8 +55,10 @@ pub(crate) use runner::Runner;
 ///   interrupted the event.
 /// - **Upgrades.** A member that is waiting for an upgrade runs no hooks except `on_upgrade_needed`. It runs
 ///   `on_start` after the upgrade.
-/// - **Database.** Not available in `pre_init` and `pre_join`, nor in `post_remove` on the removed member. In
-///   `on_start` and `on_stop` it is available if the daemon is a member.
+/// - **Database.** Not available in `pre_init`, `pre_join` and `on_init_failed`, nor in `post_remove` on the removed
+///   member. In `on_start` and `on_stop` it is available if the daemon is a member.
+/// - **Missed calls.** A member that is down misses `on_new_member` and `post_remove`, unless the application enables
+///   [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks).
 #[allow(unused_variables)]
 pub trait Hooks: Send + Sync + 'static {
     /// Runs before a bootstrap or join, after the request is validated and before anything changes. [`State::new_name`]
@@ -74,9 +77,27 @@ pub trait Hooks: Send + Sync + 'static {
         async { Ok(()) }
     }
 
+    /// Runs on a joining daemon once it has the database, before the other members run `on_new_member`, which therefore
+    /// sees its writes. If this hook fails, the join is rolled back, but not the writes.
+    #[doc(alias = "PreJoin")]
+    fn on_joining(&self, state: &State, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {
+        async { Ok(()) }
+    }
+
     /// Runs after this daemon has joined and has its role, and all other members have run `on_new_member`. If this hook
     /// fails, the cluster removes the daemon, and the token can be reused.
     fn post_join(&self, state: &State, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Runs after a bootstrap or join that got as far as `pre_init` has failed and was rolled back, before the failure
+    /// is reported. Use it to undo the effects of the earlier hooks. An error is only logged.
+    fn on_init_failed(
+        &self,
+        state: &State,
+        bootstrap: bool,
+        config: &InitConfig,
+    ) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
 
@@ -93,14 +114,15 @@ pub trait Hooks: Send + Sync + 'static {
         async { Ok(()) }
     }
 
-    /// Runs just before this member is removed from the cluster. With `force`, a failure is only logged, and an
-    /// unresponsive member is removed without running this hook.
+    /// Runs just before this member is removed from the cluster, after every check that could reject the removal. With
+    /// `force`, a failure is only logged, and an unresponsive member is removed without running this hook.
     fn pre_remove(&self, state: &State, force: bool) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
 
     /// Runs after a member was removed: on every reachable remaining member, and on the removed member after it has
     /// left the cluster, where [`State::name`] is `None`. A failure is reported but rolls nothing back.
+    /// [`State::departure`] returns the member that left.
     ///
     /// With [`Builder::restart_hooks`](crate::Builder::restart_hooks), the removed member also runs `on_stop` before it
     /// leaves and `on_start` afterwards.
@@ -109,7 +131,7 @@ pub trait Hooks: Send + Sync + 'static {
     }
 
     /// Runs concurrently on all members when another daemon joins, after that daemon's `pre_join` and before it can
-    /// vote. Unresponsive members are skipped and later find the new member in the member list.
+    /// vote. Simultaneous joins take turns, so each joiner is told of those after it. Unresponsive members are skipped.
     fn on_new_member(&self, state: &State, member: &MemberLocal) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
@@ -154,6 +176,19 @@ impl<H: Hooks> Hooks for Arc<H> {
 
     fn pre_join(&self, state: &State, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {
         H::pre_join(self, state, config)
+    }
+
+    fn on_joining(&self, state: &State, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {
+        H::on_joining(self, state, config)
+    }
+
+    fn on_init_failed(
+        &self,
+        state: &State,
+        bootstrap: bool,
+        config: &InitConfig,
+    ) -> impl Future<Output = Result<()>> + Send {
+        H::on_init_failed(self, state, bootstrap, config)
     }
 
     fn post_join(&self, state: &State, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {

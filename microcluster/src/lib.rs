@@ -215,7 +215,7 @@ pub mod lifecycle {
     pub use crate::app::AppError;
     pub use crate::daemon::StartError;
     pub use crate::error::Fatal;
-    pub use crate::hooks::RoleStatus;
+    pub use crate::hooks::{Departure, RoleStatus};
     pub use crate::state::LazyDatabase;
 }
 

@@ -27,6 +27,7 @@ use std::time::Duration;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::{TcpListener, UnixListener};
 use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::control_socket::group_id;
 use self::limits::Limits;
@@ -45,6 +46,8 @@ pub(crate) struct Listener {
     tasks: Tasks,
     /// The file of a control socket, removed on close.
     socket: Option<PathBuf>,
+    /// Cancelled when the accept loop has ended and closed its socket.
+    released: CancellationToken,
 }
 
 impl Listener {
@@ -85,6 +88,16 @@ impl Listener {
         self.tasks.shutdown(drain.saturating_add(RESPONSE_TIMEOUT)).await;
     }
 
+    /// Frees the address, and tells the connections and `requests` to end. Running requests have no deadline until
+    /// [`Listener::close`].
+    pub async fn stop_accepting(&self, requests: &Tasks) {
+        tokio::select! {
+            biased;
+            _ = async { tokio::join!(self.tasks.shutdown(Duration::MAX), requests.shutdown(Duration::MAX)) } => {}
+            () = self.released.cancelled() => {}
+        }
+    }
+
     fn unix_within(limits: Limits, path: PathBuf, group: Option<u32>, api: Api) -> io::Result<Listener> {
         let listener = control_socket::bind(&path, group)?;
         let listener = Listener::start("control connections", limits, api, async |server| {
@@ -123,12 +136,15 @@ impl Listener {
         let (tasks, control) = (Tasks::new(purpose), api.runtimes().control);
         let limits = limits.for_memory(api.memory_budget());
         let accepting = accept(Server { api, limits, tasks: tasks.clone() });
+        let released = CancellationToken::new();
+        let release = released.clone().drop_guard();
         tasks.spawn_on(&control, "listener", async move {
+            let _release = release;
             if let Err(e) = accepting.await {
                 tracing::error!(error = %e, purpose, "cannot start a listener");
             }
         });
-        Listener { tasks, socket: None }
+        Listener { tasks, socket: None, released }
     }
 }
 

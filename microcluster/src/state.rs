@@ -3,6 +3,7 @@
 mod commands;
 mod connect;
 mod cpu_profiler;
+mod hook_context;
 mod lazy_database;
 mod lifecycle;
 mod log_levels;
@@ -22,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::audit::AuditLog;
 use crate::changes::{FeedChange, Feeds, Follower};
-use crate::cluster::{Credential, Node, User};
+use crate::cluster::{Credential, Departure, Node, User};
 use crate::config::Settings;
 use crate::db::{Budgets, Database, Fence};
 use crate::error::Error;
@@ -69,6 +70,8 @@ struct HookCall {
     cancelled: CancellationToken,
     /// What the daemon is about to be.
     new_identity: Option<NewIdentity>,
+    /// The member that `post_remove` runs for.
+    departure: Option<Departure>,
     /// The condition on the writes of a job.
     fence: Option<Fence>,
 }
@@ -81,6 +84,8 @@ microcluster_db::thread_safe!(
         roots: BTreeSet<String>,
         dir: StateDir,
         lifecycle: watch::Sender<Lifecycle>,
+        /// The node, while a hook of its bootstrap or join runs.
+        initialising: parking_lot::Mutex<Option<Arc<Node>>>,
         commands: mpsc::Sender<Command>,
         server_certificate: CertificateCell,
         metrics: Metrics,
@@ -114,6 +119,7 @@ impl State {
             roots,
             dir,
             lifecycle: watch::Sender::new(Lifecycle::Starting),
+            initialising: parking_lot::Mutex::default(),
             commands,
             server_certificate,
             metrics: Metrics::default(),
@@ -149,7 +155,7 @@ impl State {
         self.node().ok().map(|node| node.address)
     }
 
-    /// The name that this daemon is about to get. Set only in the `pre_init` and `pre_join` hooks.
+    /// The name that this daemon is about to get. Set only in `pre_init`, `pre_join` and `on_init_failed`.
     ///
     /// ```
     /// use microcluster::{Hooks, InitConfig, Result, State};
@@ -168,7 +174,7 @@ impl State {
         Some(self.1.as_ref()?.new_identity.as_ref()?.name.clone())
     }
 
-    /// The cluster address that this daemon is about to get. Set only in the `pre_init` and `pre_join` hooks.
+    /// The cluster address that this daemon is about to get. Set in the same hooks as [`State::new_name`].
     #[must_use]
     pub fn new_address(&self) -> Option<Address> {
         Some(self.1.as_ref()?.new_identity.as_ref()?.address)
@@ -444,14 +450,15 @@ impl State {
         &self,
         node: Option<Arc<Node>>,
         new_identity: Option<NewIdentity>,
+        departure: Option<Departure>,
         cancelled: CancellationToken,
     ) -> State {
-        State(self.0.clone(), Some(Arc::new(HookCall { node, cancelled, new_identity, fence: None })))
+        State(self.0.clone(), Some(Arc::new(HookCall { node, cancelled, new_identity, departure, fence: None })))
     }
 
     /// The state for a job, whose writes are rejected once the fence is closed.
     pub(crate) fn for_job(&self, node: Arc<Node>, cancelled: CancellationToken, fence: Fence) -> State {
-        let call = HookCall { node: Some(node), cancelled, new_identity: None, fence: Some(fence) };
+        let call = HookCall { node: Some(node), cancelled, new_identity: None, departure: None, fence: Some(fence) };
         State(self.0.clone(), Some(Arc::new(call)))
     }
 
@@ -485,7 +492,7 @@ impl State {
             name: member.as_ref().map_or_else(machine_name, |(name, _)| name.to_string()),
             address: member.map(|(_, address)| address),
             version: self.settings().version.clone(),
-            ready: node.is_some() && self.is_started() && !self.stopping().is_cancelled(),
+            ready: self.is_member() && self.is_started() && !self.stopping().is_cancelled(),
             extensions: self.extensions(),
         }
     }

@@ -108,6 +108,11 @@ impl StateDir {
         self.path.join("joining.json")
     }
 
+    /// The members that the application has been told of. Outside the database, so that it survives a rebuild.
+    pub fn known_members(&self) -> PathBuf {
+        self.path.join("known_members.json")
+    }
+
     pub fn database(&self) -> PathBuf {
         self.path.join("database")
     }

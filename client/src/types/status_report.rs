@@ -71,6 +71,10 @@ pub struct DaemonReport {
     /// Whether the cluster has ever been recovered from a lost quorum.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_recovered: bool,
+    /// The members whose arrival or departure the application has not been told of yet, with the reasons. The daemon
+    /// keeps retrying.
+    #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
+    pub failed_hooks: BTreeMap<Name, String>,
 }
 
 /// The status of a member's scheduled backups.
@@ -152,6 +156,7 @@ impl DaemonReport {
             certificates_valid_from: BTreeMap::new(),
             divergences: Vec::new(),
             is_recovered: false,
+            failed_hooks: BTreeMap::new(),
         }
     }
 }

@@ -141,8 +141,10 @@ impl From<RemoveError> for Error {
             RemoveError::Last { .. } | RemoveError::LastVoter { .. } | RemoveError::NoMajority { .. } => {
                 Error::conflict(message)
             }
-            RemoveError::Unreachable { .. } | RemoveError::LostPartner { .. } => Error::unavailable(message),
-            RemoveError::Leads { .. } => Error::unavailable(message).retry_after(1),
+            RemoveError::Unreachable { .. } | RemoveError::LostPartner { .. } | RemoveError::Leads { .. } => {
+                Error::unavailable(message)
+            }
+            RemoveError::Interrupted { .. } => Error::timeout(message),
             RemoveError::PreRemove { hook, .. } | RemoveError::PostRemove { hook, .. } => {
                 Error::new(hook_status(&hook), message).caused_by(hook)
             }

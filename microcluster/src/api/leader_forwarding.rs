@@ -1,25 +1,29 @@
 //! Leader-only requests: runs them locally on the leader, or forwards them to it once.
 
-use std::sync::Arc;
+mod removal;
+
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
-use axum::response::Response;
-use http::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING, UPGRADE};
+use axum::response::{IntoResponse, Response};
+use http::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, EXPECT, RETRY_AFTER, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode};
-use microcluster_client::{Client, Name};
+use microcluster_client::Client;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+pub(super) use self::removal::MaybeBegun;
+use self::removal::{has_left, is_for_survivor, removed_by, with_member_id};
 use super::body_limits;
 use super::caller::{Caller, PASSED_ON};
 use super::context::RequestContext;
+use super::envelope::EMPTY;
 use super::revocation::name_credential;
 use super::route::Route;
 use crate::cluster::Node;
-use crate::db::{self, Attempt, LeaderCall, NoResponse, NodeId, Status, call_leader};
+use crate::db::{self, Attempt, LeaderCall, NoResponse, Status, call_leader};
 use crate::error::Error;
 use crate::state::State;
 
@@ -46,9 +50,9 @@ const GRACE: Duration = Duration::from_secs(1);
 /// When a former leader that does not answer counts as lost.
 const LOST: db::ResponseTimeout =
     db::ResponseTimeout { silence: Duration::from_millis(300), least: Duration::from_millis(100) };
-
-/// The path of a member is this and its name.
-const MEMBER_PATH: &str = "/core/1.0/cluster/";
+/// How often a removal is sent again after a leader has given it back, and the pause before each time.
+const REMOVAL_RETRIES_MAX: u32 = 30;
+const REMOVAL_PAUSE: Duration = Duration::from_millis(100);
 
 /// What became of a request.
 pub(super) enum Outcome {
@@ -72,7 +76,7 @@ pub(super) async fn to_leader(state: &State, request: Request) -> Result<Outcome
     let node = state.node()?;
     if !is_forwarded(&request) {
         let request = with_member_id(&node, request).await?;
-        return to_accepted_leader(&node, request, |_| true).await;
+        return to_any_leader(&node, request).await;
     }
     // The sender took this member for the leader. If it does not lead, the sender has to retry: one hop, never two.
     match wait_until(&node, Instant::now() + LEAD_WAIT, Status::is_leader).await {
@@ -81,55 +85,32 @@ pub(super) async fn to_leader(state: &State, request: Request) -> Result<Outcome
     }
 }
 
-/// Forwards the request to the next leader after this member. If another member forwarded it here, that member has to
-/// retry.
-pub(super) async fn to_new_leader(node: &Arc<Node>, request: Request) -> Result<Response, Error> {
+/// Sends an interrupted removal to the present leader, which may be this member again. If another member forwarded it
+/// here, that member has to retry.
+pub(super) async fn follow_leader(node: &Node, mut request: Request) -> Result<Outcome, Error> {
     if is_forwarded(&request) {
         return Err(misdirected());
     }
-    let (node_id, request) = (node.id, with_member_id(node, request).await?);
-    match to_accepted_leader(node, request, |leader| leader != node_id).await? {
-        Outcome::Answered(response) => Ok(response),
-        Outcome::Here(_) => Err(no_leader()),
+    request.extensions_mut().insert(MaybeBegun);
+    to_any_leader(node, request).await
+}
+
+/// Forwards the request to the first leader that answers.
+async fn to_any_leader(node: &Node, request: Request) -> Result<Outcome, Error> {
+    let removes_this = removed_by(request.method(), request.uri()).is_some_and(|name| name == node.name);
+    let maybe_begun = request.extensions().get::<MaybeBegun>().is_some();
+    let outcome = call_any_leader(node, request).await.map_err(|error| if maybe_begun { unknown() } else { error });
+    let is_unknown = outcome.as_ref().is_err_and(|error| error.status() == StatusCode::GATEWAY_TIMEOUT);
+    if removes_this && is_unknown && has_left(node).await {
+        return Ok(Outcome::Answered(EMPTY.into_response()));
     }
+    outcome
 }
 
-/// Adds the member's id to a removal, so that it can be retried: another machine may join under the same name between
-/// two tries.
-async fn with_member_id(node: &Node, mut request: Request) -> Result<Request, Error> {
-    let name = request.uri().path().strip_prefix(MEMBER_PATH).and_then(|name| name.parse::<Name>().ok());
-    let query = request.uri().query().unwrap_or_default();
-    let (Some(name), &Method::DELETE) = (name, request.method()) else { return Ok(request) };
-    if query.split('&').any(|pair| pair.starts_with("id=")) {
-        return Ok(request);
-    }
-    let Some(id) = node.id_of(&name).await? else { return Ok(request) };
-    let and = if query.is_empty() { "" } else { "&" };
-    let with_id = format!("{MEMBER_PATH}{name}?{query}{and}id={id}");
-    *request.uri_mut() = with_id.parse().map_err(|e: http::uri::InvalidUri| Error::bad_request(e.to_string()))?;
-    Ok(request)
-}
-
-/// Whether the request removes the other one of two members by force. If that one leads and does not answer, this
-/// member handles the request. The other one cannot have done it alone.
-fn is_for_survivor(node: &Node, request: &Request) -> bool {
-    let (query, nodes) = (request.uri().query().unwrap_or_default(), node.system_db.status().nodes);
-    request.method() == Method::DELETE
-        && request.uri().path().starts_with(MEMBER_PATH)
-        && query.split('&').any(|pair| matches!(pair, "force=1" | "force=true"))
-        && nodes.len() == 2
-}
-
-/// Forwards the request to the first leader that is `accepted` and answers.
-async fn to_accepted_leader(
-    node: &Node,
-    request: Request,
-    accepted: impl Fn(NodeId) -> bool,
-) -> Result<Outcome, Error> {
+async fn call_any_leader(node: &Node, request: Request) -> Result<Outcome, Error> {
     let deadline = Instant::now() + LEADER_WAIT;
-    let is_accepted = |status: &Status| status.leader.is_some_and(&accepted);
     // Without a leader the request is not read, and without another one it is not copied.
-    let Some(status) = wait_until(node, deadline, is_accepted).await else {
+    let Some(status) = wait_until(node, deadline, |status| status.leader.is_some()).await else {
         return if is_for_survivor(node, &request) { Ok(Outcome::Here(request)) } else { Err(no_leader()) };
     };
     if status.is_leader() {
@@ -140,7 +121,8 @@ async fn to_accepted_leader(
     let local_request = is_for_survivor.then(|| http::Request::from_parts(head.clone(), Body::empty()));
     let is_repeatable = head.method.is_safe() || head.uri.path().starts_with("/core/");
     let retries = if is_repeatable { UNKNOWN_MAX } else { 0 };
-    let forwarded = Forwarded { node, accepted, head, body, timeout, begun: Instant::now(), retries };
+    let removal_retries = removed_by(&head.method, &head.uri).map(|_| REMOVAL_RETRIES_MAX);
+    let forwarded = Forwarded { node, head, body, timeout, begun: Instant::now(), retries, removal_retries };
     let outcome = match call_leader(forwarded, node.system_db.status_watch(), deadline).await {
         Ok(response) => response,
         Err(NoResponse::Late { maybe_done: true, .. } | NoResponse::ShutDown { maybe_done: true }) => Err(unknown()),
@@ -148,7 +130,12 @@ async fn to_accepted_leader(
         Err(NoResponse::ShutDown { .. }) => Err(no_leader()),
     };
     match (outcome, local_request) {
-        (Err(_), Some(request)) => Ok(Outcome::Here(request)),
+        (Err(error), Some(mut request)) => {
+            if error.status() == StatusCode::GATEWAY_TIMEOUT {
+                request.extensions_mut().insert(MaybeBegun);
+            }
+            Ok(Outcome::Here(request))
+        }
         (outcome, _) => outcome,
     }
 }
@@ -157,18 +144,19 @@ async fn to_accepted_leader(
 ///
 /// A request that a lost leader may have run is repeated only if that is safe. Requests of the Core API are idempotent,
 /// except that a second removal does not find the member.
-struct Forwarded<'a, F> {
+struct Forwarded<'a> {
     node: &'a Node,
-    accepted: F,
     head: Parts,
     body: Bytes,
     timeout: Duration,
     begun: Instant,
     /// How often the request may be repeated after a leader was lost while it had the request.
     retries: u32,
+    /// For a removal, how often it may be repeated after a leader has given it back.
+    removal_retries: Option<u32>,
 }
 
-impl<F: Fn(NodeId) -> bool> LeaderCall for Forwarded<'_, F> {
+impl LeaderCall for Forwarded<'_> {
     type Leader = Status;
     type Response = Result<Outcome, Error>;
     type Error = Error;
@@ -176,7 +164,7 @@ impl<F: Fn(NodeId) -> bool> LeaderCall for Forwarded<'_, F> {
     const PAUSE: Duration = Duration::from_millis(50);
 
     fn leader(&self, status: &Status) -> Option<Status> {
-        status.leader.is_some_and(&self.accepted).then(|| status.clone())
+        status.leader.is_some().then(|| status.clone())
     }
 
     async fn attempt(
@@ -185,6 +173,9 @@ impl<F: Fn(NodeId) -> bool> LeaderCall for Forwarded<'_, F> {
         status: &mut watch::Receiver<Status>,
         maybe_done: bool,
     ) -> Attempt<Self::Response, Error> {
+        if maybe_done && self.removal_retries.is_some() {
+            self.head.extensions.insert(MaybeBegun);
+        }
         let request = http::Request::from_parts(self.head.clone(), self.body.clone());
         if leader.is_leader() {
             return Attempt::Answered(Ok(Outcome::Here(request.map(Body::from))));
@@ -194,6 +185,10 @@ impl<F: Fn(NodeId) -> bool> LeaderCall for Forwarded<'_, F> {
                 if maybe_done && self.head.method == Method::DELETE && response.status() == StatusCode::NOT_FOUND =>
             {
                 Attempt::Answered(Err(unknown()))
+            }
+            Attempt::Answered(response) if self.removal_retries.is_some() => self.after_removal(response).await,
+            Attempt::Answered(response) if response.status() == StatusCode::MISDIRECTED_REQUEST => {
+                Attempt::NotDone(no_leader())
             }
             Attempt::Answered(response) => Attempt::Answered(Ok(Outcome::Answered(response))),
             Attempt::NotDone(error) => Attempt::NotDone(error),
@@ -208,7 +203,30 @@ impl<F: Fn(NodeId) -> bool> LeaderCall for Forwarded<'_, F> {
     }
 }
 
-impl<F> Forwarded<'_, F> {
+impl Forwarded<'_> {
+    /// Repeats a removal that a leader has given back, or cannot handle at the moment.
+    async fn after_removal(&mut self, response: Response) -> Attempt<Result<Outcome, Error>, Error> {
+        let is_given_back = response.status() == StatusCode::MISDIRECTED_REQUEST;
+        let is_early =
+            response.status() == StatusCode::SERVICE_UNAVAILABLE && response.headers().contains_key(RETRY_AFTER);
+        let maybe_begun = is_given_back || self.head.extensions.get::<MaybeBegun>().is_some();
+        let left = self.removal_retries.and_then(|left| left.checked_sub(1));
+        let elapsed = self.begun.elapsed() + REMOVAL_PAUSE * 2;
+        let retries = left.is_some() && elapsed < if is_given_back { self.timeout } else { LEADER_WAIT };
+        if !is_given_back && !is_early || !retries && !maybe_begun {
+            return Attempt::Answered(Ok(Outcome::Answered(response)));
+        }
+        if !retries {
+            return Attempt::Answered(Err(unknown()));
+        }
+        self.removal_retries = left;
+        tokio::time::sleep(REMOVAL_PAUSE).await;
+        match maybe_begun {
+            true => Attempt::MaybeDone { error: unknown(), deadline: Instant::now() + LEADER_WAIT },
+            false => Attempt::NotDone(no_leader()),
+        }
+    }
+
     /// Sends the request to this leader, and stops waiting soon after another member leads.
     async fn ask(
         &self,
@@ -239,7 +257,6 @@ impl<F> Forwarded<'_, F> {
         let maybe_done = |error| Attempt::MaybeDone { error, deadline: Instant::now() + LEADER_WAIT };
         tokio::select! {
             answer = sent => match answer {
-                Ok(response) if response.status() == StatusCode::MISDIRECTED_REQUEST => Attempt::NotDone(no_leader()),
                 Ok(response) => Attempt::Answered(response),
                 Err(e) if e.outcome_unknown() => maybe_done(e.into()),
                 Err(e) => Attempt::NotDone(e.into()),

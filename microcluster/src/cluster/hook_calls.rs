@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, join_all};
-use microcluster_client::{Client, Hook, MemberLocal, Name, NewMemberHook, RemovalHook, Role};
+use http::Method;
+use microcluster_client::{Client, Empty, Hook, Name, NewMemberHook, RemovalHook, Role};
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::departures::Roster;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::local::LocalMember;
-use crate::cluster::members::{self, MemberRow};
-use crate::db::{Consistency, Database, ResponseTimeout};
+use crate::cluster::members::{self, JoinId, MemberRow};
+use crate::db::{Consistency, Database, Level, ResponseTimeout};
 use crate::error::Error;
 
 /// Timeouts for a member that stops answering while it runs a hook.
@@ -44,6 +46,8 @@ pub(crate) type RoleChanges = BTreeMap<Name, RoleStatus>;
 pub(crate) trait NodeHooks: Send + Sync {
     /// Runs a hook that other members can request.
     fn run(&self, hook: Hook) -> BoxFuture<'_, Result<(), HookError>>;
+    /// Runs `on_new_member` or `post_remove` for this member of the cluster, unless the application knows the change.
+    fn announce(&self, hook: Hook, join: JoinId) -> BoxFuture<'_, Result<(), HookError>>;
     /// Runs `on_heartbeat`.
     fn heartbeat(&self, roles: RoleChanges) -> BoxFuture<'_, Result<(), HookError>>;
     /// Whether the daemon is stopping, so that no further hook starts.
@@ -87,6 +91,14 @@ pub(crate) struct HookRejection {
     pub message: String,
 }
 
+/// A removal for which `post_remove` is due.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Departed {
+    pub force: bool,
+    /// The member, if the cluster has stored its departure.
+    pub join: Option<JoinId>,
+}
+
 /// Whether a member has run a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HookCall {
@@ -101,21 +113,42 @@ pub(crate) struct HookCalls {
     system_db: Database,
     liveness: Arc<Liveness>,
     pub runner: Arc<dyn NodeHooks>,
+    /// Held during a round of `post_remove`, so that waiting does not use up the timeout of the next one.
+    departures: tokio::sync::Mutex<()>,
 }
 
 impl HookCalls {
     pub fn new(local: Arc<LocalMember>, liveness: Arc<Liveness>, runner: Arc<dyn NodeHooks>) -> HookCalls {
-        HookCalls { system_db: local.system_db.clone(), local, liveness, runner }
+        HookCalls {
+            system_db: local.system_db.clone(),
+            local,
+            liveness,
+            runner,
+            departures: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Runs a hook on this member. `join` is the member that the hook is about, if the leader has named it.
+    pub async fn run_here(&self, hook: Hook, join: Option<JoinId>) -> Result<(), HookError> {
+        match join {
+            Some(join) => self.runner.announce(hook, join).await,
+            None => self.runner.run(hook).await,
+        }
     }
 
     /// Runs `on_new_member` on all members at the same time.
     ///
     /// Members that are down are skipped, because they must not prevent joins; they find the new member in the list
     /// later. The join fails if the hook fails or times out on a member that is alive.
-    pub(super) async fn on_new_member(&self, rows: &[MemberRow], new_member: &MemberLocal) -> Result<(), HookError> {
-        let hook = Hook::OnNewMember(NewMemberHook { new_member: new_member.clone() });
-        let others = rows.iter().filter(|row| row.role.is_full() && row.identity.name != new_member.name);
-        first_failure(join_all(others.map(|row| self.run_on(row, &hook))).await)
+    pub(super) async fn on_new_member(&self, rows: &[MemberRow], joiner: &MemberRow) -> Result<(), HookError> {
+        let hook = Hook::OnNewMember(NewMemberHook { new_member: joiner.identity.clone() });
+        let join = self.system_db.has_version(Level::EXACT_COMMITS).then_some(joiner.join);
+        let others = rows.iter().filter(|row| row.role.is_full() && row.id != joiner.id);
+        let calls = others.map(async |row| {
+            self.wait_for_post_join(row).await;
+            self.run_while_member(row, &hook, join).await
+        });
+        first_failure(join_all(calls).await)
     }
 
     /// Runs `pre_remove` on a member. With `force` a failure is only logged.
@@ -124,7 +157,8 @@ impl HookCalls {
             // A joiner was never a member.
             return Ok(HookCall::Ran);
         }
-        match self.run_on(row, &Hook::PreRemove(RemovalHook { force })).await {
+        self.wait_for_post_join(row).await;
+        match self.run_on(row, &Hook::PreRemove(RemovalHook { force }), None).await {
             Err(e) if force => {
                 tracing::warn!(member = %row.identity.name, error = %e, "removing a member although its hook failed");
                 Ok(HookCall::Ran)
@@ -134,29 +168,64 @@ impl HookCalls {
     }
 
     /// Runs `post_remove` on all remaining members at the same time.
-    pub(super) async fn post_remove(&self, force: bool) -> Result<(), HookError> {
+    pub(super) async fn post_remove(&self, Departed { force, join }: Departed) -> Result<(), HookError> {
+        let _turn = self.departures.lock().await;
         let hook = Hook::PostRemove(RemovalHook { force });
         let rows = self.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
         let members = rows.iter().filter(|row| row.role.is_full());
-        first_failure(join_all(members.map(|row| self.run_on(row, &hook))).await)
+        first_failure(join_all(members.map(|row| self.run_while_member(row, &hook, join))).await)
     }
 
     /// Runs a hook on all other members at the same time. Failures are only logged.
     pub(super) async fn run_on_others(&self, hook: &Hook) {
         let rows = self.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
         let others = rows.iter().filter(|row| row.role.is_full() && row.id != self.local.id);
-        first_failure(join_all(others.map(|row| self.run_on(row, hook))).await).ok();
+        first_failure(join_all(others.map(|row| self.run_on(row, hook, None))).await).ok();
     }
 
-    /// Runs a hook on a member, unless the member is down.
-    async fn run_on(&self, row: &MemberRow, hook: &Hook) -> Result<HookCall, HookError> {
+    /// Waits while a member that responds is finishing its own join, because it runs no other hook until then.
+    async fn wait_for_post_join(&self, row: &MemberRow) {
+        let finished = async {
+            let mut changes = self.system_db.watch(["core_cluster_members", "core_token_records"]);
+            while let Ok(roster) = self.system_db.read(Consistency::Local, Roster::read).await
+                && roster.unfinished.contains(&row.id)
+                && roster.find(row.join).is_some_and(|row| row.role.is_full())
+            {
+                let changed = self.local.while_responsive(row, HOOK_TIMEOUT, changes.changed()).await;
+                if !matches!(changed, Some(Ok(_))) {
+                    return;
+                }
+            }
+        };
+        tokio::time::timeout(self.runner.timeout() + RESPONSE_TIMEOUT, finished).await.ok();
+    }
+
+    /// As [`HookCalls::run_on`], but a member that has begun to leave counts as down.
+    async fn run_while_member(
+        &self,
+        row: &MemberRow,
+        hook: &Hook,
+        join: Option<JoinId>,
+    ) -> Result<HookCall, HookError> {
+        let has_left = async || {
+            let rows = self.system_db.read(Consistency::Local, members::all).await;
+            rows.is_ok_and(|rows| !rows.iter().any(|other| other.id == row.id && other.role.is_full()))
+        };
+        match self.run_on(row, hook, join).await {
+            Err(_) if has_left().await => Ok(HookCall::Skipped),
+            outcome => outcome,
+        }
+    }
+
+    /// Runs a hook on a member, unless the member is down. `join` is the member that the hook is about.
+    async fn run_on(&self, row: &MemberRow, hook: &Hook, join: Option<JoinId>) -> Result<HookCall, HookError> {
         if row.id == self.local.id {
-            return self.runner.run(hook.clone()).await.map(|()| HookCall::Ran);
+            return self.run_here(hook.clone(), join).await.map(|()| HookCall::Ran);
         }
         if !self.liveness.is_alive(row).await {
             return Ok(skipped(row, hook));
         }
-        self.local.while_responsive(row, HOOK_TIMEOUT, self.call(row, hook)).await.unwrap_or_else(|| {
+        self.local.while_responsive(row, HOOK_TIMEOUT, self.call(row, hook, join)).await.unwrap_or_else(|| {
             let (member, hook) = (&row.identity.name, hook.name());
             tracing::warn!(%member, hook, "a member stopped responding while it ran a hook; the outcome is unknown");
             Ok(HookCall::Skipped)
@@ -172,13 +241,15 @@ impl HookCalls {
         self.liveness.is_alive(row).await
     }
 
-    async fn call(&self, row: &MemberRow, hook: &Hook) -> Result<HookCall, HookError> {
+    async fn call(&self, row: &MemberRow, hook: &Hook, join: Option<JoinId>) -> Result<HookCall, HookError> {
         let client = self.local.peers.client_of(&row.identity.name, row.identity.address);
         let client = client.timeout(self.runner.timeout() + RESPONSE_TIMEOUT).notification();
         let (begun, mut was_up) = (Instant::now(), false);
+        let join = join.map(|join| format!("&join={join}")).unwrap_or_default();
+        let path = format!("/core/internal/hooks/{}?target={}{join}", hook.name(), row.identity.name);
         loop {
-            match client.run_hook(hook, Some(&row.identity.name)).await {
-                Ok(()) => return Ok(HookCall::Ran),
+            match client.query(Method::POST, &path, hook).await {
+                Ok(Empty {}) => return Ok(HookCall::Ran),
                 // The member has died, which is not a failure of the hook.
                 Err(e) if e.code().is_none() && !self.stays_alive(row).await => {
                     return Ok(skipped(row, hook));

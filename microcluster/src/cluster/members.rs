@@ -14,6 +14,9 @@ use crate::cluster::upgrade::Versions;
 use crate::db::{Error, Level, ModuleVersions, NodeId, Peer, Status, Transaction};
 use crate::trust_store::{TrustSet, TrustedMember};
 
+/// Identifies a member from its join to its departure. Unlike the Raft ID, it survives a rebuild.
+pub(crate) type JoinId = u64;
+
 /// The role that a member is to have. Raft may not have it yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RowRole {
@@ -32,6 +35,7 @@ pub(crate) enum RowRole {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MemberRow {
     pub id: NodeId,
+    pub join: JoinId,
     pub identity: MemberLocal,
     /// Its DNS name, if it has one.
     pub host: Option<HostAddress>,
@@ -191,6 +195,21 @@ pub(crate) fn insert(tx: &Transaction<'_>, member: &NewMember) -> Result<NodeId,
     Ok(id)
 }
 
+/// A new join ID. It is random, because a recovery can lose the rows that have used a Raft ID. It is above all Raft
+/// IDs, and exact as a JSON number.
+pub(crate) fn new_join() -> JoinId {
+    (1 << 52) | (rand::random::<u64>() >> 12)
+}
+
+/// Records the join ID of a member, if the table has the column.
+pub(crate) fn set_join(tx: &Transaction<'_>, id: NodeId, join: JoinId) -> Result<(), Error> {
+    if crate::db::level_in(tx)?.internal < Level::EXACT_COMMITS {
+        return Ok(());
+    }
+    let sql = "UPDATE core_cluster_members SET join_id = ?2 WHERE id = ?1";
+    tx.execute(sql, (id.cast_signed(), join.cast_signed())).map(drop)
+}
+
 /// Changes a member's role if it is `from`; returns whether it was.
 pub(crate) fn change_role(tx: &Transaction<'_>, id: NodeId, from: RowRole, to: RowRole) -> Result<bool, Error> {
     let sql = "UPDATE core_cluster_members SET role = ?3 WHERE id = ?1 AND role = ?2";
@@ -310,8 +329,10 @@ pub(crate) fn trust_set(rows: &[MemberRow], voters: &BTreeSet<NodeId>) -> TrustS
 
 fn from_row(row: &Row<'_>) -> rusqlite::Result<MemberRow> {
     let modules = new_parsed(row, "modules", |text| serde_json::from_str::<ModuleVersions>(text))?;
+    let id = row.get::<_, i64>(0)?.cast_unsigned();
     Ok(MemberRow {
-        id: row.get::<_, i64>(0)?.cast_unsigned(),
+        id,
+        join: new_column::<i64>(row, "join_id")?.map_or(id, i64::cast_unsigned),
         identity: MemberLocal { name: parsed(row, 1)?, address: parsed(row, 2)?, certificate: row.get(3)? },
         host: new_column::<String>(row, "host")?.and_then(|host| host.parse().ok()),
         replaced_certificate: new_column(row, "replaced_certificate")?,
@@ -392,6 +413,7 @@ pub(crate) mod tests {
     pub(crate) fn row(id: NodeId, role: RowRole) -> MemberRow {
         MemberRow {
             id,
+            join: id,
             identity: MemberLocal {
                 name: format!("c{id}").parse().unwrap(),
                 address: format!("127.0.0.1:{}", 9000 + id).parse().unwrap(),

@@ -4,6 +4,8 @@
 mod address_change;
 mod announce;
 mod data_deletion;
+mod departure;
+mod quorum;
 mod reconcile;
 mod removal;
 pub mod role_assignment;
@@ -17,6 +19,7 @@ use parking_lot::Mutex;
 pub(crate) use self::address_change::{DUPLICATE, Move, MoveError, Moved, already_running};
 pub(crate) use self::announce::{AnnounceError, Announcer, keep_address};
 pub(crate) use self::reconcile::keep_reconciled;
+use self::removal::RunningRemovals;
 pub(crate) use self::removal::{Removal, RemoveError};
 use crate::cluster::hook_calls::HookCalls;
 use crate::cluster::join::tokens;
@@ -40,6 +43,9 @@ pub(crate) struct MembershipChanges {
     pub turn: tokio::sync::Mutex<()>,
     /// Joiners that are catching up. The reconciler does not touch them.
     pub confirming: Mutex<HashSet<NodeId>>,
+    /// Joiners that have asked since the reconciler last ran. Their timeout begins again.
+    pub waiting: Mutex<HashSet<NodeId>>,
+    removals: RunningRemovals,
     /// How long an admitted joiner may take to ask for its confirmation while this member leads.
     pending_timeout: Duration,
 }
@@ -62,6 +68,8 @@ impl MembershipChanges {
             hooks,
             turn: tokio::sync::Mutex::new(()),
             confirming: Mutex::default(),
+            waiting: Mutex::default(),
+            removals: RunningRemovals::default(),
             pending_timeout,
         }
     }
@@ -125,13 +133,18 @@ impl MembershipChanges {
     /// Deletes the row of a joiner and removes it from Raft, unless it votes already; returns whether it did. The
     /// caller holds the membership lock.
     pub async fn drop_pending(&self, id: NodeId) -> Result<bool, db::Error> {
+        self.roster_as_leader().await?;
         if self.system_db.status().voters.contains(&id) {
             return Ok(false);
         }
         let dropped = self.system_db.local_transaction(move |tx| members::delete_joining(tx, id)).await?;
         // If no row was deleted, another leader may have made the joiner a member.
-        if dropped && self.system_db.status().learners.contains(&id) {
-            self.system_db.remove_node(id).await?;
+        if dropped {
+            // The joiner deletes its log after this, so a next leader must not have given it a vote meanwhile.
+            self.roster_as_leader().await?;
+            if self.system_db.status().nodes.contains_key(&id) {
+                self.system_db.remove_node(id).await?;
+            }
         }
         self.trust_refresher.refresh().await?;
         Ok(dropped)

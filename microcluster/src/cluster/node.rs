@@ -10,6 +10,7 @@ use super::fleet::Fleet;
 use super::hook_calls::{HookCalls, NodeHooks};
 use super::join::admission::Joins;
 use super::join::tokens::JoinTokens;
+use super::known_members::KnownMembers;
 use super::liveness::{HealthProbe, Liveness};
 use super::local::LocalMember;
 use super::member_config::CurrentConfig;
@@ -37,6 +38,7 @@ microcluster_db::thread_safe!(
         pub liveness: Arc<Liveness>,
         pub health_probe: HealthProbe,
         pub hooks: Arc<HookCalls>,
+        pub known_members: KnownMembers,
         pub events: Arc<Events>,
         pub trust_refresher: Arc<TrustRefresher>,
         pub settings: Arc<SettingsStore>,
@@ -93,6 +95,7 @@ impl Node {
             Joins::new(local.clone(), membership.clone(), trust_refresher.clone(), certificates.clone(), hooks.clone());
         Node {
             health_probe: HealthProbe::new(local.clone(), parts.app_db.clone(), upgrades.clone()),
+            known_members: KnownMembers::new(local.clone()),
             events: Arc::new(Events::new(local.clone())),
             fleet: Arc::new(Fleet::new(local.clone(), tokens.clone())),
             users: Arc::new(Users::new(local.clone())),

@@ -331,10 +331,17 @@ END;
 ";
 
 /// [`Level::EXACT_COMMITS`](crate::db::Level::EXACT_COMMITS). It must change the schema, like [`FRAMEWORKS`].
+///
+/// `join_id` identifies a member from its join to its departure; NULL stands for `id`. `core_cluster_departures` has the
+/// newest removals. Reservations from before this level are not continued: see `membership/removal.rs`.
 const EXACT_COMMITS: &str = "
-CREATE TABLE core_cluster_rules (unused);
-DROP TABLE core_cluster_rules;
--- Exact commits.
+ALTER TABLE core_cluster_members ADD COLUMN join_id INTEGER;
+CREATE TABLE core_cluster_departures (
+    number INTEGER PRIMARY KEY,
+    join_id INTEGER NOT NULL UNIQUE,
+    forced INTEGER NOT NULL
+);
+DELETE FROM core_cluster_settings WHERE name GLOB 'removal_of_*';
 ";
 
 /// Why a call needs an upgrade first.

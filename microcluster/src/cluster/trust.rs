@@ -8,7 +8,7 @@ mod removal_detection;
 
 use std::sync::Arc;
 
-use microcluster_client::Fingerprint;
+use microcluster_client::{Address, Fingerprint};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -32,6 +32,8 @@ pub(crate) struct TrustRefresher {
     learned: Mutex<Arc<TrustSet>>,
     /// Wakes `keep_trust` after a client has shown an unknown certificate.
     unauthenticated: Notify,
+    /// Addresses of members from a newer join token, in case all known members have left.
+    pub token_addresses: Mutex<Vec<Address>>,
     /// Held while the cache on disk is written.
     storing: tokio::sync::Mutex<()>,
 }
@@ -40,7 +42,15 @@ impl TrustRefresher {
     pub fn new(local: Arc<LocalMember>, liveness: Arc<Liveness>) -> TrustRefresher {
         let (system_db, learned) = (local.system_db.clone(), Mutex::new(local.trust.current()));
         let storing = tokio::sync::Mutex::new(());
-        TrustRefresher { local, system_db, liveness, learned, unauthenticated: Notify::new(), storing }
+        TrustRefresher {
+            local,
+            system_db,
+            liveness,
+            learned,
+            unauthenticated: Notify::new(),
+            token_addresses: Mutex::default(),
+            storing,
+        }
     }
 
     /// A client has shown an unknown certificate. It may belong to a new member.

@@ -19,7 +19,7 @@ use crate::cluster::settings;
 use crate::cluster::{Node, Owner};
 use crate::config::MemberConfig;
 use crate::db::progress::{done_bytes, unless_stalled};
-use crate::db::{self, NodeId, Peer};
+use crate::db::{self, Consistency, NodeId, Peer};
 use crate::error::Chain;
 use crate::hooks::Event;
 use crate::listener;
@@ -34,7 +34,7 @@ const FIRST_ID: NodeId = 1;
 /// How long the caller waits for a join without progress, plus the time for hooks. The join continues after that.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How many hooks a join runs one after the other.
-const HOOKS_MAX: u32 = 4;
+const HOOKS_MAX: u32 = 6;
 
 impl CoreShared {
     /// Bootstraps or joins, and answers. Afterwards the daemon is a member, a joiner or uninitialised.
@@ -45,8 +45,12 @@ impl CoreShared {
     ) {
         let hooks = self.state.settings().hook_timeout.saturating_mul(HOOKS_MAX);
         let mut run = std::pin::pin!(self.bootstrap_or_join(request));
-        let received =
-            || async { self.state.joined_node().map_or(0, |node| done_bytes(&node.system_db.steps().list())) };
+        // Bytes of a snapshot, and the joins ahead of this one.
+        let received = || async {
+            let Ok(node) = self.state.joined_node() else { return 0 };
+            let rows = node.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
+            done_bytes(&node.system_db.steps().list()) + rows.iter().filter(|row| row.role.is_full()).count() as u64
+        };
         // If the daemon stops, it drops this task and with it `response`, which tells the caller.
         match unless_stalled(RESPONSE_TIMEOUT.saturating_add(hooks), received, run.as_mut()).await {
             Some(ended) => drop(response.send(ended)),
@@ -60,10 +64,18 @@ impl CoreShared {
     }
 
     pub(super) async fn bootstrap_or_join(&self, request: InitRequest) -> Result<(), InitError> {
-        let (tcp, server) = match self.begin_initialisation(&request).await {
-            Ok(begun) => begun,
+        let tcp = match self.listen_for(&request).await {
+            Ok(tcp) => tcp,
             Err(e) => {
                 self.become_uninitialised().await;
+                return Err(e);
+            }
+        };
+        let server = match self.begin_initialisation(&request).await {
+            Ok(server) => server,
+            Err(e) => {
+                drop(tcp);
+                self.clean_up(Some(failure_of(&request))).await;
                 return Err(e);
             }
         };
@@ -72,15 +84,14 @@ impl CoreShared {
         }
         if let Err(e) = self.bootstrap(&request, tcp, &server).await {
             tracing::warn!(error = %Chain(&e), "the bootstrap failed and is rolled back");
-            self.undo().await;
+            self.undo_init(Some(failure_of(&request))).await;
             return Err(e);
         }
         Ok(())
     }
 
-    /// The part of a bootstrap or a join on this machine alone. It comes first, so that the cluster gets only requests
-    /// that can succeed.
-    async fn begin_initialisation(&self, request: &InitRequest) -> Result<(TcpListener, KeyPair), InitError> {
+    /// Checks a request, and listens on its address.
+    async fn listen_for(&self, request: &InitRequest) -> Result<TcpListener, InitError> {
         let address = self.state.settings().listens_on(request.address);
         self.check_address(address)?;
         check_server_can_carry(&self.state, &request.name)?;
@@ -93,12 +104,17 @@ impl CoreShared {
         {
             return Err(InitError::PreviousCluster { name: request.name.clone(), caller });
         }
+        Ok(tcp)
+    }
+
+    /// The part of a bootstrap or a join on this machine alone. It comes first, so that the cluster gets only requests
+    /// that can succeed.
+    async fn begin_initialisation(&self, request: &InitRequest) -> Result<KeyPair, InitError> {
         // Before anything is changed, so that there is nothing to undo if a hook rejects.
         self.run_pre_hooks(request).await?;
         // Without a member the servers reject requests. This only shows that they can be opened.
         self.servers.open_all(&BTreeMap::new()).await?;
-        let server = ensure_server_carries(&self.state, &request.name).await?;
-        Ok((tcp, server))
+        ensure_server_carries(&self.state, &request.name).await
     }
 
     /// Rejects a listen address that overlaps with a server of the application. The pre-init address may overlap,
@@ -205,7 +221,7 @@ impl CoreShared {
     pub(super) async fn become_member(&self, node: &Arc<Node>) {
         self.state.set_lifecycle(Lifecycle::Member(node.clone()));
         node.certificates.back_up_own().await;
-        self.close_pre_init().await;
+        self.stop_pre_init().await;
         self.watch_membership(node).await;
         node.wake_reconciler();
         // A rebuild begins only on a member, so damage that was found before is reported again.
@@ -215,15 +231,36 @@ impl CoreShared {
         }
     }
 
-    /// Removes everything that a failed bootstrap or join has made.
+    /// Removes everything that a failed rebuild has made.
     pub(super) async fn undo(&self) {
+        self.undo_init(None).await;
+    }
+
+    /// Removes everything that a failed bootstrap or join has made. `failure` is the event for the application.
+    pub(super) async fn undo_init(&self, failure: Option<Event>) {
         // Without a drain time, because the member did not serve clients yet.
         self.stop_member(Duration::ZERO).await;
         match self.forget().await {
-            Ok(()) => self.become_uninitialised().await,
+            Ok(()) => self.clean_up(failure).await,
             Err(fatal) => self.give_up(fatal).await,
         }
     }
+
+    /// Lets the application undo the effects of its hooks, before the next bootstrap or join can begin.
+    pub(super) async fn clean_up(&self, failure: Option<Event>) {
+        if let Some(event) = failure
+            && let Err(e) = self.run_hook(None, event).await
+        {
+            tracing::error!(error = %Chain(&e), "a hook failed after a bootstrap or join was rolled back");
+        }
+        self.become_uninitialised().await;
+    }
+}
+
+/// The event for the failure of a request.
+pub(super) fn failure_of(request: &InitRequest) -> Event {
+    let member = NewIdentity { name: request.name.clone(), address: request.address };
+    Event::OnInitFailed { bootstrap: request.token.is_none(), config: request.config.clone(), member }
 }
 
 impl From<NotOpened> for InitError {

@@ -1,5 +1,6 @@
 //! Joins a cluster by executing the steps that `resume_or_undo` decides on.
 
+mod contacts;
 mod handshake_responder;
 mod request_admission;
 mod request_confirmation;
@@ -8,7 +9,6 @@ mod resume_or_undo;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::Method;
 use microcluster_client::{Empty, JoinRequest, MemberLocal};
 use tokio::net::TcpListener;
 
@@ -18,7 +18,7 @@ use self::request_confirmation::request_confirmation;
 use self::resume_or_undo::Outcome;
 pub(super) use self::resume_or_undo::Step;
 use super::CoreShared;
-use super::bootstrap::is_passing;
+use super::bootstrap::{failure_of, is_passing};
 use super::hedged_calls::HedgedCalls;
 use super::member_tasks::{Identity, versions};
 use crate::cluster::certificates::CLUSTER;
@@ -30,7 +30,7 @@ use crate::db::Consistency;
 use crate::error::Chain;
 use crate::hooks::Event;
 use crate::listener;
-use crate::state::{InitError, InitRequest, Lifecycle, LifecycleError};
+use crate::state::{InitError, InitRequest, Lifecycle, LifecycleError, NewIdentity};
 use crate::state_dir::{FileError, MODE_SECRET, failed, read_file, remove_file, sync_directory, write_file};
 use crate::tasks::blocking;
 use crate::tls::{KeyPair, SharedPair, install};
@@ -69,7 +69,7 @@ impl CoreShared {
             }
             Err(e) => {
                 drop(tcp);
-                self.become_uninitialised().await;
+                self.clean_up(Some(failure_of(&request))).await;
                 Err(e)
             }
         }
@@ -161,7 +161,8 @@ impl Joining<'_> {
         let done = match step {
             Step::Record => self.core.write_record(&self.record).await,
             Step::Open | Step::Reopen => self.open().await,
-            Step::Confirm => self.confirm().await,
+            Step::Prepare => self.prepare().await,
+            Step::Confirm => self.confirm(false).await,
             Step::Await => self.await_membership().await,
             Step::Commit => self.commit().await,
             Step::Withdraw => self.withdraw().await,
@@ -230,9 +231,50 @@ impl Joining<'_> {
         Ok(())
     }
 
-    /// Asks the members to confirm this joiner.
-    async fn confirm(&self) -> Result<(), InitError> {
-        let (node, claim) = (self.node()?, self.claim());
+    /// Gets the log, and runs `on_joining`.
+    async fn prepare(&self) -> Result<(), InitError> {
+        if self.record.is_agreed || self.record.is_rebuild {
+            return Ok(());
+        }
+        self.confirm(true).await?;
+        let node = self.node()?;
+        // Asking again keeps the leader from dropping this joiner, and shows if it has.
+        let dropped = async {
+            loop {
+                tokio::time::sleep(RETRY_PAUSE).await;
+                if let Err(e) = self.confirm(true).await {
+                    return e;
+                }
+            }
+        };
+        let prepared = async {
+            node.system_db.linearize().await?;
+            self.wait_for_schema(&node).await?;
+            self.core.run_hook(Some(&node), Event::OnJoining { config: self.record.config.clone() }).await
+        };
+        tokio::select! {
+            prepared = prepared => prepared,
+            error = dropped => Err(error),
+        }
+    }
+
+    /// Waits until the database has the application's schema, which hooks need.
+    async fn wait_for_schema(&self, node: &Node) -> Result<(), InitError> {
+        node.upgrades.refresh().await?;
+        if let Some(reason) = node.upgrades.migration_mismatch().await? {
+            return Err(InitError::Migration { reason });
+        }
+        tokio::select! {
+            () = self.core.changes.stopping() => Err(InitError::NotNow(LifecycleError::ShuttingDown)),
+            // The database of a node that was removed meanwhile never becomes usable.
+            () = tokio::time::sleep(AWAIT_TIMEOUT) => Err(InitError::StillJoining),
+            () = node.upgrades.wait_until_usable() => Ok(()),
+        }
+    }
+
+    /// Asks the members to confirm this joiner, or only to send it the log.
+    async fn confirm(&self, as_learner: bool) -> Result<(), InitError> {
+        let (node, claim) = (self.node()?, Claim { as_learner, ..self.claim() });
         let timeout = CONFIRM_TIMEOUT + self.core.state.settings().hook_timeout;
         tokio::select! {
             () = self.core.changes.stopping() => Err(InitError::NotNow(LifecycleError::ShuttingDown)),
@@ -275,25 +317,20 @@ impl Joining<'_> {
     /// Ends the join. From here on the state directory is that of a member.
     async fn commit(&mut self) -> Result<(), InitError> {
         let node = self.node()?;
-        node.upgrades.refresh().await?;
-        if !self.record.is_agreed && !self.record.is_rebuild {
-            if let Some(reason) = node.upgrades.migration_mismatch().await? {
-                return Err(InitError::Migration { reason });
-            }
-            // The hook needs a database with the application's schema.
-            tokio::select! {
-                () = self.core.changes.stopping() => return Err(InitError::NotNow(LifecycleError::ShuttingDown)),
-                // The database of a node that was removed meanwhile never becomes usable.
-                () = tokio::time::sleep(AWAIT_TIMEOUT) => return Err(InitError::StillJoining),
-                () = node.upgrades.wait_until_usable() => {}
-            }
+        if self.record.is_agreed || self.record.is_rebuild {
+            node.upgrades.refresh().await?;
+        } else {
+            self.wait_for_schema(&node).await?;
             let event = Event::PostJoin { config: self.record.config.clone() };
             self.core.run_hook(Some(&node), event).await?;
             self.record.is_agreed = true;
             self.core.write_record(&self.record).await?;
         }
         // From here on the join cannot be undone.
-        node.joins.spend_own_token().await?;
+        if !node.joins.spend_own_token().await? {
+            // The leader is asked again, because it knows when this node no longer votes.
+            return Err(InitError::StillJoining);
+        }
         self.core.reached("token spent");
         node.config.store().await?;
         self.core.reached("stored");
@@ -311,7 +348,7 @@ impl Joining<'_> {
     /// Asks the members in turn to remove this node, until one has done it. The cluster may need this node's log until
     /// then.
     async fn withdraw(&mut self) -> Result<(), InitError> {
-        let node = self.node()?;
+        let (node, claim) = (self.node()?, self.claim());
         let path = format!("/core/internal/cluster/{}/drop", self.record.name);
         let timeout = WITHDRAW_TIMEOUT + self.core.state.settings().hook_timeout;
         while !self.core.changes.is_stopping() {
@@ -321,13 +358,11 @@ impl Joining<'_> {
                 // Only another leader can remove this node.
                 tracing::warn!(error = %e, "cannot transfer leadership");
             }
-            let mut calls = HedgedCalls::new(&self.record.members);
-            let ask = |member| ask_to_drop(&node, member, &path, timeout, self.claim());
-            while let Some((member, response)) = calls.next(ask).await {
-                // 403: the cluster does not know this node's certificate any more, because it has removed the node.
-                let is_removed = response.as_ref().err().is_none_or(|e| e.code() == Some(403));
+            let mut calls = HedgedCalls::new(contacts::addresses(&self.record, &node));
+            let ask = |address| contacts::post(&node, address, &path, timeout, &claim);
+            while let Some((address, response)) = calls.next(ask).await {
                 // This node deletes its log after this answer, so it counts only from a member of this cluster.
-                if is_removed && node.trust_refresher.is_of_this_cluster(member.address).await {
+                if response.is_ok() && node.trust_refresher.is_of_this_cluster(address).await {
                     return Ok(());
                 }
                 match response {
@@ -338,7 +373,7 @@ impl Joining<'_> {
                         return Err(InitError::StillJoining);
                     }
                     Ok(Empty {}) => {}
-                    Err(e) => tracing::debug!(member = %member.name, error = %Chain(&e), "not removed yet"),
+                    Err(e) => tracing::debug!(%address, error = %Chain(&e), "not removed yet"),
                 }
             }
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -355,15 +390,18 @@ impl Joining<'_> {
         );
         if !is_dropped && let Some(node) = &self.node {
             let path = format!("/core/internal/cluster/{}/drop", self.record.name);
-            let mut calls = HedgedCalls::new(&self.record.members);
-            let ask = |member| ask_to_drop(node, member, &path, DROP_TIMEOUT, self.claim());
+            let claim = self.claim();
+            let mut calls = HedgedCalls::new(contacts::addresses(&self.record, node));
+            let ask = |address| contacts::post::<Empty>(node, address, &path, DROP_TIMEOUT, &claim);
             while let Some((_, Err(_))) = calls.next(ask).await {}
         }
-        self.core.undo().await;
+        let JoinRecord { name, address, config, is_rebuild, .. } = self.record.clone();
+        let failure = Event::OnInitFailed { bootstrap: false, config, member: NewIdentity { name, address } };
+        self.core.undo_init((!is_rebuild).then_some(failure)).await;
     }
 
     fn claim(&self) -> Claim {
-        Claim { member_id: self.record.id, secret: self.record.secret.clone() }
+        Claim { member_id: self.record.id, secret: self.record.secret.clone(), as_learner: false }
     }
 
     fn node(&self) -> Result<Arc<Node>, InitError> {
@@ -381,18 +419,6 @@ impl Joining<'_> {
         all.map(|member| TrustedMember::new(member).map_err(|e| InitError::BadResponse { reason: e.to_string() }))
             .collect()
     }
-}
-
-/// Asks a member to have the leader drop this joiner. Idempotent.
-async fn ask_to_drop<'a>(
-    node: &Node,
-    member: &'a MemberLocal,
-    path: &str,
-    timeout: Duration,
-    claim: Claim,
-) -> (&'a MemberLocal, Result<Empty, microcluster_client::Error>) {
-    let client = node.peers.client(member.address).timeout(timeout);
-    (member, client.query::<Empty>(Method::POST, path, claim).await)
 }
 
 /// Returns when the committed list of members shows this node as a full member.

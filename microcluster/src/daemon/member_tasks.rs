@@ -189,6 +189,7 @@ impl CoreShared {
                 }
             });
             let (hooks, state) = (self.application.hooks.clone(), self.state.clone());
+            running.tasks.spawn_until_stop("hooks", hooks.clone().keep_reconciled(state.clone(), node.clone()));
             running.tasks.spawn_until_stop("newer members", watch_versions(hooks, state, node.clone()));
             running.tasks.spawn_until_stop("DNS name", follow_host(self.state.clone(), node.clone()));
             let (keeper, control, tasks) = (node.trust_refresher.clone(), self.control.clone(), running.tasks.clone());

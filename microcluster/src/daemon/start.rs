@@ -96,7 +96,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
         requests,
         changes: Tasks::new("bootstrap, join, reset or rebuild"),
         running: Mutex::new(None),
-        pre_init: Mutex::new(None),
+        pre_init: Mutex::default(),
         is_rebuilding: AtomicBool::new(false),
         previous_cluster,
         application: ApplicationParts {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use microcluster_client::{DaemonConfig, Hook, InitConfig, MemberLocal, Name};
 
-use super::{Hooks, RoleStatus};
+use super::{Departure, Hooks, RoleStatus};
 use crate::error::{Chain, Result};
 use crate::state::{NewIdentity, State};
 
@@ -17,11 +17,14 @@ pub(crate) enum Event {
     PreInit { bootstrap: bool, config: InitConfig, member: NewIdentity },
     PostBootstrap { config: InitConfig },
     PreJoin { config: InitConfig, member: NewIdentity },
+    OnJoining { config: InitConfig },
     PostJoin { config: InitConfig },
+    OnInitFailed { bootstrap: bool, config: InitConfig, member: NewIdentity },
     OnStart,
     OnStop,
     PreRemove { force: bool },
     PostRemove { force: bool },
+    MemberLeft { force: bool, departure: Departure },
     OnNewMember { member: MemberLocal },
     OnHeartbeat { roles: BTreeMap<Name, RoleStatus> },
     OnDaemonConfigUpdate { config: DaemonConfig },
@@ -35,11 +38,13 @@ impl Event {
             Event::PreInit { .. } => "pre_init",
             Event::PostBootstrap { .. } => "post_bootstrap",
             Event::PreJoin { .. } => "pre_join",
+            Event::OnJoining { .. } => "on_joining",
             Event::PostJoin { .. } => "post_join",
+            Event::OnInitFailed { .. } => "on_init_failed",
             Event::OnStart => "on_start",
             Event::OnStop => "on_stop",
             Event::PreRemove { .. } => "pre_remove",
-            Event::PostRemove { .. } => "post_remove",
+            Event::PostRemove { .. } | Event::MemberLeft { .. } => "post_remove",
             Event::OnNewMember { .. } => "on_new_member",
             Event::OnHeartbeat { .. } => "on_heartbeat",
             Event::OnDaemonConfigUpdate { .. } => "on_daemon_config_update",
@@ -50,14 +55,41 @@ impl Event {
     /// What the daemon is about to be.
     pub fn new_identity(&self) -> Option<NewIdentity> {
         match self {
-            Event::PreInit { member, .. } | Event::PreJoin { member, .. } => Some(member.clone()),
+            Event::PreInit { member, .. } | Event::PreJoin { member, .. } | Event::OnInitFailed { member, .. } => {
+                Some(member.clone())
+            }
             _ => None,
         }
     }
 
-    /// Whether the daemon stops or a member leaves.
+    /// The other member that has left.
+    pub fn departure(&self) -> Option<Departure> {
+        match self {
+            Event::MemberLeft { departure, .. } => Some(departure.clone()),
+            _ => None,
+        }
+    }
+
+    /// Whether the daemon has a database, but is not a member yet.
+    pub fn is_during_init(&self) -> bool {
+        matches!(self, Event::PostBootstrap { .. } | Event::OnJoining { .. } | Event::PostJoin { .. })
+    }
+
+    /// Whether the application reads the members in this hook, and relies on other hooks afterwards.
+    pub fn reads_members(&self) -> bool {
+        matches!(self, Event::PostBootstrap { .. } | Event::PostJoin { .. } | Event::OnStart)
+    }
+
+    /// Whether the daemon stops, a member leaves, or earlier hooks are undone.
     fn ends(&self) -> bool {
-        matches!(self, Event::OnStop | Event::PreRemove { .. } | Event::PostRemove { .. })
+        matches!(
+            self,
+            Event::OnStop
+                | Event::OnInitFailed { .. }
+                | Event::PreRemove { .. }
+                | Event::PostRemove { .. }
+                | Event::MemberLeft { .. }
+        )
     }
 
     /// Whether a failure prevents or undoes the event.
@@ -67,7 +99,9 @@ impl Event {
             Event::OnStop
                 | Event::OnHeartbeat { .. }
                 | Event::OnUpgradeNeeded
+                | Event::OnInitFailed { .. }
                 | Event::PostRemove { .. }
+                | Event::MemberLeft { .. }
                 | Event::PreRemove { force: true }
         )
     }
@@ -90,7 +124,11 @@ impl TryFrom<Hook> for Event {
 
 /// An application's hooks in the order in which they were added. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct ApplicationHooks(Vec<Arc<dyn ErasedHooks>>);
+pub(crate) struct ApplicationHooks {
+    all: Vec<Arc<dyn ErasedHooks>>,
+    /// Missed calls of `on_new_member` and `post_remove` are delivered late.
+    pub is_reconciling: bool,
+}
 
 impl ApplicationHooks {
     #[cfg(test)]
@@ -102,12 +140,13 @@ impl ApplicationHooks {
 
     /// Adds hooks after the present ones.
     pub fn add(&mut self, hooks: impl Hooks) {
-        self.0.push(Arc::new(hooks));
+        self.all.push(Arc::new(hooks));
     }
 
     /// Adds the hooks of a module after the present ones.
     pub fn append(&mut self, mut others: ApplicationHooks) {
-        self.0.append(&mut others.0);
+        self.all.append(&mut others.all);
+        self.is_reconciling |= others.is_reconciling;
     }
 
     /// Runs the hooks of an event one after the other, and returns the first failure. The hooks after it run only if a
@@ -115,7 +154,7 @@ impl ApplicationHooks {
     pub fn call<'a>(&'a self, state: &'a State, event: &'a Event) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             // A stop undoes what a start has done, in reverse order.
-            let order: Vec<_> = if event.ends() { self.0.iter().rev().collect() } else { self.0.iter().collect() };
+            let order: Vec<_> = if event.ends() { self.all.iter().rev().collect() } else { self.all.iter().collect() };
             let mut ended = Ok(());
             for hooks in order {
                 match hooks.call(state, event).await {
@@ -149,11 +188,13 @@ impl<H: Hooks> ErasedHooks for H {
             Event::PreInit { bootstrap, config, .. } => Box::pin(self.pre_init(state, *bootstrap, config)),
             Event::PostBootstrap { config } => Box::pin(self.post_bootstrap(state, config)),
             Event::PreJoin { config, .. } => Box::pin(self.pre_join(state, config)),
+            Event::OnJoining { config } => Box::pin(self.on_joining(state, config)),
+            Event::OnInitFailed { bootstrap, config, .. } => Box::pin(self.on_init_failed(state, *bootstrap, config)),
             Event::PostJoin { config } => Box::pin(self.post_join(state, config)),
             Event::OnStart => Box::pin(self.on_start(state)),
             Event::OnStop => Box::pin(self.on_stop(state)),
             Event::PreRemove { force } => Box::pin(self.pre_remove(state, *force)),
-            Event::PostRemove { force } => Box::pin(self.post_remove(state, *force)),
+            Event::PostRemove { force } | Event::MemberLeft { force, .. } => Box::pin(self.post_remove(state, *force)),
             Event::OnNewMember { member } => Box::pin(self.on_new_member(state, member)),
             Event::OnHeartbeat { roles } => Box::pin(self.on_heartbeat(state, roles)),
             Event::OnDaemonConfigUpdate { config } => Box::pin(self.on_daemon_config_update(state, config)),

@@ -12,7 +12,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::order_and_failures::{ApplicationHooks, Event};
+use crate::cluster::members::JoinId;
 use crate::cluster::{HookError, Node, NodeHooks, RoleChanges};
+use crate::error::Chain;
 use crate::state::State;
 use crate::tasks::panic_message;
 
@@ -40,6 +42,14 @@ impl Runner {
 
     /// Runs the hook of an event. `node` is this daemon as a member, if the lifecycle does not have it.
     pub async fn run(&self, state: &State, node: Option<Arc<Node>>, event: Event) -> Result<(), HookError> {
+        if self.is_reconciling()
+            && event.reads_members()
+            && let Some(node) = node.clone().or_else(|| state.node().ok())
+            && let Err(e) = node.known_members.load().await
+        {
+            // The reconciler tries again, and reports the failure in the status.
+            tracing::warn!(error = %Chain(&e), "cannot load the known members");
+        }
         let own = state.settings().on_start_timeout.filter(|_| matches!(event, Event::OnStart));
         self.run_within(state, node, event, own.unwrap_or(self.0.timeout)).await
     }
@@ -55,6 +65,14 @@ impl Runner {
         let hook = event.hook();
         let span = tracing::info_span!("hook", hook, member = state.name().as_ref().map(|name| name.as_str()));
         self.0.run(state, node, event, timeout).instrument(span).await
+    }
+
+    pub(super) fn is_reconciling(&self) -> bool {
+        self.0.hooks.is_reconciling
+    }
+
+    pub(super) fn timeout(&self) -> Duration {
+        self.0.timeout
     }
 
     /// Runs hooks for this member's node.
@@ -87,7 +105,8 @@ impl HookQueue {
             Event::OnStop => CancellationToken::new(),
             _ => state.stopping().child_token(),
         };
-        let state = state.for_hook(node, event.new_identity(), cancelled.clone());
+        let _open = node.clone().filter(|_| event.is_during_init()).map(|node| state.open_for_hook(node));
+        let state = state.for_hook(node, event.new_identity(), event.departure(), cancelled.clone());
         // Unwind safe: the future is dropped after a panic. The application has to keep its shared values consistent.
         let call = AssertUnwindSafe(self.hooks.call(&state, &event)).catch_unwind();
         let mut call = std::pin::pin!(call);
@@ -122,6 +141,13 @@ struct ForNode {
     node: Weak<Node>,
 }
 
+impl ForNode {
+    /// A member that has started lacks the record only for a moment, when its cluster reaches the level for it.
+    fn uses_record(&self, node: &Node) -> bool {
+        self.runner.is_reconciling() && (!self.state.is_started() || node.known_members.record().is_some())
+    }
+}
+
 impl NodeHooks for ForNode {
     fn run(&self, hook: Hook) -> BoxFuture<'_, Result<(), HookError>> {
         Box::pin(async move {
@@ -134,6 +160,17 @@ impl NodeHooks for ForNode {
             let event = Event::try_from(hook).map_err(|hook| HookError::Unknown { hook: hook.name().into() })?;
             let node = node.ok_or(HookError::Stopped { hook: event.hook() })?;
             self.runner.run(&self.state, Some(node), event).await
+        })
+    }
+
+    fn announce(&self, hook: Hook, join: JoinId) -> BoxFuture<'_, Result<(), HookError>> {
+        Box::pin(async move {
+            match self.node.upgrade().filter(|node| self.uses_record(node)) {
+                None => self.run(hook).await,
+                // The reconciler runs the hook once the application has started.
+                Some(node) if !self.state.is_started() || node.upgrades.check_serving().is_err() => Ok(()),
+                Some(node) => self.runner.announce(&self.state, &node, &hook, join).await,
+            }
         })
     }
 
@@ -151,7 +188,7 @@ impl NodeHooks for ForNode {
     }
 
     fn timeout(&self) -> Duration {
-        self.runner.0.timeout
+        self.runner.timeout()
     }
 }
 

@@ -33,6 +33,8 @@ pub(crate) enum Command {
         span: Span,
         answer: oneshot::Sender<Result<(), LifecycleError>>,
     },
+    /// Forget the cluster that has removed the member with this ID, if the daemon is still that member.
+    Leave { id: NodeId, answer: oneshot::Sender<Result<(), LifecycleError>> },
     /// Change the address of this member.
     SetAddress {
         to: Advertised,
@@ -99,6 +101,11 @@ impl State {
     /// Begins to leave the cluster.
     pub(crate) async fn reset(&self, force: bool) -> Result<(), LifecycleError> {
         self.send_and_wait(|answer| Command::Reset { force, span: Span::current(), answer }).await
+    }
+
+    /// Begins to forget a cluster that has removed the member `id` without telling it.
+    pub(crate) async fn leave(&self, id: NodeId) -> Result<(), LifecycleError> {
+        self.send_and_wait(|answer| Command::Leave { id, answer }).await
     }
 
     /// Changes the address of this member.

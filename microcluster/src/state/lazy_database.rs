@@ -40,12 +40,14 @@ pub struct LazyDatabase {
 pub(crate) struct DaemonSlot(watch::Sender<Option<Weak<DaemonParts>>>);
 
 impl LazyDatabase {
-    /// Returns the member's current database, without waiting.
+    /// Returns the member's current database, without waiting. Also works while `post_bootstrap`, `on_joining` or
+    /// `post_join` runs.
     ///
     /// # Errors
     /// 503 while the daemon is not running, is not a cluster member, or is waiting for an upgrade.
     pub fn get(&self) -> Result<Database, Error> {
-        self.state()?.database()
+        let state = self.state()?;
+        state.database().or_else(|error| state.during_init_hook().ok_or(error)?.database())
     }
 
     /// Waits until the daemon is a member, the cluster has a quorum, and the schema migrations are applied.

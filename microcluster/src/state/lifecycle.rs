@@ -57,6 +57,11 @@ impl State {
         matches!(*self.0.lifecycle.borrow(), Lifecycle::Starting)
     }
 
+    /// Unlike [`State::node`], this is false in the hooks of a bootstrap or a join.
+    pub(crate) fn is_member(&self) -> bool {
+        matches!(*self.0.lifecycle.borrow(), Lifecycle::Member(_))
+    }
+
     pub(crate) fn set_lifecycle(&self, lifecycle: Lifecycle) {
         self.0.lifecycle.send_replace(lifecycle);
     }

@@ -52,6 +52,7 @@ impl StateDir {
         remove_file(&self.daemon_config())?;
         test_breakpoints::reached("configuration removed", &self.path);
         remove_file(&self.join_record())?;
+        remove_file(&self.known_members())?;
         for file in [self.recovery_archive(), self.rejected_archive(), self.last_recovery(), self.former_pairs()] {
             remove_file(&file)?;
         }
@@ -162,7 +163,7 @@ mod tests {
         fs::write(dir.path().join(".cluster.key.new"), "half").unwrap();
         write_file(&dir.daemon_config(), b"name: c1", MODE_PUBLIC).unwrap();
         let recovered = [dir.recovery_archive(), dir.rejected_archive(), dir.last_recovery(), dir.backup("2026")];
-        for file in recovered.into_iter().chain([dir.join_record()]) {
+        for file in recovered.into_iter().chain([dir.join_record(), dir.known_members()]) {
             write_file(&file, b"{}", MODE_SECRET).unwrap();
         }
         write_file(&dir.truststore().join("c1.yaml"), b"x", MODE_PUBLIC).unwrap();

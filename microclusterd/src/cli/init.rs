@@ -172,7 +172,8 @@ impl Arguments {
 
 /// The error of a daemon that is this member already, or of one that has not become it.
 async fn failure(client: &Client, (name, address): (Name, HostAddress), error: Error) -> anyhow::Error {
-    let is_member = error.code() == Some(409)
+    // 503: the daemon cannot confirm that it is still a member.
+    let is_member = matches!(error.code(), Some(409 | 503))
         && match (client.status().await, address.address()) {
             (Ok(status), _) if status.name != name.as_str() => false,
             (Ok(status), Some(address)) => status.address == Some(address),
@@ -185,7 +186,7 @@ async fn failure(client: &Client, (name, address): (Name, HostAddress), error: E
              `microctl reset`, and join again"
         );
     }
-    if is_member { AlreadyMember(error).into() } else { error.into() }
+    if is_member && error.code() == Some(409) { AlreadyMember(error).into() } else { error.into() }
 }
 
 /// A member that was removed during a quorum recovery does not learn of that.

@@ -33,6 +33,12 @@ impl PathRoutes {
         context: &mut RequestContext,
         request: &mut Request,
     ) -> Response {
+        if route.is_core()
+            && is_on_socket(context)
+            && let Some(state) = context.state.during_init_hook()
+        {
+            context.state = state;
+        }
         let mut unsure = None;
         let mut signed_in = user_authentication::user_of(context, request);
         if let Authentication::Issued(token) = signed_in {

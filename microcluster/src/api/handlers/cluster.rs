@@ -1,5 +1,7 @@
 //! Handlers that list, show and remove members, and that serve joining and removed members.
 
+use std::time::Duration;
+
 use axum::Extension;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
@@ -12,7 +14,8 @@ use microcluster_client::{
 use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
-use crate::api::{ListenerKind, go_joiner, leader_forwarding};
+use crate::api::leader_forwarding::{self, MaybeBegun, Outcome};
+use crate::api::{ListenerKind, go_joiner};
 use crate::cluster::fleet::filter::members_where;
 use crate::cluster::join::rebuild_admission::{Readmission, RebuildRequest};
 use crate::cluster::join::{Claim, JoinerVersions};
@@ -20,6 +23,10 @@ use crate::cluster::{ConfirmError, Confirmation, HookRejection, JoinerState, Mem
 use crate::error::{Error, Result};
 use crate::state::State;
 use crate::tasks::blocking;
+
+/// How often a removal is tried on this member, and the pause in between.
+const REMOVAL_ATTEMPTS: u32 = 10;
+const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
 
 /// GET `/core/1.0/cluster`, with `?filter=EXPRESSION` only some of the members.
 pub async fn members_list(state: State, flags: Flags) -> Result<ApiResponse<Vec<MemberReport>>> {
@@ -64,28 +71,38 @@ pub async fn member_role_set(
 
 /// DELETE `/core/1.0/cluster/{name}`. A leader that is to be removed hands over first, and the new leader removes it.
 /// By force, one of two members removes the other one although it has no quorum without it.
-pub async fn member_remove(state: State, PathName(name): PathName, flags: Flags, request: Request) -> Result<Response> {
+pub async fn member_remove(
+    state: State,
+    PathName(name): PathName,
+    flags: Flags,
+    mut request: Request,
+) -> Result<Response> {
     let node = state.node()?;
     let (id, address) = (flags.number("id")?, flags.address("address")?);
     let (force, delete_data) = (flags.has("force"), flags.has("delete-data"));
     let removal = Removal { name, id, address, force, delete_data };
     let is_on_socket = RequestContext::of(request.extensions())?.connection.listener == ListenerKind::Unix;
-    match node.membership.remove(&removal).await {
-        Ok(()) => Ok(EMPTY.into_response()),
-        // Only for an operator of this machine, because the cluster address is closed meanwhile.
-        Err(RemoveError::LostPartner { id, .. }) if is_on_socket => {
-            state.go_on_alone(id).await?;
-            state.node()?.membership.remove(&removal).await?;
-            Ok(EMPTY.into_response())
+    for _ in 0..REMOVAL_ATTEMPTS {
+        let maybe_begun = request.extensions().get::<MaybeBegun>().is_some();
+        match node.membership.remove(&removal).await {
+            Ok(()) => return Ok(EMPTY.into_response()),
+            // Only for an operator of this machine, because the cluster address is closed meanwhile.
+            Err(RemoveError::LostPartner { id, .. }) if is_on_socket => {
+                state.go_on_alone(id).await?;
+                state.node()?.membership.remove(&removal).await?;
+                return Ok(EMPTY.into_response());
+            }
+            Err(RemoveError::Interrupted { .. }) => {}
+            Err(RemoveError::Database { .. }) if maybe_begun => break,
+            Err(e) => return Err(e.into()),
         }
-        Err(RemoveError::Leads { .. }) => {
-            node.reached("handing over");
-            node.system_db.transfer_leadership().await?;
-            node.reached("handed over");
-            leader_forwarding::to_new_leader(&node, request).await
+        tokio::time::sleep(REMOVAL_PAUSE).await;
+        match leader_forwarding::follow_leader(&node, request).await? {
+            Outcome::Answered(response) => return Ok(response),
+            Outcome::Here(again) => request = again,
         }
-        Err(e) => Err(e.into()),
     }
+    Err(RemoveError::Interrupted { name: removal.name }.into())
 }
 
 /// PUT `/core/1.0/leader/{name}`
@@ -151,7 +168,7 @@ pub async fn joiner_confirm(
     PathName(name): PathName,
     Body(claim): Body<Claim>,
 ) -> Result<ApiResponse<Confirmation>> {
-    match state.node()?.joins.confirm(name, claim.member_id, claim.secret).await {
+    match state.node()?.joins.confirm(name, claim).await {
         Ok(()) => Ok(ApiResponse(Confirmation::default())),
         // A success, because the joiner retries after an error, but must undo its join here.
         Err(ConfirmError::Hook { hook, .. }) => {

@@ -1,24 +1,24 @@
 //! Handlers for bootstrap, join and shutdown.
 
+mod repeated_init;
+
 use microcluster_client::{BootstrapOptions, ControlRequest, Empty};
 
+use self::repeated_init::{in_progress, wait_until_free};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::BothBodies;
 use crate::cluster::Owner;
 use crate::cluster::dns::Advertised;
 use crate::error::{Error, Result};
 use crate::join_token::JoinToken;
-use crate::state::{InitError, InitRequest, Lifecycle, State};
+use crate::state::{InitError, InitRequest, LifecycleError, State};
 
 /// POST `/core/control`: bootstrap or join.
 pub async fn daemon_initialise(
     state: State,
     BothBodies(mut request, mut options): BothBodies<ControlRequest, BootstrapOptions>,
 ) -> Result<ApiResponse<Empty>> {
-    if let Lifecycle::Member(node) = state.lifecycle() {
-        let (name, address) = (node.name.clone(), node.address);
-        return Err(InitError::AlreadyInitialised { name, address }.into());
-    }
+    wait_until_free(&state, &request).await?;
     if let Some(host) = &options.host {
         if request.address.is_some() {
             return Err(Error::bad_request(
@@ -28,13 +28,16 @@ pub async fn daemon_initialise(
         let advertised = Advertised::of(host, state.settings().listen, None).await.map_err(InitError::from)?;
         (request.address, options.host) = (Some(advertised.address), advertised.host);
     }
-    let request = parse(request, options)?;
-    let joins = request.token.is_some();
-    match state.initialise(request).await {
+    let parsed = parse(request.clone(), options)?;
+    let joins = parsed.token.is_some();
+    match state.initialise(parsed).await {
         Ok(()) => Ok(EMPTY),
-        Err(e @ (InitError::NotNow(_) | InitError::AlreadyInitialised { .. } | InitError::StillJoining)) => {
-            Err(e.into())
+        // Another request was faster.
+        Err(InitError::NotNow(LifecycleError::Initialising) | InitError::AlreadyInitialised { .. }) => {
+            wait_until_free(&state, &request).await?;
+            Err(in_progress())
         }
+        Err(e @ (InitError::NotNow(_) | InitError::StillJoining)) => Err(e.into()),
         // Clients of the Go daemon look for this text.
         Err(e) if joins => Err(Error::from(e).of("Failed to join cluster with the given join token")),
         Err(e) => Err(e.into()),

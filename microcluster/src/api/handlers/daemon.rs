@@ -109,7 +109,7 @@ pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<Dae
         name: node.name.clone(),
         address: node.address,
         version: state.version().into(),
-        ready: quorum && lag.is_none() && state.is_started() && node.shortage().is_none(),
+        ready: quorum && lag.is_none() && state.is_member() && state.is_started() && node.shortage().is_none(),
         role,
         leader,
         quorum,
@@ -142,6 +142,7 @@ pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<Dae
         }
     }
     (report.slow_writes, report.lag) = (slow_writes, lag);
+    report.failed_hooks = node.known_members.failures.lock().clone();
     report.not_reached_by = node.liveness.not_reached_by();
     report.cluster_name = node.settings.cluster_name().await?;
     report.backups = state.shared::<Backups>().and_then(|backups| backups.status(&state));

@@ -8,7 +8,7 @@ use microcluster_client::{Empty, HeartbeatInfo, Hook, MemberLocal};
 
 use crate::api::caller::Notification;
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::extract::{Body, PathName};
+use crate::api::extract::{Body, Flags, PathName};
 use crate::api::leader_forwarding::{self, Outcome};
 use crate::backup::{BackupPhase, Backups};
 use crate::cluster::HookError;
@@ -40,8 +40,14 @@ pub async fn heartbeat_run(state: State, notification: Notification, request: Re
     Ok(EMPTY.into_response())
 }
 
-/// POST `/core/internal/hooks/{hook}`: runs a hook of the application, with the arguments in the body.
-pub async fn hook_run(state: State, Path(hook): Path<String>, request: Request) -> Result<ApiResponse<Empty>> {
+/// POST `/core/internal/hooks/{hook}`: runs a hook of the application, with the arguments in the body. With `join`,
+/// the leader names the member that joins or has left.
+pub async fn hook_run(
+    state: State,
+    Path(hook): Path<String>,
+    flags: Flags,
+    request: Request,
+) -> Result<ApiResponse<Empty>> {
     let hook = match hook.as_str() {
         "pre-remove" => Hook::PreRemove(Body::<_>::from_request(request, &state).await?.0),
         "post-remove" => Hook::PostRemove(Body::<_>::from_request(request, &state).await?.0),
@@ -49,7 +55,7 @@ pub async fn hook_run(state: State, Path(hook): Path<String>, request: Request) 
         "on-daemon-config-update" => Hook::OnDaemonConfigUpdate(Body::<_>::from_request(request, &state).await?.0),
         _ => return Err(HookError::Unknown { hook }.into()),
     };
-    state.node()?.hooks.runner.run(hook).await?;
+    state.node()?.hooks.run_here(hook, flags.number("join")?).await?;
     Ok(EMPTY)
 }
 

@@ -89,7 +89,8 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(400, "The `address` parameter is invalid or does not match the member's address.")
             .fails(404, "There is no member of that name.")
             .fails(409, "It is the only member, or a majority of the remaining voters is unreachable.")
-            .fails(503, "The member is unreachable and `force` is not set."),
+            .fails(503, "The member is unreachable and `force` is not set.")
+            .fails(504, "The removal was interrupted, and may still complete. Repeat the request."),
         put("/core/1.0/leader/{name}", "Transfer leadership to a voter", cluster::leader_set)
             .leader()
             .since(Level::FLOOR)

@@ -28,7 +28,12 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .fails(404, "The cluster does not know the token: it was used or revoked.")
             .fails(409, "The daemon is already initialised, the name or address is in use, or the versions differ.")
-            .fails(503, "No member is reachable, or the daemon is busy. Nothing was changed.")
+            .fails(412, "The daemon has that name in another cluster than the one that issued the token.")
+            .fails(
+                503,
+                "No member is reachable, the daemon is busy, or it cannot confirm that it is still a member. Nothing \
+                 was changed.",
+            )
             .fails(504, "The join is still in progress, or its outcome is unknown."),
         post("/core/control/shutdown", "Stop the daemon", control::daemon_shutdown)
             .on_socket()

@@ -3,6 +3,7 @@
 use microcluster_client::{Fingerprint, Labels, MemberUpdate, Name, RoleWish};
 use rusqlite::Row;
 
+use crate::cluster::departures::Roster;
 use crate::cluster::fleet::Fleet;
 use crate::cluster::members::{self, MemberRow, new_column, new_parsed};
 use crate::db::{self, Level, NodeId, Transaction};
@@ -92,7 +93,7 @@ impl Fleet {
         let (never_votes, member) = (wish.never_votes, name.clone());
         let change = move |tx: &Transaction<'_>| {
             let row = named(tx, &name)?;
-            if never_votes && !members::all_in(tx)?.iter().any(|other| other.id != row.id && other.may_vote()) {
+            if never_votes && !Roster::read_in(tx)?.staying_without(&row).any(MemberRow::may_vote) {
                 return Err(db::Error::other(MarkError::LastVoter { name: name.clone() }));
             }
             let sql = "UPDATE core_cluster_members SET never_votes = ?2 WHERE id = ?1";

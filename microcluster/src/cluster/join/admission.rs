@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use microcluster_client::{Address, JoinRequest, JoinResponse, MemberLocal, Name, Secret, Timestamp};
+use tokio::sync::{Mutex, Semaphore};
 
 use crate::cluster::certificates::Certificates;
+use crate::cluster::departures::{self, Reservation};
 use crate::cluster::fleet::registrations;
 use crate::cluster::hook_calls::{HookCalls, HookError};
-use crate::cluster::join::JoinerVersions;
 use crate::cluster::join::eligibility::{self, Admission, Earlier, Joiner, Rejection, Situation};
 use crate::cluster::join::reachability::{ReachabilityError, check_reachability};
 use crate::cluster::join::tokens::{self, InvalidToken};
+use crate::cluster::join::{Claim, JoinerVersions};
 use crate::cluster::liveness::ClockDifference;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow, NewMember, RowRole};
@@ -18,6 +20,9 @@ use crate::cluster::membership::MembershipChanges;
 use crate::cluster::trust::TrustRefresher;
 use crate::db::{self, Consistency, Database, Level, NodeId};
 use crate::tls::{Certificate, CertificateError};
+
+/// Most joiners that wait for their turn in an open request. Others ask again, because such requests are limited.
+const QUEUED_MAX: usize = 32;
 
 /// Why a joiner was not admitted.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +65,7 @@ pub(crate) enum AdmitError {
 pub(crate) enum ConfirmError {
     #[error("{name} is not joining: its join was abandoned, or its token was revoked; join again")]
     Gone { name: Name },
-    #[error("{name} is catching up with the log")]
+    #[error("{name} is catching up with the log, or waiting for other joins")]
     InProgress { name: Name },
     #[error("{name} is being removed from the cluster")]
     Leaving { name: Name },
@@ -105,6 +110,9 @@ pub(crate) struct Joins {
     pub(super) trust_refresher: Arc<TrustRefresher>,
     certificates: Arc<Certificates>,
     hooks: Arc<HookCalls>,
+    /// Held from a joiner's `on_new_member` until it is a member, so that it is told of the next one.
+    queue: Mutex<()>,
+    queue_places: Semaphore,
 }
 
 impl Joins {
@@ -115,7 +123,8 @@ impl Joins {
         certificates: Arc<Certificates>,
         hooks: Arc<HookCalls>,
     ) -> Joins {
-        Joins { system_db: local.system_db.clone(), local, membership, trust_refresher, certificates, hooks }
+        let (system_db, queue, queue_places) = (local.system_db.clone(), Mutex::default(), Semaphore::new(QUEUED_MAX));
+        Joins { system_db, local, membership, trust_refresher, certificates, hooks, queue, queue_places }
     }
 
     /// Admits a joiner: checks its token and inserts its row with a new id.
@@ -155,9 +164,9 @@ impl Joins {
             tried.map_err(|reason| AdmitError::Unreachable { leader, name: name.clone(), address, reason })?;
             self.local.reached("way back tried");
         }
-        let _membership = self.membership.turn.lock().await;
+        let membership = self.membership.turn.lock().await;
         let raft = self.system_db.status();
-        let (local, now) = (self.local.versions.clone(), self.local.now());
+        let (local, now, join) = (self.local.versions.clone(), self.local.now(), members::new_join());
         let admitted = self.system_db.local_transaction(move |tx| {
             let (tokens, members, cluster) = (tokens::all_in(tx)?, members::all_in(tx)?, db::level_in(tx)?);
             let situation = Situation { tokens: &tokens, members: &members, leader: &local, cluster, now };
@@ -178,12 +187,14 @@ impl Joins {
                 None => {}
             }
             let id = members::insert(tx, &NewMember::joining(&joiner, &situation.cluster, token_id))?;
+            members::set_join(tx, id, join)?;
             registrations::mark_member(tx, token_id, id)?;
             Ok(id)
         });
         let database = |source| AdmitError::Database { name: name.clone(), source };
         let id = admitted.await.map_err(|e| e.downcast::<AdmitError>().unwrap_or_else(&database))?;
         self.local.reached("admitted");
+        drop(membership);
         self.local.wake_reconciler();
         // Before the answer, because the joiner's next request is authenticated by its certificate.
         self.trust_refresher.refresh().await.map_err(&database)?;
@@ -206,60 +217,73 @@ impl Joins {
         Ok(())
     }
 
-    /// Makes an admitted joiner a member. Idempotent: a retry does the missing parts.
-    pub async fn confirm(&self, name: Name, id: NodeId, secret: Secret) -> Result<(), ConfirmError> {
+    /// Makes an admitted joiner a member, or only a learner if it asks for that. Idempotent: a retry does the
+    /// missing parts.
+    pub async fn confirm(&self, name: Name, claim: Claim) -> Result<(), ConfirmError> {
+        let Claim { member_id: id, secret, as_learner } = claim;
         let database = |source| ConfirmError::Database { name: name.clone(), source };
+        let in_progress = || ConfirmError::InProgress { name: name.clone() };
         let is_confirming = || self.membership.confirming.lock().contains(&id);
         let was_confirming = is_confirming();
         let row = match self.joining_row(&name, id, &secret).await {
             // Another call may be making this joiner a member, so `Gone` could be wrong.
-            Err(ConfirmError::Gone { name }) if was_confirming || is_confirming() => {
-                return Err(ConfirmError::InProgress { name });
-            }
+            Err(ConfirmError::Gone { .. }) if was_confirming || is_confirming() => return Err(in_progress()),
             outcome => outcome?,
         };
-        let Some(row) = row else {
-            return Ok(());
-        };
-        let _guard =
-            Confirming::begin(&self.membership, id).ok_or_else(|| ConfirmError::InProgress { name: name.clone() })?;
-        if !self.system_db.status().voters.contains(&id) {
+        let Some(row) = row else { return Ok(()) };
+        let _guard = Confirming::begin(&self.membership, id).ok_or_else(in_progress)?;
+        let votes = || self.system_db.status().voters.contains(&id);
+        if !votes() {
             match self.system_db.add_learner(id, row.peer()).await {
                 // The transfer continues, and the joiner asks again.
-                Err(db::Error::OutcomeUnknown { .. }) => return Err(ConfirmError::InProgress { name }),
+                Err(db::Error::OutcomeUnknown { .. }) => return Err(in_progress()),
                 added => added.map_err(database)?,
             }
             self.local.reached("learner");
-            if row.role == RowRole::Pending {
-                self.run_new_member_hooks(&row).await?;
-            }
+        }
+        if as_learner {
+            return Ok(());
+        }
+        let (mut _turn, mut told) = (None, None);
+        if row.role == RowRole::Pending && !votes() {
+            let _place = self.queue_places.try_acquire().map_err(|_| in_progress())?;
+            _turn = Some(self.queue.lock().await);
+            told = Some(self.run_new_member_hooks(&row).await?);
         }
         let _membership = self.membership.turn.lock().await;
+        let roster = self.membership.roster_as_leader().await.map_err(database)?;
         // The row may have been deleted or the token revoked meanwhile.
-        let Some(row) = self.joining_row(&name, id, &secret).await? else {
-            return Ok(());
+        let Some(row) = self.joining_row(&name, id, &secret).await? else { return Ok(()) };
+        // The reconciler or another leader may have finished another join meanwhile.
+        let is_untold = |told: &[MemberRow], other: &MemberRow| {
+            other.role.is_full() && !told.iter().any(|told| told.join == other.join && told.role != RowRole::Pending)
         };
-        if !self.system_db.status().voters.contains(&id) && !self.local.responds(&row).await {
+        if told.is_some_and(|told| roster.rows.iter().any(|other| is_untold(&told, other))) {
+            return Err(in_progress());
+        }
+        if !votes() && !self.local.responds(&row).await {
             // The joiner may have stopped meanwhile. A voter that does not answer could cost the cluster its quorum.
-            return Err(ConfirmError::InProgress { name });
+            return Err(in_progress());
         }
         self.membership.make_member(&row).await.map_err(database)?;
         tracing::info!(member = %name, id, "a member joined");
         Ok(())
     }
 
-    /// Runs the hook `on_new_member` on all members, and drops the joiner if one of them fails. No lock is held
-    /// meanwhile, because hooks may use the cluster.
-    async fn run_new_member_hooks(&self, joiner: &MemberRow) -> Result<(), ConfirmError> {
+    /// Runs the hook `on_new_member` on all members, and drops the joiner if one of them fails. Returns the rows from
+    /// before the hooks. The membership lock is not held meanwhile, because hooks may use the cluster.
+    async fn run_new_member_hooks(&self, joiner: &MemberRow) -> Result<Vec<MemberRow>, ConfirmError> {
         let name = joiner.identity.name.clone();
         let database = |source| ConfirmError::Database { name: name.clone(), source };
-        let rows = self.local.member_rows().await.map_err(database)?;
+        let rows = self.membership.roster_as_leader().await.map_err(database)?.rows;
         if self.hooks.runner.is_stopping() {
             return Err(database(db::Error::ShuttingDown));
         }
-        let Err(hook) = self.hooks.on_new_member(&rows, &joiner.identity).await else {
-            return Ok(());
-        };
+        // The joiner may have been removed while it waited for its turn.
+        if !rows.iter().any(|row| row.id == joiner.id && row.role == RowRole::Pending) {
+            return Ok(rows);
+        }
+        let Err(hook) = self.hooks.on_new_member(&rows, joiner).await else { return Ok(rows) };
         if matches!(hook, HookError::Stopped { .. }) {
             // This leader is stopping, and no hook has failed: the joiner asks the next leader.
             return Err(database(db::Error::ShuttingDown));
@@ -269,7 +293,7 @@ impl Joins {
         if self.membership.drop_pending(joiner.id).await.map_err(database)? {
             return Err(ConfirmError::Hook { name, hook });
         }
-        Ok(())
+        Ok(rows)
     }
 
     /// Drops a joiner that has given up, also when it is a member already but has not spent its token.
@@ -281,17 +305,19 @@ impl Joins {
             Err(ConfirmError::Gone { .. }) => return Ok(()),
             Err(e) => return Err(e),
         };
-        let _membership = self.membership.turn.lock().await;
-        if !self.membership.drop_pending(row.id).await.map_err(database)? {
-            return Err(ConfirmError::IsMember { name });
+        let membership = self.membership.turn.lock().await;
+        if self.membership.drop_pending(row.id).await.map_err(database)? {
+            return Ok(());
         }
-        Ok(())
+        drop(membership);
+        self.withdraw(name, id, secret).await
     }
 
     /// Removes a member that has not spent its token, so its join is not finished.
     async fn withdraw(&self, name: Name, id: NodeId, secret: Secret) -> Result<(), ConfirmError> {
         let database = |source| ConfirmError::Database { name: name.clone(), source };
         let membership = self.membership.turn.lock().await;
+        self.membership.roster_as_leader().await.map_err(&database)?;
         let (leader_id, joiner) = (self.local.id, name.clone());
         let marked = self.system_db.local_transaction(move |tx| {
             let row = members::all_in(tx)?.into_iter().find(|row| row.id == id && row.identity.name == joiner);
@@ -302,6 +328,7 @@ impl Joins {
                 return Err(db::Error::other(ConfirmError::IsMember { name: joiner.clone() }));
             }
             members::mark_leaving(tx, id)?;
+            departures::reserve(tx, row.join, Reservation { force: true, delete_data: false })?;
             Ok(Some(row))
         });
         let marked = marked.await.map_err(|e| e.downcast::<ConfirmError>().unwrap_or_else(&database))?;
@@ -310,30 +337,36 @@ impl Joins {
         };
         tracing::warn!(member = %name, id, "removing a member that abandoned its join");
         self.membership.leave_raft(id).await.map_err(&database)?;
-        self.membership.delete_row(&row).await.map_err(&database)?;
+        let departed = self.membership.delete_row(&row, true).await.map_err(&database)?;
         drop(membership);
-        // The other members have run `on_new_member`. Failures are in their logs; the join has failed already.
-        drop(self.hooks.post_remove(true).await);
+        if let Some(departed) = departed {
+            // The other members have run `on_new_member`. Failures are in their logs; the join has failed already.
+            drop(self.hooks.post_remove(departed).await);
+        }
         Ok(())
     }
 
-    /// Spends the token that this member has joined with: the join is complete.
-    pub async fn spend_own_token(&self) -> Result<(), db::Error> {
+    /// Spends the token that this member has joined with: the join is complete. Returns false if the member was removed
+    /// meanwhile.
+    pub async fn spend_own_token(&self) -> Result<bool, db::Error> {
         let id = self.local.id;
         // A closure that finds no row on an old replica writes nothing, and succeeds.
         self.system_db.linearize().await?;
         let spent = self.system_db.local_transaction(move |tx| {
-            let token_id = members::all_in(tx)?.iter().find(|row| row.id == id).and_then(|row| row.token_id);
-            token_id.map_or(Ok(()), |token| tokens::spend(tx, token))
+            let rows = members::all_in(tx)?;
+            let Some(row) = rows.iter().find(|row| row.id == id && row.role.is_full()) else { return Ok(false) };
+            row.token_id.map_or(Ok(()), |token| tokens::spend(tx, token)).map(|()| true)
         });
         spent.await
     }
 
     /// The row of a joiner, or `None` if it is a member already.
     async fn joining_row(&self, name: &Name, id: NodeId, secret: &Secret) -> Result<Option<MemberRow>, ConfirmError> {
-        let votes = self.system_db.status().voters.contains(&id);
-        // `Gone` makes the joiner delete its log, which a voter must keep. The reconciler makes a voter a member.
-        let gone = || match votes {
+        let votes = || self.system_db.status().voters.contains(&id);
+        let has_voted = votes();
+        // `Gone` makes the joiner delete its log, which a voter must keep. The reconciler makes a voter a member. The
+        // voters are certain only after the linearizable read.
+        let gone = || match has_voted || votes() {
             true => ConfirmError::InProgress { name: name.clone() },
             false => ConfirmError::Gone { name: name.clone() },
         };
@@ -404,6 +437,7 @@ impl<'a> Confirming<'a> {
 
 impl Drop for Confirming<'_> {
     fn drop(&mut self) {
+        self.membership.waiting.lock().insert(self.id);
         self.membership.confirming.lock().remove(&self.id);
     }
 }

@@ -69,6 +69,7 @@ impl Joins {
             let token_id = tokens::replace(tx, &joiner, &new_secret)?;
             members::delete(tx, row.id, row.role)?;
             let new = members::insert(tx, &NewMember::rebuilding(row, db::level_in(tx)?, token_id))?;
+            members::set_join(tx, new, row.join)?;
             row.marks.store(tx, new)?;
             if row.host.is_some() {
                 members::set_host(tx, new, row.host.as_ref())?;

@@ -71,7 +71,6 @@ struct View<'a> {
 pub(crate) async fn keep_reconciled(membership: Arc<MembershipChanges>, tasks: Tasks) {
     let mut changes = membership.system_db.watch(DECIDING_TABLES);
     let mut raft = membership.system_db.status_watch();
-    let own_id = membership.local.id;
     let (mut pending_since, mut remarks) = (HashMap::new(), Remarks::default());
     loop {
         if let Err(e) = membership.settings.check(&mut remarks).await {
@@ -81,16 +80,12 @@ pub(crate) async fn keep_reconciled(membership: Arc<MembershipChanges>, tasks: T
             tracing::debug!(error = %e, "cannot read the preferred failure domain now");
         }
         if membership.system_db.status().is_leader() {
-            match membership.reconcile(&mut pending_since).await {
-                // The next leader finishes the removal of this member.
-                Ok(done) if done.iter().any(|done| matches!(done, Action::FinishRemoval(id) if *id != own_id)) => {
-                    // In a task of its own, so that a slow hook does not delay the reconciler.
-                    let hooks = membership.hooks.clone();
-                    tasks.spawn("post_remove", async move { drop(hooks.post_remove(false).await) });
-                }
-                Ok(_) => {}
-                Err(e) => tracing::warn!(error = %e, "cannot reconcile the cluster's membership; trying again"),
+            let reconciled = membership.reconcile(&mut pending_since, &tasks).await;
+            if let Err(e) = reconciled.and(membership.resume_removals(&tasks).await) {
+                tracing::warn!(error = %e, "cannot reconcile the cluster's membership; trying again");
             }
+        } else {
+            pending_since.clear();
         }
         tokio::select! {
             () = tasks.stopping() => return,
@@ -107,7 +102,7 @@ pub(crate) async fn keep_reconciled(membership: Arc<MembershipChanges>, tasks: T
 }
 
 impl MembershipChanges {
-    async fn reconcile(&self, pending_since: &mut HashMap<NodeId, Instant>) -> Result<Vec<Action>, db::Error> {
+    async fn reconcile(&self, pending_since: &mut HashMap<NodeId, Instant>, tasks: &Tasks) -> Result<(), db::Error> {
         let flags = self.settings.role_flags;
         let read = move |db: &rusqlite::Connection| {
             let rows = members::all(db)?;
@@ -117,16 +112,15 @@ impl MembershipChanges {
         let (rows, token_rows, counts) = self.system_db.read(Consistency::Local, read).await?;
         if !rows.iter().any(|row| row.id == self.local.id) {
             // The cluster is being bootstrapped.
-            return Ok(Vec::new());
+            return Ok(());
         }
         let now = Instant::now();
-        // The timeout of a joiner begins again while it catches up.
-        for id in self.confirming.lock().iter() {
-            pending_since.insert(*id, now);
-        }
+        // The timeout of a joiner begins again while it catches up or waits for its turn.
+        pending_since.extend(self.confirming.lock().iter().map(|id| (*id, now)));
+        pending_since.extend(self.waiting.lock().drain().map(|id| (id, now)));
         let overdue = overdue(&rows, pending_since, now, self.pending_timeout);
         if self.actions(&rows, &token_rows, &overdue, counts).is_empty() {
-            return Ok(Vec::new());
+            return Ok(());
         }
         // Decide again with all committed entries, and with the lock.
         let _membership = self.turn.lock().await;
@@ -139,11 +133,11 @@ impl MembershipChanges {
                 break;
             }
             tracing::info!(?action, "reconciling the membership");
-            self.apply(action.clone(), &rows).await?;
+            self.apply(action.clone(), &rows, tasks).await?;
         }
         // There may be a next step.
         self.local.wake_reconciler();
-        Ok(actions)
+        Ok(())
     }
 
     fn actions(
@@ -179,14 +173,21 @@ impl MembershipChanges {
         !unresponsive.is_empty()
     }
 
-    async fn apply(&self, action: Action, rows: &[MemberRow]) -> Result<(), db::Error> {
+    async fn apply(&self, action: Action, rows: &[MemberRow], tasks: &Tasks) -> Result<(), db::Error> {
         let row = |id: NodeId| rows.iter().find(|row| row.id == id);
         match action {
+            // The next leader finishes the removal of this member.
             Action::FinishRemoval(id) if id == self.local.id => self.system_db.transfer_leadership().await,
-            Action::FinishRemoval(id) => match row(id) {
-                Some(row) => self.finish_removal(row, false, self.deletes_data(id).await?).await,
-                None => Ok(()),
-            },
+            Action::FinishRemoval(id) => {
+                if let Some(row) = row(id)
+                    && let Some(departed) = self.finish_removal(row).await?
+                {
+                    // In a task of its own, so that a slow hook does not delay the reconciler.
+                    let hooks = self.hooks.clone();
+                    tasks.spawn("post_remove", async move { drop(hooks.post_remove(departed).await) });
+                }
+                Ok(())
+            }
             Action::MakeMember(id) => match row(id) {
                 Some(row) => self.make_member(row).await,
                 None => Ok(()),

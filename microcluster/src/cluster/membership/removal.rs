@@ -1,25 +1,34 @@
-//! Removes a member, on the leader. Setting the role `leaving` in the member's row commits the removal;
-//! any leader can then finish it.
+//! Removes a member, on the leader.
+//!
+//! 1. **Reserve.** The checks count the removals in progress, and a reservation adds this one to them.
+//! 2. **`pre_remove`** runs without the membership lock, because hooks may use the cluster.
+//! 3. **Commit.** After a last quorum check, the row gets the role `leaving`. `departure.rs` has the remaining steps.
+//!
+//! The reservation is replicated, so the next leader continues an interrupted removal. A removal fails definitely only
+//! by releasing its reservation, which no leader can commit afterwards.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use http::Method;
-use microcluster_client::{Address, Empty, MemberLocal, Name};
+use microcluster_client::{Address, Name};
+use tokio::sync::{RwLock, watch};
 
-use crate::cluster::fleet::registrations;
-use crate::cluster::hook_calls::{HookCall, HookError};
+use crate::cluster::departures::{self, Reservation, Roster};
+use crate::cluster::hook_calls::{Departed, HookCall, HookError};
 use crate::cluster::join::tokens;
-use crate::cluster::liveness::NEWS;
-use crate::cluster::members::{self, MemberRow, RowRole};
-use crate::cluster::membership::role_assignment::{self, Candidate, Candidates, FullRole};
+use crate::cluster::members::{self, JoinId, MemberRow, RowRole};
 use crate::cluster::membership::{MembershipChanges, data_deletion};
-use crate::db::{self, Consistency, NodeId, PingError};
+use crate::db::{self, Consistency, Level, NodeId};
+use crate::error::Chain;
+use crate::tasks::Tasks;
 
-/// Timeout for telling a removed member. A member that was not told finds out by asking (`removal_detection.rs`).
-const TELL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a leader that is to be removed lets other removals begin. Otherwise two such members could pass the
+/// leadership back and forth.
+const SETTLE_TIME: Duration = Duration::from_millis(200);
+/// How often the last quorum check is tried, because `pre_remove` has run by then, and the pause in between.
+const LAST_CHECKS: u32 = 3;
+const LAST_CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// How long this member may take to notice that it has no quorum without the only other voter.
 const LOSS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -72,31 +81,112 @@ pub(crate) enum RemoveError {
     PreRemove { name: Name, hook: HookError },
     #[error("{name} was removed, but with an error: {hook}")]
     PostRemove { name: Name, hook: HookError },
+    /// The request has to follow the leader.
+    #[error("the removal of {name} was interrupted, and its outcome is unknown; repeat the command")]
+    Interrupted { name: Name },
     #[error("cannot remove {name}")]
     Database { name: Name, source: db::Error },
 }
 
+/// The removals that this member is carrying out.
+#[derive(Default)]
+pub(super) struct RunningRemovals {
+    members: watch::Sender<BTreeSet<JoinId>>,
+    /// Shared by the removals of other members. A leader takes it to transfer leadership before its own removal.
+    leadership: RwLock<()>,
+}
+
+/// Keeps other removals of the same member waiting until it is dropped.
+struct Running<'a>(&'a RunningRemovals, JoinId);
+
+/// One removal of one member.
+struct Attempt<'a> {
+    membership: &'a MembershipChanges,
+    name: &'a Name,
+    join: JoinId,
+    /// `None` to continue a reservation that has no request.
+    request: Option<Reservation>,
+    /// Whether there may be a reservation, so that the removal may complete after an error.
+    is_begun: bool,
+}
+
+/// What the commit step has found.
+enum Commit {
+    Done(Option<Departed>),
+    /// The reservation was released, or the member has finished its join and needs `pre_remove` after all.
+    Again,
+}
+
 impl MembershipChanges {
-    /// Removes another member, or a joiner, from the cluster and tells it.
+    /// Removes a member or a joiner from the cluster and tells it. A leader only transfers leadership.
     pub async fn remove(&self, removal: &Removal) -> Result<(), RemoveError> {
         self.check_partner(removal).await?;
-        let Removal { name, id, address, .. } = removal;
-        let force = removal.force;
+        let Removal { name, id, address, force, delete_data } = removal.clone();
         let database = |source| RemoveError::Database { name: name.clone(), source };
         let rows = self.local.member_rows().await.map_err(database)?;
-        let row = removable(&rows, name, *id, self.local.id)?;
+        let row = match rows.iter().find(|row| row.identity.name == name) {
+            Some(row) if id.is_none_or(|id| id == row.id) => row,
+            // It was a member when the request arrived.
+            None if id.is_some() => return Ok(()),
+            _ => return Err(RemoveError::NotFound { name }),
+        };
         if let Some(given) = address.filter(|given| *given != row.identity.address) {
-            return Err(RemoveError::OtherAddress { name: name.clone(), present: row.identity.address, given });
+            return Err(RemoveError::OtherAddress { name, present: row.identity.address, given });
         }
-        // No lock is held while hooks run, because they may use the cluster.
-        let hook_run = self.hooks.pre_remove(row, force).await;
-        let hook_call = hook_run.map_err(|hook| RemoveError::PreRemove { name: name.clone(), hook })?;
-        if hook_call == HookCall::Skipped && !force {
-            return Err(RemoveError::Unreachable { name: name.clone() });
+        self.carry_out(row, Some(Reservation { force, delete_data })).await
+    }
+
+    /// Continues the reserved removals that no request is carrying out on this leader.
+    pub(super) async fn resume_removals(self: &Arc<Self>, tasks: &Tasks) -> Result<(), db::Error> {
+        if !self.system_db.has_version(Level::FLOOR) {
+            return Ok(());
         }
-        self.remove_row(removal, row.id).await?;
-        let hook_outcome = self.hooks.post_remove(force).await;
-        hook_outcome.map_err(|hook| RemoveError::PostRemove { name: name.clone(), hook })
+        let roster = self.system_db.read(Consistency::Local, Roster::read).await?;
+        for join in roster.reserved.keys().copied().filter(|join| !self.removals.members.borrow().contains(join)) {
+            match roster.find(join).cloned() {
+                Some(row) if row.role == RowRole::Leaving => {}
+                // While a leader of an earlier version ignores a reservation, it could become arbitrarily old.
+                Some(row) if self.system_db.has_version(Level::EXACT_COMMITS) => {
+                    let membership = self.clone();
+                    tasks.spawn("removal", async move {
+                        if let Err(e) = membership.carry_out(&row, None).await {
+                            tracing::warn!(error = %Chain(&e), "cannot complete an interrupted removal");
+                            membership.local.wake_reconciler();
+                        }
+                    });
+                }
+                _ => self.system_db.local_transaction(move |tx| departures::release(tx, join)).await?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn carry_out(&self, row: &MemberRow, request: Option<Reservation>) -> Result<(), RemoveError> {
+        let _running = self.removals.begin(row.join).await;
+        let mut attempt =
+            Attempt { membership: self, name: &row.identity.name, join: row.join, request, is_begun: false };
+        let is_leader = row.id == self.local.id;
+        let _leadership = if is_leader { None } else { Some(self.removals.leadership.read().await) };
+        loop {
+            let outcome = if is_leader { attempt.hand_over().await } else { attempt.run().await };
+            let rejection = match outcome {
+                Ok(Commit::Again) => continue,
+                Ok(Commit::Done(None)) => return Ok(()),
+                Ok(Commit::Done(Some(departed))) => {
+                    let name = row.identity.name.clone();
+                    return self
+                        .hooks
+                        .post_remove(departed)
+                        .await
+                        .map_err(|hook| RemoveError::PostRemove { name, hook });
+                }
+                Err(e @ (RemoveError::Interrupted { .. } | RemoveError::Database { .. })) => return Err(e),
+                Err(rejection) => rejection,
+            };
+            if attempt.release().await? {
+                return Err(rejection);
+            }
+        }
     }
 
     /// Fails if an operator gives up the other one of two voters, which does not answer.
@@ -108,7 +198,8 @@ impl MembershipChanges {
             return Ok(());
         }
         let Ok(rows) = self.system_db.read(Consistency::Local, members::all).await else { return Ok(()) };
-        let Ok(row) = removable(&rows, &removal.name, removal.id, self.local.id) else { return Ok(()) };
+        let is_named = |row: &&MemberRow| row.identity.name == removal.name && removal.id.is_none_or(|id| id == row.id);
+        let Some(row) = rows.iter().find(is_named).filter(|row| row.id != self.local.id) else { return Ok(()) };
         let raft = self.system_db.status();
         let is_pair = raft.voters == [self.local.id, row.id].into() && raft.learners.is_empty() && !raft.is_joint;
         let is_given = removal.address.is_none_or(|address| address == row.identity.address);
@@ -123,211 +214,195 @@ impl MembershipChanges {
         }
         Err(RemoveError::LostPartner { name: removal.name.clone(), id: row.id, left: self.local.name.clone() })
     }
+}
 
-    async fn remove_row(&self, removal: &Removal, id: NodeId) -> Result<(), RemoveError> {
-        let Removal { name, force, delete_data, .. } = removal;
-        let database = |source| RemoveError::Database { name: name.clone(), source };
-        let _membership = self.turn.lock().await;
-        let rows = self.local.member_rows().await.map_err(database)?;
-        let row = removable(&rows, name, Some(id), self.local.id)?;
-        if !*force && !self.liveness.is_alive(row).await {
-            return Err(RemoveError::Unreachable { name: name.clone() });
-        }
-        let unresponsive = self.missing_for_majority(row.id, &rows).await;
-        if !unresponsive.is_empty() {
-            return Err(RemoveError::NoMajority { name: name.clone(), unresponsive });
-        }
-        let (id, leader_id, removed) = (row.id, self.local.id, name.clone());
-        let note_deletion = *delete_data;
-        let marked = self.system_db.local_transaction(move |tx| {
-            // Checked again with all committed entries, because a former leader may be removing other members.
-            let rows = members::all_in(tx)?;
-            let row = removable(&rows, &removed, Some(id), leader_id).map_err(db::Error::other)?;
-            members::mark_leaving(tx, id)?;
-            if note_deletion {
-                data_deletion::note(tx, id)?;
+impl Attempt<'_> {
+    async fn run(&mut self) -> Result<Commit, RemoveError> {
+        let Some((row, reservation)) = self.reserve().await? else { return Ok(Commit::Done(None)) };
+        if row.role != RowRole::Leaving {
+            let name = self.name.clone();
+            match self.membership.hooks.pre_remove(&row, reservation.force).await {
+                Err(HookError::Stopped { .. }) => return Err(RemoveError::Interrupted { name }),
+                Err(hook) => return Err(RemoveError::PreRemove { name, hook }),
+                Ok(HookCall::Skipped) if !reservation.force => return Err(RemoveError::Unreachable { name }),
+                Ok(_) => {}
             }
-            // A pending joiner keeps its token for another try.
-            let token_id = row.token_id.filter(|_| row.role != RowRole::Pending);
-            token_id.map_or(Ok(()), |token| tokens::spend(tx, token))
-        });
-        marked.await.map_err(|e| e.downcast::<RemoveError>().unwrap_or_else(database))?;
-        self.local.reached("marked");
-        self.finish_removal(row, *force, *delete_data).await.map_err(database)
+        }
+        self.commit(row.role.is_full(), reservation).await
     }
 
-    /// Does the rest of a removal that was decided. The caller holds the membership lock.
-    pub async fn finish_removal(&self, row: &MemberRow, force: bool, delete_data: bool) -> Result<(), db::Error> {
-        self.leave_raft(row.id).await?;
-        self.local.reached("out of Raft");
-        self.notify_removed(row, force, delete_data).await;
-        self.local.reached("told");
-        self.delete_row(row).await
-    }
-
-    /// The last step of a removal: deletes the row, so that all members stop trusting the certificate.
-    pub async fn delete_row(&self, row: &MemberRow) -> Result<(), db::Error> {
-        let (id, marks, now) = (row.id, row.marks.clone(), self.local.now());
-        let forget = move |tx: &db::Transaction<'_>| {
-            data_deletion::forget(tx, id)?;
-            registrations::remember_removed(tx, &marks, now)?;
-            members::delete(tx, id, RowRole::Leaving)
+    /// Makes every check that can reject the removal, and reserves it. Returns `None` if nothing is left to do.
+    async fn reserve(&mut self) -> Result<Option<(MemberRow, Reservation)>, RemoveError> {
+        let (membership, join, name) = (self.membership, self.join, self.name);
+        let _membership = membership.turn.lock().await;
+        let roster = self.roster().await?;
+        let Some((row, reservation)) = roster.find(join).zip(self.request.or(roster.reserved.get(&join).copied()))
+        else {
+            return Ok(None);
         };
-        self.system_db.local_transaction(forget).await?;
-        self.local.reached("row deleted");
-        self.trust_refresher.refresh().await?;
-        self.local.wake_reconciler();
-        tracing::info!(member = %row.identity.name, id, "a member was removed");
-        Ok(())
-    }
-
-    /// Removes a node from Raft. Its replacement as a voter begins to vote in the same step.
-    pub async fn leave_raft(&self, id: NodeId) -> Result<(), db::Error> {
-        let raft = self.system_db.status();
-        if raft.voters.contains(&id) {
-            let rows = self.local.member_rows().await?;
-            let mut voters = self.voters_without(id, &rows).await;
-            let unresponsive = self.unresponsive_among(&voters, &rows).await;
-            if !is_majority(voters.len() - unresponsive.len(), voters.len()) {
-                // These voters would have no quorum. The silent ones become voters again once they answer.
-                voters.retain(|voter| !unresponsive.contains(voter));
-                unresponsive.iter().for_each(|voter| self.liveness.mark_unreachable(*voter));
+        if row.role != RowRole::Leaving {
+            check_others_stay(&roster, row, membership.local.id)?;
+            if !reservation.force && !membership.liveness.is_alive(row).await {
+                return Err(RemoveError::Unreachable { name: name.clone() });
             }
-            self.ensure_voters(voters).await?;
-        }
-        if self.system_db.status().nodes.contains_key(&id) {
-            self.system_db.remove_node(id).await?;
-        }
-        Ok(())
-    }
-
-    /// The voters after the removal of a member.
-    async fn voters_without(&self, id: NodeId, rows: &[MemberRow]) -> BTreeSet<NodeId> {
-        let (raft, unreachable) = (self.system_db.status(), self.liveness.unreachable());
-        let lagging = self.liveness.lagging();
-        let remaining: Candidates = rows
-            .iter()
-            .filter(|row| row.role.is_full() && row.id != id && raft.nodes.contains_key(&row.id))
-            .map(|row| (row.id, row.candidate(&raft.voters, &unreachable, &lagging)))
-            .collect();
-        role_assignment::voters(&role_assignment::assign(self.settings.role_counts().await, self.local.id, &remaining))
-    }
-
-    /// The members among `ids` that do not answer. Stops as soon as a majority has answered.
-    async fn unresponsive_among(&self, ids: &BTreeSet<NodeId>, rows: &[MemberRow]) -> BTreeSet<NodeId> {
-        let others = rows.iter().filter(|row| ids.contains(&row.id) && row.id != self.local.id);
-        let mut pings: FuturesUnordered<_> =
-            others.map(|row| async { (row.id, self.liveness.is_alive(row).await) }).collect();
-        let (mut answering, mut unresponsive) = (ids.contains(&self.local.id).into(), BTreeSet::new());
-        while !is_majority(answering, ids.len())
-            && let Some((id, is_alive)) = pings.next().await
-        {
-            match is_alive {
-                true => answering += 1,
-                false => drop(unresponsive.insert(id)),
+            let gone = membership.gone_at_worst(row, &roster).await;
+            let unresponsive = membership.missing_for_majority(&gone, &roster).await;
+            if !unresponsive.is_empty() {
+                return Err(RemoveError::NoMajority { name: name.clone(), unresponsive });
             }
         }
-        unresponsive
+        if row.role != RowRole::Leaving && self.request.is_some() {
+            let leader = membership.local.id;
+            self.is_begun = true;
+            let reserved = membership.system_db.local_transaction(move |tx| {
+                // Checked again, because role changes do not take the lock, and a former leader has its own.
+                let roster = Roster::read_in(tx)?;
+                let Some(row) = roster.find(join).filter(|row| row.role != RowRole::Leaving) else { return Ok(()) };
+                check_others_stay(&roster, row, leader).map_err(db::Error::other)?;
+                departures::reserve(tx, join, reservation)
+            });
+            reserved.await.map_err(|e| self.failure(e))?;
+        }
+        Ok(Some((row.clone(), reservation)))
     }
 
-    /// The voters that do not answer, if the cluster would have no quorum after the removal of a member.
-    async fn missing_for_majority(&self, id: NodeId, rows: &[MemberRow]) -> Vec<Name> {
-        if !self.system_db.status().voters.contains(&id) {
-            return Vec::new();
+    /// `was_full` is whether the member had joined when `pre_remove` was due.
+    async fn commit(&mut self, was_full: bool, reservation: Reservation) -> Result<Commit, RemoveError> {
+        let (membership, join) = (self.membership, self.join);
+        let _membership = membership.turn.lock().await;
+        let roster = self.roster().await?;
+        let Some(row) = roster.find(join) else { return Ok(Commit::Done(None)) };
+        if row.role != RowRole::Leaving {
+            self.check_quorum(row, &roster).await?;
+            let (id, leader) = (row.id, membership.local.id);
+            let marked = membership.system_db.local_transaction(move |tx| {
+                let roster = Roster::read_in(tx)?;
+                let is_ready = |row: &&MemberRow| roster.is_reserved(row) && (was_full || !row.role.is_full());
+                let Some(row) = roster.find(join).filter(|row| row.id == id).filter(is_ready) else { return Ok(false) };
+                // A leader of an earlier version removes members without a look at the reservations.
+                check_others_stay(&Roster { rows: roster.rows.clone(), ..Roster::default() }, row, leader)
+                    .map_err(db::Error::other)?;
+                members::mark_leaving(tx, id)?;
+                departures::reserve(tx, join, reservation)?;
+                if reservation.delete_data {
+                    data_deletion::note(tx, id)?;
+                }
+                // A pending joiner keeps its token for another try.
+                let token_id = row.token_id.filter(|_| row.role != RowRole::Pending);
+                token_id.map_or(Ok(()), |token| tokens::spend(tx, token)).map(|()| true)
+            });
+            if !marked.await.map_err(|e| self.failure(e))? {
+                return Ok(Commit::Again);
+            }
+            membership.local.reached("marked");
         }
-        let voters = self.voters_without(id, rows).await;
-        let unresponsive = self.unresponsive_among(&voters, rows).await;
-        if is_majority(voters.len() - unresponsive.len(), voters.len()) {
-            return Vec::new();
-        }
-        rows.iter().filter(|row| unresponsive.contains(&row.id)).map(|row| row.identity.name.clone()).collect()
+        membership.finish_removal(row).await.map(Commit::Done).map_err(|e| self.failure(e))
     }
 
-    /// Tells a removed member to forget the cluster. A failure is only logged, because the member may be dead.
-    async fn notify_removed(&self, row: &MemberRow, force: bool, delete_data: bool) {
-        // If this cluster was recovered by mistake, the removed member may belong to the original
-        // cluster, which is still running. A member of an earlier version would obey and reset.
-        let MemberLocal { name, address, .. } = &row.identity;
-        if let Err(PingError::OtherRecovery { detail }) =
-            self.system_db.is_there(row.id, &address.to_string(), NEWS).await
-        {
-            tracing::warn!(
-                member = %name,
-                reason = detail,
-                "not resetting a removed member, because its database comes from a different recovery"
-            );
-            return;
+    async fn check_quorum(&self, row: &MemberRow, roster: &Roster) -> Result<(), RemoveError> {
+        let mut checks = 0;
+        loop {
+            let unresponsive = self.membership.missing_for_majority(&[row.id].into(), roster).await;
+            checks += 1;
+            if unresponsive.is_empty() {
+                return Ok(());
+            }
+            if checks == LAST_CHECKS {
+                return Err(RemoveError::NoMajority { name: self.name.clone(), unresponsive });
+            }
+            tokio::time::sleep(LAST_CHECK_PAUSE).await;
         }
-        let client = self.local.peers.client(*address).timeout(TELL_TIMEOUT).notification();
-        // With the id, because a member of the same name may have joined before this request arrives.
-        let delete_data = if delete_data { "&delete-data=1" } else { "" };
-        let path = format!("/core/internal/cluster/{name}?force={}&id={}{delete_data}", u8::from(force), row.id);
-        match self.local.while_responsive(row, NEWS, client.query::<Empty>(Method::PUT, &path, ())).await {
-            Some(Ok(Empty {})) => {}
-            Some(Err(e)) => tracing::warn!(member = %name, error = %e, "cannot tell a removed member to reset"),
-            None => tracing::warn!(member = %name, "a removed member is unresponsive and was not notified"),
+    }
+
+    /// Lets the other removals on this leader finish, and transfers leadership to a voter that stays.
+    async fn hand_over(&mut self) -> Result<Commit, RemoveError> {
+        let MembershipChanges { local, system_db, removals, hooks, .. } = self.membership;
+        tokio::time::sleep(SETTLE_TIME).await;
+        let _leadership = tokio::time::timeout(hooks.runner.timeout(), removals.leadership.write()).await;
+        let roster = self.roster().await?;
+        let Some(row) = roster.find(self.join).filter(|_| self.request.is_some() || self.is_begun) else {
+            return Ok(Commit::Done(None));
+        };
+        if row.role != RowRole::Leaving {
+            check_others_stay(&roster, row, local.id)?;
+        }
+        let successors = roster.staying_without(row).filter(|other| other.may_vote()).map(|other| other.id).collect();
+        local.reached("handing over");
+        let name = self.name.clone();
+        match system_db.transfer_leadership_to(&successors).await {
+            Err(db::Error::NoQuorum { .. }) if !self.is_begun => return Err(RemoveError::Leads { name }),
+            Err(e) => return Err(self.failure(e)),
+            Ok(()) => local.reached("handed over"),
+        }
+        Err(RemoveError::Interrupted { name })
+    }
+
+    /// Makes a rejection definite. Returns false if another leader has committed the removal meanwhile.
+    async fn release(&mut self) -> Result<bool, RemoveError> {
+        if !self.is_begun {
+            return Ok(true);
+        }
+        let (db, join) = (&self.membership.system_db, self.join);
+        let released = db.local_transaction(move |tx| {
+            let is_member = members::all_in(tx)?.iter().any(|row| row.join == join && row.role != RowRole::Leaving);
+            if is_member { departures::release(tx, join).map(|()| true) } else { Ok(false) }
+        });
+        released.await.map_err(|e| self.failure(e))
+    }
+
+    async fn roster(&mut self) -> Result<Roster, RemoveError> {
+        let roster = self.membership.roster_as_leader().await.map_err(|e| self.failure(e))?;
+        self.is_begun |=
+            roster.find(self.join).is_some_and(|row| roster.is_reserved(row) || row.role == RowRole::Leaving);
+        Ok(roster)
+    }
+
+    fn failure(&self, error: db::Error) -> RemoveError {
+        let name = self.name.clone();
+        match error.downcast::<RemoveError>() {
+            Ok(rejection) => rejection,
+            // Trying again would not help, and the cause is more useful than an unknown outcome.
+            Err(source @ db::Error::NoRoom { .. }) => RemoveError::Database { name, source },
+            Err(source) if self.is_begun || matches!(source, db::Error::NotLeader { .. }) => {
+                tracing::info!(member = %name, error = %Chain(&source), "a removal was interrupted");
+                RemoveError::Interrupted { name }
+            }
+            Err(source) => RemoveError::Database { name, source },
         }
     }
 }
 
-fn is_majority(part: usize, all: usize) -> bool {
-    2 * part > all
+impl RunningRemovals {
+    async fn begin(&self, join: JoinId) -> Running<'_> {
+        let mut running = self.members.subscribe();
+        while !self.members.send_if_modified(|members| members.insert(join)) {
+            // The sender is `self`.
+            running.wait_for(|members| !members.contains(&join)).await.ok();
+        }
+        Running(self, join)
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.0.members.send_if_modified(|members| members.remove(&self.1));
+    }
 }
 
 fn listed(names: &[Name]) -> String {
     names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// The row of the member, if it can be removed.
-fn removable<'a>(
-    rows: &'a [MemberRow],
-    name: &Name,
-    id: Option<NodeId>,
-    leader: NodeId,
-) -> Result<&'a MemberRow, RemoveError> {
-    let row = rows.iter().find(|row| row.identity.name == *name && id.is_none_or(|id| id == row.id));
-    let row = row.ok_or_else(|| RemoveError::NotFound { name: name.clone() })?;
-    if row.role.is_full() && !rows.iter().any(|other| other.id != row.id && other.role.is_full()) {
-        return Err(RemoveError::Last { name: name.clone() });
+/// Rejects a removal that may leave no member, or none that may vote.
+fn check_others_stay(roster: &Roster, row: &MemberRow, leader: NodeId) -> Result<(), RemoveError> {
+    let name = row.identity.name.clone();
+    if row.role.is_full() && roster.staying_without(row).next().is_none() {
+        return Err(RemoveError::Last { name });
     }
-    if row.id == leader && !rows.iter().any(|other| other.id != row.id && other.may_vote()) {
-        return Err(RemoveError::LastVoter { name: name.clone() });
+    if (row.id == leader || row.may_vote()) && !roster.staying_without(row).any(MemberRow::may_vote) {
+        return Err(RemoveError::LastVoter { name });
     }
-    if row.id == leader {
-        return Err(RemoveError::Leads { name: name.clone() });
-    }
-    Ok(row)
-}
-
-impl MemberRow {
-    /// The member as a candidate for a role.
-    pub fn candidate(
-        &self,
-        voters: &BTreeSet<NodeId>,
-        unreachable: &BTreeSet<NodeId>,
-        lagging: &BTreeSet<NodeId>,
-    ) -> Candidate {
-        let role = match self.role {
-            // Only Raft decides which members vote.
-            _ if voters.contains(&self.id) => FullRole::Voter,
-            RowRole::Voter | RowRole::StandBy => FullRole::StandBy,
-            RowRole::Spare | RowRole::Pending | RowRole::Rebuilding | RowRole::Leaving => FullRole::Spare,
-        };
-        let is_reachable = !unreachable.contains(&self.id);
-        let may_vote = !self.marks.never_votes;
-        let is_lagging = lagging.contains(&self.id);
-        Candidate { role: Some(role), failure_domain: self.failure_domain, is_reachable, is_lagging, may_vote }
-    }
-}
-
-impl From<FullRole> for RowRole {
-    fn from(role: FullRole) -> Self {
-        match role {
-            FullRole::Voter => RowRole::Voter,
-            FullRole::StandBy => RowRole::StandBy,
-            FullRole::Spare => RowRole::Spare,
-        }
-    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -335,20 +410,32 @@ mod tests {
     use super::*;
     use crate::cluster::members::tests::row;
 
+    fn checked(others: &[RowRole], change: impl Fn(&mut Roster)) -> Result<(), RemoveError> {
+        let others = (3..).zip(others).map(|(id, role)| row(id, *role));
+        let mut roster =
+            Roster { rows: [row(2, RowRole::Voter)].into_iter().chain(others).collect(), ..Roster::default() };
+        change(&mut roster);
+        check_others_stay(&roster, &roster.rows[0], 1)
+    }
+
     #[test]
     fn the_last_full_member_cannot_be_removed() {
-        let rows = |others: &[RowRole]| {
-            let others = (3..).zip(others).map(|(id, role)| row(id, *role));
-            [row(2, RowRole::Voter)].into_iter().chain(others).collect::<Vec<_>>()
-        };
-        let asked = |others: &[RowRole]| {
-            let rows = rows(others);
-            removable(&rows, &rows[0].identity.name, Some(2), 1).map(|row| row.id).map_err(|e| e.to_string())
-        };
-        assert_eq!(asked(&[RowRole::StandBy]), Ok(2));
+        assert!(checked(&[RowRole::StandBy], |_| {}).is_ok());
         // `Leaving`: two members remove each other through two leaders.
         for others in [&[][..], &[RowRole::Leaving], &[RowRole::Pending, RowRole::Rebuilding]] {
-            assert!(asked(others).is_err_and(|e| e.contains("no remaining non-pending members")), "{others:?}");
+            assert!(matches!(checked(others, |_| {}), Err(RemoveError::Last { .. })), "{others:?}");
         }
+    }
+
+    #[test]
+    fn members_that_may_still_go_do_not_count() {
+        let reserve = |roster: &mut Roster| roster.reserved.extend([(3, Reservation::default())]);
+        assert!(matches!(checked(&[RowRole::Voter], reserve), Err(RemoveError::Last { .. })));
+        assert!(matches!(checked(&[RowRole::Voter], |it| it.unfinished.push(3)), Err(RemoveError::Last { .. })));
+        let last_voter = checked(&[RowRole::Voter, RowRole::Spare], |roster| {
+            reserve(roster);
+            roster.rows[2].marks.never_votes = true;
+        });
+        assert!(matches!(last_voter, Err(RemoveError::LastVoter { .. })));
     }
 }

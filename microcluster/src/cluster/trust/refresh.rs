@@ -113,7 +113,8 @@ impl TrustRefresher {
     async fn fetch_members(&self) {
         let known = self.local.trust.current();
         let others: Vec<_> = known.iter().filter(|member| member.name != self.local.name).collect();
-        let addresses: Vec<Address> = others.iter().map(|member| member.address).collect();
+        let mut addresses: Vec<Address> = others.iter().map(|member| member.address).collect();
+        addresses.extend(self.token_addresses.lock().iter());
         let cluster = self.local.cluster_certificate.current().fingerprint();
         let by_certificate = |address| Some(self.local.peers.client(address));
         let by_cluster = |address| self.local.peers.pinned_client(address, cluster).ok();

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use http::Method;
-use microcluster_client::{Backoff, MemberLocal};
+use microcluster_client::Backoff;
 
+use super::contacts;
 use crate::cluster::join::{Claim, JoinRecord};
 use crate::cluster::{Confirmation, HookRejection, Node};
 use crate::daemon::hedged_calls::NEXT_CALL_AFTER;
@@ -30,49 +30,57 @@ pub(super) async fn request_confirmation(
     timeout: Duration,
 ) -> Result<(), InitError> {
     let path = format!("/core/internal/cluster/{}/confirm", record.name);
-    let path = path.as_str();
-    let ask = |member: MemberLocal| async move {
-        let client = node.peers.client(member.address).timeout(timeout);
-        let response = client.query::<Confirmation>(Method::POST, path, claim).await;
-        (member, response)
-    };
-    let mut to_ask: VecDeque<MemberLocal> = record.members.iter().cloned().collect();
-    let (mut to_ask_again, mut denied) = (VecDeque::new(), BTreeSet::new());
+    let mut to_ask = VecDeque::from(contacts::addresses(record, node));
+    if to_ask.is_empty() {
+        // The leader has named no members.
+        return Err(InitError::Unreachable { tried: Vec::new() });
+    }
+    let (mut running, mut denied, mut round) = (BTreeSet::new(), BTreeSet::new(), 0);
     let (mut calls, mut backoff) = (FuturesUnordered::new(), BACKOFF);
     let mut late = std::pin::pin!(tokio::time::sleep(REPORT_INTERVAL));
     loop {
-        calls.extend(to_ask.pop_front().map(ask));
+        if let Some(address) = to_ask.pop_front() {
+            running.insert(address);
+            calls.push(contacts::post(node, address, &path, timeout, claim));
+        }
+        // A joiner that hears from the leader asks it and one other member in each round, because many may be waiting.
+        let has_leader = node.system_db.status().has_quorum;
+        if has_leader {
+            to_ask.truncate(1);
+        }
         tokio::select! {
-            Some((member, response)) = calls.next() => match response {
-                Ok(Confirmation { refused: None }) => return Ok(()),
-                Ok(Confirmation { refused: Some(HookRejection { code, message }) }) => {
-                    return Err(InitError::NotTakenIn { code, message });
-                }
-                // A joiner that may vote deletes its log after this answer. So it counts only from a member of this
-                // cluster, or from all members.
-                Err(e) if e.code() == Some(404) && node.trust_refresher.is_of_this_cluster(member.address).await => {
-                    return Err(InitError::Gone);
-                }
-                Err(e) if e.code() == Some(404) => {
-                    denied.insert(member.address);
-                    if record.members.iter().all(|member| denied.contains(&member.address)) {
-                        return Err(InitError::Gone);
+            Some((address, response)) = calls.next() => {
+                running.remove(&address);
+                match response {
+                    Ok(Confirmation { refused: None, .. }) => return Ok(()),
+                    Ok(Confirmation { refused: Some(HookRejection { code, message }), .. }) => {
+                        return Err(InitError::NotTakenIn { code, message });
                     }
-                    to_ask_again.push_back(member);
+                    // A joiner that may vote deletes its log after this answer. So it counts only from a member of
+                    // this cluster, or from all members while no leader is in contact.
+                    Err(e) if e.code() == Some(404) => {
+                        denied.insert(address);
+                        let is_unanimous = contacts::addresses(record, node).iter().all(|one| denied.contains(one));
+                        let is_alone = is_unanimous && !node.system_db.status().has_quorum;
+                        if is_alone || node.trust_refresher.is_of_this_cluster(address).await {
+                            return Err(InitError::Gone);
+                        }
+                    }
+                    Err(e) => tracing::debug!(%address, error = %Chain(&e), "not confirmed yet"),
                 }
-                Err(e) => {
-                    tracing::debug!(member = %member.name, error = %Chain(&e), "not confirmed yet");
-                    to_ask_again.push_back(member);
-                }
-            },
-            () = late.as_mut(), if !record.members.is_empty() => {
+            }
+            () = late.as_mut() => {
                 report(record, node);
                 late.set(tokio::time::sleep(REPORT_INTERVAL));
             }
             () = tokio::time::sleep(NEXT_CALL_AFTER), if !to_ask.is_empty() => {}
-            () = backoff.wait(), if to_ask.is_empty() && !to_ask_again.is_empty() => to_ask.append(&mut to_ask_again),
-            // The leader has named no members.
-            else => return Err(InitError::Unreachable { tried: Vec::new() }),
+            () = backoff.wait(), if to_ask.is_empty() => {
+                round += 1;
+                let all = contacts::addresses(record, node);
+                let other = round % all.len().max(1);
+                let chosen = all.into_iter().enumerate().filter(|(place, _)| !has_leader || [0, other].contains(place));
+                to_ask = chosen.map(|(_, address)| address).filter(|address| !running.contains(address)).collect();
+            }
         }
     }
 }
@@ -83,11 +91,12 @@ fn report(record: &JoinRecord, node: &Node) {
         Some(step) => tracing::info!(step.done_bytes, step.total_bytes, "the join is waiting for its snapshot"),
         None if node.system_db.status().has_quorum => tracing::info!("the join is waiting for the log or for hooks"),
         None => {
-            let members: Vec<_> = record.members.iter().map(|member| member.address.to_string()).collect();
+            let members: Vec<_> = contacts::addresses(record, node).iter().map(ToString::to_string).collect();
             tracing::warn!(
                 ?members,
-                "the join is waiting for a response from one of these members; if all of them are permanently lost, \
-                 stop this daemon, delete its state directory, and join again"
+                "the join is waiting for a response from one of these members. If all of them have left, repeat \
+                 `microctl init` with a new token; if the cluster is permanently lost, stop this daemon and delete \
+                 its state directory"
             );
         }
     }

@@ -10,22 +10,23 @@
 //! - **record**: the joiner writes its join record. After a crash from here on, the next start
 //!   continues the join.
 //! - **open**: the joiner opens its database and its listener.
-//! - **confirm**: the joiner asks to become a member. The leader adds it to Raft as a learner, has
-//!   all members run `on_new_member`, lets it vote, then gives its row a role. A retry completes the
-//!   remaining steps.
+//! - **prepare**: the joiner asks for the log. The leader adds it to Raft as a learner, and the joiner
+//!   runs `on_joining`.
+//! - **confirm**: the joiner asks to become a member. When it is its turn, the leader has all members
+//!   run `on_new_member`, lets it vote, then gives its row a role. A retry completes the remaining steps.
 //! - **await**: the joiner waits for its own row as a member.
 //! - **commit**: the joiner runs `post_join`, spends the token, writes `daemon.yaml`, and removes
 //!   the record.
 //!
 //! A leader that cannot connect to the joiner rejects the join with the reason.
 //!
-//! The joiner may be a voter from the first confirm request onwards. It then deletes its log only after
+//! The joiner may be a voter from its first request for the log onwards. It then deletes its log only after
 //! the leader has confirmed that it is not a member (`Gone`), because a two-member cluster could not
 //! elect a leader without that vote.
 //!
-//! When `on_new_member` fails on any member, the leader drops the joiner before it votes. When `post_join` fails, the
-//! joiner has the leader remove it (`Withdraw`) before it deletes its log. In both cases the token can be used again,
-//! because the joiner spends it last.
+//! When `on_new_member` fails on any member, the leader drops the joiner before it votes. When a hook of the
+//! joiner fails, it has the leader remove it (`Withdraw`) before it deletes its log. In both cases the token can be
+//! used again, because the joiner spends it last.
 
 /// What a joiner does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,10 +35,11 @@ pub(crate) enum Step {
     Open,
     /// As `Open`, but after a restart: the joiner may vote already, so it must keep its log.
     Reopen,
+    Prepare,
     Confirm,
     Await,
     Commit,
-    /// The commit was rejected: have the leader remove this member.
+    /// The application has rejected the join: have the leader remove this member.
     Withdraw,
     /// Tell the leader, and delete all files of the join.
     Undo,
@@ -68,17 +70,19 @@ impl Step {
         match (self, outcome) {
             (step @ (Step::Joined | Step::NotJoined | Step::Suspended), _) => step,
             (Step::Record, Done) => Step::Open,
-            (Step::Open | Step::Reopen, Done) => Step::Confirm,
+            (Step::Open | Step::Reopen, Done) => Step::Prepare,
+            (Step::Prepare, Done) => Step::Confirm,
             (Step::Confirm, Done) => Step::Await,
             (Step::Await, Done) => Step::Commit,
             (Step::Commit, Done) => Step::Joined,
-            (Step::Commit, Rejected) => Step::Withdraw,
+            (Step::Prepare | Step::Commit, Rejected) => Step::Withdraw,
             (Step::Withdraw, Done) => Step::Undo,
             (Step::Undo, Done) => Step::NotJoined,
             // The joiner cannot vote yet. If the leader cannot be told, it drops the row after its timeout.
             (Step::Record | Step::Open, Failed | Rejected) => Step::Undo,
             // The joiner may vote already; only the leader knows.
-            (Step::Reopen | Step::Confirm | Step::Await | Step::Commit | Step::Withdraw | Step::Undo, Failed)
+            (Step::Reopen | Step::Prepare | Step::Confirm | Step::Await | Step::Commit, Failed)
+            | (Step::Withdraw | Step::Undo, Failed)
             | (Step::Reopen | Step::Confirm | Step::Await | Step::Withdraw | Step::Undo, Rejected) => Step::Suspended,
             (Step::Undo, Gone) => Step::NotJoined,
             (_, Gone) => Step::Undo,
@@ -100,8 +104,7 @@ impl Step {
     pub fn again(self) -> Step {
         match self {
             // The leader may have removed this member meanwhile.
-            Step::Await | Step::Commit => Step::Confirm,
-            Step::Withdraw => Step::Commit,
+            Step::Await | Step::Commit | Step::Withdraw => Step::Confirm,
             step => step,
         }
     }
@@ -123,12 +126,15 @@ mod tests {
             step = step.next(Outcome::Done);
             taken.push(step);
         }
-        assert_eq!(taken, [Step::Record, Step::Open, Step::Confirm, Step::Await, Step::Commit, Step::Joined]);
+        assert_eq!(
+            taken,
+            [Step::Record, Step::Open, Step::Prepare, Step::Confirm, Step::Await, Step::Commit, Step::Joined]
+        );
     }
 
     #[test]
     fn after_a_confirm_only_the_leader_can_undo_the_join() {
-        for step in [Step::Reopen, Step::Confirm, Step::Await, Step::Commit, Step::Withdraw] {
+        for step in [Step::Reopen, Step::Prepare, Step::Confirm, Step::Await, Step::Commit, Step::Withdraw] {
             assert_eq!(step.next(Outcome::Failed), Step::Suspended, "{step:?}");
         }
         assert_eq!(Step::Commit.next(Outcome::Rejected), Step::Withdraw, "the leader has to remove the member first");
@@ -150,7 +156,7 @@ mod tests {
             (Step::Confirm, Step::Confirm),
             (Step::Await, Step::Confirm),
             (Step::Commit, Step::Confirm),
-            (Step::Withdraw, Step::Commit),
+            (Step::Withdraw, Step::Confirm),
             (Step::Undo, Step::Undo),
         ] {
             assert_eq!(step.again(), next);

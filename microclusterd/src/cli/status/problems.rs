@@ -98,6 +98,8 @@ pub(in crate::cli) enum Problem {
     Check { name: String, reason: String },
     #[error("The job {name} is failing: {reason}")]
     Job { name: String, reason: String },
+    #[error("A late hook for the member {member} is failing: {reason}")]
+    Hook { member: String, reason: String },
     /// `None`: it has expired.
     #[error(
         "The certificate {name} {}. To replace it, see: microctl certificates --help",
@@ -225,6 +227,7 @@ mod tests {
             Problem::Lagging { member: text(), lag: text() },
             Problem::Check { name: text(), reason: text() },
             Problem::Job { name: text(), reason: text() },
+            Problem::Hook { member: text(), reason: text() },
             Problem::Certificate { name: text(), left: Some(text()) },
             Problem::Certificate { name: text(), left: None },
             Problem::Access { users: text() },

@@ -1,0 +1,66 @@
+//! What hooks learn from their state about membership changes, and their access to a daemon that is not a member yet.
+
+use std::sync::Arc;
+
+use microcluster_client::MemberLocal;
+
+use super::{HookCall, State};
+use crate::cluster::{Departure, Node};
+use crate::error::Error;
+
+/// Keeps the Core API on the control socket and the lazy databases open until it is dropped.
+pub(crate) struct OpenForHook(State);
+
+impl State {
+    /// The member that has left. Set only in `post_remove` on the remaining members, with
+    /// [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks), once all members run version 0.1.13 or later.
+    ///
+    /// ```
+    /// use microcluster::{Hooks, Result, State};
+    ///
+    /// struct MyHooks;
+    ///
+    /// impl Hooks for MyHooks {
+    ///     async fn post_remove(&self, state: &State, force: bool) -> Result<()> {
+    ///         if let Some(departure) = state.departure() {
+    ///             println!("{} has left (forced: {force})", departure.member.name);
+    ///         }
+    ///         Ok(())
+    ///     }
+    /// }
+    /// ```
+    #[must_use]
+    pub fn departure(&self) -> Option<&Departure> {
+        self.1.as_ref()?.departure.as_ref()
+    }
+
+    /// Returns the other members that the application has been told of, sorted by name. Read it in `post_join` or
+    /// `on_start`: with [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks), hooks report every later change
+    /// to this list. Without that option, it has the other members that have joined by now.
+    ///
+    /// # Errors
+    /// 503 while the daemon is not a cluster member. Without the option, also while it has no quorum.
+    pub async fn known_members(&self) -> Result<Vec<MemberLocal>, Error> {
+        Ok(self.node()?.known_members.list().await?)
+    }
+
+    /// Lets a hook of a bootstrap or a join use the control socket and lazy databases as on a member.
+    pub(crate) fn open_for_hook(&self, node: Arc<Node>) -> OpenForHook {
+        *self.0.initialising.lock() = Some(node);
+        OpenForHook(self.clone())
+    }
+
+    /// The state with the node of a running hook of a bootstrap or a join, if there is one.
+    pub(crate) fn during_init_hook(&self) -> Option<State> {
+        let node = Some(self.0.initialising.lock().clone()?);
+        let (cancelled, fence) = (self.0.stopping.clone(), self.1.as_ref().and_then(|call| call.fence.clone()));
+        let call = HookCall { node, cancelled, new_identity: None, departure: None, fence };
+        Some(State(self.0.clone(), Some(Arc::new(call))))
+    }
+}
+
+impl Drop for OpenForHook {
+    fn drop(&mut self) {
+        *self.0.0.initialising.lock() = None;
+    }
+}
