@@ -8,7 +8,7 @@ use rusqlite::{Connection, OptionalExtension, Row};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::members::{self, JoinId, MemberRow, bad_text};
-use crate::cluster::settings;
+use crate::cluster::{schema, settings};
 use crate::db::{self, Level, Transaction};
 
 const RESERVATIONS: &str = "SELECT CAST(substr(name, length('removal_of_') + 1) AS INTEGER), value \
@@ -66,6 +66,9 @@ impl Roster {
 }
 
 pub(crate) fn reservations(db: &Connection) -> rusqlite::Result<BTreeMap<JoinId, Reservation>> {
+    if !schema::has_table(db, "core_cluster_settings")? {
+        return Ok(BTreeMap::new());
+    }
     db.prepare_cached(RESERVATIONS)?.query_map((), reservation)?.collect()
 }
 
