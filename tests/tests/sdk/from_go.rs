@@ -259,9 +259,10 @@ impl Hooks for Members {
     }
 
     async fn post_remove(&self, state: &State, _force: bool) -> Result<()> {
-        if state.name().is_some() {
-            let sql = "DELETE FROM members WHERE name NOT IN (SELECT name FROM core_cluster_members)";
-            state.database()?.execute(sql, ()).await?;
+        // The removed member itself gets no departure.
+        if let Some(departure) = state.departure().filter(|departure| !departure.is_name_in_use) {
+            let sql = "DELETE FROM members WHERE name = ?1";
+            state.database()?.execute(sql, (departure.member.name.to_string(),)).await?;
         }
         Ok(())
     }
@@ -272,7 +273,7 @@ async fn the_data_of_a_go_daemon_moves_with_its_references_to_members() {
     let schema = "CREATE TABLE members (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE);
         CREATE TABLE disks (id INTEGER PRIMARY KEY AUTOINCREMENT, path TEXT NOT NULL,
             member_id INTEGER NOT NULL REFERENCES members (id) ON DELETE CASCADE)";
-    let cluster = Cluster::start(2, move |builder| builder.schema([schema]).hooks(Members)).await;
+    let cluster = Cluster::start(2, move |builder| builder.schema([schema]).hooks(Members).reconcile_hooks(true)).await;
     let first = cluster.member(0);
     let refused = first.client().restore(Cursor::new(OLD_DUMP), false).await.unwrap_err().to_string();
     assert!(refused.contains("disks cannot have a foreign key to core_cluster_members"), "{refused}");

@@ -1,0 +1,166 @@
+//! Concurrent and repeated joins and removals: their results, and when their hooks run.
+
+use cluster_tests::{Daemon, TestCluster, microctl};
+use futures_util::future::join_all;
+use microcluster::testing::{Cluster, eventually};
+
+use crate::journal::{Journal, is_uninitialised, join, names, token};
+
+/// Joins `count` daemons concurrently, and checks that each pair of members has had an `on_new_member`.
+async fn join_concurrently(cluster: &mut Cluster, journal: &Journal, count: usize) {
+    let size = cluster.members().count();
+    for _ in 0..count {
+        cluster.add_uninitialised().await;
+    }
+    let tokens = join_all(cluster.members().skip(size).map(|joiner| token(cluster.member(0), joiner))).await;
+    let joins = cluster.members().skip(size).zip(&tokens).map(|(joiner, token)| join(joiner, token));
+    for joined in join_all(joins).await {
+        joined.unwrap();
+    }
+    let lines = journal.lines("");
+    let is_told = |one: usize, of: usize| lines.contains(&format!("n{one} on_new_member n{of}"));
+    let pairs = (size + 1..=size + count).flat_map(|one| (1..one).map(move |other| (one, other)));
+    let untold: Vec<_> = pairs.filter(|(one, other)| !is_told(*one, *other) && !is_told(*other, *one)).collect();
+    assert_eq!(untold, [], "these pairs were not told of each other");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_join_and_leave_together_succeed() {
+    let (mut cluster, journal) = Journal::cluster(1, false).await;
+    join_concurrently(&mut cluster, &journal, 4).await;
+    let leader = cluster.leader().await;
+    let survivor = cluster.member((leader + 4) % 5);
+    let leavers = (0..3).map(|offset| cluster.member((leader + offset) % 5));
+    let app = survivor.app();
+    for removed in join_all(leavers.clone().map(|leaver| app.remove_member(leaver.name(), true))).await {
+        removed.unwrap();
+    }
+    assert_eq!(names(survivor).await.len(), 2);
+    assert_eq!(journal.lines(&format!("{} post_remove force=true", survivor.name())).len(), 3);
+    for leaver in leavers {
+        assert_eq!(journal.lines(&format!("{} pre_remove", leaver.name())).len(), 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "thirty daemons take a minute of CPU time"]
+async fn thirty_machines_join_and_leave_at_once() {
+    let (mut cluster, journal) = Journal::cluster(1, true).await;
+    join_concurrently(&mut cluster, &journal, 30).await;
+    // Each machine removes itself, the first voters among them.
+    let removals = cluster.members().take(28).map(async |it| it.app().remove_member(it.name(), false).await);
+    for removed in join_all(removals).await {
+        removed.unwrap();
+    }
+    assert_eq!(names(cluster.member(30)).await, ["n29", "n30", "n31"]);
+    assert_eq!(journal.lines("n31 post_remove").len(), 28);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rejected_removal_does_not_run_pre_remove() {
+    let (mut cluster, journal) = Journal::cluster(3, false).await;
+    let leader = cluster.leader().await;
+    cluster.member_mut((leader + 1) % 3).kill();
+    let needed = cluster.member((leader + 2) % 3).name();
+    let rejected = cluster.member(leader).client().remove_cluster_member(needed, false).await.unwrap_err();
+    assert_eq!(rejected.code(), Some(409), "{rejected}");
+    assert_eq!(journal.lines(""), [""; 0]);
+}
+
+/// The reservation of n2 follows the leadership, so n1 is the last member and keeps its data.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removal_in_progress_counts_across_a_leadership_transfer() {
+    let (cluster, journal) = Journal::cluster(2, false).await;
+    let (first, second) = (cluster.member(0), cluster.member(1));
+    let client = first.client();
+    journal.hold("n2 pre_remove");
+    let meanwhile = async {
+        journal.wait_for("n2 pre_remove").await;
+        eventually("n2 leads", async || client.transfer_leadership(second.name()).await).await;
+        let rejected = client.remove_cluster_member(first.name(), false).await.unwrap_err();
+        assert_eq!(rejected.code(), Some(409), "{rejected}");
+        journal.heal();
+    };
+    tokio::join!(client.remove_cluster_member(second.name(), false), meanwhile).0.unwrap();
+    assert_eq!(names(first).await, ["n1"]);
+    assert_eq!(journal.lines("n1 pre_remove"), [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_leader_completes_a_removal_that_has_run_pre_remove() {
+    let (mut cluster, journal) = Journal::cluster(3, false).await;
+    let leader = cluster.leader().await;
+    let (leaver, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (app, name) = (cluster.member(leader).app(), cluster.member(leaver).name().clone());
+    let hook = format!("{name} pre_remove");
+    journal.hold(&hook);
+    let removal = tokio::spawn(async move { app.remove_member(&name, true).await });
+    journal.wait_for(&hook).await;
+    cluster.member_mut(leader).kill();
+    removal.await.unwrap().unwrap_err();
+    cluster.member_mut(leader).start().await;
+    journal.heal();
+    journal.wait_for(&format!("{} post_remove force=true", cluster.member(other).name())).await;
+    assert_eq!(names(cluster.member(other)).await.len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_machine_can_join_as_soon_as_its_removal_returns() {
+    let (mut cluster, journal) = Journal::cluster(2, false).await;
+    cluster.add().await;
+    // It is still resetting when the join arrives.
+    journal.hold("n3 post_remove");
+    let (app, name) = (cluster.member(0).app(), cluster.member(2).name().clone());
+    let (one, same) = tokio::join!(app.remove_member(&name, false), app.remove_member(&name, false));
+    one.and(same).unwrap();
+    assert_eq!(journal.lines("n3 pre_remove").len(), 1);
+    let again = token(cluster.member(0), cluster.member(2)).await;
+    let heal = async {
+        journal.wait_for("n3 post_remove").await;
+        journal.heal();
+    };
+    tokio::join!(join(cluster.member(2), &again), heal).0.unwrap();
+    // It has missed its removal.
+    cluster.member_mut(2).stop().await;
+    app.remove_member(&name, true).await.unwrap();
+    cluster.member_mut(2).start().await;
+    join(cluster.member(2), &token(cluster.member(0), cluster.member(2)).await).await.unwrap();
+    assert_eq!(names(cluster.member(0)).await, ["n1", "n2", "n3"]);
+}
+
+/// The joiner is down while its only contact is replaced. A token from the present member tells it whom to ask.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_join_ends_after_all_its_members_have_left() {
+    let (mut cluster, journal) = Journal::cluster(1, false).await;
+    cluster.add_uninitialised().await;
+    let first = token(cluster.member(0), cluster.member(1)).await;
+    journal.hold("n2 on_joining");
+    tokio::select! {
+        joined = join(cluster.member(1), &first) => panic!("{joined:?}"),
+        () = journal.wait_for("n2 on_joining") => {}
+    }
+    cluster.member_mut(1).kill();
+    journal.heal();
+    let app = cluster.add().await.app();
+    app.remove_member(cluster.member(0).name(), false).await.unwrap();
+    app.remove_member(cluster.member(1).name(), true).await.unwrap();
+    app.revoke_join_token(cluster.member(1).name()).await.unwrap();
+    cluster.member_mut(1).start().await;
+    let second = token(cluster.member(2), cluster.member(1)).await;
+    eventually("n2 joins", async || join(cluster.member(1), &second).await).await;
+    assert_eq!(names(cluster.member(2)).await, ["n2", "n3"]);
+    assert!(is_uninitialised(cluster.member(0)).await);
+}
+
+#[tokio::test]
+async fn init_exits_with_3_only_on_a_member_of_the_cluster_of_the_token() {
+    let (cluster, stray) = (TestCluster::start(1).await, Daemon::start("c2").await);
+    stray.bootstrap().await;
+    let (token, address) = (cluster.any().token(stray.name()).await, stray.address().to_string());
+    let init = ["init", "c2", &address, "--token", token.expose()];
+    let failed = microctl(&stray, &init).await;
+    assert!(failed.code == Some(1) && failed.stderr.contains("of another cluster"), "{failed:?}");
+    microctl(&stray, &["reset", "--force"]).await.done();
+    microctl(&stray, &init).await.done();
+    assert_eq!(microctl(&stray, &init).await.code, Some(3));
+}

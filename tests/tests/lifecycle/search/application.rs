@@ -1,0 +1,158 @@
+//! An application that keeps a file of its peers only from hooks, which are slow or fail at random.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use microcluster::db::Consistency;
+use microcluster::{Error, Hooks, InitConfig, MemberLocal, Result, State};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+/// Tells the members apart that have had one name.
+pub const SCHEMA: &str = "CREATE TABLE incarnations (name TEXT PRIMARY KEY, number INTEGER NOT NULL)";
+
+/// The incarnation of each peer, by name.
+pub type Peers = BTreeMap<String, i64>;
+
+/// What the hooks of all machines share with the test.
+#[derive(Clone)]
+pub struct Observer(Arc<Mutex<Observed>>);
+
+pub struct Observed {
+    random: StdRng,
+    pub failure_rate: f64,
+    /// The incarnation that each machine has, or is about to get.
+    pub incarnations: BTreeMap<usize, i64>,
+    pub calls: Vec<Call>,
+}
+
+/// A hook that a check looks at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Call {
+    PreRemove { incarnation: i64 },
+    PreRemoveFailed { incarnation: i64 },
+    NewMember { on: i64, incarnation: i64 },
+    PostRemove { incarnation: i64, force: bool },
+}
+
+pub struct Application {
+    pub machine: usize,
+    pub observer: Observer,
+}
+
+impl Observer {
+    pub fn new(seed: u64) -> Observer {
+        let random = StdRng::seed_from_u64(seed);
+        Observer(Arc::new(Mutex::new(Observed {
+            random,
+            failure_rate: 0.0,
+            incarnations: BTreeMap::new(),
+            calls: vec![],
+        })))
+    }
+
+    pub fn lock(&self) -> MutexGuard<'_, Observed> {
+        self.0.lock().unwrap()
+    }
+}
+
+pub fn peers(dir: &Path) -> Peers {
+    std::fs::read(dir.join("peers.json")).map(|json| serde_json::from_slice(&json).unwrap()).unwrap_or_default()
+}
+
+pub fn change_peers<T>(dir: &Path, change: impl FnOnce(&mut Peers) -> T) -> T {
+    let mut peers = peers(dir);
+    let changed = change(&mut peers);
+    std::fs::write(dir.join("peers.new"), serde_json::to_vec(&peers).unwrap()).unwrap();
+    std::fs::rename(dir.join("peers.new"), dir.join("peers.json")).unwrap();
+    changed
+}
+
+async fn incarnations(state: &State, sql: &str) -> Result<Peers> {
+    let database = state.database()?;
+    let rows = database.query(Consistency::Linearizable, sql, (), |row| Ok((row.get(0)?, row.get(1)?))).await?;
+    Ok(rows.into_iter().collect())
+}
+
+impl Application {
+    fn incarnation(&self) -> i64 {
+        self.observer.lock().incarnations[&self.machine]
+    }
+
+    fn note(&self, call: Call) {
+        self.observer.lock().calls.push(call);
+    }
+
+    /// Comes after the effect of a hook, so that a failure or a crash leaves that effect behind.
+    async fn misbehave(&self, weight: f64) -> Result<()> {
+        let (delay_ms, fails) = {
+            let observed = &mut *self.observer.lock();
+            let longest = if observed.random.random_bool(0.03) { 1200 } else { 60 };
+            (observed.random.random_range(0..longest), observed.random.random_bool(observed.failure_rate * weight))
+        };
+        tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+        if fails { Err(Error::conflict("on purpose")) } else { Ok(()) }
+    }
+
+    async fn register(&self, state: &State) -> Result<()> {
+        let row = (state.name().unwrap().to_string(), self.incarnation());
+        state.database()?.execute("REPLACE INTO incarnations VALUES (?1, ?2)", row).await?;
+        Ok(())
+    }
+}
+
+impl Hooks for Application {
+    async fn pre_init(&self, state: &State, _: bool, _: &InitConfig) -> Result<()> {
+        change_peers(state.state_dir(), Peers::clear);
+        let observed = &mut *self.observer.lock();
+        let next = observed.incarnations.values().max().map_or(1, |last| last + 1);
+        observed.incarnations.insert(self.machine, next);
+        Ok(())
+    }
+
+    async fn post_bootstrap(&self, state: &State, _: &InitConfig) -> Result<()> {
+        self.register(state).await
+    }
+
+    async fn on_joining(&self, state: &State, _: &InitConfig) -> Result<()> {
+        self.register(state).await?;
+        self.misbehave(0.5).await
+    }
+
+    async fn post_join(&self, state: &State, _: &InitConfig) -> Result<()> {
+        let known = state.known_members().await?;
+        let mut all = incarnations(state, "SELECT name, number FROM incarnations").await?;
+        all.retain(|name, _| known.iter().any(|member| member.name == name.as_str()));
+        change_peers(state.state_dir(), |peers| *peers = all);
+        self.misbehave(1.0).await
+    }
+
+    async fn on_new_member(&self, state: &State, member: &MemberLocal) -> Result<()> {
+        let incarnation = incarnations(state, "SELECT name, number FROM incarnations").await?[member.name.as_str()];
+        change_peers(state.state_dir(), |peers| peers.insert(member.name.to_string(), incarnation));
+        self.note(Call::NewMember { on: self.incarnation(), incarnation });
+        self.misbehave(0.25).await
+    }
+
+    async fn pre_remove(&self, _: &State, _: bool) -> Result<()> {
+        let incarnation = self.incarnation();
+        self.note(Call::PreRemove { incarnation });
+        self.misbehave(1.0).await.inspect_err(|_| self.note(Call::PreRemoveFailed { incarnation }))
+    }
+
+    async fn post_remove(&self, state: &State, force: bool) -> Result<()> {
+        if let Some(departure) = state.departure() {
+            let left = change_peers(state.state_dir(), |peers| peers.remove(departure.member.name.as_str()));
+            // With the name in use, `post_join` may have read the next incarnation.
+            left.filter(|_| !departure.is_name_in_use)
+                .into_iter()
+                .for_each(|incarnation| self.note(Call::PostRemove { incarnation, force }));
+        } else if state.name().is_some() {
+            let listed = incarnations(state, "SELECT name, id FROM core_cluster_members").await?;
+            change_peers(state.state_dir(), |peers| peers.retain(|name, _| listed.contains_key(name)));
+        }
+        self.misbehave(0.25).await
+    }
+}

@@ -1,0 +1,160 @@
+//! What must hold after a round.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use microcluster::Name;
+use microcluster::testing::eventually;
+use microcluster_client::{Error, MemberStatus, RegistrationState, Role};
+
+use super::application::{Call, Peers, change_peers, peers};
+use super::plan::{Action, Round};
+use super::site::{Outcome, Site};
+use crate::journal::is_uninitialised;
+
+/// The members by machine.
+pub type Members = BTreeMap<usize, Member>;
+
+#[derive(Debug)]
+pub struct Member {
+    pub name: Name,
+    pub never_votes: bool,
+    incarnation: i64,
+}
+
+/// What a result says about the requested state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Claim {
+    Holds,
+    DoesNotHold,
+    Unknown,
+}
+
+/// Waits until no daemon is stuck, the cluster has its voters, and every member's file equals the member list.
+pub async fn settle(site: &Site) -> Members {
+    let members = eventually("the cluster settles", async || settled(site).await).await;
+    // The next round may use the names again.
+    let client = site.cluster.member(*members.keys().next().unwrap()).client();
+    eventually("the unused tokens are revoked", async || {
+        for token in client.tokens().await? {
+            client.revoke_token(&token.name).await?;
+        }
+        Ok::<_, Error>(())
+    })
+    .await;
+    members
+}
+
+async fn settled(site: &Site) -> Result<Members, String> {
+    let mut names = BTreeMap::new();
+    for (machine, daemon) in site.cluster.members().enumerate() {
+        match daemon.state().name() {
+            Some(name) => drop(names.insert(machine, name)),
+            None if is_uninitialised(daemon).await => {}
+            None => return Err(format!("machine {machine} is neither a member nor uninitialised")),
+        }
+    }
+    let first = site.cluster.member(*names.keys().next().ok_or("no member is left")?);
+    let client = first.client();
+    let failed = |e: Error| e.to_string();
+    if client.registrations().await.map_err(failed)?.iter().any(|it| it.state == RegistrationState::Approved) {
+        return Err("an approved machine has not joined".into());
+    }
+    let reserved = first.app().sql("SELECT 1 FROM core_cluster_settings WHERE name GLOB 'removal_of_*'").await;
+    if reserved.map_err(|e| e.to_string())?.into_iter().any(|result| result.rows.is_some_and(|rows| !rows.is_empty())) {
+        return Err("a removal is in progress".into());
+    }
+    let listed = client.cluster_report().await.map_err(failed)?;
+    let describe = || listed.iter().map(|it| format!("{} {:?} {:?}", it.member.name, it.member.role, it.member.status));
+    let wrong = |what: &str| format!("{what}: {:?}; the daemons are {names:?}", describe().collect::<Vec<_>>());
+    let mut members = Members::new();
+    for (machine, name) in &names {
+        let report = listed.iter().find(|it| it.member.name == *name && it.member.address == site.addresses[*machine]);
+        let report = report.filter(|it| it.member.status == MemberStatus::Online && it.member.role != Role::Pending);
+        let never_votes = report.ok_or_else(|| wrong("a daemon is not listed as online"))?.never_votes;
+        let incarnation = site.observer.lock().incarnations[machine];
+        members.insert(*machine, Member { name: name.clone(), never_votes, incarnation });
+    }
+    if listed.len() != members.len() {
+        return Err(wrong("a listed member has no daemon"));
+    }
+    let voters = listed.iter().filter(|it| it.member.role == Role::Voter).count();
+    if voters != members.values().filter(|member| !member.never_votes).count().min(3) {
+        return Err(wrong("the number of voters is wrong"));
+    }
+    for machine in members.keys() {
+        let others = members.iter().filter(|(other, _)| *other != machine);
+        let expected: Peers = others.map(|(_, other)| (other.name.to_string(), other.incarnation)).collect();
+        let dir = site.cluster.member(*machine).dir();
+        if !site.reconciles && site.has_stalled.load(Ordering::Relaxed) {
+            // The leader may have taken a member for down.
+            change_peers(dir, |peers| peers.clone_from(&expected));
+        }
+        if peers(dir) != expected {
+            return Err(format!("the file of machine {machine} has {:?} instead of {expected:?}", peers(dir)));
+        }
+    }
+    Ok(members)
+}
+
+/// Compares the results and the hooks of a round with the members before and after it.
+pub fn check_round(site: &Site, round: &Round, outcomes: &[Outcome], before: &Members, after: &Members) {
+    let calls = site.observer.lock().calls.clone();
+    let has_stalled = site.has_stalled.load(Ordering::Relaxed);
+    let stays = |incarnation: i64| after.values().any(|member| member.incarnation == incarnation);
+    let is_new = |member: &&Member| before.values().all(|old| old.incarnation != member.incarnation);
+    for Outcome { machine, action, .. } in outcomes {
+        let holds = match action {
+            Action::Join => after.get(machine).filter(is_new).is_some(),
+            Action::Remove { .. } => !stays(before[machine].incarnation),
+            Action::SetRole { never_votes } => after[machine].never_votes == *never_votes,
+            // A later command or fault can move the leadership again.
+            Action::Lead => continue,
+        };
+        let same = outcomes.iter().filter(|other| other.machine == *machine && other.action == *action);
+        let claims: Vec<Claim> = same.map(claim).collect();
+        let is_true =
+            if holds { claims.iter().any(|it| *it != Claim::DoesNotHold) } else { !claims.contains(&Claim::Holds) };
+        assert!(is_true, "{action:?} of machine {machine} reported {claims:?}, but the members are {after:?}");
+    }
+    for (machine, member) in before.iter().filter(|(_, member)| !stays(member.incarnation)) {
+        let removal = outcomes.iter().find(|outcome| outcome.machine == *machine).map(|outcome| outcome.action);
+        let Some(Action::Remove { force, .. }) = removal else {
+            panic!("{member:?} has left without a command");
+        };
+        let untrue = Call::PostRemove { incarnation: member.incarnation, force: !force };
+        assert!(!calls.contains(&untrue), "{member:?} left with force={force}, but a hook got {untrue:?}");
+    }
+    let is_interrupted = has_stalled || !round.faults.is_empty() && !round.are_faults_early;
+    for Member { name, incarnation, .. } in after.values().filter(|_| !is_interrupted) {
+        let (ran, failed) =
+            (Call::PreRemove { incarnation: *incarnation }, Call::PreRemoveFailed { incarnation: *incarnation });
+        assert!(!calls.contains(&ran) || calls.contains(&failed), "{name} has run pre_remove, but stays");
+    }
+    // With faults, a joiner can learn of a later one from the member list instead.
+    if round.faults.is_empty() && !has_stalled {
+        let is_told = |on: &Member, of: &Member| {
+            calls.contains(&Call::NewMember { on: on.incarnation, incarnation: of.incarnation })
+        };
+        for one in after.values().filter(is_new) {
+            for other in after.values().filter(|other| other.incarnation != one.incarnation) {
+                assert!(
+                    is_told(one, other) || is_told(other, one),
+                    "{one:?} and {other:?} were not told of each other"
+                );
+            }
+        }
+    }
+}
+
+/// Reads a result as an operator would.
+fn claim(outcome: &Outcome) -> Claim {
+    let Err(error) = &outcome.result else { return Claim::Holds };
+    let says = |text: &str| error.to_string().contains(text);
+    match outcome.action {
+        _ if error.outcome_unknown() || says("is unknown") => Claim::Unknown,
+        Action::Join if says("already running as the member") => Claim::Holds,
+        Action::Remove { .. } if error.code() == Some(404) || says("was removed, but") => Claim::Holds,
+        _ => Claim::DoesNotHold,
+    }
+}

@@ -1,0 +1,123 @@
+//! Draws the commands and faults of a round.
+
+use microcluster::Name;
+use rand::RngExt;
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom, SliceRandom};
+
+use super::checks::Members;
+use super::site::Site;
+
+#[derive(Debug)]
+pub struct Round {
+    pub commands: Vec<Command>,
+    pub faults: Vec<Fault>,
+    /// Whether the faults begin before the commands, so that they interrupt none.
+    pub are_faults_early: bool,
+    pub failure_rate: f64,
+}
+
+/// A command about one machine, which is sent to the member `through`.
+#[derive(Clone, Debug)]
+pub struct Command {
+    pub machine: usize,
+    pub name: Name,
+    pub through: usize,
+    pub action: Action,
+    pub delay_ms: u64,
+    /// When the same command is sent again, relative to the first.
+    pub repeat_ms: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// By token or by ticket, depending on the machine.
+    Join,
+    /// With `rejoins`, the machine joins under its old name as soon as the removal returns.
+    Remove {
+        force: bool,
+        rejoins: bool,
+    },
+    SetRole {
+        never_votes: bool,
+    },
+    Lead,
+}
+
+#[derive(Clone, Debug)]
+pub struct Fault {
+    pub kind: FaultKind,
+    pub machines: Vec<usize>,
+    pub delay_ms: u64,
+    pub duration_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FaultKind {
+    Crash,
+    Pause,
+    Partition,
+}
+
+impl Round {
+    pub fn draw(random: &mut StdRng, site: &Site, members: &Members) -> Round {
+        let mut machines: Vec<usize> = (0..site.size()).collect();
+        let mut names: Vec<Name> = (1..=site.size()).map(|number| format!("n{number}").parse().unwrap()).collect();
+        names.retain(|name| members.values().all(|member| member.name != *name));
+        machines.shuffle(random);
+        names.shuffle(random);
+        let has_faults = site.reconciles && random.random_bool(0.5);
+        let all: Vec<usize> = members.keys().copied().collect();
+        let (mut commands, mut staying) = (Vec::new(), all.len());
+        let (share, spread_ms) = (random.random_range(0.3..1.0), *[1, 100, 600].choose(random).unwrap());
+        for &machine in &machines {
+            if !random.random_bool(share) && members.contains_key(&machine) {
+                continue;
+            }
+            let (name, action) = match (members.get(&machine), random.random_range(0..10)) {
+                (None, _) => (names.pop().unwrap(), Action::Join),
+                (Some(member), 0) => (member.name.clone(), Action::SetRole { never_votes: !member.never_votes }),
+                (Some(member), 1 | 2) => (member.name.clone(), Action::Lead),
+                (Some(member), _) => {
+                    staying -= 1;
+                    let rejoins = !site.has_ticket(machine) && random.random_bool(0.3);
+                    (member.name.clone(), Action::Remove { force: random.random_bool(0.4), rejoins })
+                }
+            };
+            let (through, delay_ms) = (*all.choose(random).unwrap(), random.random_range(0..spread_ms));
+            let repeat_ms = random.random_bool(0.2).then(|| random.random_range(0..300));
+            commands.push(Command { machine, name, through, action, delay_ms, repeat_ms });
+        }
+        for command in &mut commands {
+            if let Action::Remove { force, rejoins } = &mut command.action {
+                // Forcing out the silent one of two members is a quorum recovery, after which that one needs a reset.
+                *force &= staying >= 2;
+                // The repetition could remove the next member of that name.
+                *rejoins &= command.repeat_ms.is_none();
+            }
+        }
+        let are_faults_early = random.random_bool(0.4);
+        machines.shuffle(random);
+        if are_faults_early {
+            // Such a fault matters only on a member, and only if it outlasts the checks of a removal.
+            machines.sort_by_key(|machine| members.contains_key(machine));
+        }
+        let shortest_ms = if are_faults_early { 2000 } else { 100 };
+        let kinds = [FaultKind::Crash, FaultKind::Crash, FaultKind::Pause, FaultKind::Partition];
+        let mut faults = Vec::new();
+        for kind in kinds.sample(random, if has_faults { 2 } else { 0 }).copied().collect::<Vec<_>>() {
+            let count = if kind == FaultKind::Partition { random.random_range(1..=2) } else { 1 };
+            let (delay_ms, duration_ms) = (random.random_range(0..1000), random.random_range(shortest_ms..3000));
+            if faults.is_empty() || random.random_bool(0.4) {
+                faults.push(Fault {
+                    kind,
+                    machines: machines.split_off(machines.len() - count),
+                    delay_ms,
+                    duration_ms,
+                });
+            }
+        }
+        let failure_rate = if site.reconciles && random.random_bool(0.3) { 0.25 } else { 0.0 };
+        Round { commands, faults, are_faults_early, failure_rate }
+    }
+}

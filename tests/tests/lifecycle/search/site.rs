@@ -1,0 +1,220 @@
+//! The machines of a search, and the execution of a round on them.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use microcluster::testing::Cluster;
+use microcluster_client::{Address, Approval, Client, Error, RegistrationState, RoleWish, TicketRequest};
+use tempfile::TempDir;
+use tokio::net::TcpSocket;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, sleep_until};
+
+use super::application::{Application, Observer, SCHEMA};
+use super::plan::{Action, Command, FaultKind, Round};
+use crate::journal::join_as;
+
+/// How long a command may take after the faults have ended.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
+/// A process that gets no CPU for this long looks like a paused member.
+const STALL: Duration = Duration::from_millis(200);
+
+pub struct Site {
+    pub cluster: Cluster,
+    pub observer: Observer,
+    pub reconciles: bool,
+    /// The cluster address of each machine.
+    pub addresses: Vec<Address>,
+    /// Whether the test itself has stalled since the round began.
+    pub has_stalled: Arc<AtomicBool>,
+    /// Keeps the ports of the last machines free, which join by ticket.
+    ticket_ports: Vec<TcpSocket>,
+    _ticket: TempDir,
+    _stall_watch: JoinSet<()>,
+}
+
+/// The result of one request. A rejoin is a [`Action::Join`].
+#[derive(Debug)]
+pub struct Outcome {
+    pub machine: usize,
+    pub action: Action,
+    pub result: Result<(), Error>,
+}
+
+/// A command with the clients that it needs.
+struct Operator {
+    command: Command,
+    machine: Client,
+    through: Client,
+    /// All machines, because a rejoin may find `through` removed.
+    all: Vec<Client>,
+    address: Address,
+    has_ticket: bool,
+}
+
+impl Site {
+    /// Starts the machines, and bootstraps the first.
+    pub async fn start(size: usize, reconciles: bool, seed: u64) -> Site {
+        let (observer, ticket_dir, by_token) = (Observer::new(seed), tempfile::tempdir().unwrap(), size - size / 4);
+        let ticket_ports: Vec<TcpSocket> = (by_token..size).map(|_| reserve_port()).collect();
+        let reserved: Vec<Address> = ticket_ports.iter().map(|socket| socket.local_addr().unwrap().into()).collect();
+        let ticket = ticket_dir.path().join("ticket");
+        let (shared, file, ports) = (observer.clone(), ticket.clone(), reserved.clone());
+        let mut cluster = Cluster::start_each(1, move |machine, builder| {
+            let builder = builder.schema([SCHEMA]).hooks(Application { machine, observer: shared.clone() });
+            let builder = builder.reconcile_hooks(reconciles).heartbeat_interval(Duration::from_secs(2));
+            let builder = builder.pending_timeout(Duration::from_secs(8)).drain_timeout(Duration::from_secs(1));
+            match machine.checked_sub(by_token) {
+                Some(place) => builder.register(&file, ports[place].port()),
+                None => builder,
+            }
+        })
+        .await;
+        for _ in 1..by_token {
+            cluster.add_uninitialised().await;
+        }
+        let addresses: Vec<Address> = cluster.members().map(|member| member.address()).chain(reserved).collect();
+        let mut request = TicketRequest::new("all".parse().unwrap());
+        request.addresses = addresses.iter().map(|address| (*address).into()).collect();
+        std::fs::write(ticket, cluster.member(0).client().add_ticket(&request).await.unwrap().expose()).unwrap();
+        for _ in by_token..size {
+            cluster.add_uninitialised().await;
+        }
+        let (has_stalled, mut stall_watch) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
+        stall_watch.spawn(watch_for_stalls(has_stalled.clone()));
+        let (_ticket, _stall_watch) = (ticket_dir, stall_watch);
+        Site { cluster, observer, reconciles, addresses, has_stalled, ticket_ports, _ticket, _stall_watch }
+    }
+
+    pub fn size(&self) -> usize {
+        self.addresses.len()
+    }
+
+    pub fn has_ticket(&self, machine: usize) -> bool {
+        machine + self.ticket_ports.len() >= self.size()
+    }
+
+    /// Runs a round, and returns when its faults and commands have ended.
+    pub async fn run(&mut self, round: &Round) -> Vec<Outcome> {
+        self.has_stalled.store(false, Ordering::Relaxed);
+        self.observer.lock().calls.clear();
+        self.observer.lock().failure_rate = round.failure_rate;
+        let mut steps = Vec::new();
+        for fault in &round.faults {
+            let begins_ms = if round.are_faults_early { 0 } else { fault.delay_ms + 1 };
+            steps.extend([(begins_ms, Some((fault, true))), (begins_ms + fault.duration_ms, Some((fault, false)))]);
+        }
+        steps.push((0, None));
+        steps.sort_by_key(|(at_ms, _)| *at_ms);
+        let (begun, mut running) = (tokio::time::Instant::now(), JoinSet::new());
+        for (at_ms, step) in steps {
+            sleep_until(begun + Duration::from_millis(at_ms)).await;
+            let Some((fault, begins)) = step else {
+                running.extend(round.commands.iter().map(|command| self.operator(command).run()));
+                continue;
+            };
+            match (fault.kind, begins) {
+                (FaultKind::Crash, true) => self.cluster.member_mut(fault.machines[0]).kill(),
+                (FaultKind::Crash, false) => self.cluster.member_mut(fault.machines[0]).start().await,
+                (FaultKind::Pause, true) => self.cluster.member_mut(fault.machines[0]).pause(),
+                (FaultKind::Pause, false) => self.cluster.member_mut(fault.machines[0]).resume(),
+                (FaultKind::Partition, true) => self.cluster.partition(&fault.machines),
+                (FaultKind::Partition, false) => self.cluster.heal(),
+            }
+        }
+        let outcomes = tokio::time::timeout(COMMAND_TIMEOUT, running.join_all()).await.expect("a command is stuck");
+        self.observer.lock().failure_rate = 0.0;
+        let outcomes: Vec<Outcome> = outcomes.into_iter().flatten().collect();
+        for Outcome { machine, action, result } in &outcomes {
+            println!(
+                "  {action:?} of {machine}: {}",
+                result.as_ref().map_or_else(ToString::to_string, |()| "ok".into())
+            );
+        }
+        outcomes
+    }
+
+    fn operator(&self, command: &Command) -> Operator {
+        let all: Vec<Client> = self.cluster.members().map(|member| member.client()).collect();
+        let (machine, through) = (all[command.machine].clone(), all[command.through].clone());
+        let (address, has_ticket) = (self.addresses[command.machine], self.has_ticket(command.machine));
+        Operator { command: command.clone(), machine, through, all, address, has_ticket }
+    }
+}
+
+impl Operator {
+    async fn run(self) -> Vec<Outcome> {
+        let Command { machine, action, delay_ms, .. } = self.command;
+        sleep(Duration::from_millis(delay_ms)).await;
+        let outcomes =
+            |action, results: Vec<_>| results.into_iter().map(move |result| Outcome { machine, action, result });
+        let name = &self.command.name;
+        let results = match action {
+            Action::Join if self.has_ticket => self.approve().await,
+            Action::Join => self.join().await,
+            Action::Remove { force, .. } => self.send(|| self.through.remove_cluster_member(name, force)).await,
+            Action::SetRole { never_votes } => {
+                let wish = if never_votes { RoleWish::NEVER_VOTE } else { RoleWish::MAY_VOTE };
+                self.send(|| self.through.wish_role(name, wish)).await
+            }
+            Action::Lead => self.send(|| self.through.transfer_leadership(name)).await,
+        };
+        let rejoins = matches!(action, Action::Remove { rejoins: true, .. }) && results.iter().all(Result::is_ok);
+        let rejoined = if rejoins { self.join().await } else { Vec::new() };
+        outcomes(action, results).chain(outcomes(Action::Join, rejoined)).collect()
+    }
+
+    /// Sends the request, and again if the command is repeated.
+    async fn send<F: Future>(&self, request: impl Fn() -> F) -> Vec<F::Output> {
+        let request = &request;
+        let after = |delay_ms| async move {
+            sleep(Duration::from_millis(delay_ms)).await;
+            request().await
+        };
+        join_all([0].into_iter().chain(self.command.repeat_ms).map(after)).await
+    }
+
+    /// Sends no request if no member issues a token.
+    async fn join(&self) -> Vec<Result<(), Error>> {
+        let name = &self.command.name;
+        let request = microcluster_client::TokenRequest { name: name.clone(), expire_after: None };
+        for client in [&self.through].into_iter().chain(&self.all) {
+            if let Ok(token) = client.add_token(&request).await {
+                return self.send(|| join_as(self.machine.clone(), name.clone(), self.address, token.clone())).await;
+            }
+        }
+        Vec::new()
+    }
+
+    /// Sends no request if the machine has not registered yet.
+    async fn approve(&self) -> Vec<Result<(), Error>> {
+        let waiting = self.through.registrations().await.unwrap_or_default();
+        let Some(found) =
+            waiting.iter().find(|it| it.address == self.address && it.state == RegistrationState::Waiting)
+        else {
+            return Vec::new();
+        };
+        let approval = Approval::named(self.command.name.clone());
+        let approved = self.send(|| self.through.approve(&found.fingerprint, &approval)).await;
+        approved.into_iter().map(|result| result.map(drop)).collect()
+    }
+}
+
+/// Binds without listening, so that the daemon can still listen there, but no connection takes the port.
+fn reserve_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+    socket
+}
+
+async fn watch_for_stalls(has_stalled: Arc<AtomicBool>) {
+    loop {
+        let begun = Instant::now();
+        sleep(STALL / 4).await;
+        has_stalled.fetch_or(begun.elapsed() > STALL, Ordering::Relaxed);
+    }
+}
