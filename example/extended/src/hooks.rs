@@ -24,6 +24,16 @@ impl Hooks for LoggingHooks {
         Ok(())
     }
 
+    async fn on_joining(&self, _state: &State, config: &InitConfig) -> Result<()> {
+        info!(?config, "on_joining: this daemon has the database, and the others are told next");
+        Ok(())
+    }
+
+    async fn on_init_failed(&self, _state: &State, bootstrap: bool, config: &InitConfig) -> Result<()> {
+        info!(bootstrap, ?config, "on_init_failed: a bootstrap or a join was rolled back");
+        Ok(())
+    }
+
     async fn post_join(&self, _state: &State, config: &InitConfig) -> Result<()> {
         info!(?config, "post_join: this daemon has joined");
         Ok(())
@@ -45,7 +55,8 @@ impl Hooks for LoggingHooks {
     }
 
     async fn post_remove(&self, state: &State, force: bool) -> Result<()> {
-        info!(force, name = ?state.name(), "post_remove: a member was removed");
+        let left = state.departure().map(|departure| departure.member.name.as_str());
+        info!(force, name = ?state.name(), left, "post_remove: a member was removed");
         Ok(())
     }
 
