@@ -11,6 +11,7 @@ mod membership;
 mod migrations;
 mod open;
 mod ping;
+mod query;
 mod read_consistency;
 mod replica_comparison;
 mod restore;
@@ -38,12 +39,12 @@ use super::entry::{Error, Parameters, QueryResult, RecoveryId, Scope, Statement}
 use super::log::LogStore;
 use super::raft::{Consensus, PeerStream, RecoveryGeneration, Status};
 use super::rpc_server::{self, Service};
-use super::sql::prepare_one;
 use super::state::activity::{Kind, Listing};
 use super::state::operation::Operation;
-use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level, reserve_row};
+use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level};
 use super::timeouts::{Timings, WriteTimeouts};
 use super::write::{Caller, Fence, Forwarder, Transactions, client};
+use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{self, Erased, unerase};
 
 pub use clock_offset::ClockOffset;
@@ -118,13 +119,14 @@ crate::thread_safe!(
         pub(super) log: LogStore,
         pub(super) shared: Arc<Replica>,
         writer: Arc<Writer>,
-        forwarder: Arc<Forwarder>,
+        pub(super) forwarder: Arc<Forwarder>,
         pub(super) transactions: Arc<Transactions>,
         pub(super) service: Arc<Service>,
         internal_schema: Vec<&'static str>,
         reads: ReadScheduler,
         schema_check: OnceLock<SchemaCheck>,
         pub(super) tasks: TaskTracker,
+        pub(super) own_tasks: OwnTasks,
         pub(super) cancelled: CancellationToken,
     }
 );
@@ -168,6 +170,13 @@ impl Database {
         let mut database = self.clone();
         database.caller.timeouts = timeouts;
         database
+    }
+
+    /// Returns a handle whose statements wait for the writes that were started through `earlier`, or through the handle
+    /// itself, and whose futures were dropped.
+    fn in_order_with(mut self, earlier: &Database) -> Database {
+        self.caller.order = Some(earlier.caller.order.clone().unwrap_or_default());
+        self
     }
 
     /// Executes one statement and returns the number of rows that it inserted, updated or deleted.
@@ -219,69 +228,6 @@ impl Database {
             Scope::User => reader.lend(|connection| Ok(read(connection)?)),
         };
         self.read_sql_blocking("", move |readers, operation| readers.with_operation(operation, read)).await
-    }
-
-    /// Runs a query and returns all rows, each converted by `map`. Fast queries run on the calling thread.
-    ///
-    /// # Errors
-    /// Same as [`Database::read`].
-    pub async fn query<T, F>(
-        &self,
-        consistency: Consistency,
-        sql: &str,
-        parameters: impl Parameters,
-        map: F,
-    ) -> Result<Vec<T>, Error>
-    where
-        T: Send + 'static,
-        F: Fn(&rusqlite::Row<'_>) -> rusqlite::Result<T> + Send + Sync + 'static,
-    {
-        let parameters = parameters.into_values(sql)?;
-        self.reach(consistency).await?;
-        let (text, permissions) = (sql.to_owned(), self.caller.permissions.clone());
-        self.read_sql(sql, move |readers, operation| {
-            readers.with_operation(operation, |reader| {
-                reader.restricted(permissions.as_ref(), &text, |text| {
-                    let mut statement = prepare_one(reader.connection(), text)?;
-                    let rows = statement.query_map(rusqlite::params_from_iter(&parameters), |row| {
-                        reserve_row(row).and_then(|()| map(row))
-                    })?;
-                    Ok(rows.collect::<rusqlite::Result<_>>()?)
-                })
-            })
-        })
-        .await
-    }
-
-    /// Runs a query and returns the first row, converted by `map`, or `None` if there are no rows.
-    ///
-    /// # Errors
-    /// Same as [`Database::read`].
-    pub async fn query_row<T, F>(
-        &self,
-        consistency: Consistency,
-        sql: &str,
-        parameters: impl Parameters,
-        map: F,
-    ) -> Result<Option<T>, Error>
-    where
-        T: Send + 'static,
-        F: Fn(&rusqlite::Row<'_>) -> rusqlite::Result<T> + Send + Sync + 'static,
-    {
-        use rusqlite::OptionalExtension;
-        let parameters = parameters.into_values(sql)?;
-        self.reach(consistency).await?;
-        let (text, permissions) = (sql.to_owned(), self.caller.permissions.clone());
-        self.read_sql(sql, move |readers, operation| {
-            readers.with_operation(operation, |reader| {
-                reader.restricted(permissions.as_ref(), &text, |text| {
-                    let mut statement = prepare_one(reader.connection(), text)?;
-                    let map = |row: &rusqlite::Row<'_>| reserve_row(row).and_then(|()| map(row));
-                    Ok(statement.query_row(rusqlite::params_from_iter(&parameters), map).optional()?)
-                })
-            })
-        })
-        .await
     }
 
     /// Whether the database accepts calls. This is true from member startup until the daemon shuts down or its storage
@@ -447,17 +393,20 @@ impl Database {
 
     /// Not generic, so that it is compiled once instead of for each query.
     async fn read_erased(&self, sql: &str, limit: Duration, read: ErasedRead) -> Result<Erased, Error> {
-        let Inner { reads, shared, timings, .. } = &*self.inner;
+        let Inner { reads, shared, timings, own_tasks, .. } = &*self.inner;
         // A client's own SQL gets the tag by which a revocation cancels it.
         let client =
             if self.is_restricted() { self.caller.check_access().map(|()| self.caller.client())? } else { client() };
-        let start = || {
-            let operation = Operation::new(limit).charged_to(&shared.quotas, self.caller.account());
-            operation.note_statement(sql);
-            match self.caller.scope {
-                // Neither an operator nor the limit of the write-ahead log stops the cluster's own closures.
-                Scope::Core if sql.is_empty() => Listing::hidden(operation),
-                _ => shared.activity.start(Kind::Read, client, operation),
+        let operation = Operation::new(limit).charged_to(&shared.quotas, self.caller.account());
+        operation.note_statement(sql);
+        // Neither an operator nor the limit of the write-ahead log stops the cluster's own closures.
+        let activity = (self.caller.scope != Scope::Core || !sql.is_empty()).then(|| Arc::clone(&shared.activity));
+        let start = move || {
+            // The time in the queue does not count.
+            operation.discount(operation.elapsed());
+            match activity {
+                Some(activity) => activity.start(Kind::Read, client, operation),
+                None => Listing::hidden(operation),
             }
         };
         let (shared, span) = (Arc::clone(shared), tracing::Span::current());
@@ -465,7 +414,7 @@ impl Database {
             let _entered = span.enter();
             read(&shared.readers, operation)
         };
-        reads.blocking(timings.read, start, read).await
+        reads.blocking(own_tasks, timings.read, start, read).await
     }
 }
 

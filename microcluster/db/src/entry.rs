@@ -12,10 +12,12 @@ mod monotonic_clock;
 mod named_parameters;
 mod parameters;
 mod raft_types;
+mod receipt;
 mod recovery_id;
 mod request;
 mod restore_parameters;
 mod script_parameters;
+mod seed;
 mod shortage;
 mod size_limits;
 mod snapshot;
@@ -43,6 +45,7 @@ pub(crate) use raft_types::{
     StoredMembership, TypeConfig, Vote,
 };
 pub use raft_types::{NodeId, Peer};
+pub(crate) use receipt::Receipt;
 pub use recovery_id::RecoveryId;
 pub(crate) use request::{
     Batch, Body, DecodeError, Failure, NO_SPACE, Outcome, Request, RequestId, Scope, command_of, is_mark, is_restore,
@@ -51,6 +54,7 @@ pub(crate) use request::{
 pub use request::{QueryResult, Statement};
 pub use restore_parameters::Counter;
 pub use restore_parameters::RestoreParameters;
+pub(crate) use seed::{Key, Seed, Seeded};
 pub use shortage::Shortage;
 pub(crate) use size_limits::{PATTERN_BYTES_MAX, REQUEST_BYTES_MAX, RESULT_BYTES_MAX, VALUE_BYTES_MAX};
 pub(crate) use snapshot::{IncomingSnapshot, SnapshotSource};

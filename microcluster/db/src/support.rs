@@ -9,6 +9,7 @@ pub mod errors;
 pub mod fuzz;
 pub mod latencies;
 pub mod memory_budget;
+pub(crate) mod own_tasks;
 pub(crate) mod pace;
 pub mod progress;
 pub mod tasks;

@@ -5,6 +5,7 @@ mod disk_reserve;
 mod fairness;
 mod fencing;
 mod forwarder;
+mod order;
 mod revocation;
 mod sequencer;
 mod transaction;

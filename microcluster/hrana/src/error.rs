@@ -110,7 +110,7 @@ impl Error {
         let code = match (error.error(), error.code().map(|extended| extended & 0xff)) {
             (db::Error::TooLarge { limit, .. }, _) if *limit == result_limit => return Error::too_large(result_limit),
             (db::Error::Forbidden { .. }, _) => Code::Forbidden,
-            (db::Error::ResultLost, _) => Code::ResultLost,
+            (db::Error::ResultLost | db::Error::ResultMismatch { .. }, _) => Code::ResultLost,
             (_, Some(ffi::SQLITE_ABORT)) => Code::TransactionClosed,
             (_, Some(ffi::SQLITE_AUTH)) => Code::SqliteAuth,
             (_, Some(ffi::SQLITE_BUSY)) => Code::SqliteBusy,

@@ -10,8 +10,8 @@ use http::Method;
 use http_body_util::BodyExt;
 use microcluster::axum::body::Bytes;
 use microcluster::axum::response::sse::{Event, Sse};
-use microcluster::testing::Cluster;
-use microcluster::{Builder, Endpoint, Hooks, Json, Resources, Response, Result, Server, State, action};
+use microcluster::testing::{Cluster, eventually};
+use microcluster::{Builder, Daemon, Endpoint, Hooks, Json, Resources, Response, Result, Server, State, action};
 use microcluster_client::Client;
 use serde_json::Value;
 use tokio::sync::{Notify, Semaphore};
@@ -221,5 +221,39 @@ async fn a_stop_interrupts_long_answers_after_the_drain_timeout() {
     for answer in asked {
         let refused = answer.await.unwrap().unwrap_err();
         assert!(matches!(refused.code(), Some(503 | 504)), "the connection ended without an answer: {refused:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_cancelled_start_stops_its_daemon() {
+    /// Keeps an unattended bootstrap, and so the start itself, from returning.
+    struct Stuck(Arc<Notify>);
+    impl Hooks for Stuck {
+        async fn post_bootstrap(&self, _: &State, _: &microcluster::InitConfig) -> Result<()> {
+            self.0.notify_one();
+            std::future::pending().await
+        }
+    }
+    for is_bootstrapping in [false, true] {
+        let (dir, reached) = (tempfile::tempdir().unwrap(), Arc::new(Notify::new()));
+        let mut builder = Daemon::builder(dir.path()).hooks(Stuck(Arc::clone(&reached)));
+        if is_bootstrapping {
+            let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+            builder = builder.auto_init(address.to_string()).member_name("m1");
+        }
+        let app = microcluster::App::new(dir.path());
+        let is_waiting = async {
+            match is_bootstrapping {
+                true => reached.notified().await,
+                false => drop(eventually("the daemon responds", async || app.status().await).await),
+            }
+        };
+        tokio::select! {
+            ready = builder.start_ready() => panic!("{ready:?}"),
+            () = is_waiting => {}
+        }
+        let next = eventually("the state directory is free", async || Daemon::builder(dir.path()).start().await).await;
+        next.shutdown().await;
+        next.wait().await.unwrap();
     }
 }

@@ -59,6 +59,12 @@ impl Database {
         self.inner.shared.activity.slow_writes()
     }
 
+    /// How many transactions of this member have failed with [`Error::ResultMismatch`](crate::Error::ResultMismatch).
+    #[doc(hidden)]
+    pub fn result_mismatches(&self) -> u64 {
+        self.inner.transactions.mismatches()
+    }
+
     /// From now on, cancels the writes on this member that would delay its shutdown.
     #[doc(hidden)]
     pub fn cancel_slow_writes(&self) {

@@ -12,6 +12,7 @@ use serde::de::{
 use serde::forward_to_deserialize_any;
 
 use crate::entry::{Error, Parameters, QueryResult, Statement, Value};
+use crate::sql::{Verb, tokens};
 use crate::{Consistency, Database};
 
 impl Database {
@@ -46,7 +47,7 @@ impl Database {
     where
         T: DeserializeOwned + Send + 'static,
     {
-        self.query(consistency, sql, parameters, from_row).await
+        self.query_repeatable(consistency, sql, parameters, from_row).await
     }
 
     /// Like [`Database::query_as`], but returns only the first row, or `None` if there are no rows.
@@ -78,18 +79,26 @@ impl Database {
     /// ```
     ///
     /// # Errors
-    /// Same as [`Database::execute`]. If the rows cannot be converted to `T`, the write is still committed, and the
-    /// message of [`Error::Sql`] says so.
+    /// Same as [`Database::execute`]. A write without `RETURNING` fails with [`Error::Sql`], and does not run. If the
+    /// rows cannot be converted to `T`, the write is committed, the error is [`Error::ResultLost`], and the log names
+    /// the column.
     pub async fn execute_as<T: DeserializeOwned>(
         &self,
         sql: &str,
         parameters: impl Parameters,
     ) -> Result<Vec<T>, Error> {
-        let unfit = |reason: &dyn Display| Error::Sql { message: format!("the write was applied, but {reason}") };
+        if Verb::of(sql).writes() && !tokens(sql).any(|(_, token)| token.eq_ignore_ascii_case("RETURNING")) {
+            let message = "the statement has no RETURNING clause; add one, or use execute".to_owned();
+            return Err(Error::Sql { message });
+        }
+        let unfit = |reason: &dyn Display| {
+            tracing::error!(%reason, "a write was committed, but its result cannot be converted");
+            Error::ResultLost
+        };
         let Some(QueryResult::Rows { columns, rows }) =
             self.batch(vec![Statement::with(sql, parameters)?]).await?.pop()
         else {
-            return Err(unfit(&"it has no RETURNING clause"));
+            return Err(unfit(&"the statement returns no rows"));
         };
         let read = |values: &Vec<Value>| T::deserialize(RowReader::Returned { names: &columns, values });
         rows.iter().map(read).collect::<Result<_, _>>().map_err(|error| unfit(&error))

@@ -40,8 +40,9 @@ impl Database {
         self.linearize().await?;
         let (contents, permissions) =
             (Contents { schema_only, ..Contents::default() }, self.caller.permissions.clone());
-        let _hold = self.inner.shared.wal.hold(Holder::Dump);
+        let shared = Arc::clone(&self.inner.shared);
         self.read_sql_blocking(STATEMENT, move |readers, operation| {
+            let _hold = shared.wal.hold(Holder::Dump);
             readers.with_operation(operation, |reader| {
                 reader.in_transaction(|connection| {
                     dump::dump(connection, contents.permitted(connection, permissions.as_deref())?)
@@ -63,7 +64,9 @@ impl Database {
         let (sender, receiver) = mpsc::channel(CHUNKS_MAX + 1);
         let last = sender.clone().reserve_owned().await.map_err(|_| Error::ShuttingDown)?;
         let (shared, permissions, client) = (Arc::clone(&self.inner.shared), self.caller.permissions.clone(), client());
-        let sink = Sink { sender, last, cancelled: self.inner.cancelled.clone(), runtime: Handle::current() };
+        // The timeouts must also work while the caller's runtime is blocked.
+        let runtime = self.inner.own_tasks.runtime().clone();
+        let sink = Sink { sender, last, cancelled: self.inner.cancelled.clone(), runtime };
         let operation = Operation::new(DUMP_LIMIT).charged_to(&shared.quotas, self.caller.account());
         operation.note_statement(STATEMENT);
         let (hold, listing) = (shared.wal.hold(Holder::Dump), shared.activity.start(Kind::Read, client, operation));

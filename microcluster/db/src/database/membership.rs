@@ -1,43 +1,42 @@
 //! Membership changes and leadership transfer, as requested by the cluster layer. [`Consensus`] documents the errors.
-//!
-//! [`Consensus`]: crate::raft::Consensus
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::Database;
 use crate::entry::{Error, NodeId, Peer};
-use crate::raft::{Successor, Unfit};
+use crate::raft::{Consensus, Successor, Unfit};
 
 impl Database {
     /// Adds a learner, and returns when it has the log.
     #[doc(hidden)]
     pub async fn add_learner(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
-        self.inner.consensus.add_learner(id, peer).await
+        self.change(move |raft| async move { raft.add_learner(id, peer).await }).await
     }
 
     /// Adds a learner without waiting for it.
     #[doc(hidden)]
     pub async fn add_node(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
-        self.inner.consensus.add_node(id, peer).await
+        self.change(move |raft| async move { raft.add_node(id, peer).await }).await
     }
 
     /// Gives a node a new address.
     #[doc(hidden)]
     pub async fn move_node(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
-        self.inner.consensus.move_node(id, peer).await
+        self.change(move |raft| async move { raft.move_node(id, peer).await }).await
     }
 
     /// Makes `voters` the nodes that vote.
     #[doc(hidden)]
     pub async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), Error> {
-        self.inner.consensus.set_voters(voters).await
+        self.change(move |raft| async move { raft.set_voters(voters).await }).await
     }
 
     /// Removes a voter or a learner.
     #[doc(hidden)]
     pub async fn remove_node(&self, id: NodeId) -> Result<(), Error> {
-        self.inner.consensus.remove_node(id).await
+        self.change(move |raft| async move { raft.remove_node(id).await }).await
     }
 
     /// Hands the lead to another voter, before this member leaves or stops.
@@ -49,7 +48,10 @@ impl Database {
     /// Hands the lead to one of the `preferred` voters if possible.
     #[doc(hidden)]
     pub async fn transfer_leadership_to(&self, preferred: &BTreeSet<NodeId>) -> Result<(), Error> {
-        self.inner.consensus.transfer_leadership(Successor::Preferably(preferred)).await.map(drop)
+        let preferred = preferred.clone();
+        let transfer =
+            |raft: Arc<Consensus>| async move { raft.transfer_leadership(Successor::Preferably(&preferred)).await };
+        self.change(transfer).await.map(drop)
     }
 
     /// Checks that the voter `id` could take over from this leader.
@@ -61,7 +63,8 @@ impl Database {
     /// Asks only the voter `id` to take over, and returns the new leader.
     #[doc(hidden)]
     pub async fn make_leader(&self, id: NodeId) -> Result<NodeId, Error> {
-        self.inner.consensus.transfer_leadership(Successor::OneOf(&BTreeSet::from([id]))).await
+        let successor = BTreeSet::from([id]);
+        self.change(|raft| async move { raft.transfer_leadership(Successor::OneOf(&successor)).await }).await
     }
 
     /// Sets the members that should lead if they can. Empty for no preference.
@@ -87,5 +90,15 @@ impl Database {
     #[doc(hidden)]
     pub fn stand_back(&self, stands_back: bool) {
         self.inner.consensus.stand_back(stands_back);
+    }
+
+    /// A change takes a turn of the write lock, so it must not depend on the caller's task.
+    async fn change<T, F>(&self, change: impl FnOnce(Arc<Consensus>) -> F) -> Result<T, Error>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        let change = Box::pin(change(Arc::clone(&self.inner.consensus)));
+        self.inner.own_tasks.run(change).await.unwrap_or(Err(Error::ShuttingDown))
     }
 }

@@ -20,6 +20,7 @@ use crate::state::{
     Budgets, Level, ReadScheduler, Standing, StateMachine, corruption, means_corruption, state_file, watch_space,
 };
 use crate::support::errors::chain;
+use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{blocking, run_on};
 use crate::write::{Caller, Forwarder, Sequencer, Transactions};
 
@@ -84,9 +85,10 @@ impl Database {
             .map_err(|error| OpenError::Raft(error.to_string()))??;
         let (shared, writer) = (Arc::clone(state_machine.shared()), Arc::clone(state_machine.writer()));
         let (tasks, cancelled) = (TaskTracker::new(), CancellationToken::new());
+        let own_tasks = OwnTasks::new(tasks.clone(), runtime.clone());
         let start = Start { node_id, log: log.clone(), state_machine, connector, timings: timings.clone() };
         let started = run_on(&runtime, {
-            let (tasks, cancelled) = (tasks.clone(), cancelled.clone());
+            let (tasks, cancelled) = (own_tasks.clone(), cancelled.clone());
             async move { Consensus::start(start, &tasks, &cancelled).await }
         });
         let started = started.await.unwrap_or_else(|| Err("the daemon is shutting down".to_owned()));
@@ -94,24 +96,24 @@ impl Database {
 
         let (sequencer, task) =
             Sequencer::new(Arc::clone(&consensus), Arc::clone(&shared), Arc::clone(&writer), cancelled.clone());
-        tasks.spawn_on(task, &runtime);
-        let (forwarder, task) = Forwarder::new(
+        own_tasks.spawn(Arc::clone(&consensus).stop_on_panic(task));
+        let forwarder = Forwarder::new(
             sequencer.clone(),
-            consensus.read_index.clone(),
             Arc::clone(&consensus.peers),
             consensus.status_watch.clone(),
             Arc::clone(&shared),
             timings.request,
+            own_tasks.clone(),
             cancelled.clone(),
         );
-        tasks.spawn(task);
         let (state, state_dir) = (Arc::clone(&shared), folder.join("state"));
         let watch_space = async move { watch_space(&state_dir, &state.space, state.applied.subscribe()).await };
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_space));
         let (state, trimming) = (Arc::clone(&shared), Arc::clone(&writer));
-        tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move { trimming.keep_wal_small(&state).await }));
+        own_tasks
+            .spawn(cancelled.clone().run_until_cancelled_owned(async move { trimming.keep_wal_small(&state).await }));
         let (waiting, freeing) = (log.clone(), Arc::clone(&writer));
-        tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move {
+        own_tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move {
             loop {
                 waiting.needs_space().await;
                 freeing.free_space().await;
@@ -126,12 +128,13 @@ impl Database {
             sequencer,
             shared: Arc::clone(&shared),
         });
-        let forwarder = Arc::new(forwarder);
-        let (transactions, task) = Transactions::new(Arc::clone(&shared), Arc::clone(&forwarder), cancelled.clone());
-        tasks.spawn(task);
+        let transactions =
+            Transactions::start(Arc::clone(&shared), Arc::clone(&forwarder), own_tasks.clone(), cancelled.clone());
         let activity = Arc::clone(&shared.activity);
-        tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move { activity.watch().await }));
-        let caller = Caller { scope: Scope::User, permissions: None, fence: None, timeouts: timings.writes };
+        own_tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move { activity.watch().await }));
+        let caller =
+            Caller { scope: Scope::User, permissions: None, fence: None, timeouts: timings.writes, order: None };
+        shared.readers.follow(Arc::clone(&shared.tables));
         let inner = Inner {
             consensus,
             timings,
@@ -145,6 +148,7 @@ impl Database {
             reads: ReadScheduler::default(),
             schema_check: OnceLock::new(),
             tasks,
+            own_tasks,
             cancelled,
         };
         Ok(Database { inner: Arc::new(inner), caller })

@@ -43,6 +43,7 @@ impl Database {
     }
 
     pub(crate) async fn reach(&self, consistency: Consistency) -> Result<(), Error> {
+        self.caller.settled().await;
         match consistency {
             Consistency::Local => Ok(()),
             Consistency::Linearizable => self.reach_index(None).await,

@@ -78,7 +78,7 @@ impl Database {
     /// Starts a [`Session`] with this handle's permissions and timeouts. An idle session holds no resources.
     pub fn session(&self) -> Session {
         Session {
-            database: self.clone(),
+            database: self.clone().in_order_with(self),
             consistency: Consistency::Linearizable,
             limits: Limits::new(RESULT_BYTES_DEFAULT, usize::MAX),
             settings: Settings::default(),
@@ -89,7 +89,7 @@ impl Database {
 }
 
 impl Session {
-    /// Runs one statement. If the future is dropped, the statement may or may not have run.
+    /// Runs one statement. If the future is dropped, the statement may or may not run, but never after the next one.
     ///
     /// # Errors
     /// Any [`Error`], with SQLite's result code.
@@ -208,7 +208,7 @@ impl Session {
     /// Continues with another handle of the same database, for example one with a caller's current permissions. A
     /// transaction that already holds the write lock keeps its permissions and timeouts.
     pub fn set_database(&mut self, database: Database) {
-        self.database = database;
+        self.database = database.in_order_with(&self.database);
     }
 
     async fn run_each(&mut self, statements: Vec<Statement>) -> Result<Vec<StatementResult>, SessionError> {

@@ -13,6 +13,10 @@ impl Database {
     /// that run is abandoned, and the closure runs again once it has the lock. It also runs again after a failover. So
     /// it **runs more than once**, and should have no effect outside its [`Transaction`].
     ///
+    /// The first write of the abandoned run fails with [`Error::RolledBack`]. Pass that on with `?`: **`expect` or
+    /// `unwrap` on a write panics**, however valid the write is. The panic is caught, but it poisons any mutex that the
+    /// closure holds. Closures therefore need unwinding: with `panic = "abort"`, any panic in one ends the process.
+    ///
     /// Transactions wait for each other and never fail from contention. If the closure returns without a write, the
     /// member confirms with the leader that it saw all acknowledged writes.
     ///
@@ -43,7 +47,7 @@ impl Database {
     ///
     /// # Errors
     /// The closure's own error, after which nothing is changed; [`Error::TooLong`] and [`Error::Busy`] after the
-    /// [timeouts](crate::WriteTimeouts); and as [`Database::execute`].
+    /// [timeouts](crate::WriteTimeouts); [`Error::ResultMismatch`] after a commit; and as [`Database::execute`].
     ///
     /// # Panics
     /// If the closure panics. Then nothing is changed.

@@ -6,6 +6,7 @@ use sha2::{Digest, Sha256};
 
 use super::error::Error;
 use super::request::{Body, RequestId};
+use super::seed::Seeded;
 
 /// SQL that a client has sent. Members send it only once the cluster's level includes SQL permissions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -117,9 +118,10 @@ fn matches(pattern: &str, table: &str) -> bool {
 }
 
 impl Body {
-    /// The SQL, without the [`ClientWrite`] around it.
+    /// The SQL, without the [`Seeded`] and the [`ClientWrite`] around it.
     pub fn sql(&self) -> &Body {
         match self {
+            Body::Seeded(seeded) => seeded.body.sql(),
             Body::Client(write) => &write.body,
             body => body,
         }
@@ -128,22 +130,34 @@ impl Body {
     /// Like [`Body::sql`], for replacing it.
     pub fn sql_mut(&mut self) -> &mut Body {
         match self {
+            Body::Seeded(seeded) => seeded.body.sql_mut(),
             Body::Client(write) => &mut write.body,
             body => body,
         }
     }
 
     pub fn permissions(&self) -> Option<&Permissions> {
-        if let Body::Client(write) = self { write.permissions.as_ref() } else { None }
+        self.client()?.permissions.as_ref()
     }
 
     pub fn key(&self) -> Option<&IdempotencyKey> {
-        if let Body::Client(write) = self { write.key.as_ref() } else { None }
+        self.client()?.key.as_ref()
+    }
+
+    fn client(&self) -> Option<&ClientWrite> {
+        match self {
+            Body::Seeded(seeded) => seeded.body.client(),
+            Body::Client(write) => Some(write),
+            _ => None,
+        }
     }
 
     /// The body as it is logged.
     pub fn without_permissions(self) -> Body {
         match self {
+            Body::Seeded(seeded) => {
+                Body::Seeded(Box::new(Seeded { body: seeded.body.without_permissions(), ..*seeded }))
+            }
             Body::Client(write) if write.key.is_none() => write.body,
             Body::Client(write) => Body::Client(Box::new(ClientWrite { permissions: None, ..*write })),
             body => body,

@@ -8,8 +8,8 @@ use super::size_limits::VALUE_BYTES_MAX;
 
 /// Why a database operation failed.
 ///
-/// After [`Error::OutcomeUnknown`], the write may or may not have been committed. After [`Error::ResultLost`], it has
-/// been committed. After any other error, nothing was changed.
+/// After [`Error::OutcomeUnknown`], the write may or may not have been committed. After [`Error::ResultLost`] and
+/// [`Error::ResultMismatch`], it has been committed. After any other error, nothing was changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -106,9 +106,23 @@ pub enum Error {
         /// How long the caller waited.
         waited: Duration,
     },
-    /// A retry found that the write was applied, but its result was too large to keep.
-    #[error("the write was applied, but its result was too large to keep for a retry")]
+    /// The write was committed, but its result cannot be returned: it was too large to keep for a retry, or
+    /// [`Database::execute_as`](crate::Database::execute_as) cannot convert it. Do not repeat the write.
+    #[error(
+        "the write was applied, but its result was too large to keep for a retry, or has another type than expected"
+    )]
     ResultLost,
+    /// The transaction was committed, but one of its writes then gave another count, rowid or rows than the caller had
+    /// seen. Do not repeat the transaction.
+    #[error(
+        "the transaction was committed, but its write number {write} had another result than it returned before; do \
+         not repeat it, check its data, and report this as a bug"
+    )]
+    #[non_exhaustive]
+    ResultMismatch {
+        /// The position of the first such write among those that were committed, from 1 on.
+        write: usize,
+    },
     /// The database is being shut down.
     #[error("the database is shutting down")]
     ShuttingDown,

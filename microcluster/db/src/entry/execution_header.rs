@@ -4,6 +4,8 @@ use super::raft_types::Command;
 
 /// The first byte of such an entry. The second byte holds the flags.
 pub(super) const EXECUTED_VERSION: u8 = 4;
+/// The same, for an entry in which a request is [`Seeded`](super::Seeded).
+pub(super) const SEEDED_VERSION: u8 = 5;
 
 const GROUP: u8 = 1;
 const ISOLATED: u8 = 2;
@@ -22,14 +24,14 @@ impl Execution {
     /// The header of `command`. `None` if the entry was logged without being executed.
     pub fn of(command: &Command) -> Option<Execution> {
         match *command.0 {
-            [EXECUTED_VERSION, flags, ..] => {
+            [EXECUTED_VERSION | SEEDED_VERSION, flags, ..] => {
                 Some(Execution { is_group: flags & GROUP != 0, is_isolated: flags & ISOLATED != 0 })
             }
             _ => None,
         }
     }
 
-    pub(super) fn header(self) -> [u8; 2] {
-        [EXECUTED_VERSION, if self.is_group { GROUP } else { 0 } | if self.is_isolated { ISOLATED } else { 0 }]
+    pub(super) fn header(self, version: u8) -> [u8; 2] {
+        [version, if self.is_group { GROUP } else { 0 } | if self.is_isolated { ISOLATED } else { 0 }]
     }
 }

@@ -10,10 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use super::client_write::{ClientWrite, KeyReused};
 use super::error::Error;
-use super::execution_header::{EXECUTED_VERSION, Execution};
+use super::execution_header::{EXECUTED_VERSION, Execution, SEEDED_VERSION};
 use super::parameters::Parameters;
 use super::raft_types::{Command, Entry};
+use super::receipt::Receipt;
 use super::restore_parameters::RestoreParameters;
+use super::seed::Seeded;
 use super::value::Value;
 
 /// The version of a batch that no member has run. Versions up to 0.1.2 logged all writes so.
@@ -115,7 +117,7 @@ pub(crate) struct Request {
     pub answered_below: u64,
     /// The present time for `CURRENT_TIMESTAMP`, `date('now')` and similar functions, in milliseconds since 1970.
     pub time_ms: i64,
-    /// Seeds `random()` and `randomblob()`.
+    /// Seeds `random()` and `randomblob()`, unless the body is [`Seeded`].
     pub seed: u64,
     /// The term in which the request ran. Under another term, it conflicts.
     pub only_in_term: Option<u64>,
@@ -178,6 +180,8 @@ pub(crate) enum Body {
     Rejected(Failure),
     /// SQL with a client's permissions or idempotency key.
     Client(Box<ClientWrite>),
+    /// Any other SQL, with the key of its random values.
+    Seeded(Box<Seeded>),
 }
 
 impl Body {
@@ -187,6 +191,7 @@ impl Body {
             Body::Mark | Body::Rejected(_) => 0,
             Body::Script(script) => script.len(),
             Body::Client(write) => write.body.size(),
+            Body::Seeded(seeded) => seeded.body.size(),
             Body::Restore(restore_parameters) => restore_parameters.size(),
             Body::Statements(statements) | Body::Settled(statements) | Body::Parts { parts: statements, .. } => {
                 statements.iter().map(Statement::size).sum()
@@ -205,12 +210,14 @@ impl Body {
 pub enum Outcome {
     Done(Vec<QueryResult>),
     Failed(Failure),
+    /// A [`Seeded`] transaction was applied, and this is what each statement gave. A retry gets an empty `Done`.
+    Committed(Vec<Receipt>),
 }
 
 impl Outcome {
     /// Whether the request's changes were applied.
     pub fn is_applied(&self) -> bool {
-        matches!(self, Outcome::Done(_) | Outcome::Failed(Failure::ResultLost))
+        matches!(self, Outcome::Done(_) | Outcome::Committed(_) | Outcome::Failed(Failure::ResultLost))
     }
 }
 
@@ -302,7 +309,7 @@ pub(crate) struct Batch {
 /// Why the requests of a log entry cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    #[error("a log entry has version {found}, this member knows up to {EXECUTED_VERSION}: upgrade this member")]
+    #[error("a log entry has version {found}, this member knows up to {SEEDED_VERSION}: upgrade this member")]
     Version { found: u8 },
     #[error("a log entry is empty")]
     Empty,
@@ -330,7 +337,8 @@ impl Batch {
 
     /// Encodes requests that have already been executed.
     pub fn encode_executed(&self, execution: Execution) -> Result<Command, postcard::Error> {
-        self.encode_after(&execution.header())
+        let is_seeded = self.requests.iter().any(|request| request.body.seeded().is_some());
+        self.encode_after(&execution.header(if is_seeded { SEEDED_VERSION } else { EXECUTED_VERSION }))
     }
 
     fn encode_after(&self, header: &[u8]) -> Result<Command, postcard::Error> {
@@ -343,7 +351,7 @@ impl Batch {
         match command.0.split_first() {
             None => Err(DecodeError::Empty),
             Some((&(BATCH_VERSION | MARK_VERSION | RESTORE_VERSION), rest)) => Ok(postcard::from_bytes(rest)?),
-            Some((&EXECUTED_VERSION, [_flags, rest @ ..])) => Ok(postcard::from_bytes(rest)?),
+            Some((&(EXECUTED_VERSION | SEEDED_VERSION), [_flags, rest @ ..])) => Ok(postcard::from_bytes(rest)?),
             Some((&found, _)) => Err(DecodeError::Version { found }),
         }
     }

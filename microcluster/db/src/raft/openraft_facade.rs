@@ -1,9 +1,11 @@
 //! Facade over openraft: starts it with its supporting tasks. Higher layers use Raft only through this type.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::impls::ProgressResponder;
@@ -12,7 +14,6 @@ use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::adaptive_timeouts::Timeouts;
 use super::connectivity::Connectivity;
@@ -32,6 +33,8 @@ use crate::entry::{Command, Error, LogId, NodeId, Peer, Snapshot, TypeConfig, Vo
 use crate::log::LogStore;
 use crate::state::{Replica, StateMachine};
 use crate::support::errors::chain;
+use crate::support::own_tasks::OwnTasks;
+use crate::support::tasks::panic_message;
 use crate::timeouts::Timings;
 
 /// The most entries in one call.
@@ -84,10 +87,10 @@ pub(crate) struct Start {
 
 /// Startup and shutdown.
 impl Consensus {
-    /// Starts Raft. Its tasks are tracked by `tasks`, and stop when `cancelled` fires.
+    /// Starts Raft. Its tasks are among `tasks`, and stop when `cancelled` fires.
     pub async fn start(
         start: Start,
-        tasks: &TaskTracker,
+        tasks: &OwnTasks,
         cancelled: &CancellationToken,
     ) -> Result<Arc<Consensus>, String> {
         let Start { node_id, log, state_machine, connector, timings } = start;
@@ -138,7 +141,6 @@ impl Consensus {
         };
         tasks.spawn(status::watch_metrics(quorum.clone(), status_sender, Arc::clone(&leadership), stop()));
         let (read_index, confirm_reads) = ReadIndex::new(quorum.clone(), Arc::clone(&leadership), stop());
-        tasks.spawn(confirm_reads);
         let held = log_compaction::HeldEntries::new(shared.space.subscribe());
         tasks.spawn(log_compaction::run(
             raft.clone(),
@@ -174,6 +176,7 @@ impl Consensus {
             shared,
             open_calls,
         });
+        tasks.spawn(Arc::clone(&consensus).stop_on_panic(confirm_reads));
         let (checking, placing) = (Arc::clone(&consensus), Arc::clone(&consensus));
         tasks.spawn(stop().run_until_cancelled_owned(async move { checking.check_quorum().await }));
         tasks.spawn(stop().run_until_cancelled_owned(async move { placing.probe_and_place().await }));
@@ -194,6 +197,14 @@ impl Consensus {
     pub async fn shutdown(&self) {
         if let Err(error) = self.raft.shutdown().await {
             tracing::error!(%error, "the Raft task panicked");
+        }
+    }
+
+    /// Runs a task that asserts an invariant. If it panics, Raft stops, and so the daemon exits.
+    pub async fn stop_on_panic(self: Arc<Self>, task: impl Future<Output = ()>) {
+        if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
+            tracing::error!(panic = panic_message(&*panic), "a task of the database panicked; report this as a bug");
+            self.shutdown().await;
         }
     }
 

@@ -215,7 +215,7 @@ impl Quorum {
         let applied = *self.shared.applied.borrow();
         // No acknowledged write and no earlier read is beyond this index.
         let index = self.shared.visible.load(Ordering::Acquire);
-        debug_assert!(index >= applied, "what is applied is visible");
+        assert!(index >= applied, "what is applied is visible");
         if !leads || self.log.vote() != Some(vote) {
             return Err(no_leader);
         }

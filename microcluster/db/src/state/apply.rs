@@ -21,8 +21,7 @@ use super::operation::{self, without_depth_limit};
 use super::replay::Rules;
 use super::written_tables::Written;
 use crate::entry::{
-    Batch, CompletedWrite, DecodeError, Entry, Execution, Failure, LogId, Outcome, QueryResult, Request, RequestId,
-    StoredMembership,
+    Batch, CompletedWrite, DecodeError, Entry, Execution, Failure, LogId, Outcome, Request, RequestId, StoredMembership,
 };
 use crate::support::errors::chain;
 use execute_first::Pending;
@@ -276,7 +275,7 @@ impl Applier {
                 self.executor.engine_execute("ROLLBACK TO request", [])?;
             }
             self.executor.engine_execute("RELEASE request", [])?;
-            ran.map_or_else(Outcome::Failed, Outcome::Done)
+            ran.unwrap_or_else(Outcome::Failed)
         };
         self.remember(request, place.log_id.index, &outcome)?;
         self.reload_changed_schema()?;
@@ -289,15 +288,19 @@ impl Applier {
         request: &Request,
         place: Place,
         in_any_order: bool,
-    ) -> rusqlite::Result<Result<Vec<QueryResult>, Failure>> {
+    ) -> rusqlite::Result<Result<Outcome, Failure>> {
         self.executor.limit_steps(place.execution.is_none());
         let ran = self.executor.run(request, in_any_order)?;
         // If the attempt with rows in any order fails too, `run_request` chooses between the failures.
         if request.body.permissions().is_some() && (ran.is_ok() || !in_any_order) {
             self.restricted_failure = ran.as_ref().err().cloned();
         }
-        // The transactions of a group have had their results already.
-        Ok(ran.map(|results| if place.is_in_group() { Vec::new() } else { results }))
+        Ok(ran.map(|results| match (place.is_in_group(), request.body.seeded()) {
+            (false, _) => Outcome::Done(results),
+            // The transactions of a group have had their results already.
+            (true, Some(_)) => Outcome::Committed(self.executor.receipts(&results)),
+            (true, None) => Outcome::Done(Vec::new()),
+        }))
     }
 
     /// Records the log position after all requests of an entry are applied.

@@ -141,6 +141,7 @@ pub(super) fn kept(outcome: &Outcome) -> Outcome {
         Outcome::Done(results) if results.iter().map(QueryResult::size).sum::<usize>() > KEPT_BYTES_MAX => {
             Outcome::Failed(Failure::ResultLost)
         }
+        Outcome::Committed(_) => Outcome::Done(Vec::new()),
         outcome => outcome.clone(),
     }
 }

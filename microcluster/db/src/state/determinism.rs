@@ -9,6 +9,7 @@ mod inventory;
 mod known_answers;
 pub(crate) mod math;
 mod mentions;
+mod random;
 mod registrations;
 mod string_functions;
 #[cfg(test)]
@@ -17,15 +18,17 @@ mod unlisted_use;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
+use parking_lot::Mutex;
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, Error, Result, ffi};
 
 use super::replay::step_limits::Work;
 use super::replay::{Rules, date_functions};
-use crate::entry::{PATTERN_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::entry::{PATTERN_BYTES_MAX, Seed, VALUE_BYTES_MAX};
+use random::Random;
 
 pub(crate) use check_constraints::{mend_checks, with_clock_in_checks};
 pub(crate) use hazard_detection::Hazard;
@@ -43,31 +46,29 @@ pub(super) const DATE_FUNCTIONS: &[&str] = &["date", "time", "datetime", "julian
 #[derive(Debug, Default)]
 pub(crate) struct Environment {
     time_ms: AtomicI64,
-    seed: AtomicU64,
-    random: AtomicU64,
+    random: Mutex<Random>,
     /// Long calls of functions count towards the limit of a statement.
     counts_calls: AtomicBool,
     has_misread_length: AtomicBool,
 }
 
 impl Environment {
-    /// Sets the time and the random seed of a request.
-    pub fn begin_request(&self, time_ms: i64, seed: u64) {
+    /// Sets the time of a request, its random seed, and the streams of its statements.
+    pub fn begin_request(&self, time_ms: i64, seed: Seed, streams: &[u64]) {
         self.time_ms.store(time_ms, Ordering::Relaxed);
-        self.seed.store(seed, Ordering::Relaxed);
+        *self.random.lock() = Random::new(seed, streams);
         self.begin_statement(0);
     }
 
-    /// Starts the random numbers of the `index`th writing statement. Each has its own sequence, because the reads of a
-    /// closure use random numbers, too, but are not repeated when its writes are applied.
+    /// Sets the clock and the random numbers for a statement that is logged: see [`Random::begin_statement`].
     pub fn begin_statement(&self, index: u64) {
-        let mut state = self.seed.load(Ordering::Relaxed).wrapping_add(index.wrapping_mul(0xD1B5_4A32_D192_ED03));
-        self.random.store(split_mix(&mut state), Ordering::Relaxed);
-        self.begin_read();
+        self.random.lock().begin_statement(index);
+        clock::begin_statement(self.time_ms());
     }
 
-    /// Sets the clock for a statement that only reads.
+    /// Sets the clock and the random numbers for a query of a transaction.
     pub fn begin_read(&self) {
+        self.random.lock().begin_query();
         clock::begin_statement(self.time_ms());
     }
 
@@ -93,23 +94,11 @@ impl Environment {
         self.time_ms.load(Ordering::Relaxed)
     }
 
-    fn next_random(&self) -> u64 {
-        // Only one thread at a time uses a connection, so this need not be atomic.
-        let mut state = self.random.load(Ordering::Relaxed);
-        let value = split_mix(&mut state);
-        self.random.store(state, Ordering::Relaxed);
-        value
+    fn next_random(&self) -> i64 {
+        let mut bytes = [0; 8];
+        self.random.lock().fill(&mut bytes);
+        i64::from_le_bytes(bytes)
     }
-}
-
-/// `SplitMix64` of Steele, Lea and Flood, "Fast splittable pseudorandom number generators" (2014). Not from a crate,
-/// because members replay the numbers, and another version could change them.
-fn split_mix(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    let mut z = *state;
-    z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    z ^ (z >> 31)
 }
 
 /// Makes SQLite reject values of more than [`VALUE_BYTES_MAX`], and patterns of more than [`PATTERN_BYTES_MAX`].
@@ -138,7 +127,7 @@ pub(crate) fn install(connection: &Connection, environment: &Arc<Environment>, w
     check_constraints::install(connection)?;
     let changing = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
     let shared = Arc::clone(environment);
-    connection.create_scalar_function(c"random", 0, changing, move |_| Ok(shared.next_random().cast_signed()))?;
+    connection.create_scalar_function(c"random", 0, changing, move |_| Ok(shared.next_random()))?;
     let shared = Arc::clone(environment);
     connection.create_scalar_function(c"randomblob", 1, changing, move |context| random_blob(&shared, context))
 }
@@ -182,12 +171,8 @@ fn random_blob(environment: &Environment, context: &Context<'_>) -> Result<Vec<u
     if length > i64::from(VALUE_BYTES_MAX) {
         return Err(Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_TOOBIG), None));
     }
-    let length = length as usize;
-    let mut bytes = Vec::with_capacity(length + 8);
-    while bytes.len() < length {
-        bytes.extend_from_slice(&environment.next_random().to_le_bytes());
-    }
-    bytes.truncate(length);
+    let mut bytes = vec![0; length as usize];
+    environment.random.lock().fill(&mut bytes);
     Ok(bytes)
 }
 

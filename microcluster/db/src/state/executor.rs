@@ -33,7 +33,7 @@ use super::replay::Rules;
 use super::replay::step_limits::Work;
 use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
 use super::written_tables::{WriteNotes, Written};
-use crate::entry::{AccessedTables, Failure, Permissions, QueryResult, Request, Scope};
+use crate::entry::{AccessedTables, Failure, Permissions, QueryResult, Receipt, Request, Scope};
 use error_classification::Stop;
 use hazards::Rowids;
 use request_state::RequestState;
@@ -77,6 +77,8 @@ pub(crate) struct Executor {
     /// The results of `last_insert_rowid()` and `changes()` for the next statement of a closure.
     seen: Cell<Option<ConnectionState>>,
     effects: Cell<Effects>,
+    /// `last_insert_rowid()` after each statement of the last request, unless it was a script.
+    rowids_after: RefCell<Vec<i64>>,
 }
 
 impl Executor {
@@ -139,6 +141,7 @@ impl Executor {
             notes: WriteNotes::default(),
             seen: Cell::default(),
             effects: Cell::default(),
+            rowids_after: RefCell::default(),
         };
         executor.install_rules(Rules::Bounded)?;
         Ok(executor)
@@ -194,6 +197,10 @@ impl Executor {
         if self.rules.get() >= Rules::Bounded { with_clock_in_checks(sql) } else { Cow::Borrowed(sql) }
     }
 
+    pub fn rules(&self) -> Rules {
+        self.rules.get()
+    }
+
     /// Whether [`Executor::set_rules`] can give this connection the present rules of the cluster.
     pub fn has_present_rules(&self) -> bool {
         self.rules.get() >= Rules::Bounded || Rules::of(self.engine()).is_ok_and(|present| present < Rules::Bounded)
@@ -220,7 +227,9 @@ impl Executor {
             Rules::Sqlite => "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = OFF",
             // With a trusted schema, views can use full-text search. The authorizer rejects what differs between
             // members, also in views and triggers.
-            Rules::Bounded | Rules::Frameworks => "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = ON",
+            Rules::Bounded | Rules::Frameworks | Rules::Exact => {
+                "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = ON"
+            }
         })?;
         determinism::set_rules(connection, &self.environment, rules)?;
         self.guard.set_rules(rules);
@@ -237,7 +246,9 @@ impl Executor {
         in_any_order: bool,
     ) -> Result<Result<Vec<QueryResult>, Failure>, MachineError> {
         let allocated = operation::allocated_bytes();
-        self.environment.begin_request(request.time_ms, request.seed);
+        let (seed, streams) = request.randomness();
+        self.environment.begin_request(request.time_ms, seed, streams);
+        self.rowids_after.take();
         self.begin_work(request.scope);
         if self.reserved.borrow().is_none() {
             let reserved = reserved_names::reserved(self.engine(), self.rules.get())?;
@@ -268,6 +279,11 @@ impl Executor {
         self.limit_cache(allocated);
         // SQLite may have turned the interruption into another error, or ignored it.
         operation::check_running().and(ran)
+    }
+
+    /// The receipts for the `results` of the last request, which consisted of single statements.
+    pub fn receipts(&self, results: &[QueryResult]) -> Vec<Receipt> {
+        results.iter().zip(self.rowids_after.take()).map(|(result, rowid)| Receipt::of(result, rowid)).collect()
     }
 
     /// Commits the open transaction, unless a failure that SQLite has ignored may have changed what it does.
@@ -344,7 +360,8 @@ impl Executor {
         changed
     }
 
-    /// Makes this connection read the schema again. Only outside of a transaction.
+    /// Makes this connection read the schema and the planner's statistics again. SQLite then no longer knows that an
+    /// open transaction has changed the schema, so this must be repeated after each rollback of such a change.
     pub fn forget_schema(&self) -> rusqlite::Result<()> {
         self.engine().execute_batch("PRAGMA writable_schema = RESET")
     }

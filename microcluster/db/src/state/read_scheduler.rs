@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -17,6 +18,7 @@ use super::activity::Listing;
 use super::operation::{CancelOnDrop, Operation, Quotas, Stopped};
 use crate::entry::Error;
 use crate::support::client_key::ClientKey;
+use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks;
 
 /// How long every read may run on the calling thread.
@@ -30,6 +32,9 @@ const INLINE_PAUSE: u32 = 3;
 const CLIENT_THREADS_MIN: usize = 4;
 /// This many clients can use all their threads at once.
 const BUSY_CLIENTS: usize = 4;
+
+/// A place among the threads of one client, and one among those of all.
+type Turn = [OwnedSemaphorePermit; 2];
 
 pub(crate) struct ReadScheduler {
     started: Instant,
@@ -82,28 +87,32 @@ impl ReadScheduler {
     /// future cancels the read.
     pub async fn blocking<T: Send + 'static>(
         &self,
+        own_tasks: &OwnTasks,
         timeout: Duration,
-        start: impl FnOnce() -> Listing,
+        start: impl FnOnce() -> Listing + Send + 'static,
         read: impl FnOnce(&Operation) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let busy = |_| Error::Busy { detail: "too many slow reads are waiting on this member" };
-        let turn = match ClientKey::current() {
-            Some(client) => tokio::time::timeout(timeout, self.turn(client)).await.map_err(busy)?,
-            None => None,
+        let runtime = Handle::current();
+        let run = move |turn: Option<Turn>| async move {
+            let listing = start();
+            let _cancel = CancelOnDrop::new(&listing.operation);
+            let read = move || {
+                let (_turn, listing) = (turn, listing);
+                read(&listing.operation)
+            };
+            tasks::caught_on(&runtime, read).await.unwrap_or_else(|panic| resume_unwind(panic))
         };
-        let listing = start();
-        let _cancel = CancelOnDrop::new(&listing.operation);
-        let read = move || {
-            let (_turn, listing) = (turn, listing);
-            read(&listing.operation)
-        };
-        tasks::caught(read).await.unwrap_or_else(|panic| resume_unwind(panic))
-    }
-
-    /// A client has only a few reads in the shared queue, so clients take turns there. The semaphores are never closed.
-    async fn turn(&self, client: ClientKey) -> Option<[OwnedSemaphorePermit; 2]> {
-        let of_client = self.queue_of(client).acquire_owned().await.ok()?;
-        Some([of_client, Arc::clone(&self.threads).acquire_owned().await.ok()?])
+        let Some(client) = ClientKey::current() else { return run(None).await };
+        let queues = [self.queue_of(client), Arc::clone(&self.threads)];
+        if let [Ok(of_client), Ok(of_all)] = queues.clone().map(Semaphore::try_acquire_owned) {
+            return run(Some([of_client, of_all])).await;
+        }
+        // A waiting caller would be given its turn even while it does not poll.
+        let queued = own_tasks.run(async move {
+            let busy = |_| Error::Busy { detail: "too many slow reads are waiting on this member" };
+            run(tokio::time::timeout(timeout, turn(queues)).await.map_err(busy)?).await
+        });
+        queued.await.unwrap_or(Err(Error::ShuttingDown))
     }
 
     fn queue_of(&self, client: ClientKey) -> Arc<Semaphore> {
@@ -120,6 +129,11 @@ impl ReadScheduler {
     }
 }
 
+/// A client has only a few reads in the shared queue, so clients take turns there. The semaphores are never closed.
+async fn turn([of_client, of_all]: [Arc<Semaphore>; 2]) -> Option<Turn> {
+    Some([of_client.acquire_owned().await.ok()?, of_all.acquire_owned().await.ok()?])
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
@@ -130,24 +144,28 @@ mod tests {
     #[tokio::test]
     async fn a_busy_client_waits_and_a_quiet_one_does_not() {
         let (scheduler, busy) = (ReadScheduler::new(2), ClientKey::of("busy"));
-        let running = [scheduler.turn(busy).await, scheduler.turn(busy).await];
+        let running = scheduler.queue_of(busy).try_acquire_many_owned(2).unwrap();
+        let tasks = OwnTasks::new(tokio_util::task::TaskTracker::new(), Handle::current());
         let start = || Listing::hidden(Operation::unlimited());
-        let read = |client, timeout| ClientKey::scope(client, scheduler.blocking(timeout, start, |_| Ok(7)));
+        let read = |client, timeout| ClientKey::scope(client, scheduler.blocking(&tasks, timeout, start, |_| Ok(7)));
         assert!(matches!(read(Some(busy), Duration::from_millis(1)).await, Err(Error::Busy { .. })));
-        let mut waiting = Box::pin(read(Some(busy), Duration::from_secs(60)));
-        assert!(waiting.as_mut().now_or_never().is_none());
+        let mut parked = [(); 3].map(|()| Box::pin(read(Some(busy), Duration::from_secs(60))));
+        assert!(parked.iter_mut().all(|read| read.now_or_never().is_none()));
         for client in [Some(ClientKey::of("quiet")), None] {
             assert_eq!(read(client, Duration::ZERO).await.unwrap(), 7);
         }
         drop(running);
-        assert_eq!(waiting.await.unwrap(), 7);
+        assert_eq!(read(Some(busy), Duration::from_secs(60)).await.unwrap(), 7, "parked reads keep no turn");
+        for read in parked {
+            assert_eq!(read.await.unwrap(), 7);
+        }
     }
 
-    #[tokio::test]
-    async fn forgets_idle_clients() {
+    #[test]
+    fn forgets_idle_clients() {
         let scheduler = ReadScheduler::new(2);
         for client in 0..1000 {
-            scheduler.turn(ClientKey::of(client)).await;
+            scheduler.queue_of(ClientKey::of(client));
         }
         assert!(scheduler.clients.lock().len() < 10);
     }

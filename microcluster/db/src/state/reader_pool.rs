@@ -3,11 +3,12 @@
 mod cached_view;
 mod permissions;
 mod raw_connection;
+mod read_set;
 mod read_transaction;
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use super::authorizer::{Guard, Mode};
 use super::determinism::{self, Deadline};
 use super::operation::{self, Operation, vfs, without_depth_limit};
 use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
+use super::table_watch::TableClock;
 use crate::entry::{Error, Scope, is_corruption};
 use crate::sql::Directive;
 use cached_view::CachedView;
@@ -50,6 +52,7 @@ pub struct Readers {
     pool: Mutex<Pool>,
     kept_view: CachedView,
     pinned: Pinned,
+    tables: OnceLock<Arc<TableClock>>,
     /// Gets the reason when a read finds that the file is corrupt.
     corruption: watch::Sender<Option<String>>,
     /// A place for each read with memory for sorting.
@@ -85,7 +88,13 @@ impl Readers {
     pub fn new(path: PathBuf, corruption: watch::Sender<Option<String>>) -> Readers {
         let pool = Mutex::new(Pool { path, generation: 0, idle: Vec::new() });
         let (sorting, checking) = (Semaphore::new(SORTING_MAX), Mutex::default());
-        Readers { pool, kept_view: CachedView::default(), pinned: Pinned::default(), corruption, sorting, checking }
+        let (kept_view, pinned, tables) = Default::default();
+        Readers { pool, kept_view, pinned, tables, corruption, sorting, checking }
+    }
+
+    /// Lets read transactions find out which tables were written since they began.
+    pub(crate) fn follow(&self, tables: Arc<TableClock>) {
+        self.tables.get_or_init(|| tables);
     }
 
     /// Opens new connections on `path`. Running reads continue on their file.

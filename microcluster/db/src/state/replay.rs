@@ -6,12 +6,14 @@
 //! |---|---|
 //! | `rules` | SQL by the rules that the cluster had at that entry |
 //! | `step_limits` | entries that versions up to 0.1.2 logged without running them |
+//! | `split_mix` | the random values of entries without a key |
 //! | `date_functions` | the date functions of 0.1.0 and 0.1.1 |
 //! | `numbered_writes` | the idempotency keys of 0.1.2 and 0.1.3 |
 
 pub(super) mod date_functions;
 mod numbered_writes;
 mod rules;
+pub(super) mod split_mix;
 pub(crate) mod step_limits;
 
 pub(crate) use numbered_writes::NumberedWrite;

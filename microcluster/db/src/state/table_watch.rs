@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::authorizer::SEQUENCES;
+use super::authorizer::{SEQUENCES, is_cluster_table};
 use super::written_tables::Written;
 use crate::entry::Error;
 
@@ -25,6 +25,10 @@ struct Times {
     everything: u64,
     /// The last write to any table.
     any: u64,
+    /// The last write to anything but the cluster's own tables.
+    application: u64,
+    /// The last entry that was noted.
+    noted: u64,
     /// The watches of each table. A write wakes only those of its tables.
     waiting: HashMap<String, Vec<Arc<Notify>>>,
 }
@@ -40,6 +44,10 @@ impl TableClock {
         if writes {
             times.any = index;
         }
+        if written.everything || written.tables.iter().any(|table| !is_cluster_table(table)) {
+            times.application = index;
+        }
+        times.noted = index;
         let wake = |waiting: &Vec<Arc<Notify>>| waiting.iter().for_each(|one| one.notify_one());
         if written.everything || times.tables.len() > TABLES_MAX {
             times.everything = index;
@@ -54,6 +62,13 @@ impl TableClock {
         for table in written.tables {
             times.tables.insert(table, index);
         }
+    }
+
+    /// Whether the entries after `since` have written only the cluster's own tables. `None` until the entries up to
+    /// `until` are noted.
+    pub(super) fn has_only_cluster_writes(&self, since: u64, until: u64) -> Option<bool> {
+        let times = self.0.lock();
+        (times.noted >= until).then_some(times.application <= since)
     }
 
     fn last(&self, tables: &[String]) -> u64 {

@@ -151,14 +151,22 @@ pub(crate) async fn io<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> +
 
 /// Like [`blocking`], but returns the panic itself.
 pub async fn caught<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> std::thread::Result<T> {
-    Ok(unerase(caught_erased(Box::new(move || Box::new(work()))).await?))
+    caught_on(&Handle::current(), work).await
+}
+
+/// Like [`caught`], on a blocking thread of `runtime`.
+pub(crate) async fn caught_on<T: Send + 'static>(
+    runtime: &Handle,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> std::thread::Result<T> {
+    Ok(unerase(caught_erased(runtime, Box::new(move || Box::new(work()))).await?))
 }
 
 /// Not generic, so that it is compiled once instead of for each caller.
-async fn caught_erased(work: Box<dyn FnOnce() -> Erased + Send>) -> std::thread::Result<Erased> {
+async fn caught_erased(runtime: &Handle, work: Box<dyn FnOnce() -> Erased + Send>) -> std::thread::Result<Erased> {
     let (done, result) = oneshot::channel();
     // Unwind-safe: the work's data is dropped with it, so no other code sees a half-changed value.
-    spawn_blocking(Box::new(move || drop(done.send(catch_unwind(AssertUnwindSafe(work))))));
+    spawn_blocking_on(runtime, Box::new(move || drop(done.send(catch_unwind(AssertUnwindSafe(work))))));
     result.await.unwrap_or_else(|_| Err(Box::new("the runtime has shut down")))
 }
 
@@ -175,11 +183,16 @@ pub(crate) fn unerase<T: 'static>(value: Erased) -> T {
 
 /// Starts blocking work. It is boxed, so that the compiler generates the runtime's code for it only once.
 pub(crate) fn spawn_blocking(work: Box<dyn FnOnce() + Send>) {
+    spawn_blocking_on(&Handle::current(), work);
+}
+
+/// Like [`spawn_blocking`], on a thread of `runtime`.
+pub(crate) fn spawn_blocking_on(runtime: &Handle, work: Box<dyn FnOnce() + Send>) {
     #[cfg(test)]
     if crate::tests::virtual_time::started().is_some() {
         return crate::tests::virtual_time::spawn_blocking(work);
     }
-    drop(tokio::task::spawn_blocking(work));
+    drop(runtime.spawn_blocking(work));
 }
 
 /// Runs `work` on `runtime`, as if the caller had awaited it: dropping the call cancels the work, and a panic

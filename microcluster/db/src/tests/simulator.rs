@@ -8,7 +8,9 @@ mod clients;
 mod faults;
 mod history;
 mod operator;
+mod replay;
 mod schedule;
+mod steps;
 mod world;
 
 use std::collections::BTreeMap;
@@ -22,6 +24,8 @@ use tracing_subscriber::prelude::*;
 
 use super::seeds::seeds;
 use super::virtual_time;
+
+pub(super) use steps::define_spend;
 
 /// How long a run injects faults at most.
 const RUN: Duration = Duration::from_secs(150);
@@ -60,7 +64,8 @@ fn a_faulty_cluster_stays_serializable_and_makes_progress() {
     total.iter().for_each(|(event, count)| println!("{count:>10} {event}"));
     assert!(failures.is_empty(), "these seeds have failed: {failures:?}");
     if seeds.len() as u64 * RUN.as_secs() >= 3_600 {
-        let events = ["unknown outcomes", "snapshots installed", "changes of the voters", "members replaced"];
+        let events =
+            ["unknown outcomes", "snapshots installed", "changes of the voters", "members replaced", "parked calls"];
         events.iter().for_each(|event| assert!(total.contains_key(*event), "the runs have tested no {event}"));
     }
 }
@@ -92,6 +97,8 @@ fn one_run() {
             .with(targets)
             .init();
     }
+    crate::register_functions(define_spend).unwrap();
+    crate::declare_deterministic("spend");
     let tally = virtual_time::run_seeded(seed, async || schedule::run(Duration::from_secs(seconds)).await);
     println!("\n{RESULT}{}", serde_json::to_string(&tally).unwrap());
 }

@@ -351,7 +351,7 @@ async fn the_last_numbers_can_be_set_but_for_the_clusters() {
         "UPDATE sqlite_sequence SET seq = 40",
         "DELETE FROM sqlite_sequence WHERE name LIKE '%'; INSERT INTO sqlite_sequence VALUES ('t', 40)",
         "INSERT INTO sqlite_sequence VALUES ('core_token_records', 9223372036854775807); UPDATE sqlite_sequence SET seq = 40 WHERE name = 't'",
-        "DELETE FROM sqlite_sequence; SELECT 1",
+        "DELETE FROM sqlite_sequence; INSERT INTO t VALUES (40)",
     ] {
         done(&db, text).await;
         assert_eq!(

@@ -1,17 +1,19 @@
 //! Runs a test on one thread and on tokio's paused clock, which jumps to the next timer whenever all tasks wait.
 //!
 //! The jobs of the database's threads become tasks of that thread. A job runs in one step, after the latency that the
-//! test has set for its machine. So the load of the real machine changes nothing.
+//! test has set for its machine. So the load of the real machine changes nothing. A statement can [spend] time, and a
+//! machine can be [frozen](freeze).
 
 mod entropy;
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Poll, Waker, ready};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -27,6 +29,8 @@ pub(crate) const WRITER: &str = "sqlite-writer";
 const COMPUTING: &str = "computing";
 /// The wall clock at the start, in milliseconds since 1970.
 const START_MS: i64 = 1_800_000_000_000;
+/// How much of the time that a statement spends passes for all machines at once.
+const SHARED_STEP_MAX: Duration = Duration::from_millis(15);
 
 type Latencies = BTreeMap<(NodeId, &'static str), RangeInclusive<Duration>>;
 
@@ -37,6 +41,10 @@ struct Simulation {
 
 thread_local! {
     static SIMULATION: OnceCell<Simulation> = const { OnceCell::new() };
+    /// The frozen machines, with the tasks that wait for them.
+    static FROZEN: RefCell<BTreeMap<NodeId, Vec<Waker>>> = const { RefCell::new(BTreeMap::new()) };
+    /// How long the current task has to stand still after this poll.
+    static SPENT: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 tokio::task_local! {
@@ -92,9 +100,50 @@ pub(crate) fn keep_writer_busy(id: NodeId, time: Duration) {
     [WRITER, COMPUTING].into_iter().for_each(|thread| set_latency(id, thread, time..=time));
 }
 
+/// Lets `time` pass within a step of SQLite. The clock advances enough to end a trial. For the rest, only the current
+/// task stands still, after the step, because all tasks share the thread.
+pub(crate) fn spend(time: Duration) {
+    if started().is_some() {
+        // The first poll moves the clock.
+        tokio::time::advance(time.min(SHARED_STEP_MAX)).now_or_never();
+        SPENT.set(SPENT.get() + time.saturating_sub(SHARED_STEP_MAX));
+    }
+}
+
+/// Stops or resumes the threads and the tasks of a machine, except those inside openraft.
+pub(crate) fn freeze(id: NodeId, is_frozen: bool) {
+    if is_frozen {
+        FROZEN.with_borrow_mut(|frozen| _ = frozen.entry(id).or_default());
+    } else {
+        FROZEN.with_borrow_mut(|frozen| frozen.remove(&id)).into_iter().flatten().for_each(Waker::wake);
+    }
+}
+
+/// Makes `task` stand still while its machine is frozen, and for the time that its statements spend.
+pub(crate) fn as_task_of<F: Future>(id: NodeId, task: F) -> impl Future<Output = F::Output> {
+    let (mut task, mut stall) = (Box::pin(MACHINE.scope(id, task)), None::<std::pin::Pin<Box<tokio::time::Sleep>>>);
+    std::future::poll_fn(move |context| {
+        if let Some(sleep) = &mut stall {
+            ready!(sleep.poll_unpin(context));
+            stall = None;
+        }
+        if FROZEN
+            .with_borrow_mut(|frozen| frozen.get_mut(&id).map(|tasks| tasks.push(context.waker().clone())).is_some())
+        {
+            return Poll::Pending;
+        }
+        let (polled, spent) = (task.as_mut().poll(context), SPENT.take());
+        if !spent.is_zero() {
+            stall = Some(Box::pin(sleep(spent)));
+            context.waker().wake_by_ref();
+        }
+        polled
+    })
+}
+
 /// In place of a blocking thread.
 pub(crate) fn spawn_blocking(work: Box<dyn FnOnce() + Send>) {
-    tokio::spawn(MACHINE.scope(machine(), async {
+    tokio::spawn(as_task_of(machine(), async {
         if rand::random_ratio(1, 4) {
             sleep(Duration::from_millis(1)).await;
         }
@@ -109,7 +158,7 @@ pub(crate) fn spawn_worker<S: Serve>(server: S, jobs: mpsc::Receiver<S::Job>) ->
     pace.set_clock(Box::new(move || if is_computing() { started.elapsed() } else { Duration::ZERO }));
     let queue = Arc::new(Mutex::new(Queue { server: Some(Box::new(server)), current: None, jobs }));
     let (serving, key) = (Arc::clone(&queue), (machine(), S::NAME));
-    let task = tokio::spawn(async move {
+    let task = tokio::spawn(as_task_of(id, async move {
         while std::future::poll_fn(|context| serving.lock().poll_next(context)).await {
             pace.start_job();
             wait_for_latency(key).await;
@@ -117,7 +166,7 @@ pub(crate) fn spawn_worker<S: Serve>(server: S, jobs: mpsc::Receiver<S::Job>) ->
             pace.finish_job();
         }
         serving.lock().server = None;
-    });
+    }));
     Box::new(move || {
         task.abort();
         let mut queue = queue.lock();
@@ -140,7 +189,7 @@ struct Queue<S: Serve> {
 impl<S: Serve> Queue<S> {
     /// `false` once the queue is closed.
     fn poll_next(&mut self, context: &mut std::task::Context<'_>) -> Poll<bool> {
-        self.current = std::task::ready!(self.jobs.poll_recv(context));
+        self.current = ready!(self.jobs.poll_recv(context));
         Poll::Ready(self.current.is_some())
     }
 
@@ -167,7 +216,7 @@ async fn wait_for_latency(key: (NodeId, &'static str)) {
     }
 }
 
-fn machine() -> NodeId {
+pub(crate) fn machine() -> NodeId {
     MACHINE.try_with(|id| *id).unwrap_or_default()
 }
 

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use super::fencing::Fence;
+use super::order::WriteOrder;
 use crate::entry::{Body, Claimant, Error, Permissions, Scope, Terms};
 use crate::state::activity::tagged;
 use crate::support::client_key::ClientKey;
@@ -23,6 +24,8 @@ pub(crate) struct Caller {
     /// The condition on all writes.
     pub fence: Option<Fence>,
     pub timeouts: WriteTimeouts,
+    /// Set for a session.
+    pub order: Option<WriteOrder>,
 }
 
 impl Caller {

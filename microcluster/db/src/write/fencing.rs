@@ -43,6 +43,10 @@ impl Fence {
                 write.body = self.guard(write.body);
                 Body::Client(write)
             }
+            Body::Seeded(mut seeded) => {
+                seeded.body = self.guard(seeded.body);
+                Body::Seeded(seeded)
+            }
             other @ (Body::Mark | Body::Restore(_) | Body::Rejected(_)) => other,
         }
     }

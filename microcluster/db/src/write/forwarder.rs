@@ -2,6 +2,7 @@
 //! it keeps when it is sent again.
 
 mod forward_to_leader;
+mod plain_write;
 mod read_index_batch;
 
 use std::collections::BTreeSet;
@@ -14,17 +15,17 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::caller::Caller;
 use super::disk_reserve::{NO_SPACE, may_use_reserve};
 use super::sequencer::Sequencer;
 use crate::entry::{
-    Body, Claimant, Error, Grant, LockCall, LockReply, Outcome, QueryResult, REQUEST_BYTES_MAX, Request, RequestId,
-    Scope, Shares, Submission, TransactionGroup,
+    Body, Claimant, Error, Grant, LockCall, LockReply, Outcome, REQUEST_BYTES_MAX, Request, RequestId, Scope, Shares,
+    TransactionGroup,
 };
 use crate::raft::{Consensus, Peers, ReadIndex, Status};
 use crate::state::{DiskSpace, Level, Replica};
+use crate::support::own_tasks::OwnTasks;
 pub(super) use forward_to_leader::BUSY;
-use forward_to_leader::{Leader, Locking, ReadingIndex, Submitting};
+use forward_to_leader::{Leader, Locking, ReadingIndex};
 use read_index_batch::ReadIndexBatch;
 
 /// How many requests of this member may be in flight. The sessions of the replicated state remember as many.
@@ -45,6 +46,8 @@ crate::thread_safe!(
         status: watch::Receiver<Status>,
         shared: Arc<Replica>,
         timeout: Duration,
+        tasks: OwnTasks,
+        cancelled: CancellationToken,
     }
 );
 
@@ -70,19 +73,21 @@ pub(crate) struct Lock {
 }
 
 impl Forwarder {
-    /// A forwarder with a new origin, and its task for the database to spawn.
+    /// A forwarder with a new origin.
     pub fn new(
         sequencer: Sequencer,
-        read_index: ReadIndex,
         peers: Arc<Peers>,
         status: watch::Receiver<Status>,
         shared: Arc<Replica>,
         timeout: Duration,
+        tasks: OwnTasks,
         cancelled: CancellationToken,
-    ) -> (Forwarder, impl Future<Output = ()> + Send) {
-        let asking = read_index.clone();
-        let (read_index_batch, task) = ReadIndexBatch::new(Arc::clone(&peers), move || asking.follower(), cancelled);
-        let forwarder = Forwarder {
+    ) -> Arc<Forwarder> {
+        let (read_index, asking) = (sequencer.consensus.read_index.clone(), sequencer.consensus.read_index.clone());
+        let (read_index_batch, task) =
+            ReadIndexBatch::new(Arc::clone(&peers), move || asking.follower(), cancelled.clone());
+        tasks.spawn(task);
+        Arc::new(Forwarder {
             origin: rand::random(),
             sequence: AtomicU64::new(0),
             in_flight: Mutex::new(BTreeSet::new()),
@@ -94,36 +99,9 @@ impl Forwarder {
             status,
             shared,
             timeout,
-        };
-        (forwarder, task)
-    }
-
-    /// Has a plain write applied once, and returns its log index and its results.
-    pub async fn submit(&self, caller: &Caller, body: Body) -> Result<(u64, Vec<QueryResult>), Error> {
-        caller.check_access()?;
-        let is_guarded = caller.fence.is_some() && !body.is_alone();
-        let (mut body, mut terms, started) = (caller.guard(body), caller.terms(), Instant::now());
-        self.check(caller.scope, &body)?;
-        let response = loop {
-            // The leader sets the time and the seed.
-            let (_ticket, request) = self.number(Recorded { scope: caller.scope, time_ms: 0, seed: 0, body })?;
-            let mut write = Submitting { submission: Submission::new(request), terms };
-            if let Some(response) = self.ask_leader(&mut write, Instant::now() + self.timeout).await? {
-                break response;
-            }
-            caller.check_access()?;
-            (body, terms) = (write.submission.request.body, write.terms);
-            terms.queue = caller.timeouts.queue.checked_sub(started.elapsed()).ok_or(BUSY)?;
-        };
-        self.answered.fetch_max(response.index, Ordering::AcqRel);
-        let mut results = match response.outcome {
-            Outcome::Done(results) => results,
-            Outcome::Failed(failure) => return Err(caller.explain(failure.into())),
-        };
-        if is_guarded {
-            results.pop();
-        }
-        Ok((response.index, results))
+            tasks,
+            cancelled,
+        })
     }
 
     /// Rejects a write that is too large, or for which this member's disk is too full.
@@ -230,7 +208,7 @@ impl Forwarder {
         let mut locking = Locking { call, patience };
         let (_, reply) = self.ask_leader(&mut locking, Instant::now() + self.timeout).await?;
         let LockReply::Committed(committed) = reply else { return Err(forward_to_leader::wrong_reply()) };
-        self.answered.fetch_max(committed.index, Ordering::AcqRel);
+        self.note_answered(committed.index);
         Ok((committed.outcomes, matches!(locking.call, LockCall::Flush(_)).then_some(committed.index)))
     }
 
@@ -294,6 +272,16 @@ impl Forwarder {
         self.read_index.is_compared() || self.status.borrow().is_leader()
     }
 
+    /// How many request numbers are in use.
+    #[cfg(test)]
+    pub fn in_flight(&self) -> usize {
+        self.in_flight.lock().len()
+    }
+
+    fn note_answered(&self, index: u64) {
+        self.answered.fetch_max(index, Ordering::AcqRel);
+    }
+
     /// Gives a write the next request id of this member.
     fn number(&self, writes: Recorded) -> Result<(Ticket<'_>, Request), Error> {
         let mut in_flight = self.in_flight.lock();
@@ -333,6 +321,7 @@ mod tests {
     use crate::raft::{Call, PeerConnector, PeerStream};
     use crate::tests::virtual_time;
     use crate::timeouts::WriteTimeouts;
+    use crate::write::Caller;
 
     /// A leader that accepts a connection and then reads nothing.
     struct Stuck;
@@ -359,16 +348,14 @@ mod tests {
             status.leader = Some(2);
             status.nodes.insert(2, peer(2));
             let (_sender, status) = watch::channel(status);
-            let (sequencer, read_index) = (inner.service.sequencer.clone(), inner.consensus.read_index.clone());
+            let (sequencer, tasks) = (inner.service.sequencer.clone(), inner.own_tasks.clone());
             let (timeout, cancelled) = (Duration::from_millis(300), CancellationToken::new());
             let shared = Arc::clone(&inner.shared);
-            let (forwarder, task) =
-                Forwarder::new(sequencer, read_index, Arc::clone(&peers), status, shared, timeout, cancelled);
-            tokio::spawn(task);
+            let forwarder = Forwarder::new(sequencer, Arc::clone(&peers), status, shared, timeout, tasks, cancelled);
             inner.consensus.leadership.agreed.send_replace(Some(Vote::new_committed(1, 2)));
             // More than fits into the connection.
             let timeouts = WriteTimeouts::default().queue(Duration::ZERO).execution(Duration::ZERO);
-            let caller = Caller { scope: Scope::User, permissions: None, fence: None, timeouts };
+            let caller = Caller { scope: Scope::User, permissions: None, fence: None, timeouts, order: None };
             let write = || forwarder.submit(&caller, Body::Script("SELECT 1 ".repeat(100)));
             let error = write().await.unwrap_err();
             assert!(matches!(error, Error::OutcomeUnknown { .. }), "it was sent: {error:?}");

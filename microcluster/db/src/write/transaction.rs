@@ -9,6 +9,7 @@ mod catch_up_share;
 mod connection;
 mod contention;
 mod group;
+mod guard;
 mod handle;
 mod interactive;
 mod prepared;
@@ -27,7 +28,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tokio::sync::Semaphore;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -37,6 +39,8 @@ use crate::entry::{Error, Scope};
 use crate::state::Replica;
 use crate::state::activity::Kind;
 use crate::state::operation::{CancelOnDrop, Operation, Stopped};
+use crate::support::client_key::ClientKey;
+use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{Erased, unerase};
 use crate::write::client;
 use connection::{ConnectionSlot, Connections};
@@ -82,11 +86,23 @@ struct Returned {
     depends_on_data: bool,
 }
 
+/// A closure that is about to run without the lock, with what its caller's task knows.
+struct Attempt {
+    caller: Caller,
+    body: Body,
+    client: String,
+    account: Option<ClientKey>,
+    runtime: Handle,
+}
+
 crate::thread_safe!(
     /// The transactions of one member.
     pub(crate) struct Transactions {
         shared: Arc<Replica>,
         forwarder: Arc<Forwarder>,
+        tasks: OwnTasks,
+        /// The runtime that has opened the database. Closures run on its blocking threads.
+        application: Handle,
         connections: Connections,
         attempts: Arc<Attempts>,
         queue: Queue,
@@ -96,20 +112,24 @@ crate::thread_safe!(
         group_threads: AtomicUsize,
         /// The applied index at which a wait for this member's own writes has timed out.
         stuck_at: AtomicU64,
+        mismatches: AtomicU64,
     }
 );
 
 impl Transactions {
-    /// The handle, and its task for the database to spawn.
-    pub fn new(
+    /// Starts the task that takes this member's turns.
+    pub fn start(
         shared: Arc<Replica>,
         forwarder: Arc<Forwarder>,
+        tasks: OwnTasks,
         cancelled: CancellationToken,
-    ) -> (Arc<Transactions>, impl Future<Output = ()> + Send) {
+    ) -> Arc<Transactions> {
         let [running, running_core] = [(); 2].map(|()| Arc::new(Semaphore::new(CLOSURES_MAX)));
         let transactions = Arc::new(Transactions {
             shared,
             forwarder,
+            tasks,
+            application: Handle::current(),
             connections: Connections::default(),
             attempts: Attempts::new(),
             queue: Queue::default(),
@@ -117,13 +137,14 @@ impl Transactions {
             running_core,
             group_threads: AtomicUsize::new(0),
             stuck_at: AtomicU64::new(u64::MAX),
+            mismatches: AtomicU64::new(0),
         });
         let handle = Arc::clone(&transactions);
-        let task = async move {
+        transactions.tasks.spawn(async move {
             cancelled.run_until_cancelled(handle.take_turns()).await;
             handle.queue.close();
-        };
-        (transactions, task)
+        });
+        transactions
     }
 
     /// Runs a closure as one transaction, and returns the result of its last run.
@@ -166,7 +187,8 @@ impl Transactions {
                     is_confirmed = true;
                 }
             }
-            self.enqueue(caller, Work::Closure(body))?.outcome().await
+            // This task keeps the closure, so that Raft's thread does not have to run its destructor.
+            self.enqueue(caller, Work::Closure(Arc::clone(&body)))?.outcome().await
         })
     }
 
@@ -180,18 +202,36 @@ impl Transactions {
             Scope::User => &self.running,
             Scope::Core => &self.running_core,
         };
-        let permit = match tokio::time::timeout(START_TIMEOUT, Arc::clone(running).acquire_owned()).await {
-            Ok(Ok(permit)) => permit,
-            Ok(Err(_)) => return Err(Error::ShuttingDown),
-            Err(_) => return Err(Error::Busy { detail: "too many transactions are running on this member" }),
-        };
-        let operation = Operation::new(caller.timeouts.execution).charged_to(&self.shared.quotas, caller.account());
-        let listing = self.shared.activity.start(Kind::Read, client(), operation);
+        let (runtime, account) = (Handle::current(), caller.account());
+        let attempt = Attempt { caller: caller.clone(), body: Arc::clone(body), client: client(), account, runtime };
+        if let Ok(permit) = Arc::clone(running).try_acquire_owned() {
+            return self.attempt(attempt, permit).await;
+        }
+        // A waiting caller would be given a slot even while it does not poll.
+        let (this, slot) = (Arc::clone(self), Arc::clone(running).acquire_owned());
+        let queued = self.tasks.run(async move {
+            match tokio::time::timeout(START_TIMEOUT, slot).await {
+                Ok(Ok(permit)) => this.attempt(attempt, permit).await,
+                Ok(Err(_)) => Err(Error::ShuttingDown),
+                Err(_) => Err(Error::Busy { detail: "too many transactions are running on this member" }),
+            }
+        });
+        queued.await.unwrap_or(Err(Error::ShuttingDown))
+    }
+
+    async fn attempt(
+        self: &Arc<Self>,
+        attempt: Attempt,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<Option<(Returned, u64)>, Error> {
+        let Attempt { caller, body, client, account, runtime } = attempt;
+        let operation = Operation::new(caller.timeouts.execution).charged_to(&self.shared.quotas, account);
+        let listing = self.shared.activity.start(Kind::Read, client, operation);
         let operation = Arc::clone(&listing.operation);
         let _cancel = CancelOnDrop::new(&operation);
-        let (this, body, running) = (Arc::clone(self), Arc::clone(body), Arc::clone(&operation));
+        let (this, running) = (Arc::clone(self), Arc::clone(&operation));
         let (scope, permissions) = (caller.scope, caller.permissions.clone());
-        let running = self.attempts.run(move || {
+        let running = self.attempts.run(&runtime, move || {
             let (_permit, _listing, session) = (permit, listing, Arc::new(ConnectionSlot::default()));
             let ran = session.open(&this.connections, &this.shared, "BEGIN").and_then(|index| {
                 let run = Run::start(&session, &this.shared, &running, scope, permissions, Access::ReadOnly, None)?;
@@ -224,6 +264,7 @@ impl Transactions {
     /// Starts a transaction that the caller drives statement by statement.
     pub fn begin<'a>(self: &'a Arc<Self>, caller: &'a Caller) -> BoxFuture<'a, Result<AsyncTransaction, Error>> {
         Box::pin(async move {
+            caller.settled().await;
             // The transaction returns rows before it commits, so they must not come from a deposed leader's state.
             self.catch_up(caller).await?;
             AsyncTransaction::begin(self, caller).await

@@ -160,3 +160,15 @@ async fn contended_transactions_wait_unless_they_are_deferred() {
     let error = add(&mut *tx, "second").await.unwrap_err().into_database_error().unwrap();
     assert_eq!(error.code().as_deref(), Some("517"), "{error}");
 }
+
+#[tokio::test]
+async fn a_query_does_not_overtake_a_cancelled_write_of_its_connection() {
+    let (_cluster, pool) = start(1).await;
+    let (mut connection, holder) = (pool.acquire().await.unwrap(), pool.begin().await.unwrap());
+    tokio::time::timeout(Duration::from_millis(100), add(&mut *connection, "late")).await.unwrap_err();
+    let release = tokio::time::sleep(Duration::from_millis(200)).then(|()| holder.commit());
+    let (seen, released) = tokio::join!(names(&mut *connection), release);
+    released.unwrap();
+    add(&pool, "next").await.unwrap();
+    assert_eq!(names(&pool).await, [seen, vec!["next".to_owned()]].concat());
+}

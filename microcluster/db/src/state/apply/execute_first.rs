@@ -23,6 +23,7 @@ use super::{Applier, ApplyError, Place, Position, RESET};
 use crate::entry::{
     Batch, Body, Command, CompletedWrite, Entry, Execution, Failure, LeaderId, LogId, NodeId, Outcome, Request, Scope,
 };
+use crate::state::Rules;
 use crate::state::activity::{Activity, Kind, Listing};
 use crate::state::corruption::means_corruption;
 use crate::state::determinism::Hazard;
@@ -93,12 +94,14 @@ impl Applier {
         let mut execution = Execution::default();
         let place = Place { log_id, execution: Some(execution), follows_failure: false };
         let (mut requests, mut answers, started) = (Vec::new(), Vec::new(), Instant::now());
-        let mut is_kept = true;
+        // By the rules before the entry: a member that missed an upgrade must be able to decode the entry with it.
+        let (mut is_kept, has_keys) = (true, self.executor.rules() >= Rules::Exact);
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
         operation::check_running()?;
         while let Some(mut candidate) = candidates.pop_front() {
             let listing = start(&mut candidate);
-            let Candidate { mut request, timeout, .. } = candidate;
+            let Candidate { request, timeout, .. } = candidate;
+            let mut request = if has_keys { request.with_key() } else { request };
             let (ran, is_isolated) = self.try_request(&request, place, requests.is_empty(), &listing.operation)?;
             execution.is_isolated = is_isolated;
             match ran {

@@ -79,13 +79,12 @@ impl Applier {
     ) -> Result<Result<Outcome, Failure>, ApplyError> {
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
         self.executor.engine_execute(RESET, [])?;
-        let results = match self.run(request, place, in_any_order)? {
-            Ok(results) if self.executor.is_in_transaction() => results,
+        let outcome = match self.run(request, place, in_any_order)? {
+            Ok(outcome) if self.executor.is_in_transaction() => outcome,
             Ok(_) => return Ok(Err(rolled_back())),
             Err(failure) => return Ok(Err(failure)),
         };
         self.reload_changed_schema()?;
-        let outcome = Outcome::Done(results);
         self.remember(request, place.log_id.index, &outcome)?;
         self.sessions.save(&self.executor)?;
         match self.executor.commit() {

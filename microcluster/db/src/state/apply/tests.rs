@@ -98,7 +98,7 @@ fn the_rules_change_with_an_entry_of_the_log() {
                 _ => "done".to_owned(),
             },
             Outcome::Failed(Failure::Sql { message } | Failure::Refused { message }) => message,
-            Outcome::Failed(failure) => panic!("{failure:?}"),
+            other => panic!("{other:?}"),
         })
         .collect();
     assert_eq!(
@@ -165,7 +165,7 @@ fn entries_that_stopped_earlier_releases_have_failed() {
             let message = match outcome {
                 Outcome::Done(_) => "done",
                 Outcome::Failed(Failure::Sql { message } | Failure::Constraint { message, .. }) => message,
-                Outcome::Failed(failure) => panic!("level {level}, {text}: {failure:?}"),
+                other => panic!("level {level}, {text}: {other:?}"),
             };
             assert!(message.ends_with(expected), "level {level}, {text}: {message}");
         }

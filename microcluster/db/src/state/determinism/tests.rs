@@ -14,7 +14,7 @@ fn connection(rules: Rules, time_ms: i64, seed: u64) -> (Connection, Arc<Environ
     let environment = Arc::new(Environment::default());
     install(&connection, &environment, &Arc::default()).unwrap();
     set_rules(&connection, &environment, rules).unwrap();
-    environment.begin_request(time_ms, seed);
+    environment.begin_request(time_ms, Seed::Predictable(seed), &[]);
     (connection, environment)
 }
 
@@ -57,11 +57,11 @@ fn every_spelling_of_now_is_the_request_time() {
 /// Members of earlier versions ask SQLite for these.
 #[test]
 fn a_time_since_1970_is_that_of_sqlite() {
-    let (mut state, end) = (7, 253_402_300_800_000_u64);
-    let random = std::iter::repeat_with(|| (split_mix(&mut state) % end).cast_signed()).take(1_000);
+    let (mut generator, end) = (crate::state::replay::split_mix::SplitMix::new(7, 0), 253_402_300_800_000_u64);
+    let random = std::iter::repeat_with(|| (generator.next() % end).cast_signed()).take(1_000);
     let (connection, environment) = connection(Rules::Sqlite, 0, 1);
     for time_ms in [0, 1, 999, 1_000, end.cast_signed() - 1, end.cast_signed(), -1].into_iter().chain(random) {
-        environment.begin_request(time_ms, 1);
+        environment.begin_request(time_ms, Seed::Predictable(1), &[]);
         for (short, long) in
             [("unixepoch()", "unixepoch('now')"), ("unixepoch('subsec')", "unixepoch('now', 'subsec')")]
         {
@@ -94,6 +94,23 @@ fn the_same_seed_gives_the_same_numbers() {
     let numbers = |time_ms, seed| text(&connection(Rules::Bounded, time_ms, seed).0, sql);
     assert_eq!(numbers(0, 42), numbers(5, 42));
     assert_ne!(numbers(0, 42), numbers(0, 43));
+}
+
+/// Members of all versions must compute the same values from a logged seed.
+#[test]
+fn the_generators_give_their_known_values() {
+    let (connection, environment) = connection(Rules::Exact, 0, 0);
+    let values = |seed, streams: &[u64], index| {
+        environment.begin_request(0, seed, streams);
+        environment.begin_statement(index);
+        text(&connection, "hex(randomblob(3)) || ' ' || random() || ' ' || hex(randomblob(9))").unwrap()
+    };
+    let zeros = Seed::Secret(crate::entry::Key([0; 32]));
+    // ChaCha20 with the stream as its nonce. Each call starts at a multiple of four bytes.
+    assert_eq!(values(zeros, &[], 0), "76B8E0 -1915616159613455968 5386BD28BDD219B8A0");
+    assert_eq!(values(zeros, &[], 1), "EF3FDF -4812711971382618682 3DD33B8009631634D2");
+    assert_eq!(values(zeros, &[1], 0), values(zeros, &[], 1));
+    assert_eq!(values(Seed::Predictable(42), &[], 1), "3D74C4 -1343776830546783667 2304B70B706D9EEA98");
 }
 
 #[test]

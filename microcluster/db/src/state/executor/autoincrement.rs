@@ -1,7 +1,7 @@
 //! Handles writes to `sqlite_sequence`, SQLite's table of AUTOINCREMENT counters. All dumps contain such writes.
 //!
-//! The counters of the cluster's internal tables are left unchanged. A dump deletes all rows before it inserts its own,
-//! so the rows of tables that are not in the dump are restored.
+//! The counters of the cluster's internal tables are left unchanged. Before [`Rules::Exact`], a request that deleted
+//! all rows got back those that it did not insert again.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,14 @@ use rusqlite::{Connection, OptionalExtension};
 use super::{Executor, Stop};
 use crate::entry::Scope;
 use crate::sql::tokens;
+use crate::state::Rules;
 use crate::state::authorizer::{SEQUENCES, is_cluster_table};
 
 /// The table before the request.
 #[derive(Debug)]
 pub(super) struct Sequences {
     rows: BTreeMap<String, Value>,
-    /// A statement has deleted all rows.
+    /// A statement has deleted all rows, under rules that restore them.
     was_emptied: bool,
 }
 
@@ -29,7 +30,7 @@ impl Executor {
             request_state.sequences = Some(Sequences { rows: self.as_engine(read)?, was_emptied: false });
         }
         if let Some(sequences) = &mut request_state.sequences {
-            sequences.was_emptied |= is_emptying(sql);
+            sequences.was_emptied |= self.rules.get() < Rules::Exact && is_emptying(sql);
         }
         Ok(())
     }

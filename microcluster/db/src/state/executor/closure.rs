@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use super::{Collected, Executor, Stop};
-use crate::entry::{AccessedTables, Body, Description, Error, Permissions, QueryResult, Scope, Statement};
+use crate::entry::{AccessedTables, Body, Description, Error, Permissions, QueryResult, Scope, Seed, Statement};
 use crate::sql::{Directive, Script, Verb, expect_one, prepare_one, tokens};
 use crate::state::Rules;
 use crate::state::apply::RESET;
@@ -62,11 +62,11 @@ impl Executor {
     pub fn begin_closure(
         &self,
         time_ms: i64,
-        seed: u64,
+        seed: Seed,
         scope: Scope,
         permissions: Option<Arc<Permissions>>,
     ) -> rusqlite::Result<()> {
-        self.environment.begin_request(time_ms, seed);
+        self.environment.begin_request(time_ms, seed, &[]);
         self.scope.set(scope);
         self.begin_work(scope);
         self.seen.set(None);
@@ -82,16 +82,16 @@ impl Executor {
         Ok(())
     }
 
-    /// Runs the `index`th writing statement of a closure. A failed statement changes nothing. It also fails if it
-    /// has a hazard that `accept` rejects.
+    /// Runs the `index`th writing statement of a closure, with the random values of `stream`. A failed statement
+    /// changes nothing. It also fails if it has a hazard that `accept` rejects.
     pub fn run_in_closure(
         &self,
-        index: u64,
+        (index, stream): (u64, u64),
         statement: &Statement,
         analysis: &Analysis,
         accept: impl FnOnce(Hazard) -> Result<(), Error>,
     ) -> Result<QueryResult, Error> {
-        self.try_in_closure(index, statement, analysis, accept).unwrap_or_else(|error| {
+        self.try_in_closure((index, stream), statement, analysis, accept).unwrap_or_else(|error| {
             // A part of the statement may have stayed in the transaction.
             if self.is_in_transaction() && self.engine_execute("ROLLBACK", ()).is_err() {
                 operation::note_fault(Stopped::Io(rusqlite::ffi::SQLITE_IOERR));
@@ -103,7 +103,7 @@ impl Executor {
     /// After the outer error, the state of the transaction is unknown.
     fn try_in_closure(
         &self,
-        index: u64,
+        (index, stream): (u64, u64),
         statement: &Statement,
         analysis: &Analysis,
         accept: impl FnOnce(Hazard) -> Result<(), Error>,
@@ -116,7 +116,7 @@ impl Executor {
         if analysis.asks_for_connection_state || !analysis.counts_changes {
             self.settle_connection_state()?;
         }
-        self.environment.begin_statement(index);
+        self.environment.begin_statement(stream);
         self.guard.take_touched();
         self.guard.set_mode(Mode::Write(self.scope.get()));
         let mut collected = Collected::default();

@@ -49,9 +49,11 @@ impl Executor {
         let extended = error.sqlite_extended_error_code();
         if extended == Some(rusqlite::ffi::SQLITE_CORRUPT_VTAB) {
             let message = match self.rules.get() {
-                Rules::Bounded | Rules::Frameworks => "a full-text index does not match its table: rebuild it with \
+                Rules::Bounded | Rules::Frameworks | Rules::Exact => {
+                    "a full-text index does not match its table: rebuild it with \
                     INSERT INTO name(name) VALUES ('rebuild'), where name is that of the index"
-                    .to_owned(),
+                        .to_owned()
+                }
                 Rules::First | Rules::Sqlite => cut(error.to_string()),
             };
             return Ok(Failure::Sql { message });

@@ -11,7 +11,7 @@ use super::savepoints::Savepoint;
 use super::virtual_tables::VirtualTable;
 use super::{Executor, Stop};
 use crate::entry::{AccessedTables, Body, Failure, Scope};
-use crate::sql::Directive;
+use crate::sql::{Directive, begins_with};
 use crate::state::Rules;
 use crate::state::statement_cache::status;
 
@@ -32,6 +32,8 @@ pub(super) struct RequestState {
     keys_were_off: bool,
     /// The violations from before foreign keys were disabled. If set, the keys are checked after the last statement.
     orphans: Option<Orphans>,
+    /// The violations from before a table was dropped with deferred foreign keys.
+    old_orphans: Option<Orphans>,
     has_legacy_alter_table: bool,
     has_ignored_checks: bool,
     /// SQLite checks foreign keys at the end of the transaction, so the request needs its own transaction.
@@ -79,7 +81,7 @@ impl Executor {
     /// Whether the statements so far have effects that take place only at the end of their request.
     pub fn has_deferred_effects(&self) -> bool {
         let state = self.request_state.borrow();
-        state.sequences.is_some() || state.writes_schema
+        state.sequences.is_some() || state.writes_schema || state.defers_keys
     }
 
     /// Whether the last script failed before its last statement.
@@ -146,14 +148,33 @@ impl Executor {
                 state.defers_keys = true;
                 self.as_engine(|connection| connection.execute_batch("PRAGMA defer_foreign_keys = ON"))?;
             }
+            Directive::DeferForeignKeys(false) if state.defers_keys && self.rules.get() >= Rules::Exact => {
+                // SQLite forgets its count of violations here. That also counts the children of a table that was
+                // dropped and rebuilt, so only the rows can tell whether a violation is left.
+                if self.violates_deferred_keys() && state.orphans.is_none() {
+                    state.orphans = Some(state.old_orphans.clone().unwrap_or_default());
+                }
+                self.as_engine(|connection| connection.execute_batch("PRAGMA defer_foreign_keys = OFF"))?;
+            }
             Directive::LegacyAlterTable(is_on) => {
                 state.has_legacy_alter_table |= is_on;
                 self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_LEGACY_ALTER_TABLE, is_on)?;
             }
             Directive::WritableSchema(is_on) => state.writes_schema = is_on,
-            // For `DeferForeignKeys(false)`, SQLite would forget the pending checks. The setting ends with the
-            // transaction.
+            // Under earlier rules, deferred keys end only with the transaction.
             Directive::DeferForeignKeys(false) | Directive::Nothing | Directive::Answered(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Called before `sql` runs. If it may begin to rebuild a table, finds the violations that the request may keep.
+    pub(super) fn note_old_orphans(&self, sql: &str) -> rusqlite::Result<()> {
+        let mut state = self.request_state.borrow_mut();
+        let is_needed = state.defers_keys && !state.keys_were_off && state.old_orphans.is_none();
+        if is_needed && self.rules.get() >= Rules::Exact && begins_with(sql, &["DROP", "TABLE"]) {
+            // A pending violation is the request's own.
+            let has_own = self.violates_deferred_keys();
+            state.old_orphans = Some(if has_own { Orphans::default() } else { self.orphans()? });
         }
         Ok(())
     }

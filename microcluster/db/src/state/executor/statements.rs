@@ -40,7 +40,7 @@ impl Executor {
             }
             // `restore` runs the statements of a restore itself.
             Body::Mark | Body::Restore(_) => Ok(()),
-            Body::Client(_) => Err(Stop::refused("the request is malformed")),
+            Body::Client(_) | Body::Seeded(_) => Err(Stop::refused("the request is malformed")),
             Body::Rejected(failure) => Err(Stop::Failure(failure.clone())),
         }
     }
@@ -60,15 +60,17 @@ impl Executor {
         self.begin_restricted_statement()?;
         operation::note_statement(&statement.sql);
         let sql = self.keyed(&statement.sql, scope);
-        let prepared = match prepare_one(&self.connection, &sql) {
+        match prepare_one(&self.connection, &sql) {
             Err(error) if lacks_statement(&self.connection, &sql, &error) => {
-                return run_nothing(&statement.parameters, collected);
+                run_nothing(&statement.parameters, collected)?;
             }
-            prepared => prepared?,
-        };
-        if self.run_prepared(prepared, statement, collected)? {
-            self.notes.note(&statement.sql, self.end_compiling());
+            prepared => {
+                if self.run_prepared(prepared?, statement, collected)? {
+                    self.notes.note(&statement.sql, self.end_compiling());
+                }
+            }
         }
+        self.rowids_after.borrow_mut().push(self.last_insert_rowid());
         Ok(())
     }
 
@@ -190,6 +192,7 @@ impl Executor {
             return Ok(Next::Done);
         }
         time_zones::check_definition(sql)?;
+        self.note_old_orphans(sql)?;
         if self.request_state.borrow().is_unordered && is_replacing(sql) {
             return Err(Stop::refused("what replaces rows has to follow the foreign keys"));
         }

@@ -2,27 +2,28 @@
 //!
 //! Such a transaction pins one state with a connection, and so keeps the write-ahead log from starting again. It can
 //! therefore lose its connection at any time. It then moves to the latest state, provided that its earlier reads return
-//! the same rows there. The same check lets it continue as a transaction that writes.
+//! the same rows or errors there. The same check lets it continue as a transaction that writes.
 
 use std::collections::VecDeque;
-use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
+use super::read_set::{ClusterNames, Read, ReadSet, tells_of_state};
 use super::{Reader, Readers};
-use crate::entry::{Error, Permissions, Statement, StatementResult, Value};
-use crate::sql::tokens;
+use crate::entry::{Error, Permissions, Statement, StatementResult};
 use crate::state::local_queries::{Limits, select};
 use crate::state::operation::Operation;
 use crate::support::client_key::ClientKey;
 use crate::support::memory_budget::Charge;
+use crate::support::worker::wait_for_other_threads;
 
 /// How many transactions have a connection at once. Each connection has two file descriptors and a page cache.
 const PINNED_MAX: usize = 128;
-/// The size of the statements that a transaction remembers. Beyond it, or beyond the memory budget, the transaction
-/// cannot move to another state.
-const READS_BYTES_MAX: usize = 1 << 20;
+/// For how many milliseconds a transaction waits for the writer thread to note the tables of an entry that it has just
+/// committed.
+const NOTE_WAIT_MS: u32 = 100;
 /// The memory of a connection without pages and statements.
 const CONNECTION_BYTES: usize = 128 << 10;
 
@@ -39,14 +40,11 @@ struct Inner {
     reader_charge: Option<Charge>,
     /// The log index of the state that the transaction sees.
     index: u64,
-    /// Each read, with its limits and the hash of its result.
-    reads: Vec<(Statement, Limits, u64, Charge)>,
-    reads_bytes: usize,
-    hasher: RandomState,
+    reads: ReadSet,
 }
 
 impl Readers {
-    /// Runs `read` on the state that `transaction` sees.
+    /// Runs `compile` on the schema that `transaction` sees. After an error, the transaction depends on that schema.
     ///
     /// # Errors
     /// [`Error::Conflict`] if that state is gone, and the earlier reads give other rows on the latest one.
@@ -55,7 +53,23 @@ impl Readers {
         transaction: &Arc<ReadTransaction>,
         permissions: Option<&Arc<Permissions>>,
         operation: &Operation,
-        read: impl FnOnce(&Reader) -> Result<T, Error>,
+        compile: impl FnOnce(&Reader) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        self.on_view(transaction, permissions, operation, |reader, reads| {
+            let compiled = self.run_on(reader, operation, compile);
+            if compiled.as_ref().is_err_and(tells_of_state) {
+                reads.schema = Some(reader.schema_version()?);
+            }
+            compiled
+        })
+    }
+
+    fn on_view<T>(
+        &self,
+        transaction: &Arc<ReadTransaction>,
+        permissions: Option<&Arc<Permissions>>,
+        operation: &Operation,
+        read: impl FnOnce(&Reader, &mut ReadSet) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let mut inner = transaction.lock(operation)?;
         inner.reader_charge = None;
@@ -67,7 +81,7 @@ impl Readers {
                 reader
             }
         };
-        let result = self.run_on(&reader, operation, read);
+        let result = read(&reader, &mut inner.reads);
         // Some errors roll the transaction back.
         if !reader.is_spent.get() && !reader.connection.is_autocommit() {
             let bytes = CONNECTION_BYTES + reader.cache_size.with_pages(&reader.connection);
@@ -78,7 +92,7 @@ impl Readers {
         result
     }
 
-    /// Runs a statement in `transaction`, and remembers it. `None` if the statement writes.
+    /// Runs a statement in `transaction`, and remembers its rows or its error. `None` if the statement writes.
     pub fn select_within(
         &self,
         transaction: &Arc<ReadTransaction>,
@@ -87,12 +101,13 @@ impl Readers {
         statement: &Statement,
         limits: Limits,
     ) -> Result<Option<StatementResult>, Error> {
-        let read = |reader: &Reader| select(reader, permissions, statement, limits);
-        let result = self.within(transaction, permissions, operation, read)?;
-        if let Some(result) = result.as_ref().filter(|_| may_read_tables(&statement.sql)) {
-            transaction.lock(operation)?.remember(statement, limits, result, operation);
-        }
-        Ok(result)
+        self.on_view(transaction, permissions, operation, |reader, reads| {
+            let result = self.run_on(reader, operation, |reader| select(reader, permissions, statement, limits));
+            if let Some(seen) = result.as_ref().map(Option::as_ref).transpose() {
+                reads.remember(statement, limits, seen, operation);
+            }
+            result
+        })
     }
 
     /// Checks that the reads of `transaction` give the same rows on the latest state.
@@ -107,7 +122,7 @@ impl Readers {
     ) -> Result<(), Error> {
         self.unpin(transaction);
         let mut inner = transaction.lock(operation)?;
-        if inner.reads_bytes > 0 {
+        if !inner.reads.is_empty() {
             self.end_view(self.latest_for(&mut inner, permissions, operation)?);
         }
         Ok(())
@@ -152,24 +167,56 @@ impl Readers {
     ) -> Result<Reader, Error> {
         let reader = self.take_for(operation)?;
         let index = reader.begin_view()?;
-        if index != inner.index {
-            let mut is_same = inner.reads_bytes <= READS_BYTES_MAX;
-            for (statement, limits, hash, _) in &inner.reads {
-                let read = |reader: &Reader| select(reader, permissions, statement, *limits);
-                is_same = is_same
-                    && match self.run_on(&reader, operation, read) {
-                        Ok(result) => result.is_some_and(|result| inner.hash(&result) == *hash),
-                        Err(Error::Sql { .. } | Error::TooLarge { .. }) => false,
-                        Err(error) => return Err(error),
-                    };
-            }
-            if !is_same {
-                self.end_view(reader);
-                return Err(Error::Conflict { attempts: 1 });
-            }
+        if index != inner.index
+            && !inner.reads.is_empty()
+            && !self.still_hold(inner, &reader, index, permissions, operation)?
+        {
+            self.end_view(reader);
+            return Err(Error::Conflict { attempts: 1 });
         }
         inner.index = index;
         Ok(reader)
+    }
+
+    /// Whether the earlier reads would have given the same on the state at `index`, which `reader` sees.
+    fn still_hold(
+        &self,
+        Inner { reads, index: since, .. }: &Inner,
+        reader: &Reader,
+        index: u64,
+        permissions: Option<&Arc<Permissions>>,
+        operation: &Operation,
+    ) -> Result<bool, Error> {
+        if reads.schema.is_some() && reads.schema != Some(reader.schema_version()?) {
+            return Ok(false);
+        }
+        // A query with `random()` or the time never gives the same again, so it must not run again needlessly.
+        let changed = match self.has_only_cluster_writes(*since, index) {
+            true => Some(reader.engine_query(ClusterNames::of)?),
+            false => None,
+        };
+        if !reads.is_complete() {
+            return Ok(changed.is_some_and(|changed| !reads.may_have_used(&changed)));
+        }
+        for read in reads.iter().filter(|read| changed.as_ref().is_none_or(|names| names.are_in(&read.statement.sql))) {
+            match self.run_on(reader, operation, |reader| select(reader, permissions, &read.statement, read.limits)) {
+                Err(error) if !tells_of_state(&error) => return Err(error),
+                result if result.as_ref().map(Option::as_ref).transpose().is_some_and(|it| reads.matches(read, it)) => {
+                }
+                _ => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+
+    fn has_only_cluster_writes(&self, since: u64, until: u64) -> bool {
+        for _ in 0..NOTE_WAIT_MS {
+            match self.tables.get().map(|tables| tables.has_only_cluster_writes(since, until)) {
+                Some(None) if wait_for_other_threads(Duration::from_millis(1)) => {}
+                known => return known.flatten().unwrap_or(false),
+            }
+        }
+        false
     }
 
     fn end_view(&self, reader: Reader) {
@@ -177,6 +224,12 @@ impl Readers {
         if reader.engine("COMMIT").is_ok() {
             self.put_back(reader);
         }
+    }
+}
+
+impl Reader {
+    fn schema_version(&self) -> rusqlite::Result<i64> {
+        self.engine_query(|connection| connection.query_row("PRAGMA schema_version", [], |row| row.get(0)))
     }
 }
 
@@ -189,10 +242,9 @@ impl ReadTransaction {
         select: impl Fn(&Statement, Limits) -> Result<StatementResult, Error>,
     ) -> bool {
         let Some(inner) = self.0.try_lock() else { return false };
-        let is_same = |(statement, limits, hash, _): &(Statement, Limits, u64, Charge)| {
-            select(statement, *limits).is_ok_and(|result| inner.hash(&result) == *hash)
-        };
-        index == Some(inner.index) || inner.reads_bytes <= READS_BYTES_MAX && inner.reads.iter().all(is_same)
+        let reads = &inner.reads;
+        let is_same = |read: &Read| reads.matches(read, select(&read.statement, read.limits).as_ref());
+        index == Some(inner.index) || reads.is_complete() && reads.schema.is_none() && reads.iter().all(is_same)
     }
 
     /// Waits only for a read whose caller has given up, or for [`Readers::unpin`].
@@ -200,39 +252,4 @@ impl ReadTransaction {
         let limit = operation.timeout();
         self.0.try_lock_for(limit).ok_or(Error::TooLong { what: "the read", limit })
     }
-}
-
-impl Inner {
-    fn remember(&mut self, statement: &Statement, limits: Limits, result: &StatementResult, operation: &Operation) {
-        self.reads_bytes = self.reads_bytes.saturating_add(statement.size());
-        match (self.reads_bytes <= READS_BYTES_MAX).then(|| operation.charge(statement.size())).flatten() {
-            Some(charge) => {
-                let limits = Limits { bytes: result.size(), ..limits };
-                self.reads.push((statement.clone(), limits, self.hash(result), charge));
-            }
-            None => (self.reads, self.reads_bytes) = (Vec::new(), usize::MAX),
-        }
-    }
-
-    fn hash(&self, result: &StatementResult) -> u64 {
-        let mut hasher = self.hasher.build_hasher();
-        result.columns.iter().for_each(|column| column.name.hash(&mut hasher));
-        result.spool.as_ref().map(|spool| spool.digest()).hash(&mut hasher);
-        for value in result.rows.iter().flatten() {
-            std::mem::discriminant(value).hash(&mut hasher);
-            match value {
-                Value::Null => {}
-                Value::Integer(integer) => integer.hash(&mut hasher),
-                Value::Real(real) => real.to_bits().hash(&mut hasher),
-                Value::Text(text) => text.hash(&mut hasher),
-                Value::Blob(bytes) => bytes.hash(&mut hasher),
-            }
-        }
-        hasher.finish()
-    }
-}
-
-/// Whether a query can depend on the database. `SELECT random()` cannot, and would never give the same rows again.
-fn may_read_tables(sql: &str) -> bool {
-    tokens(sql).any(|(_, token)| ["FROM", "IN", "PRAGMA"].iter().any(|keyword| keyword.eq_ignore_ascii_case(token)))
 }

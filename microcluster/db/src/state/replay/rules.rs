@@ -1,5 +1,5 @@
 //! The generations of the rules for SQL. The authorizer and the executor compare with them wherever a release has
-//! changed what a statement does. A converted cluster has [`Rules::Frameworks`].
+//! changed what a statement does. A converted cluster has at least [`Rules::Frameworks`].
 
 use rusqlite::Connection;
 
@@ -18,12 +18,16 @@ pub(crate) enum Rules {
     /// As [`Rules::Bounded`], with savepoints, temporary tables and more pragmas. A request that disables foreign keys
     /// may keep old violations.
     Frameworks,
+    /// As [`Rules::Frameworks`]. `DELETE FROM sqlite_sequence` and `PRAGMA defer_foreign_keys = OFF` take effect, and
+    /// new writes get a key for their random values.
+    Exact,
 }
 
 impl Rules {
     /// The rules for SQL that is applied to the state behind `connection`.
     pub fn of(connection: &Connection) -> rusqlite::Result<Rules> {
         Ok(match level(connection)?.internal {
+            Level::EXACT_COMMITS.. => Rules::Exact,
             Level::FRAMEWORKS.. => Rules::Frameworks,
             Level::BOUNDED.. => Rules::Bounded,
             Level::STATEMENTS.. => Rules::Sqlite,

@@ -10,13 +10,14 @@ use tokio::time::sleep;
 
 use super::history::{Effect, FACTOR, History, MODULUS, Seen};
 use crate::log::Disk;
+use crate::tests::parked_callers::poll_times;
 use crate::{Consistency, Database, Error, NodeId, QueryResult, Session, Statement, Transaction, Value};
 
 pub(super) const SCHEMA: &str = "CREATE TABLE journal(position INTEGER PRIMARY KEY, call, noise);
     CREATE TABLE register(value, payload, previous); INSERT INTO register VALUES (0, NULL, NULL)";
 pub(super) const LOOK: &str = "SELECT (SELECT coalesce(max(position), 0) FROM journal), value FROM register";
 /// With values that all replicas must compute alike.
-const APPEND: &str = "INSERT INTO journal(call, noise) VALUES (?1, random() || unixepoch('subsec'))";
+pub(super) const APPEND: &str = "INSERT INTO journal(call, noise) VALUES (?1, random() || unixepoch('subsec'))";
 const STORE: &str = "UPDATE register SET value = ?1";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -27,12 +28,22 @@ pub(super) enum Kind {
     /// An interactive transaction that writes without reading, and so can run on uncommitted predecessors.
     Blind,
     Session,
+    /// A transaction of random [steps](super::steps).
+    Mixed,
     Read,
     LocalRead,
 }
 
-pub(super) const KINDS: [Kind; 7] =
-    [Kind::Plain, Kind::Closure, Kind::Interactive, Kind::Blind, Kind::Session, Kind::Read, Kind::LocalRead];
+pub(super) const KINDS: [Kind; 8] = [
+    Kind::Plain,
+    Kind::Closure,
+    Kind::Interactive,
+    Kind::Blind,
+    Kind::Session,
+    Kind::Mixed,
+    Kind::Read,
+    Kind::LocalRead,
+];
 
 /// A client of one member.
 #[derive(Clone)]
@@ -42,18 +53,18 @@ pub(super) struct Client {
     pub history: Arc<History>,
     /// While it has no power, any error is expected.
     pub disk: Disk,
-    /// Whether the client sometimes rolls back, or leaves a transaction idle.
+    /// Whether the client sometimes rolls back, leaves a transaction idle, or parks or drops a call.
     pub is_erratic: bool,
 }
 
 /// Why a closure has failed.
-enum Failed {
-    OnPurpose(Seen),
+pub(super) enum Failed<T> {
+    OnPurpose(T),
     Database(Error),
 }
 
-impl From<Error> for Failed {
-    fn from(error: Error) -> Failed {
+impl<T> From<Error> for Failed<T> {
+    fn from(error: Error) -> Failed<T> {
         Failed::Database(error)
     }
 }
@@ -62,9 +73,9 @@ impl Client {
     /// Makes calls in bursts, so that they overlap with those of others.
     pub async fn keep_calling(self, pause_max: Duration) {
         loop {
-            let kind = *KINDS.choose(&mut rand::rng()).unwrap();
+            let kind = if random_ratio(1, 4) { Kind::Mixed } else { *KINDS.choose(&mut rand::rng()).unwrap() };
             // Concurrent interactive transactions of one member form a group.
-            let others = [Kind::Blind, Kind::Session, Kind::Blind, Kind::Interactive].into_iter();
+            let others = [Kind::Blind, Kind::Mixed, Kind::Session, Kind::Mixed, Kind::Interactive].into_iter();
             let others = others.filter(|_| kind == Kind::Blind && random_ratio(1, 2));
             futures_util::future::join_all(std::iter::once(kind).chain(others).map(|kind| self.call(kind))).await;
             let pause_max = if random_ratio(1, 2) { Duration::from_millis(5) } else { pause_max };
@@ -75,15 +86,30 @@ impl Client {
     pub async fn call(&self, kind: Kind) -> Result<(), Error> {
         let (id, mut seen) = (self.history.begin(self.member, kind), None);
         let commits = !self.is_erratic || random_ratio(7, 8);
-        let result = match kind {
-            Kind::Plain => self.plain(id, &mut seen).await,
-            Kind::Closure => self.closure(id, &mut seen, commits).await,
-            Kind::Interactive => self.interactive(id, &mut seen, commits).await,
-            Kind::Blind => self.blind(id, &mut seen, commits).await,
-            Kind::Session => self.session(id, &mut seen, commits).await,
-            Kind::Read => self.read(Consistency::Linearizable, &mut seen).await,
-            Kind::LocalRead => self.read(Consistency::Local, &mut seen).await,
+        let mut calling = Box::pin(async {
+            match kind {
+                Kind::Plain => self.plain(id, &mut seen).await,
+                Kind::Closure => self.closure(id, &mut seen, commits).await,
+                Kind::Interactive => self.interactive(id, &mut seen, commits).await,
+                Kind::Blind => self.blind(id, &mut seen, commits).await,
+                Kind::Session => self.session(id, &mut seen, commits).await,
+                Kind::Mixed => self.mixed(id, commits).await,
+                Kind::Read => self.read(Consistency::Linearizable, &mut seen).await,
+                Kind::LocalRead => self.read(Consistency::Local, &mut seen).await,
+            }
+        });
+        let polls = if self.is_erratic && random_ratio(1, 12) { rand::random_range(1..8) } else { usize::MAX };
+        let result = match poll_times(calling.as_mut(), polls).await {
+            Some(result) => result,
+            // The outcome of a dropped call stays unknown.
+            None if random_ratio(1, 3) => return Ok(()),
+            None => {
+                self.history.note_parked(id);
+                sleep(Duration::from_millis(rand::random_range(0..3_000))).await;
+                calling.as_mut().await
+            }
         };
+        drop(calling);
         tracing::debug!(member = self.member, id, ?kind, ?seen, ?result, "a call has ended");
         let effect = match &result {
             Ok(effect) => *effect,
@@ -175,7 +201,7 @@ impl Client {
     }
 
     /// The pause between two statements. The longest ones exceed the idle timeout.
-    async fn think(&self) {
+    pub(super) async fn think(&self) {
         let max_ms = match rand::random_range(0..40) {
             0 if self.is_erratic => 2_000,
             1..5 if self.is_erratic => 300,

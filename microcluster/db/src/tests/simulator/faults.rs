@@ -25,6 +25,8 @@ pub(super) enum Fault {
     Shutdown,
     /// The machine sends and receives nothing.
     Silence,
+    /// The machine's process stands still, as after SIGSTOP.
+    Freeze,
     /// Some of the machine's links are blocked or lose packets.
     BadLinks,
     SlowSyncs,
@@ -35,6 +37,8 @@ pub(super) enum Fault {
     ClockJump,
     /// All machines stand still, and then all their timers are due at once.
     Pause,
+    /// One machine stands still for about as long as a lease or an election takes.
+    ShortFreeze,
     BrokenConnections,
     LeadershipTransfer,
     /// The machine drops its log, so that a member that is behind needs a snapshot.
@@ -48,10 +52,12 @@ use Fault::*;
 
 /// What can keep one machine sick.
 pub(super) const SICKNESSES: &[Fault] =
-    &[Crash, PowerLoss, Shutdown, Silence, BadLinks, BadLinks, SlowSyncs, SlowApplying, FullDisk];
+    &[Crash, PowerLoss, Shutdown, Silence, Freeze, BadLinks, BadLinks, SlowSyncs, SlowApplying, FullDisk];
 pub(super) const EVENTS: &[Fault] = &[
     ClockJump,
     Pause,
+    ShortFreeze,
+    ShortFreeze,
     BrokenConnections,
     LeadershipTransfer,
     Compaction,
@@ -75,6 +81,16 @@ impl World {
         match fault {
             Crash | PowerLoss | Shutdown => self.stop(id, fault).await,
             Silence => self.links.silence(id, true),
+            Freeze | ShortFreeze => {
+                let was_silent = self.links.is_silent(id);
+                self.links.silence(id, true);
+                virtual_time::freeze(id, true);
+                if fault == ShortFreeze {
+                    sleep(Duration::from_millis(random_range(200..2_500))).await;
+                    self.links.silence(id, was_silent);
+                    virtual_time::freeze(id, false);
+                }
+            }
             BadLinks => self.spoil_links(id),
             SlowSyncs | SlowApplying => {
                 let latency = *[0.05, 0.3, 1.5, 6.0].map(Duration::from_secs_f64).choose(&mut rand::rng()).unwrap();
@@ -137,6 +153,7 @@ impl World {
     /// A killed daemon shuts down too, but without clients, network or disk.
     pub async fn stop(&mut self, id: NodeId, how: Fault) {
         let member = self.members.get_mut(&id).unwrap();
+        virtual_time::freeze(id, false);
         if how != Shutdown {
             // Perhaps in the middle of a write.
             member.machine.power_for(random_range(0..12));

@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::clients::Kind;
+use super::steps::Step;
 use crate::NodeId;
 use crate::tests::virtual_time;
 
@@ -35,9 +36,13 @@ pub(super) struct Call {
     pub kind: Kind,
     pub seen: Option<Seen>,
     pub effect: Effect,
+    pub steps: Vec<Step>,
+    /// The steps ran in a closure whose result has not reached the client.
+    pub are_steps_held_back: bool,
+    pub was_parked: bool,
     /// The places of the call and its response in the order of all such events.
-    began: usize,
-    ended: Option<usize>,
+    pub began: usize,
+    pub ended: Option<usize>,
     at: Duration,
 }
 
@@ -57,7 +62,9 @@ impl History {
         let (calls, events) = &mut *self.0.lock();
         *events += 1;
         let at = virtual_time::started().map(|started| started.elapsed()).unwrap_or_default();
-        calls.push(Call { member, kind, seen: None, effect: Effect::Unknown, began: *events, ended: None, at });
+        let (seen, steps, are_steps_held_back, was_parked, ended) = Default::default();
+        let (effect, began) = (Effect::Unknown, *events);
+        calls.push(Call { member, kind, seen, effect, steps, are_steps_held_back, was_parked, began, ended, at });
         calls.len() as i64 - 1
     }
 
@@ -66,6 +73,22 @@ impl History {
         *events += 1;
         let call = &mut calls[id as usize];
         (call.seen, call.effect, call.ended) = (seen, effect, Some(*events));
+    }
+
+    pub fn add_step(&self, id: i64, step: Step) {
+        self.0.lock().0[id as usize].steps.push(step);
+    }
+
+    pub fn forget_steps(&self, id: i64) {
+        self.0.lock().0[id as usize].steps.clear();
+    }
+
+    pub fn hold_back_steps(&self, id: i64, are_held_back: bool) {
+        self.0.lock().0[id as usize].are_steps_held_back = are_held_back;
+    }
+
+    pub fn note_parked(&self, id: i64) {
+        self.0.lock().0[id as usize].was_parked = true;
     }
 
     pub fn calls(&self) -> Vec<Call> {

@@ -9,11 +9,12 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 use rand::{random_range, random_ratio};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::Tally;
 use super::clients::{Client, KINDS};
 use super::faults::{EVENTS, SICKNESSES};
 use super::history::Effect;
+use super::steps::{Observed, values};
 use super::world::World;
+use super::{Tally, replay};
 use crate::harness::{number, until};
 use crate::state::state_file;
 use crate::{Consistency, NodeId};
@@ -121,6 +122,7 @@ impl World {
         }
         assert!(contents.windows(2).all(|pair| pair[0] == pair[1]), "the replicas differ");
         self.cluster.assert_verified().await;
+        self.check_steps(&contents[0].0).await;
 
         let (calls, mut digest) = (self.history.calls(), DefaultHasher::new());
         for call in &calls {
@@ -131,10 +133,23 @@ impl World {
                 Effect::None => "rejected calls",
             };
             self.count(event, 1);
+            self.count("parked calls", call.was_parked.into());
+            self.count("replayed statements", call.steps.len() as u64);
         }
         self.count("terms", self.cluster.db(self.cluster.leader().await).status().term);
         (calls, contents).hash(&mut digest);
         self.count("digest", digest.finish());
+    }
+
+    async fn check_steps(&self, journal: &[i64]) {
+        let replayed = replay::check(&self.schema, &self.history.calls(), journal);
+        let (tables, db) =
+            (replayed.unwrap_or_else(|violation| panic!("{violation}")), self.cluster.db(self.cluster.leader().await));
+        for (sql, expected) in replay::table_queries().zip(tables) {
+            let stored =
+                db.query(Consistency::Linearizable, &sql, (), values).await.map(|rows| Observed::of_rows(&rows));
+            assert_eq!(stored.or_else(Observed::of_error).unwrap(), expected, "{sql} differs from the replay");
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use super::Tally;
 use super::clients::{Client, SCHEMA};
 use super::history::History;
 use super::operator::Operator;
+use super::steps;
 use crate::harness::simulated_network::{Blocked, Links};
 use crate::harness::{Cluster, peer, script};
 use crate::support::client_key::ClientKey;
@@ -31,6 +32,8 @@ pub(super) struct World {
     pub links: Arc<Links>,
     pub blocked: Blocked,
     pub lossy: BTreeSet<(NodeId, NodeId)>,
+    /// That of the [`steps`].
+    pub schema: String,
     round_trip: Duration,
     pause_max: Duration,
 }
@@ -58,6 +61,7 @@ impl World {
             links,
             blocked: Blocked::NOTHING,
             lossy: BTreeSet::new(),
+            schema: steps::schema(rand::random_ratio(1, 3)),
             round_trip,
             pause_max,
         };
@@ -66,7 +70,7 @@ impl World {
         }
         let db = world.cluster.db(1);
         db.initialise(peer(1)).await.unwrap();
-        script(&db, SCHEMA).await.unwrap();
+        script(&db, &format!("{SCHEMA}; {}", world.schema)).await.unwrap();
         for id in 2..=voters + 1 {
             db.add_learner(id, peer(id)).await.unwrap();
         }
@@ -90,6 +94,7 @@ impl World {
         virtual_time::set_latency(id, WRITER, Duration::ZERO..=Duration::from_millis(2));
         self.set_free_bytes(id, 1 << 40);
         self.links.silence(id, false);
+        virtual_time::freeze(id, false);
         if !self.is_up(id) {
             if self.operator.members().contains(&id) && !self.members[&id].machine.log.names().is_empty() {
                 // The harness then checks that the log and the state are complete.
@@ -132,11 +137,13 @@ impl World {
             let db = self.cluster.db(id);
             assert!(!db.status().is_shut_down(), "Raft has stopped on member {id}: {}", db.stop_reason());
             assert_eq!(*db.corruption().borrow(), None, "member {id} takes its state for corrupt");
+            assert_eq!(db.result_mismatches(), 0, "member {id} has committed something else than a client saw");
             if self.members[&id].clients.is_empty() {
                 // Each user has a client on every member.
                 let start = |user| {
                     let calls = self.client(id, true).keep_calling(self.pause_max);
-                    AbortOnDropHandle::new(tokio::spawn(ClientKey::scope(Some(ClientKey::of(user)), calls)))
+                    let calls = virtual_time::as_task_of(id, ClientKey::scope(Some(ClientKey::of(user)), calls));
+                    AbortOnDropHandle::new(tokio::spawn(calls))
                 };
                 self.members.get_mut(&id).unwrap().clients = (0..CLIENTS_PER_MEMBER).map(start).collect();
             }

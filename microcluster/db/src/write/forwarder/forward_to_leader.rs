@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::sync::watch;
+use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Forwarder;
@@ -21,6 +23,8 @@ pub(in crate::write) const BUSY: Error = Error::Busy { detail: "too many writes 
 const LOST_LEADERS_MAX: usize = 2;
 /// How often a call that is past its deadline checks that the leader still has a quorum.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a read checks a full queue to the leader.
+const SLOT_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Where the leader is.
 #[derive(Clone)]
@@ -384,7 +388,10 @@ impl LeaderRequest for ReadingIndex {
         peer: &Peer,
         is_sent: &AtomicBool,
     ) -> Result<Reply, CallError> {
-        drop(forwarder.slot(leader, peer, Route::Prompt).await?);
+        // A read runs in its caller's task. If it queued for a slot, it would keep that while the caller does not poll.
+        while unconstrained(forwarder.slot(leader, peer, Route::Prompt)).now_or_never().transpose()?.is_none() {
+            sleep(SLOT_CHECK_INTERVAL).await;
+        }
         is_sent.store(true, Ordering::Relaxed);
         forwarder.read_index_batch.ask(leader, peer).await.map(Reply::ReadIndex)
     }
@@ -451,13 +458,13 @@ mod tests {
             let cluster = Cluster::new(1).await;
             let db = cluster.db(1);
             let (_sender, status) = watch::channel(db.status());
-            let (forwarder, _task) = Forwarder::new(
+            let forwarder = Forwarder::new(
                 db.inner.service.sequencer.clone(),
-                db.inner.consensus.read_index.clone(),
                 Arc::clone(&db.inner.consensus.peers),
                 status,
                 Arc::clone(&db.inner.shared),
                 Duration::from_secs(2),
+                db.inner.own_tasks.clone(),
                 CancellationToken::new(),
             );
             let lost = &mut SlowWrite { first: SubmitError::Lost, later: Ok(7), has_waited: AtomicBool::new(false) };

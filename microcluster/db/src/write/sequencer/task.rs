@@ -150,7 +150,7 @@ impl SequencerTask {
             let Some(Group { requests, answers, is_isolated }) = self.wait(Awaiting::Sql, next).await? else {
                 return Some(());
             };
-            debug_assert!(
+            assert!(
                 *shared.applied.borrow() == index || consensus.term() != term,
                 "a group directly follows the state that it ran on"
             );

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::entry::{Error, Permissions, Scope};
+use crate::entry::{Error, Key, Permissions, Scope, Seed};
 use crate::state::operation::{Operation, attempt, explain};
 use crate::state::{Analysis, Executor, Replica, Rules, read_applied_index};
 
@@ -103,11 +103,18 @@ impl Connection {
         Ok(index)
     }
 
+    /// A seed of the kind that all members know.
+    pub fn new_seed(&self) -> Seed {
+        match self.executor.rules() >= Rules::Exact {
+            true => Seed::Secret(Key::random()),
+            false => Seed::Predictable(rand::random()),
+        }
+    }
+
     /// Prepares the connection for a closure.
     pub fn begin_closure(
         &mut self,
-        time_ms: i64,
-        seed: u64,
+        (time_ms, seed): (i64, Seed),
         scope: Scope,
         permissions: Option<Arc<Permissions>>,
     ) -> rusqlite::Result<()> {

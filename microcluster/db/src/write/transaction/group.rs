@@ -4,22 +4,24 @@
 //! before they are committed. Only the recorded writes matter afterwards: a transaction that spoils the connection
 //! closes the group, but does not affect the earlier ones.
 
+mod driver;
 mod interactive;
 mod rollback_on_error;
 
 use std::cell::Cell;
-use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
+use self::driver::Driver;
 use self::interactive::Interactive;
 use super::connection::ConnectionSlot;
 use super::contention::Contention;
+use super::guard::Seen;
 use super::queue::{Job, Work};
 use super::run::{self, Run};
 use super::{Returned, Transaction, Transactions};
@@ -81,6 +83,7 @@ pub(super) struct Ran {
     pub result: Result<Returned, Error>,
     /// `None` if the transaction only read, or failed.
     pub writes: Option<Recorded>,
+    pub seen: Vec<Seen>,
     pub is_isolated: bool,
 }
 
@@ -113,35 +116,29 @@ impl Group {
                 self.0.close(Stopped::Shutdown);
             }
         }
-        let jobs = AssertUnwindSafe(async {
-            let group = Arc::clone(self);
-            let started = tasks::caught(move || resumed.map_or_else(|| group.run_jobs(), |it| group.resume(it)));
-            let (open, first, run) = started.await.ok()??;
-            self.serve(open, first, run).await
-        });
-        let mut jobs = std::pin::pin!(jobs.catch_unwind());
-        // Dropped first, so that a caller finds the reason when its transaction ends.
+        let (group, application) = (Arc::clone(self), &self.transactions.application);
+        let mut driver = None;
+        // Dropped before the driver, so that a caller finds the reason when its transaction ends.
         let close = Close(self);
-        loop {
-            match tokio::time::timeout(CHECK_INTERVAL, &mut jobs).await {
-                Ok(Ok(Some(suspended))) if suspended.operation.stopped().is_none() => {
+        let mut started = pin!(tasks::caught_on(application, move || group.start(resumed)));
+        let (mut busy_at, mut is_first) = (Instant::now(), true);
+        // The first round starts the thread, which must get to dispose of a resumed transaction.
+        while std::mem::take(&mut is_first) || !self.has_to_stop(&mut busy_at) {
+            let Some(serving) = &mut driver else {
+                match timeout(CHECK_INTERVAL, &mut started).await {
+                    Ok(Ok(Some(serving))) => driver = Some(serving),
+                    Ok(_) => break,
+                    Err(_) => {}
+                }
+                continue;
+            };
+            match timeout(CHECK_INTERVAL, &mut *serving).await {
+                Ok(Some(Some(suspended))) if suspended.operation.stopped().is_none() => {
                     std::mem::forget(close);
                     return (std::mem::take(&mut self.state.lock().finished), Some(suspended));
                 }
                 Ok(_) => break,
-                Err(_) => {}
-            }
-            let state = self.state.lock();
-            let Some((job, listing)) = &state.current else { continue };
-            if job.is_abandoned() {
-                listing.operation.stop(Stopped::Abandoned);
-            }
-            if job.is_interactive() {
-                self.transactions.queue.contended_since().into_iter().for_each(|since| self.contention.note(since));
-                self.contention.check(&listing.operation, &job.caller.timeouts);
-            }
-            if listing.operation.check().is_some() {
-                break;
+                Err(_) => serving.assist(),
             }
         }
         let mut state = self.state.lock();
@@ -153,6 +150,36 @@ impl Group {
         }
         self.transactions.queue.repeat(state.interrupted.take().into_iter().collect());
         (std::mem::take(&mut state.finished), None)
+    }
+
+    /// Runs closures, or starts to serve interactive transactions. Blocks.
+    fn start(self: Arc<Self>, resumed: Option<Interactive>) -> Option<Driver<Option<Interactive>>> {
+        let (open, first, run) = resumed.map_or_else(|| self.run_jobs(), |resumed| self.resume(resumed))?;
+        let (Transactions { application, tasks, .. }, group) = (&*self.transactions, Arc::clone(&self));
+        Some(Driver::start(application, tasks, async move { group.serve(open, first, run).await }))
+    }
+
+    /// Enforces the timeouts of the current job. `busy_at` is when the group was last seen to have one.
+    fn has_to_stop(&self, busy_at: &mut Instant) -> bool {
+        let state = self.state.lock();
+        let Some((job, Listing { operation, .. })) = &state.current else {
+            // The application may have no thread to spare.
+            return busy_at.elapsed() > self.transactions.forwarder.timeout();
+        };
+        *busy_at = Instant::now();
+        if job.is_abandoned() {
+            operation.stop(Stopped::Abandoned);
+        }
+        if job.is_interactive() {
+            let timeouts = &job.caller.timeouts;
+            self.transactions.queue.contended_since().into_iter().for_each(|since| self.contention.note(since));
+            self.contention.check(operation, timeouts);
+            // Its predecessors wait too, for a step of SQLite that no deadline can interrupt.
+            if !state.finished.is_empty() && operation.elapsed() > timeouts.execution {
+                operation.stop(Stopped::Contended(timeouts.execution));
+            }
+        }
+        operation.check().is_some()
     }
 
     /// Notes that the finished jobs were committed at `index`, which is 0 if none of them has written.

@@ -92,9 +92,10 @@ impl AsyncTransaction {
     ///
     /// # Errors
     /// See [`AsyncTransaction`]; [`Error::Constraint`] for a deferred foreign key. Only [`Error::OutcomeUnknown`]
-    /// leaves it open whether the transaction was committed.
+    /// leaves it open whether the transaction was committed. After [`Error::ResultMismatch`], it was.
     pub async fn commit(mut self) -> Result<(), Error> {
         self.unfinished.get_mut().iter_mut().for_each(CancelOnDrop::disarm);
+        self.queued.note_commit();
         // If the transaction is already over, the outcome says why.
         drop(self.commands.send(Command::Commit));
         if self.queued.outcome().await?.is_ok { Ok(()) } else { Err(lock_lost()) }

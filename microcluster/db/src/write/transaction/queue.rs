@@ -1,8 +1,8 @@
 //! The transactions that wait for this member to get the write lock, in a [fair](crate::write::fairness) order.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,6 +19,7 @@ use crate::support::client_key::ClientKey;
 use crate::write::Caller;
 use crate::write::fairness::{LONG_TURN, Ledger};
 use crate::write::forwarder::BUSY;
+use crate::write::order::{Unsettled, WriteOrder};
 
 /// How many transactions may wait.
 const WAITING_MAX: usize = 4_096;
@@ -49,6 +50,8 @@ pub(super) struct Job {
     pub claimant: Claimant,
     pub queued_at: Instant,
     done: oneshot::Sender<Result<Returned, Error>>,
+    /// See [`Queued::note_commit`].
+    _commit: Arc<OnceLock<Unsettled>>,
 }
 
 pub(super) enum Work {
@@ -63,6 +66,8 @@ pub(super) struct Queued {
     id: u64,
     deadline: Instant,
     done: oneshot::Receiver<Result<Returned, Error>>,
+    /// For the transaction of a session.
+    commit: Option<(WriteOrder, Arc<OnceLock<Unsettled>>)>,
 }
 
 impl Transactions {
@@ -76,6 +81,8 @@ impl Transactions {
         }
         let (id, (sender, done)) = (self.queue.next_id.fetch_add(1, Ordering::Relaxed), oneshot::channel());
         let (client, caller, queued_at) = (caller.client(), caller.clone(), Instant::now());
+        let slot = Arc::default();
+        let commit = caller.order.clone().map(|order| (order, Arc::clone(&slot)));
         let job = Job {
             id,
             work,
@@ -85,8 +92,9 @@ impl Transactions {
             client,
             queued_at,
             done: sender,
+            _commit: slot,
         };
-        let queued = Queued { transactions: Arc::clone(self), id, deadline: job.deadline(), done };
+        let queued = Queued { transactions: Arc::clone(self), id, deadline: job.deadline(), done, commit };
         let mut jobs = self.queue.jobs.lock();
         if jobs.is_closed {
             return Err(Error::ShuttingDown);
@@ -111,6 +119,13 @@ impl Transactions {
 }
 
 impl Queued {
+    /// From now on the transaction may commit without its caller, so the session's next statement waits for the job.
+    pub fn note_commit(&mut self) {
+        if let Some((order, slot)) = self.commit.take() {
+            slot.get_or_init(|| order.begin_write());
+        }
+    }
+
     /// Waits until the transaction has been committed or has failed. Cancel-safe.
     pub async fn outcome(&mut self) -> Result<Returned, Error> {
         let done = match tokio::time::timeout_at(self.deadline, &mut self.done).await {
@@ -129,8 +144,10 @@ impl Queued {
 
 impl Job {
     pub fn finish(self, outcome: Result<Returned, Error>) {
+        let Job { work, _commit: commit, done, .. } = self;
+        drop((work, commit));
         // The caller may have given up.
-        drop(self.done.send(outcome));
+        drop(done.send(outcome));
     }
 
     pub fn is_interactive(&self) -> bool {

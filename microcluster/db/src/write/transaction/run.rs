@@ -4,10 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use super::connection::{Connection, ConnectionSlot, note_corruption};
+use super::guard::Seen;
 use super::rows::Rows;
 use super::savepoint::Mark;
 use super::trial::Trial;
-use crate::entry::{Body, Error, Permissions, QueryResult, REQUEST_BYTES_MAX, Scope, Statement, Value};
+use crate::entry::{Body, Error, Permissions, QueryResult, REQUEST_BYTES_MAX, Scope, Seed, Seeded, Statement, Value};
 use crate::sql::{Script, TransactionControl, Verb, tokens};
 use crate::state::determinism::Hazard;
 use crate::state::local_queries::Limits;
@@ -27,6 +28,16 @@ pub(super) enum Access {
     Locked,
 }
 
+/// A statement that has succeeded, and will be logged.
+pub(super) struct Write {
+    pub statement: Statement,
+    /// It changes a setting of the connection, which no rollback undoes.
+    pub is_directive: bool,
+    pub changes_schema: bool,
+    stream: u64,
+    seen: Seen,
+}
+
 pub(super) struct Run {
     session: Arc<ConnectionSlot>,
     pub shared: Arc<Replica>,
@@ -34,13 +45,14 @@ pub(super) struct Run {
     pub access: Access,
     scope: Scope,
     /// The time in milliseconds, and the random seed.
-    pub environment: (i64, u64),
+    pub environment: (i64, Seed),
     /// Set during a call on trial.
     pub trial: Option<Trial>,
     /// A checksum of the results of the writes, as long as the transaction may have to be replayed.
     pub digest: Cell<Option<u32>>,
-    /// The successful writing statements, each with whether it is a directive.
-    pub writes: RefCell<Vec<(Statement, bool)>>,
+    pub writes: RefCell<Vec<Write>>,
+    /// How many writes have started. Each gets the next stream of random values, also if it fails or is undone.
+    attempts: Cell<u64>,
     pub writes_bytes: Cell<usize>,
     pub savepoints: RefCell<Vec<Mark>>,
     /// Counts the savepoints, so that each has its own id.
@@ -61,19 +73,19 @@ impl Run {
         scope: Scope,
         permissions: Option<Arc<Permissions>>,
         access: Access,
-        replayed: Option<(i64, u64)>,
+        replayed: Option<(i64, Seed)>,
     ) -> Result<Run, Error> {
-        let (time_ms, seed) = replayed.unwrap_or_else(|| (shared.clock.now_ms(), rand::random()));
-        let run = Run {
+        let mut run = Run {
             session: Arc::clone(session),
             shared: Arc::clone(shared),
             operation: Arc::clone(operation),
             access,
             scope,
-            environment: (time_ms, seed),
+            environment: (0, Seed::Predictable(0)),
             trial: None,
             digest: Cell::default(),
             writes: RefCell::default(),
+            attempts: Cell::default(),
             writes_bytes: Cell::default(),
             savepoints: RefCell::default(),
             savepoints_made: Cell::default(),
@@ -82,20 +94,33 @@ impl Run {
             asks_for_connection_state: Cell::default(),
             is_isolated: Cell::default(),
         };
-        run.with(|connection| Ok(connection.begin_closure(time_ms, seed, scope, permissions)?))?;
+        run.environment = run.with(|connection| {
+            let environment = replayed.unwrap_or_else(|| (shared.clock.now_ms(), connection.new_seed()));
+            connection.begin_closure(environment, scope, permissions)?;
+            Ok(environment)
+        })?;
         Ok(run)
+    }
+
+    /// What the client has seen of the recorded writes.
+    pub fn seen(&self) -> Vec<Seen> {
+        self.writes.borrow().iter().map(|write| write.seen).collect()
     }
 
     /// Takes the recorded writes. `None` if there are none.
     pub fn take_writes(&self) -> Option<Recorded> {
-        let statements: Vec<Statement> = self.writes.take().into_iter().map(|(statement, _)| statement).collect();
+        let (statements, streams): (Vec<Statement>, _) =
+            self.writes.take().into_iter().map(|write| (write.statement, write.stream)).unzip();
         let body = match self.asks_for_connection_state.get() {
             _ if statements.is_empty() => return None,
             true => Body::Settled(statements),
             false => Body::Statements(statements),
         };
-        let (time_ms, seed) = self.environment;
-        Some(Recorded { scope: self.scope, time_ms, seed, body })
+        let (seed, body) = match self.environment.1 {
+            Seed::Predictable(seed) => (seed, body),
+            Seed::Secret(key) => (0, Body::Seeded(Box::new(Seeded { key, streams, body }))),
+        };
+        Some(Recorded { scope: self.scope, time_ms: self.environment.0, seed, body })
     }
 
     /// Runs and records a statement. A failed statement changes nothing.
@@ -175,15 +200,21 @@ impl Run {
         if bytes > REQUEST_BYTES_MAX {
             self.operation.stop(Stopped::TooLarge(bytes));
         }
+        let stream = match self.environment.1 {
+            // Its entry has no room for stream numbers.
+            Seed::Predictable(_) => index,
+            Seed::Secret(_) => self.attempts.replace(self.attempts.get() + 1),
+        };
         let result = self.with(|connection| {
-            let result = connection.executor.run_in_closure(index, &statement, analysis, |hazard| match hazard {
-                Hazard::ConnectionState => {
-                    self.is_isolated.set(true);
-                    Ok(())
-                }
-                Hazard::Random(message) => Err(Error::Refused { message }),
-                Hazard::Unknown(message) => Err(Error::Sql { message }),
-            });
+            let result =
+                connection.executor.run_in_closure((index, stream), &statement, analysis, |hazard| match hazard {
+                    Hazard::ConnectionState => {
+                        self.is_isolated.set(true);
+                        Ok(())
+                    }
+                    Hazard::Random(message) => Err(Error::Refused { message }),
+                    Hazard::Unknown(message) => Err(Error::Sql { message }),
+                });
             self.effects.set(connection.executor.take_effects());
             result.inspect(|_| self.last_insert_rowid.set(connection.executor.last_insert_rowid()))
         })?;
@@ -195,7 +226,9 @@ impl Run {
         }
         self.writes_bytes.set(bytes);
         self.operation.keep(statement.size());
-        self.writes.borrow_mut().push((statement, analysis.is_directive));
+        let (is_directive, changes_schema) = (analysis.is_directive, analysis.touched.schema);
+        let seen = Seen::of(sql, &result, self.effects.get().rowid);
+        self.writes.borrow_mut().push(Write { statement, is_directive, changes_schema, stream, seen });
         Ok(result)
     }
 

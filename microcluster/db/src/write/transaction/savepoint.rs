@@ -132,16 +132,21 @@ impl Run {
     fn roll_back_to(&self, depth: usize) -> Result<(), Error> {
         let mut savepoints = self.savepoints.borrow_mut();
         let mark = &savepoints[depth];
+        let mut writes = self.writes.borrow_mut();
         self.with(|connection| {
             connection.forget_changed_schema();
-            Ok(connection.executor.roll_back_closure_to(&format!("nested_{depth}"), mark.connection)?)
+            connection.executor.roll_back_closure_to(&format!("nested_{depth}"), mark.connection)?;
+            // SQLite would keep planning with the statistics of an `ANALYZE` that no member applies.
+            if writes[mark.writes..].iter().any(|write| write.changes_schema) {
+                connection.executor.forget_schema()?;
+            }
+            Ok(())
         })?;
-        let mut writes = self.writes.borrow_mut();
         let undone = writes.split_off(mark.writes);
-        for (statement, is_directive) in undone {
-            match is_directive {
-                true => writes.push((statement, true)),
-                false => self.writes_bytes.set(self.writes_bytes.get() - statement.size()),
+        for write in undone {
+            match write.is_directive {
+                true => writes.push(write),
+                false => self.writes_bytes.set(self.writes_bytes.get() - write.statement.size()),
             }
         }
         self.last_insert_rowid.set(mark.last_insert_rowid);

@@ -1,4 +1,6 @@
 //! A member's task for its transactions: gets the write lock, runs a group, commits it, and reports the outcomes.
+//!
+//! The task runs on Raft's runtime and executes no SQL, so neither a statement nor the application can delay a renewal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -182,7 +184,13 @@ impl Transactions {
                 for (finished, kind) in finished {
                     match kind.and_then(|_| outcomes.next()) {
                         None if is_valid && kind.is_none() => finished.deliver(),
-                        Some(outcome) if outcome.is_applied() => finished.deliver(),
+                        Some(outcome) if outcome.is_applied() => {
+                            let Finished { job, ran } = finished;
+                            let compared = self.compare(&job.client, &ran.seen, &outcome);
+                            // Later writes have their own receipts, but what only read on top of this must run again.
+                            is_valid &= compared.is_ok();
+                            job.finish(compared.and(ran.result));
+                        }
                         Some(Outcome::Failed(failure)) if failure != Failure::Conflict => {
                             is_valid = false;
                             let error = finished.job.caller.explain(failure.into());

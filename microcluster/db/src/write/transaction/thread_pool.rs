@@ -11,10 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::support::tasks::spawn_blocking;
+use crate::support::tasks::spawn_blocking_on;
 
 /// How long an attempt waits for a shared thread.
 const WAIT_MAX: Duration = Duration::from_millis(1);
@@ -51,15 +52,16 @@ impl Attempts {
     /// Runs `work` on a blocking thread, and returns its result or its panic.
     pub async fn run<T: Send + 'static>(
         self: &Arc<Self>,
+        runtime: &Handle,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> std::thread::Result<T> {
         let (done, mut result) = oneshot::channel();
-        let waiting = self.push(Box::new(move || drop(done.send(catch_unwind(AssertUnwindSafe(work))))));
+        let waiting = self.push(runtime, Box::new(move || drop(done.send(catch_unwind(AssertUnwindSafe(work))))));
         let ended = match tokio::time::timeout(WAIT_MAX, &mut result).await {
             Ok(ended) => ended,
             Err(_) => {
                 if let Some(work) = waiting.take() {
-                    spawn_blocking(work);
+                    spawn_blocking_on(runtime, work);
                 }
                 result.await
             }
@@ -67,7 +69,7 @@ impl Attempts {
         ended.unwrap_or_else(|_| Err(Box::new("the runtime has shut down")))
     }
 
-    fn push(self: &Arc<Self>, work: Work) -> Waiting<'_> {
+    fn push(self: &Arc<Self>, runtime: &Handle, work: Work) -> Waiting<'_> {
         let mut state = self.state.lock();
         let id = state.next_id;
         state.next_id += 1;
@@ -76,7 +78,8 @@ impl Attempts {
             (state.threads, state.progress_at) = (state.threads + 1, Instant::now());
             drop(state);
             let attempts = Arc::clone(self);
-            spawn_blocking(Box::new(move || std::iter::from_fn(|| attempts.next()).for_each(|work| work())));
+            let serve = move || std::iter::from_fn(|| attempts.next()).for_each(|work| work());
+            spawn_blocking_on(runtime, Box::new(serve));
         }
         Waiting { attempts: self, id }
     }
@@ -120,12 +123,12 @@ mod tests {
 
     #[tokio::test]
     async fn blocked_attempts_do_not_hold_up_others() {
-        let attempts = Attempts::new();
+        let (attempts, runtime) = (Attempts::new(), Handle::current());
         let count = attempts.eager_threads + 8;
         let all_run = Arc::new(Barrier::new(count));
         let attempt = |_| {
             let all_run = Arc::clone(&all_run);
-            attempts.run(move || all_run.wait().is_leader())
+            attempts.run(&runtime, move || all_run.wait().is_leader())
         };
         let ended = tokio::time::timeout(Duration::from_secs(60), join_all((0..count).map(attempt))).await.unwrap();
         assert_eq!(ended.into_iter().filter(|is_leader| *is_leader.as_ref().unwrap()).count(), 1);
@@ -133,16 +136,18 @@ mod tests {
 
     #[tokio::test]
     async fn a_panic_reaches_only_its_caller() {
-        let attempts = Attempts::new();
-        let (panicked, next) =
-            tokio::join!(attempts.run::<()>(|| std::panic::resume_unwind(Box::new(7))), attempts.run(|| 1));
+        let (attempts, runtime) = (Attempts::new(), Handle::current());
+        let (panicked, next) = tokio::join!(
+            attempts.run::<()>(&runtime, || std::panic::resume_unwind(Box::new(7))),
+            attempts.run(&runtime, || 1)
+        );
         assert_eq!(panicked.unwrap_err().downcast_ref(), Some(&7));
         assert_eq!(next.unwrap(), 1);
     }
 
     #[tokio::test]
     async fn a_cancelled_attempt_frees_what_it_holds() {
-        let attempts = Attempts::new();
+        let (attempts, runtime) = (Attempts::new(), Handle::current());
         {
             // As if all shared threads had just begun slow attempts.
             let mut state = attempts.state.lock();
@@ -150,7 +155,7 @@ mod tests {
         }
         let held = Arc::new(());
         let holder = Arc::clone(&held);
-        assert!(attempts.run(move || drop(holder)).now_or_never().is_none());
+        assert!(attempts.run(&runtime, move || drop(holder)).now_or_never().is_none());
         assert_eq!(Arc::strong_count(&held), 1);
     }
 }

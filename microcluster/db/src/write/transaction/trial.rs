@@ -1,5 +1,5 @@
-//! Runs the statements of an interactive transaction on trial: on the group's task, without a switch to another thread,
-//! and possibly on top of uncommitted predecessors.
+//! Runs the statements of an interactive transaction on trial: where the group is polled, without a switch to another
+//! thread, and possibly on top of uncommitted predecessors.
 //!
 //! A trial that turns out to be slow, unusual or dependent on a predecessor is discarded. The group then commits the
 //! predecessors, replays the transaction's earlier calls, and repeats the call. So no client gets rows or errors that

@@ -10,7 +10,7 @@ use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Group, Open, Ran};
-use crate::entry::Error;
+use crate::entry::{Error, Seed};
 use crate::state::operation::{Operation, Stopped};
 use crate::support::tasks;
 use crate::write::Caller;
@@ -32,7 +32,7 @@ pub(in crate::write::transaction) struct Interactive {
     caller: Caller,
     pub operation: Arc<Operation>,
     /// Its time and its random seed.
-    environment: (i64, u64),
+    environment: (i64, Seed),
     /// The calls that it has completed on trial, and the [`Run::digest`] after them.
     history: Vec<Box<dyn Call>>,
     digest: Option<u32>,
@@ -195,7 +195,7 @@ impl Interactive {
         self.is_on_trial && self.history.len() < CALLS_MAX && bytes + call.bytes() <= BYTES_MAX
     }
 
-    /// Queries run again too, because they draw random numbers.
+    /// Failed writes run again too, so that each write gets the same stream of random values.
     fn replay(&mut self, group: &Group) -> Result<Run, Error> {
         let run = group.begin_job(&self.caller, &self.operation, Some(self.environment))?;
         run.digest.set(Some(0));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Group, Ran};
-use crate::entry::Error;
+use crate::entry::{Error, Seed};
 use crate::state::operation::Operation;
 use crate::write::Caller;
 use crate::write::forwarder::Recorded;
@@ -16,7 +16,7 @@ impl Group {
         &self,
         caller: &Caller,
         operation: &Arc<Operation>,
-        replayed: Option<(i64, u64)>,
+        replayed: Option<(i64, Seed)>,
     ) -> Result<Run, Error> {
         let (shared, permissions) = (&self.transactions.shared, caller.permissions.clone());
         let run = Run::start(&self.session, shared, operation, caller.scope, permissions, Access::Locked, replayed)?;
@@ -26,7 +26,7 @@ impl Group {
 
     /// Ends a transaction. Also returns whether another may follow on the same connection.
     pub(super) fn end_job(&self, run: &Run, caller: &Caller, returned: Returned) -> (Ran, bool) {
-        let forwarder = &self.transactions.forwarder;
+        let (forwarder, seen) = (&self.transactions.forwarder, run.seen());
         let mut ran = if returned.is_ok {
             // Also fails if a statement has rolled the transaction back and the closure has ignored the error.
             let checked = run.with(|connection| {
@@ -35,9 +35,9 @@ impl Group {
                 writes.as_ref().map(|writes| forwarder.check(writes.scope, &writes.body)).transpose()?;
                 Ok(writes)
             });
-            checked.map_or_else(Ran::failed, |writes| Ran { result: Ok(returned), writes, is_isolated: false })
+            checked.map_or_else(Ran::failed, |writes| Ran { result: Ok(returned), writes, seen, is_isolated: false })
         } else {
-            Ran { result: Ok(returned), writes: None, is_isolated: false }
+            Ran { result: Ok(returned), writes: None, seen, is_isolated: false }
         };
         ran.is_isolated = ran.writes.is_some() && run.is_isolated.get();
         let is_reusable = run.with(|connection| {
@@ -56,6 +56,6 @@ impl Group {
 
 impl Ran {
     pub(super) fn failed(error: Error) -> Ran {
-        Ran { result: Err(error), writes: None, is_isolated: false }
+        Ran { result: Err(error), writes: None, seen: Vec::new(), is_isolated: false }
     }
 }

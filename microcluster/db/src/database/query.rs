@@ -1,0 +1,149 @@
+//! Queries whose rows a function of the application converts.
+//!
+//! A read that turns out to be slow starts again elsewhere, but the function must see each row once. So a probe without
+//! the function decides where the query runs.
+
+use std::sync::Arc;
+
+use rusqlite::{OptionalExtension, Row, params_from_iter};
+
+use super::{Consistency, Database, Inner};
+use crate::entry::{Error, Parameters, Permissions, Statement};
+use crate::sql::prepare_one;
+use crate::state::operation::{Operation, check_running};
+use crate::state::{BRIEF_READ, Readers, reserve_row};
+
+/// A query with more rows does not run on the calling thread, because nothing is known about its function.
+const INLINE_ROWS_MAX: usize = 256;
+
+struct Query {
+    statement: Statement,
+    permissions: Option<Arc<Permissions>>,
+}
+
+impl Database {
+    /// Runs a query and returns all rows, each converted by one call of `map`. Fast queries run on the calling thread.
+    /// [`Database::query_as`] is faster for those.
+    ///
+    /// # Errors
+    /// [`Error::Sql`] or [`Error::TooLong`]. A linearizable read can also fail with [`Error::NoQuorum`].
+    pub async fn query<T, F>(
+        &self,
+        consistency: Consistency,
+        sql: &str,
+        parameters: impl Parameters,
+        map: F,
+    ) -> Result<Vec<T>, Error>
+    where
+        T: Send + 'static,
+        F: Fn(&Row<'_>) -> rusqlite::Result<T> + Send + Sync + 'static,
+    {
+        let query = self.new_query(sql, parameters)?;
+        self.reach(consistency).await?;
+        let Inner { reads, shared, timings, .. } = &*self.inner;
+        let probe = |operation: &Operation| query.count(&shared.readers, operation, INLINE_ROWS_MAX + 1);
+        if reads.inline(&shared.quotas, probe).transpose()?.is_some_and(|rows| rows <= INLINE_ROWS_MAX) {
+            let operation = Operation::new(timings.read).charged_to(&shared.quotas, self.caller.account());
+            return query.map_all(&shared.readers, &operation, &map);
+        }
+        // Boxed, so that the future of a quick read stays small.
+        Box::pin(async move {
+            let query = Arc::new(query);
+            self.give_way_to_reset(Arc::clone(&query)).await?;
+            self.read_sql_blocking(sql, move |readers, operation| query.map_all(readers, operation, &map)).await
+        })
+        .await
+    }
+
+    /// Like [`Database::query`], for a function without side effects, which needs no probe.
+    pub(super) async fn query_repeatable<T: Send + 'static>(
+        &self,
+        consistency: Consistency,
+        sql: &str,
+        parameters: impl Parameters,
+        map: fn(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<Vec<T>, Error> {
+        let query = self.new_query(sql, parameters)?;
+        self.reach(consistency).await?;
+        self.read_sql(sql, move |readers, operation| query.map_all(readers, operation, &map)).await
+    }
+
+    /// Runs a query and returns the first row, converted by `map`, or `None` if there are no rows.
+    ///
+    /// # Errors
+    /// Same as [`Database::query`].
+    pub async fn query_row<T, F>(
+        &self,
+        consistency: Consistency,
+        sql: &str,
+        parameters: impl Parameters,
+        map: F,
+    ) -> Result<Option<T>, Error>
+    where
+        T: Send + 'static,
+        F: Fn(&Row<'_>) -> rusqlite::Result<T> + Send + Sync + 'static,
+    {
+        let query = self.new_query(sql, parameters)?;
+        self.reach(consistency).await?;
+        self.read_sql(sql, move |readers, operation| {
+            // No step follows the row, so a read that is still running here does not start again.
+            let map = |row: &Row<'_>| reserve_row(row).and_then(|()| check_running()).and_then(|()| map(row));
+            query.run(readers, operation, |prepared| {
+                prepared.query_row(params_from_iter(&query.statement.parameters), map).optional()
+            })
+        })
+        .await
+    }
+
+    fn new_query(&self, sql: &str, parameters: impl Parameters) -> Result<Query, Error> {
+        Ok(Query { statement: Statement::with(sql, parameters)?, permissions: self.caller.permissions.clone() })
+    }
+
+    /// While the write-ahead log is being reset, waits for that unless the query is brief.
+    async fn give_way_to_reset(&self, query: Arc<Query>) -> Result<(), Error> {
+        let (wal, sql) = (&self.inner.shared.wal, query.statement.sql.clone());
+        if wal.holds_reads() {
+            let probe = move |readers: &Readers, operation: &Operation| query.count(readers, operation, usize::MAX);
+            match self.read_sql_within(&sql, BRIEF_READ, probe).await {
+                Err(Error::TooLong { .. }) => wal.admit_slow_read().await,
+                counted => _ = counted?,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Query {
+    fn run<T>(
+        &self,
+        readers: &Readers,
+        operation: &Operation,
+        read: impl FnOnce(&mut rusqlite::Statement<'_>) -> rusqlite::Result<T>,
+    ) -> Result<T, Error> {
+        readers.with_operation(operation, |reader| {
+            reader.restricted(self.permissions.as_ref(), &self.statement.sql, |sql| {
+                Ok(read(&mut *prepare_one(reader.connection(), sql)?)?)
+            })
+        })
+    }
+
+    /// Steps through at most `rows_max` rows, and returns how many there were.
+    fn count(&self, readers: &Readers, operation: &Operation, rows_max: usize) -> Result<usize, Error> {
+        self.run(readers, operation, |prepared| {
+            let rows = prepared.query_map(params_from_iter(&self.statement.parameters), |_| Ok(1))?;
+            rows.take(rows_max).sum()
+        })
+    }
+
+    fn map_all<T>(
+        &self,
+        readers: &Readers,
+        operation: &Operation,
+        map: &impl Fn(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<Vec<T>, Error> {
+        self.run(readers, operation, |prepared| {
+            let map = |row: &Row<'_>| reserve_row(row).and_then(|()| map(row));
+            prepared.query_map(params_from_iter(&self.statement.parameters), map)?.collect()
+        })
+    }
+}

@@ -1,0 +1,51 @@
+//! The database's own tasks. They run on Raft's runtime, where no application code does.
+//!
+//! A caller may stop polling its future, or block its runtime. So whatever others wait for, such as a lease, a request
+//! number or a place in a queue, belongs to one of these tasks.
+
+use tokio::runtime::Handle;
+use tokio_util::task::TaskTracker;
+
+use super::tasks::run_on;
+
+#[derive(Clone)]
+pub(crate) struct OwnTasks {
+    tracker: TaskTracker,
+    runtime: Handle,
+    #[cfg(test)]
+    machine: u64,
+}
+
+impl OwnTasks {
+    /// The owner of `tracker` joins the tasks.
+    pub fn new(tracker: TaskTracker, runtime: Handle) -> OwnTasks {
+        OwnTasks {
+            tracker,
+            runtime,
+            #[cfg(test)]
+            machine: crate::tests::virtual_time::machine(),
+        }
+    }
+
+    /// Starts a task, which must end when the database shuts down.
+    pub fn spawn(&self, task: impl Future<Output: Send> + Send + 'static) {
+        self.tracker.spawn_on(self.adopt(task), &self.runtime);
+    }
+
+    /// Runs `work` for the caller, whether or not that polls. Dropping the call cancels the work. `None` if the runtime
+    /// has shut down.
+    pub async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
+        run_on(&self.runtime, self.adopt(work)).await
+    }
+
+    pub fn runtime(&self) -> &Handle {
+        &self.runtime
+    }
+
+    /// On virtual time, `task` stands still together with this member.
+    pub fn adopt<F: Future>(&self, task: F) -> impl Future<Output = F::Output> + use<F> {
+        #[cfg(test)]
+        let task = crate::tests::virtual_time::as_task_of(self.machine, task);
+        task
+    }
+}

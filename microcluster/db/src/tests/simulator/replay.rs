@@ -1,0 +1,130 @@
+//! Replays the [steps](super::steps) of all transactions on plain SQLite, in the order of the journal.
+//!
+//! A committed transaction must give the same rows, counts, rowids and errors at its place. Any other must fit one
+//! state between its start and its end.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rusqlite::Connection;
+
+use super::history::{Call, Effect};
+use super::steps::{COMMIT, DRAW_RANDOM, Observed, STORE_RANDOM, Step, TABLES, define_spend, returns_rows, values};
+use crate::Error;
+
+/// The query for each of the [`TABLES`].
+pub(super) fn table_queries() -> impl Iterator<Item = String> {
+    TABLES.into_iter().map(|table| format!("SELECT * FROM {table} ORDER BY 1"))
+}
+
+/// Returns what the [`table_queries`] give after the replay.
+pub(super) fn check(schema: &str, calls: &[Call], journal: &[i64]) -> Result<Vec<Observed>, String> {
+    check_random_values(calls)?;
+    let db = Connection::open_in_memory().unwrap();
+    define_spend(&db).unwrap();
+    db.execute_batch(&format!("PRAGMA foreign_keys = ON; {schema}")).unwrap();
+    let order: Vec<&Call> = journal.iter().map(|id| &calls[*id as usize]).collect();
+    let (mut starting, mut waiting) = (uncommitted(calls, journal, &order), Vec::new());
+    for state in 0..=order.len() {
+        waiting.extend(starting.remove(&state).unwrap_or_default());
+        waiting.retain(|(_, call)| {
+            let fits = difference(&db, &call.steps, rests_on_committed_state).is_none();
+            db.execute_batch("ROLLBACK").unwrap();
+            !fits
+        });
+        if let Some((_, call)) = waiting.iter().find(|(last, _)| *last <= state) {
+            return Err(format!("an uncommitted transaction fits no state of its time: {call:?}"));
+        }
+        let Some(call) = order.get(state).filter(|call| !call.steps.is_empty()) else { continue };
+        if let Some(difference) = difference(&db, &call.steps, |_| true) {
+            return Err(format!("a transaction saw something else than its place gives: {difference} in {call:?}"));
+        }
+        db.execute_batch("COMMIT").map_err(|error| format!("a transaction cannot commit: {error} in {call:?}"))?;
+    }
+    Ok(table_queries().map(|sql| run(&db, &sql)).collect())
+}
+
+fn check_random_values(calls: &[Call]) -> Result<(), String> {
+    let mut drawn = BTreeSet::new();
+    for call in calls {
+        if call.steps.iter().filter_map(random_value).any(|value| !drawn.insert(value)) {
+            return Err(format!("a client saw a random value again: {call:?}"));
+        }
+    }
+    Ok(())
+}
+
+fn random_value(step: &Step) -> Option<&str> {
+    let Observed::Rows(rows) = &step.seen else { return None };
+    [STORE_RANDOM, DRAW_RANDOM].contains(&&*step.sql).then(|| &*rows[0][0])
+}
+
+/// The transactions that are not in the journal, by the first state that each may have seen, and with the last.
+fn uncommitted<'a>(calls: &'a [Call], journal: &[i64], order: &[&Call]) -> BTreeMap<usize, Vec<(usize, &'a Call)>> {
+    let (committed, mut found) = (BTreeSet::from_iter(journal), BTreeMap::<_, Vec<_>>::new());
+    for (id, call) in (0..).zip(calls) {
+        if !committed.contains(&id) && !call.steps.is_empty() && !call.are_steps_held_back {
+            let is_before = |other: &&Call| other.effect == Effect::Committed && other.ended < Some(call.began);
+            let has_begun = |other: &&Call| call.ended.is_none_or(|ended| other.began < ended);
+            let after = |position: Option<usize>| position.map_or(0, |position| position + 1);
+            let (first, last) = (order.iter().rposition(is_before), order.iter().rposition(has_begun));
+            found.entry(after(first)).or_default().push((after(last), call));
+        }
+    }
+    found
+}
+
+/// A client may learn from a predecessor that never commits that its write has changed one row, and the rowid.
+fn rests_on_committed_state(step: &Step) -> bool {
+    !matches!(step.seen, Observed::Changed(1, _))
+}
+
+/// Runs the steps in a transaction, which stays open. Describes the first `compared` step that gives something else.
+fn difference(db: &Connection, steps: &[Step], compared: fn(&Step) -> bool) -> Option<String> {
+    db.execute_batch("BEGIN").unwrap();
+    steps.iter().find_map(|step| {
+        let expected = match (random_value(step), &*step.sql) {
+            (Some(value), STORE_RANDOM) => run(db, &format!("INSERT INTO noise VALUES ('{value}') RETURNING value")),
+            (Some(_), _) => return None,
+            (None, COMMIT) if run(db, "SELECT 1 FROM pragma_foreign_key_check") == Observed::Rows(Vec::new()) => {
+                Observed::Done
+            }
+            (None, COMMIT) => Observed::Violation,
+            (None, sql) => run(db, sql),
+        };
+        (compared(step) && expected != step.seen).then(|| format!("{} gives {expected:?}", step.sql))
+    })
+}
+
+fn run(db: &Connection, sql: &str) -> Observed {
+    let ran = db.prepare_cached(sql).and_then(|mut statement| match returns_rows(sql) {
+        true => Ok(Observed::of_rows(&statement.query_map([], values)?.collect::<Result<Vec<_>, _>>()?)),
+        false => statement.execute([]).map(|count| Observed::of_write(sql, count as u64, db.last_insert_rowid())),
+    });
+    ran.or_else(|error| Observed::of_error(Error::from(error))).unwrap()
+}
+
+#[test]
+fn each_kind_of_difference_is_found() {
+    use super::clients::Kind;
+    use super::history::History;
+    let check = |effect, steps: &[(&str, Observed)]| {
+        let history = History::default();
+        let create = [("CREATE TABLE extra(v)", Observed::Done)];
+        for (effect, steps) in [(Effect::Committed, &create[..]), (effect, steps)] {
+            let id = history.begin(1, Kind::Mixed);
+            steps.iter().cloned().for_each(|(sql, seen)| history.add_step(id, Step { sql: sql.to_owned(), seen }));
+            history.end(id, None, effect);
+        }
+        let journal = if effect == Effect::Committed { &[0, 1][..] } else { &[0] };
+        check(&super::steps::schema(true), &history.calls(), journal).err().unwrap_or_default()
+    };
+    let (insert, drawn) = ("INSERT INTO extra VALUES (7)", Observed::Rows(vec![vec!["AB".to_owned()]]));
+    assert_eq!(check(Effect::Committed, &[(insert, Observed::Changed(1, 1)), (STORE_RANDOM, drawn.clone())]), "");
+    assert!(check(Effect::Committed, &[(insert, Observed::Changed(1, 2))]).contains("something else"));
+    assert!(check(Effect::Committed, &[("SELECT * FROM extra", Observed::Invalid)]).contains("something else"));
+    assert!(check(Effect::None, &[("SELECT * FROM extra", Observed::Invalid)]).contains("fits no state"));
+    assert!(check(Effect::None, &[(COMMIT, Observed::Violation)]).contains("fits no state"));
+    assert!(check(Effect::None, &[(DRAW_RANDOM, drawn.clone()), (STORE_RANDOM, drawn)]).contains("again"));
+    let orphan = ("INSERT INTO late(name) VALUES (9)", Observed::Changed(1, 1));
+    assert!(check(Effect::Committed, &[orphan]).contains("cannot commit"));
+}
