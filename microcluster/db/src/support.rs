@@ -11,6 +11,7 @@ pub(crate) mod files;
 pub mod fuzz;
 pub mod latencies;
 pub mod memory_budget;
+pub(crate) mod own_tasks;
 pub(crate) mod pace;
 pub mod progress;
 pub mod tasks;
