@@ -359,6 +359,7 @@ impl Builder {
 
     /// Like [`Builder::start`], but returns only when the database is usable: the daemon is a member, the cluster has a
     /// quorum, and the migrations are applied. During an upgrade, that can require the other members to be upgraded.
+    /// It has no timeout. Dropping the future stops the daemon in the background.
     ///
     /// # Errors
     /// Fails if the daemon cannot start or stops meanwhile. If a migration fails, this stops the daemon.

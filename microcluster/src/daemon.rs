@@ -123,16 +123,34 @@ pub(crate) fn start(application: Application) -> BoxFuture<'static, Result<Handl
 pub(crate) fn start_ready(application: Application) -> BoxFuture<'static, Result<Handle, RunError>> {
     Box::pin(async move {
         let handle = start(application).await?;
+        let mut cancelled = StopOnDrop(Some(handle.control.clone()));
         let database = handle.state.lazy_database();
         let error = tokio::select! {
             usable = database.wait() => if usable.is_ok() { None } else { Some(StartError::Stopped) },
             reason = migration_failure(&handle.state) => Some(StartError::Migration { reason }),
         };
-        let Some(error) = error else { return Ok(handle) };
+        let Some(error) = error else {
+            cancelled.0 = None;
+            return Ok(handle);
+        };
         handle.shutdown().await;
         handle.wait().await?;
         Err(error.into())
     })
+}
+
+/// Stops a daemon whose handle nobody will get.
+struct StopOnDrop(Option<mpsc::Sender<Internal>>);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        if let Some(control) = self.0.take()
+            && let Err(mpsc::error::TrySendError::Full(stop)) = control.try_send(Internal::Stop)
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(async move { control.send(stop).await.ok() });
+        }
+    }
 }
 
 /// Polls, because a join or a rebuild replaces the node.

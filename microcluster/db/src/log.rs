@@ -342,7 +342,7 @@ impl LogStore {
         if last.is_none_or(|last| last.index < since) {
             return Ok(());
         }
-        debug_assert!(self.applied.get().is_none_or(|applied| *applied.borrow() < since), "an applied entry stays");
+        assert!(self.applied.get().is_none_or(|applied| *applied.borrow() < since), "an applied entry stays");
         let last = match since.checked_sub(1) {
             Some(before) => self.log_id(before).await?,
             None => purged,

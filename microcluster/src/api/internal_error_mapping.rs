@@ -57,7 +57,7 @@ impl From<db::Error> for Error {
             db::Error::TooLarge { .. } => Error::too_large(message),
             db::Error::NoRoom { .. } => Error::new(StatusCode::INSUFFICIENT_STORAGE, message),
             db::Error::OutcomeUnknown { .. } => Error::timeout(message),
-            db::Error::ResultLost => Error::internal(message),
+            db::Error::ResultLost | db::Error::ResultMismatch { .. } => Error::internal(message),
             error => Error::internal("database error; see the daemon's log for details").caused_by(error),
         }
     }

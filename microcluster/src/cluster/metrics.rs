@@ -48,6 +48,8 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     into.gauge("microcluster_write_running_seconds", help).set(system_db.running_write().as_secs_f64());
     let help = "Writes and transactions on this member that ran for more than two seconds";
     into.counter("microcluster_slow_writes_total", help).add(number(system_db.slow_writes()));
+    let help = "Transactions of this member that committed other results than their clients saw";
+    into.counter("microcluster_result_mismatches_total", help).add(number(system_db.result_mismatches()));
     let help = "Time to sync log entries to stable storage";
     into.show_histogram("microcluster_log_sync_seconds", help, &stats.sync_times);
     gauge("microcluster_log_bytes", "Size of the Raft log", stats.log_bytes);

@@ -43,6 +43,12 @@ use crate::trust_store::Trust;
 /// Starts a daemon, and returns when it is up.
 pub(super) async fn start(application: Application) -> Result<Handle, StartError> {
     raise_files_max();
+    if cfg!(panic = "abort") {
+        tracing::warn!(
+            "this binary was built with panic = \"abort\", so a panic in a handler or a transaction's closure, or a \
+             statement that exceeds its memory budget, can crash the daemon; build it with panic = \"unwind\""
+        );
+    }
     db::check_hooks().map_err(StartError::invalid)?;
     application.check_lists()?;
     application.settings.budgets.check().map_err(StartError::invalid)?;
@@ -118,14 +124,23 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     application.slot.fill(&state);
     let (done, wait) = oneshot::channel();
     let core = Core { shared: shared.clone(), commands, internal, control_socket, health, _threads: threads };
+    let (begun, has_begun) = oneshot::channel();
+    // The only task without an owner: it owns everything else, and the handle waits for it. It stops the daemon if the
+    // start fails or is cancelled.
+    tokio::spawn(async move {
+        match has_begun.await {
+            Ok(()) => core.run(done).await,
+            Err(_) => core.stop().await,
+        }
+    });
     if let Err(e) = shared.begin(stored).await {
-        core.stop().await;
+        drop(begun);
+        wait.await.ok();
         return Err(e);
     }
     shared.begin_on_start();
     shared.begin_background_tasks();
-    // The only task without an owner: it owns everything else, and the handle waits for it.
-    tokio::spawn(core.run(done));
+    begun.send(()).ok();
     Ok(Handle { control, state, done: wait })
 }
 

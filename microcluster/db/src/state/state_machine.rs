@@ -166,7 +166,7 @@ impl StateMachine {
             return Ok(());
         }
         // Only once Raft runs, because openraft's test suite applies entries with gaps.
-        debug_assert!(
+        assert!(
             self.retry_until.get().is_none() || are_in_order(applied, &entries),
             "entries are applied in the order of the log"
         );
