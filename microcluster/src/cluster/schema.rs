@@ -332,8 +332,8 @@ END;
 
 /// [`Level::EXACT_COMMITS`](crate::db::Level::EXACT_COMMITS). It must change the schema, like [`FRAMEWORKS`].
 ///
-/// `join_id` identifies a member from its join to its departure; NULL stands for `id`. `core_cluster_departures` has the
-/// newest removals. Reservations from before this level are not continued: see `membership/removal.rs`.
+/// `join_id` identifies a member from its join to its departure; NULL stands for `id`. `core_cluster_departures` has
+/// the newest removals. Reservations from before this level are not continued: see `membership/removal.rs`.
 const EXACT_COMMITS: &str = "
 ALTER TABLE core_cluster_members ADD COLUMN join_id INTEGER;
 CREATE TABLE core_cluster_departures (

@@ -76,7 +76,8 @@ impl Runner {
         Ok(())
     }
 
-    /// Tries each due hook once, except those that have failed before unless it `retries`. Returns whether none is left.
+    /// Tries each due hook once, except those that have failed before unless it `retries`. Returns whether none is
+    /// left.
     async fn reconcile(&self, state: &State, node: &Arc<Node>, retries: bool) -> bool {
         let (before, mut failures) = (node.known_members.failures.lock().clone(), BTreeMap::new());
         let due = match due(node).await {

@@ -1,5 +1,5 @@
-//! A seeded search of the lifecycle. Each round runs concurrent commands with slow or failing hooks and faults. Then the
-//! faults end, and the cluster has to settle in a state that agrees with the hooks and with the commands' results.
+//! A seeded search of the lifecycle. Each round runs concurrent commands with slow or failing hooks and faults. Then
+//! the faults end, and the cluster has to settle in a state that agrees with the hooks and the commands' results.
 //!
 //! `LIFECYCLE_OPERATIONS` sets the number of commands, and `TEST_SEED` the choices. The timing is not reproducible.
 
