@@ -18,6 +18,6 @@ pub use microcluster_db::{
     register_functions,
 };
 #[doc(hidden)]
-pub use microcluster_db::{Journal, JournalReport, Pragma, Verb, internal::periodic};
+pub use microcluster_db::{Journal, JournalReport, PooledSession, Pragma, SessionPool, Verb, internal::periodic};
 pub use rusqlite;
 pub use rusqlite::{TransactionBehavior, params_from_iter};

@@ -40,6 +40,7 @@ const DATABASE_MODULES: &[&[&str]] = &[
     &["write"],
     &["rpc_server"],
     &["database", "offline_recovery", "point_in_time_replay"],
+    &["pooled_session"],
     &["bench", "harness", "tests"],
     &["lib"],
 ];

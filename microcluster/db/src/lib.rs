@@ -5,7 +5,7 @@
 //! local replica. A linearizable read first asks the leader which log index the replica must have applied.
 //!
 //! The modules are layered, and each uses only those before it: `support`, `sql`, `entry`, `log`, `state`, `timeouts`,
-//! `raft`, `write`, `rpc_server`, and then `database`, `offline_recovery` and `point_in_time_replay`.
+//! `raft`, `write`, `rpc_server`, then `database`, `offline_recovery` and `point_in_time_replay`, and `pooled_session`.
 
 mod database;
 mod entry;
@@ -13,6 +13,7 @@ mod log;
 #[doc(hidden)]
 pub mod offline_recovery;
 mod point_in_time_replay;
+mod pooled_session;
 mod raft;
 mod rpc_server;
 mod sql;
@@ -42,6 +43,8 @@ pub use entry::{
     Column, Counter, Description, Error, Named, NodeId, Parameters, Params, Peer, QueryResult, Statement,
     StatementResult, Value,
 };
+#[doc(hidden)]
+pub use pooled_session::{PooledSession, SessionPool};
 pub use raft::{RaftState, Status};
 pub use rusqlite;
 pub use rusqlite::{TransactionBehavior, params_from_iter};

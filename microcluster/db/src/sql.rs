@@ -4,7 +4,9 @@ mod control;
 mod directives;
 mod names;
 mod no_effect;
+mod removal;
 mod script;
+mod setting;
 mod verb;
 
 pub use control::TransactionControl;
@@ -16,5 +18,7 @@ pub(crate) use microcluster_client::sql::tokens::{Tokens, begins_with};
 pub use names::created_tables;
 pub(crate) use names::{Word, contains, implicitly_joined, names_last_write, virtual_table_sources, words};
 pub(crate) use no_effect::{unused_setting, unused_temporary};
+pub(crate) use removal::Removal;
 pub(crate) use script::{Script, expect_one, lacks_statement, prepare_one};
+pub(crate) use setting::Setting;
 pub use verb::Verb;

@@ -17,11 +17,13 @@ use crate::baton::{Baton, Counters, Owner, Place};
 use crate::error::{self, Error, Failure};
 use crate::request::Pipeline;
 use crate::response::{self, Reply};
-use crate::stream::{FOREIGN_KEYS_OFF_PATH, Stream};
+use crate::stream::Stream;
 use crate::streams::{Open, Streams};
 
 /// As for SQL through the REST API.
 const BODY_BYTES_MAX: usize = 16 << 20;
+/// Below this path, streams start with foreign keys off. The URL is the only setting that every driver repeats.
+const FOREIGN_KEYS_OFF_PATH: &str = "foreign-keys-off/";
 
 /// Each path, with how it reads its request and writes its response.
 const ROUTES: [(&str, Parse, Encode); 5] = [
@@ -149,7 +151,8 @@ impl Call {
         if let Some(nonce) = nonce {
             self.streams.accept(nonce)?;
         }
-        let mut stream = Stream::new(&self.database, counters, self.streams.settings.result_limit);
+        let pool = self.streams.pool(&self.owner);
+        let mut stream = Stream::new(&self.database, pool, counters, self.streams.settings.result_limit);
         stream.is_lost = is_lost;
         Ok(Open { stream, owner: self.owner.clone(), revocation: self.revocation.clone(), _slot: slot })
     }

@@ -2,24 +2,22 @@
 
 mod arguments;
 mod batch;
-mod dropped_parents;
+mod discarded_state;
 mod lost;
 mod stored_sql;
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use microcluster::MemoryReservation;
-use microcluster::db::{Database, Session, SessionError, Statement, StatementResult, Value};
+use microcluster::db::{Database, PooledSession, SessionError, SessionPool, Statement};
 use tokio::task::coop::consume_budget;
 
 use crate::baton::Counters;
 use crate::error::{Code, Error};
 use crate::request::{Request, Sql, Stmt};
 use crate::response::{DescribeResult, Reply, StmtResult};
-use dropped_parents::dropped_table;
 use stored_sql::StoredSql;
-
-pub(crate) use dropped_parents::FOREIGN_KEYS_OFF_PATH;
 
 /// An error message that does not fit into the memory budget is cut off after so many characters.
 const SHORT_MESSAGE_CHARS: usize = 200;
@@ -29,9 +27,11 @@ const RESULT_DROPPED: &str = "the write is a part of the open transaction, but i
                               member's memory budget; return less data, or raise --memory-budget";
 
 pub(crate) struct Stream {
-    session: Session,
+    session: PooledSession,
     stored: StoredSql,
     is_closed: bool,
+    /// The current pipeline closes the stream before any statement has used its state.
+    discards_state: bool,
     /// It replaces a stream that no member has any more, and the client has not rolled back yet.
     pub is_lost: bool,
     result_limit: usize,
@@ -54,15 +54,16 @@ pub(crate) struct Output {
 }
 
 impl Stream {
-    pub fn new(database: &Database, counters: Counters, result_limit: usize) -> Stream {
+    pub fn new(database: &Database, pool: Arc<SessionPool>, counters: Counters, result_limit: usize) -> Stream {
         let mut session = database.session();
         session.set_result_limit(result_limit);
         session.resume(counters);
         let stored = StoredSql::default();
         Stream {
-            session,
+            session: PooledSession::new(session, Some(pool)),
             stored,
             is_closed: false,
+            discards_state: false,
             is_lost: false,
             result_limit,
             result_bytes_left: 0,
@@ -81,6 +82,10 @@ impl Stream {
         is_autocommit
     }
 
+    pub async fn disable_foreign_keys(&mut self) -> Result<(), Error> {
+        self.run_sql("PRAGMA foreign_keys=OFF").await
+    }
+
     pub fn is_closed(&self) -> bool {
         self.is_closed
     }
@@ -97,6 +102,7 @@ impl Stream {
     /// Runs all requests in order, also after an error.
     pub async fn run(&mut self, requests: Vec<Request>) -> Output {
         self.result_bytes_left = self.result_limit;
+        self.discards_state = self.closes_unused(&requests);
         let mut replies = Vec::with_capacity(requests.len());
         for request in requests {
             // A long pipeline of quick requests would otherwise never yield.
@@ -143,10 +149,8 @@ impl Stream {
         }
         let (sql, started_at) = (self.stored.text(&stmt.sql)?, Instant::now());
         let parameters = arguments::bind(sql, stmt)?;
-        let result = match dropped_table(sql) {
-            Some(table) => Box::pin(self.drop_table(&table, Statement { sql: sql.to_owned(), parameters })).await?,
-            None => self.session.execute(sql, parameters).await.map_err(|error| self.failed(error))?,
-        };
+        self.check_lasting(sql)?;
+        let result = self.session.execute(sql, parameters).await.map_err(|error| self.failed(error))?;
         let result = StmtResult::new(result, stmt.want_rows, started_at.elapsed());
         self.spend(result.size(), result.has_changed_rows())?;
         Ok(result)
@@ -160,16 +164,14 @@ impl Stream {
         // One at a time, so that their rows do not accumulate.
         for statement in statements.map_err(|error| self.failed(error.into()))? {
             consume_budget().await;
-            match dropped_table(&statement.sql) {
-                Some(table) => Box::pin(self.drop_table(&table, statement)).await?,
-                None => self.run_sql(&statement.sql, Vec::new()).await?,
-            };
+            self.check_lasting(&statement.sql)?;
+            self.run_sql(&statement.sql).await?;
         }
         Ok(())
     }
 
-    async fn run_sql(&mut self, sql: &str, parameters: Vec<Value>) -> Result<StatementResult, Error> {
-        Box::pin(self.session.execute(sql, parameters)).await.map_err(|error| self.failed(error))
+    async fn run_sql(&mut self, sql: &str) -> Result<(), Error> {
+        Box::pin(self.session.execute(sql, Vec::new())).await.map(drop).map_err(|error| self.failed(error))
     }
 
     async fn describe(&mut self, sql: &Sql) -> Result<DescribeResult, Error> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use microcluster::axum::http::StatusCode;
+use microcluster::db::SessionPool;
 use microcluster::{FairShare, Revocation, Share, State};
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
@@ -18,12 +19,16 @@ use crate::stream::Stream;
 /// this many batons.
 const GENERATION: Duration = Duration::from_secs(30);
 const GENERATION_BATONS_MAX: usize = 50_000;
+const ADVICE: &str = "A driver forgets a pragma outside a transaction: to rebuild a table, run the pragma after BEGIN, \
+                      or for foreign keys, append /foreign-keys-off/ to the migration tool's URL";
 
 pub(crate) struct Streams {
     pub settings: Hrana,
     slots: FairShare,
     held: Mutex<HashMap<Nonce, (Open, AbortOnDropHandle<()>)>>,
     used: Mutex<UsedBatons>,
+    /// Go's driver closes a stream in a later request, when its pragma has already succeeded.
+    pools: Mutex<HashMap<Owner, Arc<SessionPool>>>,
 }
 
 /// A stream with what admitted it. Dropping it rolls its transaction back.
@@ -48,7 +53,20 @@ struct Removal(Arc<Streams>, Nonce);
 impl Streams {
     pub fn new(settings: Hrana) -> Streams {
         let used = UsedBatons { current: HashSet::new(), previous: HashSet::new(), started_at: Instant::now() };
-        Streams { slots: FairShare::new(settings.streams_max), held: Mutex::default(), used: used.into(), settings }
+        let slots = FairShare::new(settings.streams_max);
+        Streams { slots, held: Mutex::default(), used: used.into(), pools: Mutex::default(), settings }
+    }
+
+    /// The pool of all streams that `owner` opens on this member.
+    pub fn pool(&self, owner: &Owner) -> Arc<SessionPool> {
+        let mut pools = self.pools.lock();
+        if let Some(pool) = pools.get(owner) {
+            return Arc::clone(pool);
+        }
+        if pools.len() >= self.settings.streams_max {
+            pools.retain(|_, pool| Arc::strong_count(pool) > 1 || !pool.is_unchanged());
+        }
+        Arc::clone(pools.entry(owner.clone()).or_insert_with(|| Arc::new(SessionPool::remote(ADVICE))))
     }
 
     pub fn slot(&self, owner: &Owner) -> Result<Share, microcluster::Error> {

@@ -1,6 +1,8 @@
 //! Tests the protocol against in-process clusters. `.ci/drivers` tests real drivers.
 #![allow(clippy::unwrap_used)]
 
+#[path = "protocol/discarded_state.rs"]
+mod discarded_state;
 #[path = "protocol/schema_tools.rs"]
 mod schema_tools;
 

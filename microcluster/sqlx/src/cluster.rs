@@ -6,6 +6,9 @@ mod migrations;
 #[cfg(feature = "migrate")]
 pub use migrations::{SchemaOptions, file_version, schema, schema_with};
 
+use std::sync::Arc;
+
+use microcluster::db::SessionPool;
 use microcluster::{Builder, Handle, RunError};
 
 use crate::sqlite::{SqliteConnectOptions, SqlitePool, SqlitePoolOptions};
@@ -13,6 +16,8 @@ use crate::sqlite::{SqliteConnectOptions, SqlitePool, SqlitePoolOptions};
 /// A connection is only a handle, and the cluster commits concurrent writes together, so a small pool would only
 /// limit the throughput.
 const CONNECTIONS_MAX: u32 = 1024;
+const ADVICE: &str = "A pragma or BEGIN lasts only until its connection returns to the pool: use one connection from \
+                      acquire() or begin(), or set the pragma in the pool's options";
 
 /// Starts a daemon, and returns it with a pool that is [ready for queries](Builder::start_ready).
 ///
@@ -26,12 +31,17 @@ pub async fn start(daemon: Builder) -> Result<(Handle, SqlitePool), RunError> {
 /// Creates a pool for a [`LazyDatabase`](microcluster::LazyDatabase), a [`Database`](microcluster::db::Database) or
 /// [`SqliteConnectOptions`].
 ///
+/// A connection that returns to the pool is reset: a transaction from `BEGIN` in SQL is rolled back, and pragmas get
+/// the values of the options again. A statement fails if it would delete rows because such a pragma has ended.
+///
 /// The pool connects on first use, so it can be created before the daemon starts. For other pool settings, use
 /// [`SqlitePoolOptions::connect_lazy_with`](sqlx_core::pool::PoolOptions::connect_lazy_with).
 pub fn pool(database: impl Into<SqliteConnectOptions>) -> SqlitePool {
     let options = SqlitePoolOptions::new().max_connections(CONNECTIONS_MAX).test_before_acquire(false);
-    // Any user could get the connection next, and would write into a transaction that nobody commits.
-    let options =
-        options.after_release(|it, _| Box::pin(std::future::ready(it.check_no_sql_transaction().map(|()| true))));
-    options.idle_timeout(None).max_lifetime(None).connect_lazy_with(database.into())
+    let options = options.after_release(|connection, _| {
+        connection.reset();
+        Box::pin(std::future::ready(Ok(true)))
+    });
+    let connect = database.into().in_pool(Arc::new(SessionPool::local(ADVICE)));
+    options.idle_timeout(None).max_lifetime(None).connect_lazy_with(connect)
 }

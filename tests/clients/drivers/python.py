@@ -84,6 +84,22 @@ def test_sqlalchemy(engine):
         assert [(team.name, len(team.players)) for team in session.scalars(select(Team))] == [("red", 2)]
 
 
+def test_first_savepoint(engine):
+    insert = text("INSERT INTO teams (name) VALUES ('undone')")
+    try:
+        with engine.begin() as connection, connection.begin_nested():
+            connection.execute(insert)
+        raise AssertionError("the savepoint was accepted, although the driver has closed its stream")
+    except ValueError as error:
+        assert "send BEGIN before it" in str(error), error
+    with engine.connect() as connection:
+        connection.exec_driver_sql("BEGIN")
+        with connection.begin_nested():
+            connection.execute(insert)
+        connection.rollback()
+        assert connection.execute(select(Team.name)).all() == [("red",)]
+
+
 def write_ledger(engine):
     for number in range(5000):
         try:
@@ -100,4 +116,5 @@ def write_ledger(engine):
 test_libsql(os.environ["MEMBER_URL"])
 test_rebuild(os.environ["MEMBER_URL"])
 test_sqlalchemy(engine_of(os.environ["MEMBER_URL"]))
+test_first_savepoint(engine_of(os.environ["MEMBER_URL"]))
 write_ledger(engine_of(os.environ["BALANCER_URL"]))

@@ -26,6 +26,7 @@ pub struct Activity {
     is_stopping: AtomicBool,
     is_closed: AtomicBool,
     slow_writes: AtomicU64,
+    session_resets: AtomicU64,
 }
 
 /// What an operation does.
@@ -143,6 +144,14 @@ impl Activity {
     /// How many writes have taken longer than [`SLOW`].
     pub fn slow_writes(&self) -> u64 {
         self.slow_writes.load(Ordering::Relaxed)
+    }
+
+    pub fn count_session_reset(&self) {
+        self.session_resets.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn session_resets(&self) -> u64 {
+        self.session_resets.load(Ordering::Relaxed)
     }
 
     /// Logs slow writes until the future is dropped.

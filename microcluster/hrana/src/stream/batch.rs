@@ -10,7 +10,7 @@ use microcluster::MemoryReservation;
 use microcluster::db::{self, Statement, TransactionControl};
 use tokio::task::coop::consume_budget;
 
-use super::{COPIES, Stream, arguments, dropped_table};
+use super::{COPIES, Stream, arguments};
 use crate::error::Error;
 use crate::request::{Condition, Step};
 use crate::response::{BatchResult, StmtResult};
@@ -63,14 +63,10 @@ impl Stream {
     /// nothing was changed, and the steps have to run one by one.
     async fn try_atomic(&mut self, steps: &[Step], begin: usize) -> Result<Option<Vec<StmtResult>>, Error> {
         let Some(statements) = self.atomic_statements(steps, begin) else { return Ok(None) };
-        // What a `DROP TABLE` does to other tables depends on the steps before it.
-        let drops_table = statements.iter().any(|statement| dropped_table(&statement.sql).is_some());
-        if drops_table && Box::pin(self.has_foreign_keys()).await? {
-            return Ok(None);
-        }
         let started_at = Instant::now();
         let results = match self.session.batch(statements).await {
-            Ok(results) => results,
+            Ok(Some(results)) => results,
+            Ok(None) => return Ok(None),
             // The client needs the results of the steps before the failed one.
             Err(error) if is_of_statement(error.error()) => return Ok(None),
             Err(error) => return Err(self.failed(error)),

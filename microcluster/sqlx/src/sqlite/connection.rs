@@ -6,7 +6,7 @@ mod migrate;
 mod transaction;
 
 use futures_util as futures_core;
-use microcluster::db::Session;
+use microcluster::db::{PooledSession, Session};
 use sqlx_core::Error;
 use sqlx_core::connection::Connection;
 use sqlx_core::transaction::Transaction;
@@ -19,7 +19,7 @@ pub use transaction::SqliteTransactionManager;
 /// A connection to the local member. It needs no socket, file or thread.
 #[derive(Debug)]
 pub struct SqliteConnection {
-    session: Session,
+    session: PooledSession,
     options: SqliteConnectOptions,
     nesting: Nesting,
     /// The connection may have returned to its pool in a transaction that `BEGIN` in SQL has started.
@@ -31,11 +31,18 @@ impl SqliteConnection {
         session.set_consistency(options.consistency);
         // Large results go to a temporary file, which has its own limit.
         session.set_result_limit(usize::MAX);
+        let session = PooledSession::new(session, options.pool.clone());
         SqliteConnection { session, options, nesting: Nesting::default(), is_left_open: false }
     }
 
+    /// Undoes what a user has left behind, because any other user could get the connection next.
+    pub(crate) fn reset(&mut self) {
+        self.session.reset();
+        self.nesting = Nesting::default();
+    }
+
     /// Fails in a transaction that `BEGIN` in SQL has started.
-    pub(crate) fn check_no_sql_transaction(&self) -> Result<(), Error> {
+    fn check_no_sql_transaction(&self) -> Result<(), Error> {
         if self.is_in_transaction() || self.session.is_autocommit() {
             return Ok(());
         }

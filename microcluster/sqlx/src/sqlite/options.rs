@@ -4,12 +4,13 @@ mod file;
 
 use std::borrow::Cow;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
 use log::LevelFilter;
 use microcluster::LazyDatabase;
-use microcluster::db::{Consistency, Database};
+use microcluster::db::{Consistency, Database, SessionPool};
 use sqlx_core::connection::{ConnectOptions, LogSettings};
 use sqlx_core::{Error, Url};
 
@@ -45,6 +46,7 @@ pub struct SqliteConnectOptions {
     pub(super) consistency: Consistency,
     pub(super) is_deferred: bool,
     pub(super) log: LogSettings,
+    pub(super) pool: Option<Arc<SessionPool>>,
 }
 
 #[derive(Clone)]
@@ -59,8 +61,12 @@ enum Source {
 impl SqliteConnectOptions {
     fn of(source: Source) -> Self {
         let consistency = Consistency::Linearizable;
-        let (filename, pragmas) = (PathBuf::new(), Vec::new());
-        SqliteConnectOptions { source, filename, pragmas, consistency, is_deferred: false, log: LogSettings::default() }
+        let (filename, pragmas, log) = (PathBuf::new(), Vec::new(), LogSettings::default());
+        SqliteConnectOptions { source, filename, pragmas, consistency, is_deferred: false, log, pool: None }
+    }
+
+    pub(crate) fn in_pool(self, pool: Arc<SessionPool>) -> Self {
+        SqliteConnectOptions { pool: Some(pool), ..self }
     }
 
     /// Connects to a daemon's database instead of the file. Pass its `Builder`, `State` or [`LazyDatabase`].

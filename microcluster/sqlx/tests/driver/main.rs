@@ -9,6 +9,7 @@ mod migration_checks;
 mod migrations;
 mod migrator;
 mod options;
+mod pool;
 mod queries;
 mod streams;
 mod transactions;

@@ -1,46 +1,17 @@
 //! The pragmas that belong to a session. Members have no connection for it, so each write repeats them.
 
+use super::Session;
 use crate::entry::Statement;
+pub(super) use crate::sql::Setting;
 use crate::sql::UNCHECKED;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Setting {
-    ForeignKeys,
-    DeferForeignKeys,
-    IgnoreCheckConstraints,
-    LegacyAlterTable,
-    QueryOnly,
-}
 
 /// The settings that differ from their defaults, one bit each.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Settings(u8);
 
 impl Setting {
-    const ALL: [Setting; 5] = [
-        Setting::ForeignKeys,
-        Setting::DeferForeignKeys,
-        Setting::IgnoreCheckConstraints,
-        Setting::LegacyAlterTable,
-        Setting::QueryOnly,
-    ];
-
-    pub fn named(name: &str) -> Option<Setting> {
-        Setting::ALL.into_iter().find(|setting| setting.name().eq_ignore_ascii_case(name))
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Setting::ForeignKeys => "foreign_keys",
-            Setting::DeferForeignKeys => "defer_foreign_keys",
-            Setting::IgnoreCheckConstraints => "ignore_check_constraints",
-            Setting::LegacyAlterTable => "legacy_alter_table",
-            Setting::QueryOnly => "query_only",
-        }
-    }
-
     /// The statement that changes the setting within a write. `None` if the session itself enforces it.
-    pub fn directive(self, is_on: bool) -> Option<Statement> {
+    pub(super) fn directive(self, is_on: bool) -> Option<Statement> {
         let value = match (self, is_on) {
             (Setting::QueryOnly, _) => return None,
             // A table may be rebuilt by several writes, which leave the keys violated in between.
@@ -49,14 +20,6 @@ impl Setting {
             (_, true) => "ON",
         };
         Some(Statement::new(format!("PRAGMA {} = {value}", self.name())))
-    }
-
-    fn is_on_by_default(self) -> bool {
-        self == Setting::ForeignKeys
-    }
-
-    fn bit(self) -> u8 {
-        1 << self as u8
     }
 }
 
@@ -95,5 +58,18 @@ impl Settings {
     pub fn directives(self) -> Vec<Statement> {
         let changed = Setting::ALL.into_iter().filter(|setting| self.0 & setting.bit() != 0);
         changed.filter_map(|setting| setting.directive(self.is_on(setting))).collect()
+    }
+}
+
+impl Session {
+    /// The lasting settings that differ from their defaults, one bit each.
+    pub(crate) fn changed_settings(&self) -> u8 {
+        self.settings.0 & !(Settings::FOREIGN_KEYS_KEPT_OFF | Setting::DeferForeignKeys.bit())
+    }
+
+    /// Returns to earlier [settings](Session::changed_settings) outside a transaction, and counts the reset.
+    pub(crate) fn reset_settings(&mut self, changed: u8) {
+        self.settings = Settings(changed);
+        self.database.inner.shared.activity.count_session_reset();
     }
 }

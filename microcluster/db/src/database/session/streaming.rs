@@ -37,6 +37,10 @@ impl Session {
 }
 
 impl RemainingRows {
+    pub(crate) fn none() -> RemainingRows {
+        RemainingRows { spool: None, next: 0 }
+    }
+
     /// Returns about 1 MiB of rows, or `None` after the last. Cancel safe.
     ///
     /// # Errors

@@ -25,7 +25,7 @@ impl SqliteConnection {
     /// Runs a migration atomically with the statement that records it.
     async fn migrate(&mut self, record: String, migration: &Migration) -> Result<Duration, Error> {
         let started = Instant::now();
-        let has_foreign_keys: bool = query_scalar("PRAGMA foreign_keys").fetch_one(&mut *self).await?;
+        let has_foreign_keys = self.is_on("foreign_keys").await?;
         if !self.session.is_autocommit() {
             let mut savepoint = self.begin().await?;
             savepoint.execute(AssertSqlSafe(record + migration.sql.as_str())).await?;
@@ -34,15 +34,22 @@ impl SqliteConnection {
         // One request, because the other members' writes would cut a transaction short.
         let mut script = String::new();
         for name in ["legacy_alter_table", "ignore_check_constraints", "query_only"] {
-            if query_scalar(AssertSqlSafe(format!("PRAGMA {name}"))).fetch_one(&mut *self).await? {
+            if self.is_on(name).await? {
                 script += &format!("PRAGMA {name} = ON; ");
             }
         }
+        let body = migration_sql::body(migration, has_foreign_keys);
         // The empty transaction lets a migration end with a pragma.
-        script += &format!("{record}{}\n; BEGIN; COMMIT", migration_sql::body(migration, has_foreign_keys));
+        script += &format!("{record}{body}\n; BEGIN; COMMIT");
         let database = self.options.database().await?.with_timeout(TIMEOUT);
         database.sql(&script, Vec::new(), Consistency::Linearizable).await.map_err(SqliteError::wrap)?;
         Ok(started.elapsed())
+    }
+
+    /// The value of a pragma for a migration. Applications also set it on the pool before they migrate.
+    async fn is_on(&mut self, pragma: &str) -> Result<bool, Error> {
+        let is_on: bool = query_scalar(AssertSqlSafe(format!("PRAGMA {pragma}"))).fetch_one(&mut *self).await?;
+        Ok(is_on != self.session.lacks(pragma))
     }
 
     /// Applies the pragmas that a migration sets outside a transaction, because the next one may rely on them.
@@ -55,7 +62,8 @@ impl SqliteConnection {
                 _ => {}
             }
             if !is_in_transaction && Pragma::parse(statement.text).is_some_and(|set| set.sets_default().is_some()) {
-                self.execute(AssertSqlSafe(statement.text)).await?;
+                // Past the pool, whose other connections do not rely on it.
+                self.session.execute_script(statement.text, Vec::new()).await.map_err(SqliteError::wrap)?;
             }
         }
         Ok(())

@@ -49,7 +49,7 @@ impl SqliteConnection {
     pub(super) async fn undo_abandoned(&mut self) -> Result<(), Error> {
         let Some(level) = self.nesting.abandoned else { return Ok(()) };
         for verb in ["ROLLBACK TO", "RELEASE"] {
-            match Box::pin(self.session.execute(&savepoint(verb, level), ())).await {
+            match Box::pin(self.session.execute(&savepoint(verb, level), Vec::new())).await {
                 Ok(_) => {}
                 // There is no such savepoint, because its `begin` was cancelled or the transaction is over.
                 Err(error) if error.code() == Some(ffi::SQLITE_ERROR) => break,

@@ -1,0 +1,196 @@
+//! Sessions that a client may mistake for one connection, such as those of a pool.
+//!
+//! Migration tools send `PRAGMA foreign_keys=OFF`, and expect it to hold for the `DROP TABLE` that follows. In a pool,
+//! that statement may reach another session. Many tools also send the pragma where it makes no difference, so it is
+//! accepted, and the later statement fails if the setting would have changed its effect.
+
+mod guard;
+
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use crate::database::{Database, RemainingRows, Session, SessionError};
+use crate::entry::{Statement, StatementResult, Value};
+use crate::sql::{Pragma, Removal, Setting, Verb};
+
+const FOREIGN_KEYS: u8 = Setting::ForeignKeys.bit();
+const LEGACY_ALTER_TABLE: u8 = Setting::LegacyAlterTable.bit();
+
+/// The settings that the clients of some sessions have asked for.
+#[derive(Debug)]
+pub struct SessionPool {
+    /// Changed on one of the sessions, and not changed back on any.
+    requested: AtomicU8,
+    /// Requested, but no statement has followed on the same session. So they are meant for another one.
+    unused: AtomicU8,
+    is_remote: bool,
+    /// Tells the client how to keep a setting.
+    advice: &'static str,
+}
+
+/// A [`Session`] whose `execute`, `stream` and `batch` reject a statement that relies on the settings of another
+/// session of its pool. Without a pool, it is a plain session.
+#[derive(Debug)]
+pub struct PooledSession {
+    session: Session,
+    pool: Option<Arc<SessionPool>>,
+    /// The settings that differed from their defaults when the session joined the pool.
+    initial: u8,
+}
+
+impl Database {
+    /// How many sessions have returned to their pool with a transaction or a changed setting.
+    #[doc(hidden)]
+    pub fn session_resets(&self) -> u64 {
+        self.inner.shared.activity.session_resets()
+    }
+}
+
+impl SessionPool {
+    /// For a pool in this process, which sees all statements of its clients.
+    pub fn local(advice: &'static str) -> SessionPool {
+        SessionPool { requested: AtomicU8::new(0), unused: AtomicU8::new(0), is_remote: false, advice }
+    }
+
+    /// For the sessions of one user. Another member may have received a pragma, so every `DROP TABLE` is checked.
+    /// Unrelated programs may share the user, so changes of rows never are.
+    pub fn remote(advice: &'static str) -> SessionPool {
+        SessionPool { is_remote: true, ..SessionPool::local(advice) }
+    }
+
+    /// Whether a new pool would reject the same statements.
+    pub fn is_unchanged(&self) -> bool {
+        self.expected(Verb::Define) == if self.is_remote { FOREIGN_KEYS } else { 0 }
+    }
+
+    /// The changed settings on which a statement with this verb may rely.
+    fn expected(&self, verb: Verb) -> u8 {
+        let unused = self.unused.load(Ordering::Relaxed);
+        match (verb, self.is_remote) {
+            (Verb::Define, false) => self.requested.load(Ordering::Relaxed),
+            (Verb::Define, true) => unused | FOREIGN_KEYS,
+            (Verb::Insert | Verb::Change, false) => unused & FOREIGN_KEYS,
+            _ => 0,
+        }
+    }
+}
+
+impl PooledSession {
+    /// Adds a session to a pool. Its present settings are those that [`PooledSession::reset`] restores.
+    pub fn new(session: Session, pool: Option<Arc<SessionPool>>) -> PooledSession {
+        PooledSession { initial: session.changed_settings(), session, pool }
+    }
+
+    /// Like [`Session::execute`].
+    pub async fn execute(&mut self, sql: &str, parameters: Vec<Value>) -> Result<StatementResult, SessionError> {
+        self.note(sql, self.session.is_autocommit());
+        match self.risk(sql) {
+            Some(removal) => Box::pin(self.run_guarded(removal, sql, parameters)).await,
+            None => self.session.execute(sql, parameters).await,
+        }
+    }
+
+    /// Like [`Session::stream`].
+    pub async fn stream(
+        &mut self,
+        sql: &str,
+        parameters: Vec<Value>,
+    ) -> Result<(StatementResult, RemainingRows), SessionError> {
+        self.note(sql, self.session.is_autocommit());
+        match self.risk(sql) {
+            Some(removal) => Ok((Box::pin(self.run_guarded(removal, sql, parameters)).await?, RemainingRows::none())),
+            None => self.session.stream(sql, parameters).await,
+        }
+    }
+
+    /// Like [`Session::batch`]. `None` if the statements have to run one by one, because the check of one depends on
+    /// those before it.
+    pub async fn batch(&mut self, statements: Vec<Statement>) -> Result<Option<Vec<StatementResult>>, SessionError> {
+        if statements.iter().any(|statement| self.risk(&statement.sql).is_some()) {
+            return Ok(None);
+        }
+        statements.iter().for_each(|statement| self.note(&statement.sql, false));
+        self.session.batch(statements).await.map(Some)
+    }
+
+    /// Whether a client has changed this pragma on another session, and has not used it there.
+    pub fn lacks(&self, pragma: &str) -> bool {
+        let unused = self.pool.as_ref().map_or(0, |pool| pool.unused.load(Ordering::Relaxed));
+        Setting::named(pragma).is_some_and(|setting| unused & !self.changed() & setting.bit() != 0)
+    }
+
+    /// Prepares the session for its next user: rolls back, and restores the settings. Logs and counts what it undoes.
+    pub fn reset(&mut self) {
+        let has_transaction = !self.session.is_autocommit();
+        self.session.rollback();
+        let changed = self.changed();
+        if !has_transaction && changed == 0 {
+            return;
+        }
+        let settings = Setting::ALL.into_iter().filter(|setting| changed & setting.bit() != 0);
+        let mut left: Vec<_> = settings.map(|setting| format!("PRAGMA {}", setting.name())).collect();
+        left.extend(has_transaction.then(|| "an open transaction".to_owned()));
+        let (left, advice) = (left.join(" and "), self.advice());
+        tracing::warn!("a connection returned to its pool with {left}, which was undone. {advice}");
+        self.session.reset_settings(self.initial);
+    }
+
+    fn advice(&self) -> &'static str {
+        self.pool.as_ref().map_or("", |pool| pool.advice)
+    }
+
+    /// The settings that differ from the initial ones.
+    fn changed(&self) -> u8 {
+        self.session.changed_settings() ^ self.initial
+    }
+
+    /// Tells the pool about a statement. `is_alone` is true outside a transaction or batch.
+    fn note(&self, sql: &str, is_alone: bool) {
+        let Some(pool) = &self.pool else { return };
+        if Verb::of(sql) != Verb::Pragma {
+            if self.changed() != 0 {
+                pool.unused.fetch_and(!self.changed(), Ordering::Relaxed);
+            }
+            return;
+        }
+        let switch = Pragma::parse(sql).and_then(|pragma| Setting::named(&pragma.name).zip(pragma.is_on()));
+        let Some((setting, is_on)) = switch else { return };
+        let bit = setting.bit() & (FOREIGN_KEYS | LEGACY_ALTER_TABLE);
+        if (is_on != setting.is_on_by_default()) == (self.initial & bit != 0) {
+            pool.requested.fetch_and(!bit, Ordering::Relaxed);
+            pool.unused.fetch_and(!bit, Ordering::Relaxed);
+        } else {
+            pool.requested.fetch_or(bit, Ordering::Relaxed);
+            pool.unused.fetch_or(if is_alone { bit } else { 0 }, Ordering::Relaxed);
+        }
+    }
+
+    /// What the statement removes, if that may depend on a setting which this session lacks.
+    fn risk(&self, sql: &str) -> Option<Removal> {
+        let missing = self.pool.as_ref()?.expected(Verb::of(sql)) & !self.changed();
+        if missing == 0 {
+            return None;
+        }
+        let has_keys = self.session.changed_settings() & FOREIGN_KEYS == 0;
+        Removal::of(sql).filter(|removal| match removal {
+            Removal::Table(_) | Removal::Rows(_) => has_keys && missing & FOREIGN_KEYS != 0,
+            Removal::Name(..) => missing & LEGACY_ALTER_TABLE != 0,
+            Removal::Trigger(_) | Removal::Column(_) => false,
+        })
+    }
+}
+
+impl Deref for PooledSession {
+    type Target = Session;
+
+    fn deref(&self) -> &Session {
+        &self.session
+    }
+}
+
+impl DerefMut for PooledSession {
+    fn deref_mut(&mut self) -> &mut Session {
+        &mut self.session
+    }
+}
