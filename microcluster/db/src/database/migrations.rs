@@ -4,6 +4,7 @@
 mod errors;
 mod journal;
 mod pragmas;
+mod time_zones;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -262,7 +263,8 @@ impl Upgrade<'_> {
         let internal = self.internal.get(index(self.from.internal)..index(self.to.internal)).unwrap_or_default();
         let internal = internal.iter().map(|text| SchemaUpdate::sql(*text));
         let [first, finally] = [self.first, self.finally].map(|sql| (!sql.is_empty()).then(|| SchemaUpdate::sql(sql)));
-        first.into_iter().chain(internal).chain(pragmas::confine(pending)).chain(finally).collect()
+        let pending = pragmas::confine(time_zones::admit_removed(pending));
+        first.into_iter().chain(internal).chain(pending).chain(finally).collect()
     }
 }
 

@@ -12,6 +12,7 @@ mod options;
 mod pool;
 mod queries;
 mod streams;
+mod time_zones;
 mod transactions;
 mod types;
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, ok};
 use microcluster::client::sql::statements;
-use microcluster::db::{Consistency, Pragma, TransactionControl};
+use microcluster::db::{Consistency, Pragma, SchemaUpdate, TransactionControl};
 use sqlx_core::Error;
 use sqlx_core::connection::Connection;
 use sqlx_core::executor::Executor;
@@ -28,7 +28,8 @@ impl SqliteConnection {
         let has_foreign_keys = self.is_on("foreign_keys").await?;
         if !self.session.is_autocommit() {
             let mut savepoint = self.begin().await?;
-            savepoint.execute(AssertSqlSafe(record + migration.sql.as_str())).await?;
+            let sql = SchemaUpdate::admit_time_zones(migration.sql.as_str());
+            savepoint.execute(AssertSqlSafe(record + &sql)).await?;
             return savepoint.commit().await.map(|()| started.elapsed());
         }
         // One request, because the other members' writes would cut a transaction short.
@@ -38,7 +39,7 @@ impl SqliteConnection {
                 script += &format!("PRAGMA {name} = ON; ");
             }
         }
-        let body = migration_sql::body(migration, has_foreign_keys);
+        let body = SchemaUpdate::admit_time_zones(&migration_sql::body(migration, has_foreign_keys));
         // The empty transaction lets a migration end with a pragma.
         script += &format!("{record}{body}\n; BEGIN; COMMIT");
         let database = self.options.database().await?.with_timeout(TIMEOUT);
