@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::client::{Client, changes_rows};
-use crate::exceptions;
+use crate::{exceptions, pragmas};
 
 const COUNTERS: &str = "SELECT changes(), last_insert_rowid(), total_changes()";
 
@@ -35,7 +35,12 @@ pub async fn compare(
     let mut both = Comparison { name, ours, reference, agreed: Vec::new(), omitted: 0, total: 0 };
     let (mut is_autocommit, mut has_undone) = (true, false);
     both.call("CREATE TABLE aligned (a)").await;
-    for line in program {
+    let without_effect = pragmas::without_effect();
+    let mut drawn = without_effect.iter().cycle().skip(name.bytes().map(usize::from).sum());
+    for (index, line) in program.iter().enumerate() {
+        if index % 4 == 0 {
+            both.ours.call(&format!("PRAGMA {}", drawn.next().unwrap())).await;
+        }
         if !is_autocommit
             && (line.starts_with("batch")
                 || line.starts_with("PRAGMA foreign_keys =") && exceptions::has("foreign keys"))

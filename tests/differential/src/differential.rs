@@ -18,6 +18,7 @@ mod comparison;
 mod exceptions;
 mod own_driver;
 mod plain_sqlite;
+mod pragmas;
 mod programs;
 mod through_hrana;
 mod through_session;
@@ -88,6 +89,13 @@ async fn sqlx_equals_the_recording() {
         }
         clear(&database).await;
     }
+}
+
+#[tokio::test]
+async fn each_pragma_has_its_listed_effect() {
+    let (cluster, database) = start(1).await;
+    pragmas::check(database.session()).await;
+    pragmas::check(through_hrana::Stream::new(cluster.member(0).client())).await;
 }
 
 #[tokio::test]

@@ -1,10 +1,39 @@
 //! Finds requests that would succeed without the effect that their sender expects: settings and temporary tables last
 //! only until the end of their request.
 
-use super::{Pragma, TransactionControl, Verb, begins_with, tokens};
+use super::{Directive, Pragma, TransactionControl, Verb, begins_with, tokens};
 
-/// Why to reject these statements, if they leave a setting changed and no write follows it.
-pub(crate) fn unused_setting<'a>(statements: impl Iterator<Item = &'a str>) -> Option<String> {
+/// Why to reject a pragma whose value the cluster cannot have, with what to do instead.
+pub(crate) fn unsupported_setting(pragma: &Pragma) -> Option<String> {
+    let (name, value) = (pragma.name.to_ascii_lowercase(), pragma.value.as_deref()?);
+    let advice = match name.as_str() {
+        // It is a directive, because entries of the log have it.
+        "secure_delete" if pragma.is_on()? || value.eq_ignore_ascii_case("fast") => {
+            "the Raft log and backups keep deleted data too; encrypt it, and delete the key"
+        }
+        _ if Directive::of_pragma(&name, Some(value)).is_some() => return None,
+        "case_sensitive_like" => "all members must compare alike; use GLOB",
+        "recursive_triggers" => "triggers never fire themselves; use a recursive query in the trigger",
+        "journal_mode" | "locking_mode" => "the daemon manages its files; remove the pragma",
+        _ => return None,
+    };
+    Some(format!("PRAGMA {name} = {value} is not allowed: {advice}"))
+}
+
+/// Why to reject these statements, if a setting would have no effect.
+pub(crate) fn unused_setting<'a>(statements: impl Iterator<Item = &'a str> + Clone) -> Option<String> {
+    let pragmas = statements.clone().filter(|sql| Verb::of(sql) == Verb::Pragma);
+    pragmas.filter_map(Pragma::parse).find_map(|pragma| unsupported_setting(&pragma)).or_else(|| {
+        Some(format!(
+            "PRAGMA {} would have no effect, because it lasts only until the end of its request; send it in one \
+             request with the statements that need it",
+            left_unused(statements)?
+        ))
+    })
+}
+
+/// The name of a setting that these statements leave changed, without a write after it.
+pub(crate) fn left_unused<'a>(statements: impl Iterator<Item = &'a str>) -> Option<String> {
     let mut unused: Vec<String> = Vec::new();
     for sql in statements {
         match Verb::of(sql) {
@@ -19,12 +48,7 @@ pub(crate) fn unused_setting<'a>(statements: impl Iterator<Item = &'a str>) -> O
             _ => {}
         }
     }
-    unused.first().map(|name| {
-        format!(
-            "PRAGMA {name} would have no effect, because it lasts only until the end of its request; send it in one \
-             request with the statements that need it"
-        )
-    })
+    unused.into_iter().next()
 }
 
 /// Why to reject these statements, if the last one creates a temporary object.
@@ -57,6 +81,8 @@ mod tests {
             ("PRAGMA foreign_keys=OFF; BEGIN; COMMIT", false),
             ("PRAGMA foreign_keys=OFF; SELECT 1; PRAGMA Foreign_Keys=ON", false),
             ("PRAGMA foreign_keys; PRAGMA synchronous=OFF", false),
+            ("PRAGMA secure_delete=FAST; DELETE FROM t", true),
+            ("PRAGMA secure_delete=OFF; PRAGMA secure_delete; PRAGMA journal_mode=WAL", false),
             ("CREATE TEMPORARY TABLE t (a); PRAGMA foreign_keys=ON", true),
             ("CREATE TABLE IF NOT EXISTS temp.t (a)", true),
             ("CREATE TEMP TABLE t (a); SELECT * FROM t", false),

@@ -17,7 +17,10 @@ async fn a_test_gets_its_migrations_and_fixtures(pool: SqlitePool) {
 
 #[sqlx::test]
 async fn concurrent_runs_apply_each_migration_once(pool: SqlitePool) {
-    let [first, second] = [(1, "CREATE TABLE t (a)"), (2, "-- no-transaction\nINSERT INTO t VALUES (1); VACUUM;")];
+    let [first, second] = [
+        (1, "PRAGMA secure_delete = ON; CREATE TABLE t (a)"),
+        (2, "-- no-transaction\nINSERT INTO t VALUES (1); VACUUM;"),
+    ];
     let migrator = folder(&[first, second]);
     tokio::try_join!(migrator.run(&pool), migrator.run(&pool), migrator.run(&pool)).unwrap();
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use microcluster_client::sql::statements;
 
 use super::SchemaUpdate;
-use crate::sql::{Pragma, begins_with, contains, unused_setting};
+use crate::sql::{Pragma, begins_with, contains, left_unused};
 
 /// A setting that a migration has changed and not restored.
 struct Leftover {
@@ -35,7 +35,7 @@ pub(super) fn confine(migrations: Vec<SchemaUpdate>) -> Vec<SchemaUpdate> {
             if is_default {
                 leftovers.remove(&name);
             } else {
-                let is_for_later = unused_setting(sql()).is_some();
+                let is_for_later = left_unused(sql()).is_some();
                 leftovers.insert(name, Leftover { statement: statement.to_owned(), is_for_later });
             }
         }

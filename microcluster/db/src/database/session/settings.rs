@@ -1,9 +1,9 @@
 //! The pragmas that belong to a session. Members have no connection for it, so each write repeats them.
 
 use super::Session;
-use crate::entry::Statement;
+use crate::entry::{Error, Statement};
 pub(super) use crate::sql::Setting;
-use crate::sql::UNCHECKED;
+use crate::sql::{Pragma, UNCHECKED, unsupported_setting};
 
 /// The settings that differ from their defaults, one bit each.
 #[derive(Debug, Clone, Copy, Default)]
@@ -72,4 +72,10 @@ impl Session {
         self.settings = Settings(changed);
         self.database.inner.shared.activity.count_session_reset();
     }
+}
+
+/// Parses a pragma. Fails if the cluster cannot have its value.
+pub(super) fn supported_pragma(sql: &str) -> Result<Option<Pragma>, Error> {
+    let pragma = Pragma::parse(sql);
+    pragma.as_ref().and_then(unsupported_setting).map_or(Ok(pragma), |message| Err(Error::Refused { message }))
 }
