@@ -160,6 +160,7 @@ impl Upgrades {
         announcer: Arc<Announcer>,
         parts: &NodeParts,
     ) -> Upgrades {
+        parts.app_db.set_journals(parts.external_schema.iter().chain(parts.module_schemas.values().flatten()));
         Upgrades {
             system_db: local.system_db.clone(),
             local,

@@ -11,7 +11,7 @@ impl Database {
     #[doc(hidden)]
     pub fn restricted(&self, permissions: Permissions) -> Database {
         let mut database = self.clone();
-        database.caller.permissions = Some(Arc::new(permissions));
+        database.caller.permissions = Some(Arc::new(permissions.protect(self.journals())));
         database
     }
 

@@ -5,6 +5,11 @@ use microcluster::client::sql::statements;
 use microcluster::db::Pragma;
 use sqlx_core::migrate::Migration;
 
+/// The name of a migrator's table as the schema has it.
+pub(crate) fn table_name(table: &str) -> &str {
+    table.trim_start_matches("main.").trim_matches(['"', '`', '[', ']'])
+}
+
 /// Creates the table in which sqlx records the applied migrations.
 pub(crate) fn create_table(table: &str) -> String {
     format!(

@@ -3,6 +3,7 @@
 
 extern crate microcluster_sqlx as sqlx;
 
+mod bookkeeping;
 mod guide;
 mod log;
 mod migration_checks;

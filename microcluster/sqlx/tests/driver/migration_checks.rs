@@ -73,6 +73,31 @@ async fn migrations_that_were_plain_sql_do_not_run_again() {
 }
 
 #[tokio::test]
+async fn a_migration_whose_row_is_gone_is_noticed() {
+    let (files, lenient) = ([A, B], SchemaOptions::default().allow_mismatch(true));
+    let cluster = installed(schema(&files)).await;
+    for (sql, version) in
+        [("DELETE FROM _sqlx_migrations WHERE version = 20", 20), ("DELETE FROM _sqlx_migrations", 10)]
+    {
+        release(&cluster, schema_with(&folder(&files), lenient), sql).await.unwrap();
+        let error = release(&cluster, schema(&files), "SELECT 1").await.unwrap_err();
+        assert!(
+            error.contains(&format!("migration {version} was applied, but _sqlx_migrations has no row")),
+            "{error}"
+        );
+    }
+    // The repair that the error recommends.
+    let daemon = Daemon::builder(cluster.member(0).dir()).schema(schema_with(&folder(&files), lenient));
+    let (daemon, pool) = sqlx::cluster::start(daemon).await.unwrap();
+    sqlx::query("DROP TABLE b").execute(&pool).await.unwrap();
+    folder(&files).skip(&pool, Some(A.0)).await.unwrap();
+    folder(&files).run(&pool).await.unwrap();
+    daemon.shutdown().await;
+    daemon.wait().await.unwrap();
+    release(&cluster, schema(&files), "SELECT * FROM b").await.unwrap();
+}
+
+#[tokio::test]
 async fn a_rolling_upgrade_applies_a_migration_out_of_order() {
     let files = Arc::new(Mutex::new(vec![A, C]));
     let current = Arc::clone(&files);

@@ -6,10 +6,14 @@ use std::sync::Arc;
 use rusqlite::Connection;
 
 use super::{ModuleSchemas, SchemaUpdate};
+use crate::Database;
 use crate::state::level;
 
 /// The table in which a tool records its migrations.
 pub trait Journal: Send + Sync {
+    /// The name of the table, without schema and quotes.
+    fn table(&self) -> &str;
+
     /// Compares the tool's migrations with the table. The schema version covers the first `counted` of them.
     /// `has_upgrade` is true if this release raises the version, which the cluster needs to apply any migration.
     fn compare(&self, connection: &Connection, counted: usize, has_upgrade: bool) -> rusqlite::Result<JournalReport>;
@@ -24,6 +28,26 @@ pub struct JournalReport {
     pub errors: Vec<String>,
     /// Differences that are only logged.
     pub warnings: Vec<String>,
+}
+
+impl Database {
+    /// Declares the migrations of the application and its modules. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn set_journals<'a>(&self, migrations: impl Iterator<Item = &'a SchemaUpdate>) {
+        let journals = migrations.filter_map(|update| update.entry.as_ref());
+        self.inner.journals.get_or_init(|| journals.map(|(journal, _)| journal.table().to_ascii_lowercase()).collect());
+    }
+
+    /// Whether the members compare this table with their migrations.
+    #[doc(hidden)]
+    pub fn is_journal(&self, table: &str) -> bool {
+        self.journals().any(|journal| journal.eq_ignore_ascii_case(table))
+    }
+
+    /// The names of those tables, in lower case.
+    pub(crate) fn journals(&self) -> impl Iterator<Item = &String> {
+        self.inner.journals.get().into_iter().flatten()
+    }
 }
 
 impl JournalReport {

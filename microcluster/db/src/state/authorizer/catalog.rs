@@ -198,7 +198,7 @@ impl Catalog {
         } else if self.is_feed(table) {
             permissions.granted(table).min(TableAccess::Read)
         } else {
-            permissions.granted(owner)
+            permissions.granted(owner).min(permissions.limit(owner))
         }
     }
 

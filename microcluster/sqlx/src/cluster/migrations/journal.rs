@@ -7,6 +7,8 @@ use microcluster::db::{Journal, JournalReport};
 use sqlx_core::error::BoxDynError;
 use sqlx_core::migrate::{Migration, Migrator};
 
+use crate::sqlite::migration_sql::table_name;
+
 /// The up migrations of a release.
 pub(super) struct Folder {
     pub table: String,
@@ -45,10 +47,13 @@ impl Folder {
         mismatch.map_or(Ok(count as u64), |message| Err(message.into()))
     }
 
+    fn has_table(&self, connection: &Connection) -> rusqlite::Result<bool> {
+        let sql = "SELECT count(*) FROM sqlite_schema WHERE name = ?1 COLLATE NOCASE";
+        connection.query_row(sql, [self.table()], |row| row.get(0))
+    }
+
     fn rows(&self, connection: &Connection) -> rusqlite::Result<BTreeMap<i64, Applied>> {
-        let name = self.table.trim_start_matches("main.").trim_matches(['"', '`', '[', ']']);
-        let has_table = "SELECT count(*) FROM sqlite_schema WHERE name = ?1 COLLATE NOCASE";
-        if !connection.query_row(has_table, [name], |row| row.get::<_, bool>(0))? {
+        if !self.has_table(connection)? {
             return Ok(BTreeMap::new());
         }
         let columns = "CAST(version AS INTEGER), success IS TRUE, CAST(checksum AS BLOB), execution_time IS -1";
@@ -80,6 +85,10 @@ impl Folder {
 }
 
 impl Journal for Folder {
+    fn table(&self) -> &str {
+        table_name(&self.table)
+    }
+
     fn compare(&self, connection: &Connection, counted: usize, has_upgrade: bool) -> rusqlite::Result<JournalReport> {
         let (rows, mut report) = (self.rows(connection)?, JournalReport::default());
         let mut note = |message, is_unchecked| match is_unchecked || self.allows_mismatch {
@@ -93,10 +102,20 @@ impl Journal for Folder {
         }
         // An earlier release may have had the first migrations as plain SQL, which leaves no rows.
         let mut unrecorded = counted.saturating_sub(rows.len());
+        // But the table is created with its first row, so plain SQL comes before that row.
+        let first_recorded = self.has_table(connection)?.then(|| rows.keys().next().copied().unwrap_or(i64::MIN));
         for (index, Migration { version, .. }) in self.migrations.iter().enumerate() {
             let mut is_applied = rows.contains_key(version);
             if !is_applied && unrecorded > 0 {
                 (is_applied, unrecorded) = (true, unrecorded - 1);
+                if first_recorded.is_some_and(|first| first < *version) {
+                    let message = format!(
+                        "migration {version} was applied, but {} has no row for it: start with `allow_mismatch`, and \
+                         call `Migrator::run` if it was undone, or else `Migrator::skip`",
+                        self.table
+                    );
+                    note(message, rows.range(version..).any(|(_, later)| later.is_unchecked));
+                }
             }
             if !is_applied && !has_upgrade && index < counted {
                 let message = format!(

@@ -124,6 +124,11 @@ impl Migrate for SqliteConnection {
     fn revert<'e>(&'e mut self, table: &'e str, migration: &'e Migration) -> Step<'e, Duration> {
         Box::pin(async move {
             let version = migration.version;
+            if self.options.database().await?.is_journal(migration_sql::table_name(table)) {
+                let message = "the migrations of `cluster::schema` cannot be undone, because their number is the \
+                               cluster's schema version: add a migration that reverts the change";
+                return Err(MigrateError::ExecuteMigration(Error::InvalidArgument(message.to_owned()), version));
+            }
             let reverted = self.migrate(format!("DELETE FROM {table} WHERE version = {version}; "), migration).await;
             let elapsed = reverted.map_err(|error| MigrateError::ExecuteMigration(error, version))?;
             self.keep_pragmas(migration).await?;
