@@ -124,6 +124,7 @@ crate::thread_safe!(
         internal_schema: Vec<&'static str>,
         reads: ReadScheduler,
         schema_check: OnceLock<SchemaCheck>,
+        journals: OnceLock<std::collections::BTreeSet<String>>,
         pub(super) tasks: TaskTracker,
         pub(super) cancelled: CancellationToken,
     }

@@ -144,6 +144,7 @@ impl Database {
             internal_schema,
             reads: ReadScheduler::default(),
             schema_check: OnceLock::new(),
+            journals: OnceLock::new(),
             tasks,
             cancelled,
         };

@@ -18,7 +18,7 @@ use crate::sql::{Directive, Pragma, TransactionControl, Verb, tokens};
 use crate::state::local_queries::Limits;
 use crate::timeouts::WriteTimeouts;
 use counters::Counters;
-use settings::{Setting, Settings};
+use settings::{Setting, Settings, supported_pragma};
 use transaction::TransactionState;
 
 pub use error::SessionError;
@@ -256,7 +256,7 @@ impl Settings {
         let step = match Verb::of(&statement.sql) {
             Verb::None => Some(Step::Nothing),
             Verb::Other => parse_control(&statement.sql)?.map(Step::Control),
-            Verb::Pragma => Pragma::parse(&statement.sql).and_then(|pragma| self.pragma_step(&pragma)),
+            Verb::Pragma => supported_pragma(&statement.sql)?.and_then(|pragma| self.pragma_step(&pragma)),
             verb => return Ok(Step::Run(statement, verb)),
         };
         match step {

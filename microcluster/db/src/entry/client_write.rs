@@ -47,6 +47,8 @@ pub enum TableAccess {
 /// The tables that a restricted client may use. All patterns are in lower case, and may end with `*`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Permissions {
+    /// An entry with [`TableAccess::None`] names a [protected](Permissions::protect) table. Earlier versions decode
+    /// such an entry, and ignore it.
     granted: Vec<(String, TableAccess)>,
     /// The tables of modules, which no grant covers.
     private: Vec<String>,
@@ -67,6 +69,25 @@ impl Permissions {
             .into_iter()
             .flat_map(|(patterns, access)| patterns.iter().map(move |pattern| (lower(pattern), access)))
             .collect();
+        Permissions::tagging(granted, private)
+    }
+
+    /// Makes `tables`, whose names are in lower case, read-only unless a grant has their whole name.
+    #[must_use]
+    pub fn protect<'a>(mut self, tables: impl Iterator<Item = &'a String>) -> Permissions {
+        let count = self.granted.len();
+        self.granted.extend(tables.map(|table| (table.clone(), TableAccess::None)));
+        if self.granted.len() == count { self } else { Permissions::tagging(self.granted, self.private) }
+    }
+
+    /// The highest access that `table`, a name in lower case, can have. It is limited only if the table is protected.
+    pub fn limit(&self, table: &str) -> TableAccess {
+        let mut named = self.granted.iter().filter(|(pattern, _)| pattern == table).map(|(_, access)| *access);
+        let by_name = named.clone().fold(TableAccess::Read, TableAccess::max);
+        if named.any(|access| access == TableAccess::None) { by_name } else { TableAccess::Schema }
+    }
+
+    fn tagging(granted: Vec<(String, TableAccess)>, private: Vec<String>) -> Permissions {
         let mut digest = Sha256::new();
         let all = granted.iter().map(|(pattern, access)| (pattern, *access));
         for (pattern, access) in all.chain(private.iter().map(|pattern| (pattern, TableAccess::None))) {

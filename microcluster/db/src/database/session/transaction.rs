@@ -163,6 +163,10 @@ impl Session {
 
     /// Returns to autocommit, and returns the transaction that held the write lock.
     pub(super) fn end_transaction(&mut self) -> Option<AsyncTransaction> {
+        if !self.is_autocommit() {
+            // SQLite ignores the pragma in a transaction, so it must not outlast one. Keys that were off stay off.
+            self.settings.set(Setting::ForeignKeys, true);
+        }
         self.settings.set(Setting::DeferForeignKeys, false);
         let TransactionState::Open(open) = std::mem::take(&mut self.state) else { return None };
         match open.access {
