@@ -3,14 +3,17 @@
 
 extern crate microcluster_sqlx as sqlx;
 
+mod bookkeeping;
 mod guide;
 mod log;
 mod migration_checks;
 mod migrations;
 mod migrator;
 mod options;
+mod pool;
 mod queries;
 mod streams;
+mod time_zones;
 mod transactions;
 mod types;
 

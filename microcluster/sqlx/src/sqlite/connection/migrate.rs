@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, ok};
 use microcluster::client::sql::statements;
-use microcluster::db::{Consistency, Pragma, TransactionControl};
+use microcluster::db::{Consistency, Pragma, SchemaUpdate, TransactionControl};
 use sqlx_core::Error;
 use sqlx_core::connection::Connection;
 use sqlx_core::executor::Executor;
@@ -25,24 +25,32 @@ impl SqliteConnection {
     /// Runs a migration atomically with the statement that records it.
     async fn migrate(&mut self, record: String, migration: &Migration) -> Result<Duration, Error> {
         let started = Instant::now();
-        let has_foreign_keys: bool = query_scalar("PRAGMA foreign_keys").fetch_one(&mut *self).await?;
+        let has_foreign_keys = self.is_on("foreign_keys").await?;
         if !self.session.is_autocommit() {
             let mut savepoint = self.begin().await?;
-            savepoint.execute(AssertSqlSafe(record + migration.sql.as_str())).await?;
+            let sql = SchemaUpdate::admit_time_zones(migration.sql.as_str());
+            savepoint.execute(AssertSqlSafe(record + &sql)).await?;
             return savepoint.commit().await.map(|()| started.elapsed());
         }
         // One request, because the other members' writes would cut a transaction short.
         let mut script = String::new();
         for name in ["legacy_alter_table", "ignore_check_constraints", "query_only"] {
-            if query_scalar(AssertSqlSafe(format!("PRAGMA {name}"))).fetch_one(&mut *self).await? {
+            if self.is_on(name).await? {
                 script += &format!("PRAGMA {name} = ON; ");
             }
         }
+        let body = SchemaUpdate::admit_time_zones(&migration_sql::body(migration, has_foreign_keys));
         // The empty transaction lets a migration end with a pragma.
-        script += &format!("{record}{}\n; BEGIN; COMMIT", migration_sql::body(migration, has_foreign_keys));
+        script += &format!("{record}{body}\n; BEGIN; COMMIT");
         let database = self.options.database().await?.with_timeout(TIMEOUT);
         database.sql(&script, Vec::new(), Consistency::Linearizable).await.map_err(SqliteError::wrap)?;
         Ok(started.elapsed())
+    }
+
+    /// The value of a pragma for a migration. Applications also set it on the pool before they migrate.
+    async fn is_on(&mut self, pragma: &str) -> Result<bool, Error> {
+        let is_on: bool = query_scalar(AssertSqlSafe(format!("PRAGMA {pragma}"))).fetch_one(&mut *self).await?;
+        Ok(is_on != self.session.lacks(pragma))
     }
 
     /// Applies the pragmas that a migration sets outside a transaction, because the next one may rely on them.
@@ -55,7 +63,8 @@ impl SqliteConnection {
                 _ => {}
             }
             if !is_in_transaction && Pragma::parse(statement.text).is_some_and(|set| set.sets_default().is_some()) {
-                self.execute(AssertSqlSafe(statement.text)).await?;
+                // Past the pool, whose other connections do not rely on it.
+                self.session.execute_script(statement.text, Vec::new()).await.map_err(SqliteError::wrap)?;
             }
         }
         Ok(())
@@ -115,6 +124,11 @@ impl Migrate for SqliteConnection {
     fn revert<'e>(&'e mut self, table: &'e str, migration: &'e Migration) -> Step<'e, Duration> {
         Box::pin(async move {
             let version = migration.version;
+            if self.options.database().await?.is_journal(migration_sql::table_name(table)) {
+                let message = "the migrations of `cluster::schema` cannot be undone, because their number is the \
+                               cluster's schema version: add a migration that reverts the change";
+                return Err(MigrateError::ExecuteMigration(Error::InvalidArgument(message.to_owned()), version));
+            }
             let reverted = self.migrate(format!("DELETE FROM {table} WHERE version = {version}; "), migration).await;
             let elapsed = reverted.map_err(|error| MigrateError::ExecuteMigration(error, version))?;
             self.keep_pragmas(migration).await?;
