@@ -84,8 +84,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_blocked_thread_is_stuck() {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let (strict, patient) = (Watchdog::start(runtime.handle(), Duration::ZERO), STUCK_MAX);
-        let patient = Watchdog::start(runtime.handle(), patient);
+        let [strict, patient] = [Duration::ZERO, STUCK_MAX].map(|max| Watchdog::start(runtime.handle(), max));
         // A busy machine can delay the probe.
         let recovers =
             async || tokio::time::timeout(STUCK_MAX, async { while strict.stuck_for().await.is_some() {} }).await;
