@@ -199,11 +199,7 @@ fn has_autoincrement(connection: &Connection, tables: &[Table]) -> rusqlite::Res
 fn write_sequences(connection: &Connection, contents: &Contents, text: &mut String) -> Result<(), Error> {
     let mut statement = connection.prepare("SELECT name, seq FROM sqlite_sequence ORDER BY rowid")?;
     let mut rows = statement.query([])?;
-    // Where a dump of some tables is loaded, the other tables keep their counters.
-    let mut only: Vec<_> = contents.only.iter().flatten().map(|table| quoted(table)).collect();
-    only.sort_unstable();
-    let condition = if only.is_empty() { String::new() } else { format!(" WHERE lower(name) IN ({})", only.join(",")) };
-    let _ = writeln!(text, "DELETE FROM sqlite_sequence{condition};");
+    text.push_str("DELETE FROM sqlite_sequence;\n");
     while let Some(row) = rows.next()? {
         if !is_in(row.get_ref(0)?.as_str().unwrap_or_default(), contents) {
             continue;

@@ -132,6 +132,8 @@ pub(crate) fn as_task_of<F: Future>(id: NodeId, task: F) -> impl Future<Output =
         {
             return Poll::Pending;
         }
+        // Other tasks do not stand still for what they have spent.
+        SPENT.take();
         let (polled, spent) = (task.as_mut().poll(context), SPENT.take());
         if !spent.is_zero() {
             stall = Some(Box::pin(sleep(spent)));

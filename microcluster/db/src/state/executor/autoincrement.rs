@@ -1,7 +1,8 @@
 //! Handles writes to `sqlite_sequence`, SQLite's table of AUTOINCREMENT counters. All dumps contain such writes.
 //!
-//! The counters of the cluster's internal tables are left unchanged. Before [`Rules::Exact`], a request that deleted
-//! all rows got back those that it did not insert again.
+//! The counters of the cluster's internal tables are left unchanged. A dump deletes all rows before it inserts its own,
+//! so a script that does both gets back the rows of the other tables. Before [`Rules::Exact`], every request that
+//! deleted all rows got them back.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use rusqlite::{Connection, OptionalExtension};
 
 use super::{Executor, Stop};
 use crate::entry::Scope;
-use crate::sql::tokens;
+use crate::sql::{Verb, tokens};
 use crate::state::Rules;
 use crate::state::authorizer::{SEQUENCES, is_cluster_table};
 
@@ -18,26 +19,32 @@ use crate::state::authorizer::{SEQUENCES, is_cluster_table};
 #[derive(Debug)]
 pub(super) struct Sequences {
     rows: BTreeMap<String, Value>,
-    /// A statement has deleted all rows, under rules that restore them.
+    /// A statement has deleted all rows.
     was_emptied: bool,
+    /// The deleted rows are restored, unless they were inserted again.
+    is_dump: bool,
 }
 
 impl Executor {
     /// Saves the table before a statement that writes to it.
     pub(super) fn keep_sequences(&self, sql: &str) -> Result<(), Stop> {
         let mut request_state = self.request_state.borrow_mut();
+        let is_script = request_state.is_script;
         if request_state.sequences.is_none() {
-            request_state.sequences = Some(Sequences { rows: self.as_engine(read)?, was_emptied: false });
+            request_state.sequences =
+                Some(Sequences { rows: self.as_engine(read)?, was_emptied: false, is_dump: false });
         }
         if let Some(sequences) = &mut request_state.sequences {
-            sequences.was_emptied |= self.rules.get() < Rules::Exact && is_emptying(sql);
+            sequences.was_emptied |= is_emptying(sql);
+            let is_loading = is_script && Verb::of(sql) == Verb::Insert;
+            sequences.is_dump |= sequences.was_emptied && (is_loading || self.rules.get() < Rules::Exact);
         }
         Ok(())
     }
 
     /// Restores the rows that the request must not change. Called after its last statement.
     pub(super) fn reset_sequences(&self, scope: Scope) -> Result<(), Stop> {
-        let Some(Sequences { rows: before, was_emptied }) = self.request_state.borrow_mut().sequences.take() else {
+        let Some(Sequences { rows: before, is_dump, .. }) = self.request_state.borrow_mut().sequences.take() else {
             return Ok(());
         };
         let restored = self.as_engine(|connection| {
@@ -49,7 +56,7 @@ impl Executor {
             for (name, number) in &before {
                 let is_missing = match now.get(name) {
                     Some(stored) => is_kept(name) && stored != number,
-                    None => is_kept(name) || (was_emptied && is_table(connection, name)?),
+                    None => is_kept(name) || (is_dump && is_table(connection, name)?),
                 };
                 if is_missing {
                     connection.execute("INSERT INTO sqlite_sequence(name, seq) VALUES (?1, ?2)", (name, number))?;

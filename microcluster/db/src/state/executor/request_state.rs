@@ -23,6 +23,8 @@ pub(super) struct RequestState {
     pub has_written: bool,
     /// The request is a piece of a longer text. A transaction may end in another piece.
     is_piece: bool,
+    /// The request may have several statements in one text. No transaction does.
+    pub is_script: bool,
     /// The statements come from a closure, one at a time.
     pub is_closure: bool,
     pub savepoints: Vec<Savepoint>,
@@ -53,8 +55,9 @@ pub(super) struct RequestState {
 impl Executor {
     pub(super) fn begin_request(&self, body: &Body, is_unordered: bool) -> rusqlite::Result<()> {
         let is_piece = matches!(body, Body::Parts { is_piece: true, .. });
-        self.request_state.replace(RequestState { is_piece, is_unordered, ..RequestState::default() });
-        self.guard.set_script(matches!(body, Body::Script(_) | Body::Parts { .. }));
+        let is_script = matches!(body, Body::Script(_) | Body::Parts { .. });
+        self.request_state.replace(RequestState { is_piece, is_script, is_unordered, ..RequestState::default() });
+        self.guard.set_script(is_script);
         // Clears what a failed request has left.
         self.guard.take_changes_rows();
         self.guard.take_writes_sequences();

@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rusqlite::Connection;
+use rusqlite::functions::FunctionFlags;
 
 use super::history::{Call, Effect};
-use super::steps::{COMMIT, DRAW_RANDOM, Observed, STORE_RANDOM, Step, TABLES, define_spend, returns_rows, values};
+use super::steps::{COMMIT, DRAW_RANDOM, Observed, STORE_RANDOM, Step, TABLES, returns_rows, values};
 use crate::Error;
 
 /// The query for each of the [`TABLES`].
@@ -20,7 +21,8 @@ pub(super) fn table_queries() -> impl Iterator<Item = String> {
 pub(super) fn check(schema: &str, calls: &[Call], journal: &[i64]) -> Result<Vec<Observed>, String> {
     check_random_values(calls)?;
     let db = Connection::open_in_memory().unwrap();
-    define_spend(&db).unwrap();
+    // The replay takes no virtual time.
+    db.create_scalar_function("spend", 1, FunctionFlags::SQLITE_UTF8, |_| Ok(0)).unwrap();
     db.execute_batch(&format!("PRAGMA foreign_keys = ON; {schema}")).unwrap();
     let order: Vec<&Call> = journal.iter().map(|id| &calls[*id as usize]).collect();
     let (mut starting, mut waiting) = (uncommitted(calls, journal, &order), Vec::new());
