@@ -50,6 +50,8 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     into.counter("microcluster_slow_writes_total", help).add(number(system_db.slow_writes()));
     let help = "Transactions of this member that committed other results than their clients saw";
     into.counter("microcluster_result_mismatches_total", help).add(number(system_db.result_mismatches()));
+    let help = "Connections that returned to their pool with an open transaction or a changed pragma";
+    into.counter("microcluster_connection_resets_total", help).add(number(system_db.session_resets()));
     let help = "Time to sync log entries to stable storage";
     into.show_histogram("microcluster_log_sync_seconds", help, &stats.sync_times);
     gauge("microcluster_log_bytes", "Size of the Raft log", stats.log_bytes);

@@ -16,13 +16,17 @@ const CHILDREN: &str = r#"
             AND child.type = 'table' AND (?2 OR child.name <> parent.name)
             AND link."table" = ?1 COLLATE NOCASE AND link.on_delete NOT IN ('NO ACTION', 'RESTRICT')
         GROUP BY child.name, link.id)"#;
-/// Another table, a view or a trigger that refers to the table `?1`.
+/// Another table that refers to the table `?1`, or a view or trigger of the application that has its name as a word.
 const REFERRER: &str = r#"
     SELECT other.name FROM sqlite_schema other WHERE CASE other.type
         WHEN 'index' THEN FALSE
         WHEN 'table' THEN other.name <> ?1 COLLATE NOCASE
             AND EXISTS (SELECT 1 FROM pragma_foreign_key_list(other.name) WHERE "table" = ?1 COLLATE NOCASE)
-        ELSE instr(lower(other.sql), lower(?1)) END
+        ELSE other.tbl_name NOT GLOB 'core_cluster_*'
+            AND other.tbl_name NOT IN ('core_schema', 'core_token_records', 'core_certificates')
+            AND instr(lower(other.sql), lower(?1))
+            AND (?1 GLOB '*[^a-zA-Z0-9_]*' OR lower(other.sql) || ' ' GLOB lower('*[^a-z0-9_]' || ?1 || '[^a-z0-9_]*'))
+        END
     LIMIT 1"#;
 
 /// Rolls back when it is dropped, also with a cancelled statement.

@@ -126,7 +126,7 @@ async fn parked_closures_keep_no_slot() {
     drop(release);
     keeper.join().unwrap();
     closure().await.unwrap();
-    join_all(parked).await.into_iter().for_each(Result::unwrap);
+    assert!(join_all(parked).await.iter().all(Result::is_ok));
 }
 
 #[test]

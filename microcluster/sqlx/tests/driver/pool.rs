@@ -5,7 +5,7 @@ use microcluster::testing::eventually;
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{Executor, SqlitePool};
 
-use crate::{count, log, pool_of, start};
+use crate::{count, folder, log, pool_of, start};
 
 const FAMILY: &str = "DROP TABLE IF EXISTS child; DROP TABLE IF EXISTS parent; DROP TABLE IF EXISTS rebuilt;
     CREATE TABLE parent (id INTEGER PRIMARY KEY); INSERT INTO parent VALUES (1);
@@ -53,6 +53,9 @@ async fn a_statement_that_relies_on_another_connection_fails() {
     let pool = pool_of(&cluster, 0);
     let legacy = [FAMILY, "PRAGMA legacy_alter_table = ON", "ALTER TABLE parent RENAME TO old"];
     assert!(each(&pool, &legacy).await.unwrap().1.contains("child refers to parent"));
+    let views = ["CREATE VIEW v AS SELECT 1 AS children FROM ports", "ALTER TABLE child RENAME TO kid"];
+    assert_eq!(each(&pool, &views).await, None);
+    assert!(each(&pool, &["ALTER TABLE Ports RENAME TO old"]).await.unwrap().1.contains("v refers to Ports"));
     // A cancelled check leaves no transaction.
     pool.execute(OFF).await.unwrap();
     let mut connection = pool.acquire().await.unwrap();
@@ -61,6 +64,31 @@ async fn a_statement_that_relies_on_another_connection_fails() {
     tokio::time::timeout(short, connection.execute("DELETE FROM parent")).await.unwrap_err();
     drop(lock);
     connection.execute("BEGIN; ROLLBACK").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_pragma_that_is_harmless_or_holds_is_accepted() {
+    let (_cluster, pool) = start(1).await;
+    let without_children = [FAMILY, "DELETE FROM child", OFF, "PRAGMA legacy_alter_table = ON"];
+    assert_eq!(each(&pool, &[&without_children[..], &REBUILD, &["DELETE FROM parent", ON]].concat()).await, None);
+
+    pool.execute(FAMILY).await.unwrap();
+    let mut connection = pool.acquire().await.unwrap();
+    for sql in [OFF].into_iter().chain(REBUILD) {
+        connection.execute(sql).await.unwrap();
+    }
+    assert_eq!(count(&pool, "child").await, 1);
+    // The pragma was meant for that connection, so the others still cascade.
+    pool.execute("DELETE FROM parent").await.unwrap();
+    assert_eq!(count(&pool, "child").await, 0);
+
+    let files = [(1, FAMILY), (2, "-- no-transaction\nPRAGMA foreign_keys = OFF"), (3, "DROP TABLE parent")];
+    folder(&files[..2]).run(&pool).await.unwrap();
+    pool.execute("DELETE FROM parent").await.unwrap();
+
+    assert_eq!(each(&pool, &[FAMILY, OFF]).await, None);
+    folder(&files).run(&pool).await.unwrap();
+    assert_eq!(count(&pool, "child").await, 1);
 }
 
 #[tokio::test]

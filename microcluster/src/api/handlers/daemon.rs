@@ -109,7 +109,11 @@ pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<Dae
         name: node.name.clone(),
         address: node.address,
         version: state.version().into(),
-        ready: quorum && lag.is_none() && state.is_member() && state.is_started() && node.shortage().or(node.damage()).is_none(),
+        ready: quorum
+            && lag.is_none()
+            && state.is_member()
+            && state.is_started()
+            && node.shortage().or(node.damage()).is_none(),
         role,
         leader,
         quorum,
