@@ -13,6 +13,7 @@ use crate::storage_faults::disk::{Fault, FaultyDisk, Plan};
 
 const HEALTHY: &str = "The cluster is healthy.";
 const COUNT: &str = "SELECT count(*) FROM t";
+const CONTENTS: &str = "SELECT count(*), sum(length(a)) FROM logs";
 
 fn set_free(daemon: &Daemon, mib: u64) {
     fs::write(daemon.dir().join("database/free-bytes"), (mib << 20).to_string()).unwrap();
@@ -57,6 +58,7 @@ async fn a_full_member_is_backed_up_and_accepts_writes_after_a_deletion() {
     for _ in 0..8 {
         daemon.sql("INSERT INTO logs VALUES (zeroblob(500000))").await;
     }
+    let contents = daemon.sql(CONTENTS).await;
 
     set_free(daemon, 63);
     assert!(rejection(daemon, "UPDATE t SET a = 1").await.contains("or delete rows"));
@@ -75,12 +77,21 @@ async fn a_full_member_is_backed_up_and_accepts_writes_after_a_deletion() {
     free_space(daemon);
     status_says(daemon, HEALTHY).await;
     microctl(daemon, &["restore", backup, "--yes"]).await.done();
-    assert_eq!(daemon.sql("SELECT count(*), sum(length(a)) FROM logs").await, [[json!(11), json!(28_000_000)]]);
+    assert_eq!(daemon.sql(CONTENTS).await, contents);
 }
 
 #[tokio::test]
 async fn a_joiner_and_a_restore_succeed_once_their_disks_have_space() {
     let mut cluster = with_a_row(daemons(1)).await;
+    // The joiner needs a snapshot once the start of the log is gone.
+    let segments = fs::read_dir(cluster.any().dir().join("database/log")).unwrap().map(|file| file.unwrap().path());
+    let oldest = segments.filter(|path| path.extension() == Some("log".as_ref())).min().unwrap();
+    let large = format!("UPDATE t SET a = length('{}')", "x".repeat(2 << 20));
+    eventually("the log is compacted", async || {
+        cluster.any().sql(&large).await;
+        if oldest.exists() { Err(&oldest) } else { Ok(()) }
+    })
+    .await;
     let mut joiner = Daemon::new("c2");
     let disk = FaultyDisk::under(&mut joiner);
     joiner.start_again().await;

@@ -26,7 +26,7 @@ pub(crate) fn sync(path: &Path) -> io::Result<()> {
 pub(crate) fn remove_database(path: &Path) -> io::Result<()> {
     ["", "-wal", "-shm", "-journal"]
         .iter()
-        .try_for_each(|suffix| ignore_missing(remove_file(with_suffix(path, suffix))))
+        .try_for_each(|suffix| ignore_missing(remove_file(with_suffix(path, suffix).as_path())))
 }
 
 pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {

@@ -146,8 +146,16 @@ unsafe extern "C" fn open_file(
     let path = (!name.is_null()).then(|| Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(name) }.to_bytes())));
     let member = path.and_then(MemberFile::at);
     let flags = member.as_ref().map_or(flags, |member| member.restrict(flags));
-    let open = || unsafe { (*vfs).xOpen.map_or(ffi::SQLITE_CANTOPEN, |open| open(vfs, name, inner.0, flags, out)) };
-    let code = access_file(member.as_deref(), ffi::SQLITE_CANTOPEN, open);
+    let code = access(ffi::SQLITE_CANTOPEN, || {
+        let mut granted = flags;
+        let code = unsafe {
+            (*vfs).xOpen.map_or(ffi::SQLITE_CANTOPEN, |open| open(vfs, name, inner.0, flags, &raw mut granted))
+        };
+        if let Some(out) = unsafe { out.as_mut() } {
+            *out = granted;
+        }
+        member.as_ref().map_or(code, |member| member.opened(code, flags, granted))
+    });
     // SQLite closes a file with methods also if it failed to open.
     if unsafe { (*inner.0).pMethods }.is_null() {
         return code;
@@ -205,6 +213,21 @@ unsafe extern "C" fn shm_lock(file: *mut ffi::sqlite3_file, offset: c_int, count
     call!(inner(file), xShmLock(offset, count, flags))
 }
 
+unsafe extern "C" fn shm_map(
+    file: *mut ffi::sqlite3_file,
+    page: c_int,
+    bytes: c_int,
+    extend: c_int,
+    out: *mut *mut c_void,
+) -> c_int {
+    let member = unsafe { member(file) };
+    access_file(member, ffi::SQLITE_IOERR_SHMMAP, || match call!(inner(file), xShmMap(page, bytes, extend, out)) {
+        // See `MemberFile::opened`.
+        code if code & 0xff == ffi::SQLITE_READONLY && member.is_some() => ffi::SQLITE_IOERR_SHMOPEN,
+        code => code,
+    })
+}
+
 unsafe extern "C" fn shm_barrier(file: *mut ffi::sqlite3_file) {
     let inner = inner(file).0;
     if let Some(barrier) = unsafe { (*(*inner).pMethods).xShmBarrier } {
@@ -225,7 +248,6 @@ macro_rules! forward {
 
 forward!(read, xRead(bytes: *mut c_void, count: c_int, offset: i64), SQLITE_IOERR_READ);
 forward!(file_size, xFileSize(size: *mut i64), SQLITE_IOERR_FSTAT);
-forward!(shm_map, xShmMap(page: c_int, bytes: c_int, extend: c_int, out: *mut *mut c_void), SQLITE_IOERR_SHMMAP);
 forward!(unlock, xUnlock(level: c_int));
 forward!(check_reserved_lock, xCheckReservedLock(out: *mut c_int));
 forward!(file_control, xFileControl(operation: c_int, argument: *mut c_void));

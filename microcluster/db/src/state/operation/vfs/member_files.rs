@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::ffi::c_int;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+use std::{fs, io};
 
 use parking_lot::Mutex;
 use rusqlite::ffi;
 
 use crate::state::{restore, state_file};
 use crate::support::disk_health::DiskHealth;
+
+/// The name of a file that is created to learn why another cannot be.
+const PROBE: &str = "snapshot-probe";
 
 /// A VFS is global, and a process may run several members.
 static DIRECTORIES: Mutex<BTreeMap<PathBuf, Weak<DiskHealth>>> = Mutex::new(BTreeMap::new());
@@ -56,6 +59,25 @@ impl MemberFile {
     pub fn restrict(&self, flags: c_int) -> c_int {
         let is_state = self.role == Role::State && flags & ffi::SQLITE_OPEN_MAIN_DB != 0;
         if is_state { flags & !ffi::SQLITE_OPEN_CREATE } else { flags }
+    }
+
+    /// Corrects the result of opening the file with the flags `asked`.
+    ///
+    /// If SQLite cannot open a file for writing, it tries to open it read-only. If that works, a short fault would fail
+    /// all later writes as if their SQL were wrong. If not, the second error hides the first.
+    pub fn opened(&self, code: c_int, asked: c_int, granted: c_int) -> c_int {
+        if code == ffi::SQLITE_OK && asked & !granted & ffi::SQLITE_OPEN_READWRITE != 0 {
+            return self.noted(ffi::SQLITE_CANTOPEN);
+        }
+        if code & 0xff != ffi::SQLITE_CANTOPEN || asked & ffi::SQLITE_OPEN_CREATE == 0 {
+            return self.noted(code);
+        }
+        let (mut cause, probe) = (io::Error::last_os_error(), self.path.with_file_name(PROBE));
+        if cause.kind() == io::ErrorKind::NotFound {
+            cause = fs::File::create(&probe).and_then(|_| fs::remove_file(&probe)).err().unwrap_or(cause);
+        }
+        self.health.note_os_error(&self.path, cause);
+        code
     }
 
     /// Whether the file must stay as it is, because a sync has failed.
