@@ -17,7 +17,7 @@ use crate::cluster::{
     LeaveOutError, MarkError, RegisterError, RemoveError, RenewalError, TicketError, UserError,
 };
 use crate::db;
-use crate::error::Error;
+use crate::error::{Chain, Error};
 use crate::state::{InitError, SetServerError};
 use crate::tasks::TaskLost;
 use crate::tls::PairError;
@@ -309,7 +309,7 @@ impl From<InstallError> for Error {
     fn from(error: InstallError) -> Error {
         match error {
             InstallError::Database(source) => source.into(),
-            other => Error::internal(other.to_string()).caused_by(other),
+            other => of_file(other),
         }
     }
 }
@@ -335,9 +335,8 @@ impl From<RenewalError> for Error {
             }
             RenewalError::Database(source) => source.into(),
             RenewalError::Lost(lost) => lost.into(),
-            RenewalError::Files(_) | RenewalError::KeyPair(_) | RenewalError::Tls(_) | RenewalError::File(_) => {
-                Error::internal(message).caused_by(error)
-            }
+            RenewalError::Files(_) | RenewalError::File(_) => of_file(error),
+            RenewalError::KeyPair(_) | RenewalError::Tls(_) => Error::internal(message).caused_by(error),
         }
     }
 }
@@ -348,7 +347,7 @@ impl From<SetServerError> for Error {
             SetServerError::Member { .. } => Error::conflict(error.to_string()),
             SetServerError::NotNow(reason) => reason.into(),
             SetServerError::Lost(lost) => lost.into(),
-            SetServerError::File(_) => Error::internal(error.to_string()).caused_by(error),
+            SetServerError::File(_) => of_file(error),
         }
     }
 }
@@ -367,7 +366,7 @@ impl From<ConfigError> for Error {
             }
             ConfigError::Lost(lost) => lost.into(),
             ConfigError::Hook(hook) => Error::new(hook_status(&hook), message).caused_by(hook),
-            ConfigError::File(_) => Error::internal(message).caused_by(error),
+            ConfigError::File(_) => of_file(error),
         }
     }
 }
@@ -401,15 +400,19 @@ impl From<InitError> for Error {
             InitError::Database(source) => source.into(),
             InitError::Hook(hook) => hook.into(),
             InitError::NotTakenIn { code, .. } => relayed(code, message, None),
-            InitError::Open(_)
-            | InitError::Config(_)
+            InitError::Open(_) | InitError::File(_) => of_file(error),
+            InitError::Config(_)
             | InitError::KeyPair(_)
-            | InitError::File(_)
             | InitError::Tls(_)
             | InitError::BadResponse { .. }
             | InitError::Lost(_) => Error::internal(message).caused_by(error),
         }
     }
+}
+
+/// A failed file access of an operator's command. The operator needs the error of the operating system.
+fn of_file(error: impl std::error::Error + 'static) -> Error {
+    Error::internal(Chain(&error).to_string())
 }
 
 /// The error with which another member has responded.
