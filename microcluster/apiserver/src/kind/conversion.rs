@@ -1,5 +1,6 @@
 //! Converts objects between the versions of a kind, using application functions or a webhook.
 
+mod attribute_cache;
 mod webhook;
 
 use std::fmt;

@@ -9,6 +9,9 @@ use crate::kind::crd::Selectable;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::name_syntax::{is_label_value, is_qualified_name};
 
+const NAME: &str = "/metadata/name";
+const NAMESPACE: &str = "/metadata/namespace";
+
 /// The conditions of one request on the objects of a kind. An object has to meet all of them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Selector {
@@ -44,17 +47,55 @@ struct FieldRequirement {
     is_equal: bool,
 }
 
+/// The labels and the selectable fields of an object, so that many selectors can test it without parsing it.
+#[derive(Debug)]
+pub(crate) struct Attributes {
+    labels: Value,
+    /// The JSON pointer and the value of each field that the object has.
+    fields: Vec<(String, String)>,
+}
+
 impl Selector {
     /// Reads both selectors. `selectable` are the declared fields of the kind.
     pub fn parse(labels: &str, fields: &str, selectable: &[Selectable]) -> Result<Selector> {
         let fields = parse_fields(fields, selectable)?;
-        let name = fields.iter().find(|field| field.is_equal && field.pointer == "/metadata/name");
+        let name = fields.iter().find(|field| field.is_equal && field.pointer == NAME);
         let labels = split(labels).map(parse_label).collect::<Result<_>>()?;
         Ok(Selector { labels, name: name.map(|field| field.value.clone()), fields })
     }
 
     pub fn is_empty(&self) -> bool {
         self.labels.is_empty() && self.fields.is_empty()
+    }
+
+    pub fn has_labels(&self) -> bool {
+        !self.labels.is_empty()
+    }
+
+    /// Whether it tests a field other than the name and the namespace.
+    pub fn has_declared_fields(&self) -> bool {
+        !self.fields.iter().all(FieldRequirement::is_on_key)
+    }
+
+    /// Only the conditions on the name and the namespace, which are the same in every version of a kind.
+    pub fn on_key(&self) -> Selector {
+        let fields = self.fields.iter().filter(|field| field.is_on_key()).cloned().collect();
+        Selector { labels: Vec::new(), fields, name: self.name.clone() }
+    }
+
+    /// Whether an object meets the conditions on its name and namespace.
+    pub fn accepts_key(&self, namespace: &str, name: &str) -> bool {
+        self.fields.iter().all(|field| match field.pointer.as_str() {
+            NAME => field.accepts(Some(name)),
+            NAMESPACE => field.accepts(Some(namespace)),
+            _ => true,
+        })
+    }
+
+    /// Whether an object meets all other conditions.
+    pub fn accepts_attributes(&self, attributes: &Attributes) -> bool {
+        let mut declared = self.fields.iter().filter(|field| !field.is_on_key());
+        self.accepts_labels(&attributes.labels) && declared.all(|field| field.accepts(attributes.field(&field.pointer)))
     }
 
     /// Whether the object in JSON meets all conditions.
@@ -68,11 +109,32 @@ impl Selector {
             return self.accepts_labels(&labelled.metadata.labels);
         }
         let Ok(object) = serde_json::from_str::<Value>(body) else { return false };
-        self.accepts_labels(&object["metadata"]["labels"]) && self.fields.iter().all(|field| field.accepts(&object))
+        let accepts = |field: &FieldRequirement| field.accepts(field_text(&object, &field.pointer).as_deref());
+        self.accepts_labels(&object["metadata"]["labels"]) && self.fields.iter().all(accepts)
     }
 
     pub fn accepts_labels(&self, labels: &Value) -> bool {
         self.labels.iter().all(|requirement| requirement.accepts(labels.get(&requirement.key).and_then(Value::as_str)))
+    }
+}
+
+impl Attributes {
+    pub fn of(object: &Value, selectable: &[Selectable]) -> Attributes {
+        let read = |field: &Selectable| Some((field.pointer.clone(), field_text(object, &field.pointer)?));
+        let fields = selectable.iter().filter_map(read).collect();
+        Attributes { labels: object["metadata"]["labels"].clone(), fields }
+    }
+
+    /// An estimate of the memory that they use.
+    pub fn bytes(&self) -> usize {
+        let labels = self.labels.as_object().into_iter().flatten();
+        let labels = labels.map(|(key, value)| (key.as_str(), value.as_str().unwrap_or_default()));
+        let fields = self.fields.iter().map(|(pointer, value)| (pointer.as_str(), value.as_str()));
+        labels.chain(fields).map(|(key, value)| 128 + key.len() + value.len()).sum::<usize>() + 512
+    }
+
+    fn field(&self, pointer: &str) -> Option<&str> {
+        self.fields.iter().find(|(known, _)| known == pointer).map(|(_, value)| value.as_str())
     }
 }
 
@@ -125,13 +187,20 @@ impl Requirement {
 }
 
 impl FieldRequirement {
-    fn accepts(&self, object: &Value) -> bool {
-        let actual = match object.pointer(&self.pointer) {
-            None | Some(Value::Null) => self.missing.clone(),
-            Some(Value::String(text)) => text.clone(),
-            Some(other) => other.to_string(),
-        };
-        (actual == self.value) == self.is_equal
+    fn accepts(&self, actual: Option<&str>) -> bool {
+        (actual.unwrap_or(&self.missing) == self.value) == self.is_equal
+    }
+
+    fn is_on_key(&self) -> bool {
+        [NAME, NAMESPACE].contains(&self.pointer.as_str())
+    }
+}
+
+fn field_text(object: &Value, pointer: &str) -> Option<String> {
+    match object.pointer(pointer)? {
+        Value::Null => None,
+        Value::String(text) => Some(text.clone()),
+        other => Some(other.to_string()),
     }
 }
 

@@ -6,6 +6,7 @@ mod aggregation;
 mod certificates;
 mod computed;
 mod crds;
+mod event_view;
 mod list;
 mod owner_references;
 mod quota_enforcement;
@@ -33,11 +34,12 @@ use crate::wire::offload;
 
 pub(crate) use certificates::SignedCertificate;
 pub(crate) use computed::{Computed, Writer};
-pub(crate) use list::{Key, Page, Query};
+pub(crate) use event_view::{ObjectView, TextKey, ViewKey};
+pub(crate) use list::{BYTES_MAX as PAGE_BYTES_MAX, Key, Page, Query};
 pub(crate) use owner_references::{Collectable, Dependent, Found, Left};
 pub(crate) use quota_enforcement::{Charge, QUOTAS, Snapshot};
 pub(crate) use service_account_queries::{ACCOUNTS, AccountState};
-pub(crate) use watch_history::{ObjectEvent, TextKey, follow_topics, history, topic};
+pub(crate) use watch_history::{ObjectEvent, follow_topics, history, topic};
 pub(crate) use watch_source::Changes;
 
 /// The schema updates of the tables, oldest first. Append only.

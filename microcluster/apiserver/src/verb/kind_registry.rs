@@ -137,14 +137,13 @@ impl Registry {
             kind.computed = added.objects.as_ref().map(|objects| objects.writes());
         }
         kind.webhook.take_if(|_| !kind.conversions.is_empty());
-        if kind.is_converted() {
-            // Selectors read stored objects.
-            let others = kind.versions.iter_mut().filter(|version| version.name != kind.storage);
-            others.for_each(|version| version.selectable.clear());
+        let mut kinds = self.kinds.lock();
+        // Concurrent requests share one kind, and with it the connections and the cache of its webhook.
+        if let Some(known) = kinds.get(&definition.name).filter(|known| known.version == definition.version) {
+            return Some(known.kind.clone());
         }
         let kind = Arc::new(kind);
-        let known = Known { version: definition.version, kind: kind.clone(), at: None };
-        self.kinds.lock().insert(definition.name.clone(), known);
+        kinds.insert(definition.name.clone(), Known { version: definition.version, kind: kind.clone(), at: None });
         Some(kind)
     }
 }

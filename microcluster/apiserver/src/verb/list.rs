@@ -162,10 +162,9 @@ impl Listing {
     async fn page(&mut self, freshness: Freshness, version: Option<u64>, after: Option<Key>) -> Result<Page> {
         let query = Query::new(&self.served.kind.resource, self.namespace.clone(), &self.selector);
         let query = Query { after, version, limit: self.limit, ..query };
-        let mut page = self.store.list(freshness, query).await?;
+        let page = self.served.list(&self.store, freshness, query).await?;
         self.memory.shrink_to(0);
         self.memory.grow(page.bytes() + self.chunks.size())?;
-        self.served.convert_stored(&mut page.objects).await?;
         Ok(page)
     }
 

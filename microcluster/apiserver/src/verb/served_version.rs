@@ -1,5 +1,6 @@
 //! A kind in the requested API version: converts objects from and to the storage version.
 
+mod selection;
 mod webhook;
 
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::kind::crd::{Kind, KindVersion, priority};
 use crate::store::kinds::services;
-use crate::store::objects::{Stored, TextKey};
+use crate::store::objects::Stored;
 use crate::wire::api_error::Result;
 use crate::wire::json_diff::{transfer, without_nulls};
 use crate::wire::object::{api_version, as_map, map, text, use_integers};
@@ -162,11 +163,6 @@ impl Served {
         converted["apiVersion"] = api_version(&self.kind.group, to).into();
         converted["kind"] = self.kind.names.kind.as_str().into();
         Ok(converted)
-    }
-
-    /// What the text of an event in this version depends on.
-    pub fn text_key(&self, event: &'static str) -> TextKey {
-        TextKey { event, kind: self.kind.clone(), version: self.index }
     }
 
     /// If the request names another version than stored objects have, drops the fields that these lack, and sets their

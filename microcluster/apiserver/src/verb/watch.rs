@@ -1,4 +1,7 @@
-//! Watch requests: streams the objects of a kind and then every change, one JSON object per line.
+//! Watch requests: streams the objects of a kind and then every change, one JSON object per line, or as
+//! protobuf frames.
+
+mod changed_object;
 
 use std::time::Duration;
 
@@ -13,13 +16,14 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::kind::selector::Selector;
 use crate::kind::table_output;
-use crate::store::objects::{Changes, Freshness, Key, ObjectEvent, Query, Store, Stored};
+use crate::store::objects::{Changes, Freshness, Key, ObjectEvent, Query, Store, Stored, TextKey, ViewKey};
 use crate::verb::list::columns;
 use crate::verb::served_version::Served;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::request::{Accept, Encoding, Form, IncludeObject, Parameters};
 use crate::wire::response::{ApiResponse, Content};
-use crate::wire::{memory, offload};
+use crate::wire::{memory, offload, protobuf};
+use changed_object::ChangedObject;
 
 /// The longest time that a client can ask for.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -32,9 +36,11 @@ struct Watching {
     store: Store,
     history: History<ObjectEvent>,
     served: Served,
+    view_key: ViewKey,
     namespace: Option<String>,
     selector: Selector,
     form: Form,
+    is_protobuf: bool,
     include: IncludeObject,
     has_bookmarks: bool,
     phase: Phase,
@@ -85,13 +91,16 @@ pub(crate) async fn watch(
     // At random, so that clients do not all come back at once.
     let random = timeout.mul_f64(1.0 + rand::random::<f64>());
     let timeout = options.timeout_seconds.map_or(random, Duration::from_secs).min(TIMEOUT_MAX);
+    let is_protobuf = matches!(accept.encoding, Encoding::Protobuf { .. });
     let watching = Watching {
         store: store.clone(),
         history: history.clone(),
         served: served.clone(),
+        view_key: ViewKey { api_version: served.api_version(), defined_at: served.kind.defined_at },
         namespace,
         selector,
         form: accept.form,
+        is_protobuf,
         include: parameters.include_object()?,
         has_bookmarks: options.has_bookmarks,
         phase,
@@ -103,7 +112,8 @@ pub(crate) async fn watch(
         let text = offload::spare(watching.next()).await?;
         Some((Ok::<_, std::io::Error>(text), watching))
     });
-    let response = Response::endless("application/json", lines).into_response();
+    let content_type = if is_protobuf { protobuf::WATCH_TYPE } else { "application/json" };
+    let response = Response::endless(content_type, lines).into_response();
     let warnings = served.deprecation().into_iter().collect();
     Ok(ApiResponse { status: StatusCode::OK, content: Content::Response(response), warnings })
 }
@@ -118,7 +128,7 @@ impl Watching {
             // An error after the head of the answer is an event, and ends the watch.
             let text = self.read().await.unwrap_or_else(|failure| {
                 self.phase = Phase::Over;
-                line("ERROR", failure.to_status().to_string().as_bytes())
+                self.encode("ERROR", failure.to_status().to_string().as_bytes())
             });
             if !text.is_empty() {
                 return Some(text);
@@ -153,8 +163,7 @@ impl Watching {
         has_end: bool,
     ) -> Result<Bytes> {
         let query = Query::new(&self.served.kind.resource, self.namespace.clone(), &self.selector);
-        let mut page = self.store.list(freshness, Query { after, version, ..query }).await?;
-        self.served.convert_stored(&mut page.objects).await?;
+        let page = self.served.list(&self.store, freshness, Query { after, version, ..query }).await?;
         let mut text = Vec::new();
         for object in &page.objects {
             text.extend(self.event("ADDED", object)?);
@@ -210,44 +219,40 @@ impl Watching {
 
     /// The line of a change. An object that the selectors accept from now on is a new one for the client.
     async fn change(&mut self, change: &ObjectEvent) -> Result<Bytes> {
-        let is_other =
-            |wanted: &Option<String>, actual: &String| wanted.as_ref().is_some_and(|wanted| wanted != actual);
-        if is_other(&self.namespace, &change.namespace) || is_other(&self.selector.name, &change.name) {
+        let is_elsewhere = self.namespace.as_ref().is_some_and(|namespace| *namespace != change.namespace);
+        if is_elsewhere || !self.selector.accepts_key(&change.namespace, &change.name) {
             return Ok(Bytes::new());
         }
-        let accepted = |body: &'_ Option<String>| body.as_ref().is_some_and(|body| self.selector.accepts(body));
-        let (event, body) = match (accepted(&change.previous), accepted(&change.body)) {
-            (false, true) => ("ADDED", &change.body),
-            (true, true) => ("MODIFIED", &change.body),
-            (true, false) => ("DELETED", &change.previous),
+        let view = change.view(&self.view_key);
+        let previous = ChangedObject { change, body: change.previous.as_deref(), view: &view.previous };
+        let current = ChangedObject { change, body: change.body.as_deref(), view: &view.current };
+        let was_selected = previous.is_selected(&self.served, &self.selector).await?;
+        let (event, object) = match (was_selected, current.is_selected(&self.served, &self.selector).await?) {
+            (false, true) => ("ADDED", current),
+            (true, true) => ("MODIFIED", current),
+            (true, false) => ("DELETED", previous),
             (false, false) => return Ok(Bytes::new()),
         };
-        let stored = || Stored {
-            version: change.version,
-            namespace: change.namespace.clone(),
-            name: change.name.clone(),
-            body: body.clone().unwrap_or_default(),
-        };
-        if body.as_ref().is_some_and(|body| self.served.needs_webhook(body)) {
-            let mut converted = [stored()];
-            self.served.convert_stored(&mut converted).await?;
-            return self.event(event, &converted[0]);
+        let key = TextKey { event, form: self.form, is_protobuf: self.is_protobuf };
+        if let Some(text) = object.view.known_text(key) {
+            return Ok(text);
         }
+        let stored = object.converted(&self.served).await?;
         match self.form {
-            Form::Object | Form::Groups(_) => {
-                change.text(self.served.text_key(event), || Ok(line(event, &self.served.text(&stored())?)))
-            }
-            Form::Metadata(_) | Form::Table(_) => self.event(event, &stored()),
+            // A row has the age of its object, and the first one has the columns too.
+            Form::Table(_) => self.event(event, &stored),
+            _ => object.view.text(key, || self.event(event, &stored)),
         }
     }
 
     fn event(&mut self, event: &str, stored: &Stored) -> Result<Bytes> {
         if let Form::Object | Form::Groups(_) = self.form {
-            return Ok(line(event, &self.served.text(stored)?));
+            return Ok(self.encode(event, &self.served.text(stored)?));
         }
         memory::reserve_for_json(stored.body.as_bytes())?;
         let object = self.served.show(stored)?;
-        Ok(line(event, self.shown(object, self.include).to_string().as_bytes()))
+        let shown = self.shown(object, self.include);
+        Ok(self.encode(event, shown.to_string().as_bytes()))
     }
 
     /// An object in the form that the client reads.
@@ -271,11 +276,15 @@ impl Watching {
         let (kind, api_version) = (&self.served.kind.names.kind, self.served.api_version());
         let object = json!({"kind": kind, "apiVersion": api_version, "metadata": metadata});
         // The metadata says what the bookmark is for, so a table has them too.
-        line("BOOKMARK", self.shown(object, IncludeObject::Metadata).to_string().as_bytes())
+        let shown = self.shown(object, IncludeObject::Metadata);
+        self.encode("BOOKMARK", shown.to_string().as_bytes())
     }
-}
 
-/// The line of an event. `object` is JSON.
-fn line(event: &str, object: &[u8]) -> Bytes {
-    [br#"{"type":""#, event.as_bytes(), br#"","object":"#, object, b"}\n"].concat().into()
+    /// The line or the frame of an event. `object` is JSON.
+    fn encode(&self, event: &str, object: &[u8]) -> Bytes {
+        match self.is_protobuf {
+            true => protobuf::watch_frame(event, object).unwrap_or_default().into(),
+            false => [br#"{"type":""#, event.as_bytes(), br#"","object":"#, object, b"}\n"].concat().into(),
+        }
+    }
 }

@@ -105,7 +105,8 @@ pub(crate) async fn without_place<T>(wait: impl Future<Output = T>) -> T {
     let result = wait.await;
     if let Some(places) = places {
         let place = places.acquire_owned().await.ok().map(|place| (place, None));
-        PLACE.with(|slot| slot.set(place));
+        // A watch outside of a request can finish a conversion that another one has started.
+        PLACE.try_with(|slot| slot.set(place)).unwrap_or_default();
     }
     result
 }

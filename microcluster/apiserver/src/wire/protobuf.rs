@@ -18,7 +18,7 @@ use message::{last, read, write};
 use wire::{Data, WireError, write_bytes};
 
 pub(crate) use openapi::write_openapi;
-pub(crate) use watch::translate;
+pub(crate) use watch::watch_frame;
 
 /// The media type of objects.
 pub(crate) const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";

@@ -12,7 +12,7 @@ use microcluster::axum::response::Response;
 use serde_json::Value;
 
 use crate::wire::api_error::{ApiError, Result};
-use crate::wire::protobuf::{MEDIA_TYPE, encode, translate};
+use crate::wire::protobuf::{MEDIA_TYPE, encode};
 use crate::wire::request::Encoding;
 
 /// Smaller answers are not compressed.
@@ -99,9 +99,7 @@ pub(crate) fn respond(answer: Result<ApiResponse>, encoding: Encoding, headers: 
             GzDecoder::new(&*bytes).read_to_end(&mut plain).unwrap_or_default();
             (content_type, plain)
         }
-        (Content::Response(response), encoding) => {
-            let is_protobuf = matches!(encoding, Encoding::Protobuf { .. });
-            let mut response = if is_protobuf { translate(response) } else { response };
+        (Content::Response(mut response), _) => {
             add_warnings(response.headers_mut(), &warnings);
             return response;
         }

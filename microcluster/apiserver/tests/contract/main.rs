@@ -31,6 +31,7 @@ mod published_crds;
 mod quotas;
 mod restore;
 mod revocation;
+mod selectors;
 mod send;
 mod sequences;
 mod service_accounts;

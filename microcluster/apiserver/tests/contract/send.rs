@@ -128,7 +128,7 @@ impl Api {
     }
 
     /// The answer to a GET, while it comes.
-    pub async fn follow(&self, path: &str) -> impl Body<Data = Bytes> + Unpin {
+    pub async fn follow(&self, path: &str) -> impl Body<Data = Bytes> + Unpin + use<> {
         let request = Request::get(path).body(Bytes::new()).expect("a request");
         self.0.forward(request).await.expect("an answer").into_body()
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use super::attribute_cache::AttributeCache;
 use super::keep_metadata;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{items, name, text, uid};
@@ -17,6 +18,7 @@ pub(crate) struct ConversionWebhook {
     endpoint: Endpoint,
     /// The first version of `ConversionReview` that both sides know.
     review_version: Option<&'static str>,
+    pub attributes: AttributeCache,
 }
 
 impl ConversionWebhook {
@@ -27,6 +29,7 @@ impl ConversionWebhook {
         Some(ConversionWebhook {
             endpoint: Endpoint::new(&conversion["webhook"]["clientConfig"]),
             review_version: versions.find_map(|given| ["v1", "v1beta1"].into_iter().find(|known| given == known)),
+            attributes: AttributeCache::default(),
         })
     }
 

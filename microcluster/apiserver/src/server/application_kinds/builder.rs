@@ -191,7 +191,6 @@ impl Kinds {
     /// - With more than two versions, the server uses the shortest chain of conversions.
     /// - The leader migrates objects written by earlier releases to the storage version. Keep the conversions for as
     ///   long as backups can contain older objects.
-    /// - Field selectors on the kind's own fields work only in the storage version.
     #[cfg(feature = "kube")]
     pub fn convert<Old, New>(
         mut self,

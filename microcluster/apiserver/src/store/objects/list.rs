@@ -12,7 +12,7 @@ use crate::wire::{memory, offload};
 /// The largest page: more objects, or more bytes, are read with further queries. Each list that is being sent keeps
 /// one.
 pub(super) const OBJECTS_MAX: usize = 500;
-pub(super) const BYTES_MAX: usize = 1 << 20;
+pub(crate) const BYTES_MAX: usize = 1 << 20;
 
 /// The most objects that one read looks at. A selector can reject millions, which takes longer than a read may.
 const SEEN_MAX: usize = 10_000;

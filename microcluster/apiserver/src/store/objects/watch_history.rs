@@ -2,18 +2,14 @@
 
 use std::sync::Arc;
 
-use microcluster::axum::body::Bytes;
 use microcluster::changes::{Columns, FollowError, Follower, History, Kept};
 use microcluster::db::rusqlite::{self, Row};
-use parking_lot::Mutex;
 
 use super::Store;
+use super::event_view::{EventView, ViewKey, Views};
 use crate::kind::crd::{DEFINITIONS, Kind};
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::nesting_limit::readable;
-
-/// The most texts that a change keeps: usually, all watches need the same one.
-const TEXTS_MAX: usize = 3;
 
 /// One change of an object. All watches of a member share it.
 #[derive(Debug)]
@@ -28,21 +24,7 @@ pub(crate) struct ObjectEvent {
     pub previous: Option<String>,
     /// The changed object is a definition, and describes its kind in another way than before.
     redefines: bool,
-    texts: Mutex<Vec<(TextKey, Bytes)>>,
-}
-
-/// What the text of an event depends on beside the change: its type, and the kind with the place of its version.
-#[derive(Clone, Debug)]
-pub(crate) struct TextKey {
-    pub event: &'static str,
-    pub kind: Arc<Kind>,
-    pub version: usize,
-}
-
-impl PartialEq for TextKey {
-    fn eq(&self, other: &TextKey) -> bool {
-        Arc::ptr_eq(&self.kind, &other.kind) && (self.event, self.version) == (other.event, other.version)
-    }
+    views: Views,
 }
 
 /// The history of all kinds. The daemon runs it; see [`microcluster::Module::history`].
@@ -94,7 +76,7 @@ impl ObjectEvent {
             body,
             previous,
             redefines,
-            texts: Mutex::default(),
+            views: Views::default(),
         })
     }
 
@@ -107,26 +89,17 @@ impl ObjectEvent {
         previous: Option<String>,
     ) -> ObjectEvent {
         let (resource, namespace, name) = (resource.to_owned(), namespace.clone(), name.clone());
-        ObjectEvent { version, resource, namespace, name, body, previous, redefines: false, texts: Mutex::default() }
+        ObjectEvent { version, resource, namespace, name, body, previous, redefines: false, views: Views::default() }
     }
 
-    /// About how much memory the change takes, without the texts of events.
+    /// About how much memory the change takes, without its views.
     pub fn bytes(&self) -> u64 {
         [&self.body, &self.previous].into_iter().flatten().map(|body| body.len() as u64).sum()
     }
 
-    /// The text of an event, which is made once for all watches that need the same.
-    pub fn text(&self, key: TextKey, make: impl FnOnce() -> Result<Bytes>) -> Result<Bytes> {
-        // Others wait for the text.
-        let mut texts = self.texts.lock();
-        if let Some((_, text)) = texts.iter().find(|(known, _)| *known == key) {
-            return Ok(text.clone());
-        }
-        let text = make()?;
-        if texts.len() < TEXTS_MAX {
-            texts.push((key, text.clone()));
-        }
-        Ok(text)
+    /// What the watches of an API version share of this change.
+    pub fn view(&self, key: &ViewKey) -> Arc<EventView> {
+        self.views.of(key)
     }
 }
 

@@ -22,7 +22,9 @@ impl Served {
     /// Whether a webhook converts the kind, and the stored object has another version than this one.
     pub fn needs_webhook(&self, body: &str) -> bool {
         let is_other = |typed: Typed| typed.api_version != self.api_version();
-        self.kind.webhook.is_some() && serde_json::from_str(body).is_ok_and(is_other)
+        self.kind.webhook.is_some()
+            && !body.starts_with(&self.beginning())
+            && serde_json::from_str(body).is_ok_and(is_other)
     }
 
     /// Has the webhook convert the stored objects that have another version than this one.

@@ -77,9 +77,10 @@ impl Target {
     pub(super) async fn page(&self, selector: &Selector, after: Option<Key>, limit: Option<usize>) -> Result<Page> {
         let namespace = Some(self.namespace.clone()).filter(|namespace| !namespace.is_empty());
         let query = Query { after, limit, ..Query::new(&self.served.kind.resource, namespace, selector) };
-        let mut page = self.store.list(Freshness::Newest, query).await?;
-        self.convert_stored(&mut page.objects).await?;
-        Ok(page)
+        if self.store.admission.is_none() && selector.is_empty() {
+            return self.store.list(Freshness::Newest, query).await;
+        }
+        self.served.list(&self.store, Freshness::Newest, query).await
     }
 
     /// Changes of the server itself need only the metadata, and thus no conversion webhook.

@@ -78,14 +78,13 @@ impl Binding {
             ("", "") => return wrong("paramRef needs a namespace, because the object has none"),
             ("", namespace) | (namespace, _) => namespace,
         };
-        let mut objects = self.read_params(attempt, &served, namespace).await?;
+        let objects = self.read_params(attempt, &served, namespace).await?;
         if objects.len() > PARAMS_MAX {
             return wrong(&format!("paramRef selects more than {PARAMS_MAX} objects"));
         }
         if objects.is_empty() && self.param_ref["parameterNotFoundAction"] != "Allow" {
             return wrong("no params found for policy binding with `Deny` parameterNotFoundAction");
         }
-        served.convert_stored(&mut objects).await?;
         objects.iter().map(|stored| served.show(stored)).collect::<Result<_>>().map(Ok)
     }
 
@@ -108,7 +107,7 @@ impl Binding {
             let mut query = Query::new(&served.kind.resource, Some(namespace.into()), &self.param_selector);
             query.selector.name = self.param_ref["name"].as_str().map(Into::into);
             let query = Query { after: objects.last().map(Stored::key), version, ..query };
-            let page = attempt.store.list(Freshness::Own, query).await?;
+            let page = served.list(attempt.store, Freshness::Own, query).await?;
             objects.extend(page.objects);
             version = Some(page.version);
             if !page.has_more || objects.len() > PARAMS_MAX {
