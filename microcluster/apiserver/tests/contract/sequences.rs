@@ -12,7 +12,9 @@ use microcluster_apiserver::ApiServer;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use crate::selectors::convert;
 use crate::send::Api;
+use crate::webhook_server::WebhookServer;
 
 const CONCURRENCY: usize = 50;
 /// The fields whose values each server chooses.
@@ -46,6 +48,7 @@ struct Step {
     form: String,
     body: Value,
     status: u16,
+    /// Null if only the status counts.
     response: Value,
 }
 
@@ -77,6 +80,20 @@ async fn sequences_leave_the_same_objects_as_in_kubernetes() {
     }
     println!("{} of {count} differ; only on purpose: {excused:?}", failures.len());
     assert!(count > 0 && failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fixed_sequences_leave_the_same_objects_as_in_kubernetes() {
+    let ((_cluster, api), webhook) = (start().await, WebhookServer::start(convert).await);
+    let recording = include_str!("fixed_sequences.jsonl");
+    let recording = recording.replace(r#""CLIENT_CONFIG""#, &webhook.client_config("/").to_string());
+    let mut failures = Vec::new();
+    for line in recording.lines() {
+        let mut sequence: Sequence = serde_json::from_str(line).expect("a sequence");
+        sequence.replay(&api, 0).await;
+        failures.extend(sequence.failure);
+    }
+    assert!(!recording.is_empty() && failures.is_empty(), "{}", failures.join("\n"));
 }
 
 /// Starts a server that deletes as Kubernetes does.
@@ -111,7 +128,7 @@ impl Sequence {
             if status != step.status && !is_invalid {
                 let [wanted, found] = [&step.response, &actual["message"]].map(|text| text.as_str().unwrap_or(""));
                 differences.push(format!("status: {status} {found:?}, not {} {wanted:?}", step.status));
-            } else if status < 300 && self.seed >= 0 {
+            } else if status < 300 && self.seed >= 0 && !step.response.is_null() {
                 self.exempt.extend(exemptions(&step));
                 self.learn(&step.response, &actual);
                 let kind = actual["kind"].as_str().unwrap_or_default().to_owned();
@@ -214,6 +231,9 @@ fn flatten(path: String, fields: &Value, owned: &mut Map<String, Value>) {
 
 /// Drops what depends on timing or on the wording of a controller.
 fn comparable(mut object: Value) -> Value {
+    if let Some(items) = object.get_mut("items").and_then(Value::as_array_mut) {
+        return std::mem::take(items).into_iter().map(comparable).collect();
+    }
     let (entries, mut owned) = (object["metadata"]["managedFields"].take(), Map::new());
     for entry in entries.as_array().into_iter().flatten().filter(|entry| entry["manager"] != "kube-controller-manager")
     {

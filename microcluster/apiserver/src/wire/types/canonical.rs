@@ -2,7 +2,7 @@
 //! fields, or with `0.5` or `500m`. Without this step, each difference would count as a change.
 
 use microcluster_rules::formats::canonical_quantity;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::{Field, Shape, Type, ValueType};
 use crate::wire::object::{parse_time, precise_timestamp, timestamp, use_integers};
@@ -39,6 +39,8 @@ fn rewrite_field(of: &Type, name: &str, value: &mut Value) -> bool {
 fn rewrite(field: &Field, value: &mut Value) {
     let rewritten: Option<Value> = match (field.value, &mut *value) {
         (ValueType::Quantity, Value::Null) => Some("0".into()),
+        // Go decodes a null item of a list as an empty struct.
+        (ValueType::Object(_), Value::Null) => Some(Value::Object(Map::new())),
         (_, Value::Null) => field.zero(),
         (ValueType::Object(_), Value::Object(fields)) => {
             fields.retain(|name, value| field.object().is_none_or(|inner| rewrite_field(inner, name, value)));
