@@ -31,7 +31,7 @@ use crate::verb::list::{columns, list};
 use crate::verb::served_version::Served;
 use crate::verb::watch::watch;
 use crate::verb::write::admission::{Admitter, Configurations};
-use crate::verb::write::{self, Features, Patch, Subresource, Target};
+use crate::verb::write::{self, Features, Patch, Subresource, Target, WriteQueues};
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::limits::{Limits, Slots};
 use crate::wire::metrics::{Requests, Subject};
@@ -52,6 +52,7 @@ pub(crate) struct Service {
     configurations: Configurations,
     pub limits: Limits,
     pub places: Slots,
+    write_queues: Arc<WriteQueues>,
     /// The history that the daemon has to run for the watches.
     pub history: History<ObjectEvent>,
     requests: Requests,
@@ -74,6 +75,7 @@ impl Service {
             configurations,
             limits,
             places,
+            write_queues: Arc::default(),
             history,
             requests,
             paths,
@@ -85,13 +87,9 @@ impl Service {
     /// Does the work of a request that is no watch, if there is a place for it.
     async fn limit<T>(&self, method: &Method, user: &str, work: impl Future<Output = T>) -> Result<T> {
         let time = self.limits.request_time;
-        // Clients repeat a request after 504, also one that writes.
-        let late = |_| match method.is_safe() {
-            true => ApiError::timeout(format!("the request took more than {} s", time.as_secs_f64())),
-            false => ApiError::internal(format!(
-                "the request took more than {} s and may still be applied; check before you retry",
-                time.as_secs_f64()
-            )),
+        let late = |_| {
+            let outcome = if method.is_safe() { "" } else { " and may still be applied; check before you retry" };
+            ApiError::timeout(format!("the request took more than {} s{outcome}", time.as_secs_f64()))
         };
         self.places.hold(method, user, tokio::time::timeout(time, work)).await?.map_err(late)
     }
@@ -238,8 +236,9 @@ impl Request<'_> {
         // Reading an object is what clients do most, and its future is small. Larger ones are on the heap, so that each
         // request does not copy the room for them.
         let admitter = if write.is_some() { self.admitter().await? } else { None };
-        let features = self.service.features;
-        let target = Target { store, served, namespace: namespace.clone().unwrap_or_default(), admitter, features };
+        let (features, queues) = (self.service.features, write.map(|_| self.service.write_queues.clone()));
+        let target =
+            Target { store, served, namespace: namespace.clone().unwrap_or_default(), admitter, features, queues };
         let Some(name) = name else { return Box::pin(self.collection(&target, namespace, body)).await };
         let (kind, version) = (&target.served.kind, target.served.version());
         match subresource.as_deref() {

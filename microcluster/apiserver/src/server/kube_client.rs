@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use kube::client::Body as KubeBody;
 use kube::client::retry::RetryPolicy;
 use microcluster::axum::body::Body;
-use microcluster::axum::http::{Request, Response};
+use microcluster::axum::http::{Request, Response, StatusCode};
 use microcluster::{Caller, State};
 use tower::retry::RetryLayer;
 use tower::{BoxError, Layer as _, Service};
@@ -128,7 +128,13 @@ impl Service<Request<KubeBody>> for InProcess {
             if let Some(user) = user {
                 request.extensions_mut().insert(Authenticated(user));
             }
-            Ok(auth_filter.serve(state, &caller, request).await)
+            let is_write = !request.method().is_safe();
+            let mut response = auth_filter.serve(state, &caller, request).await;
+            // The retry layer would repeat a write that may be applied. The `Status` in the body keeps its code.
+            if is_write && response.status() == StatusCode::GATEWAY_TIMEOUT {
+                *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+            }
+            Ok(response)
         })
     }
 }

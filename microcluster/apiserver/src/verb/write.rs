@@ -3,6 +3,7 @@
 pub(crate) mod admission;
 mod admission_plugins;
 mod apply;
+mod attempts;
 mod binding_and_eviction;
 mod crd_lifecycle;
 mod create;
@@ -17,6 +18,7 @@ mod subresource;
 mod target;
 mod update;
 
+pub(crate) use attempts::WriteQueues;
 pub(crate) use binding_and_eviction::{bind, evict};
 pub(crate) use create::create;
 pub(crate) use delete::{

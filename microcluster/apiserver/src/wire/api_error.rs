@@ -197,7 +197,7 @@ impl ApiError {
         ApiError { details, retry_after, ..failure }
     }
 
-    /// The request took too long. Clients repeat it.
+    /// The request took too long. Without `Retry-After`, client-go does not repeat it.
     pub fn timeout(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", message)
     }
@@ -291,6 +291,10 @@ impl From<microcluster::db::Error> for ApiError {
         // Clients repeat a request after 503 and 504. A write that may be done must not be repeated.
         if let microcluster::db::Error::OutcomeUnknown { .. } = error {
             return ApiError::internal(error.to_string());
+        }
+        // The SQL API blames its client for a slow statement, but here the statements are the server's.
+        if let microcluster::db::Error::TooLong { .. } = error {
+            return ApiError::timeout(error.to_string());
         }
         // The request has waited for a majority already. kubectl would repeat it ten times, and say nothing meanwhile.
         let has_waited = matches!(error, microcluster::db::Error::NoQuorum { .. });

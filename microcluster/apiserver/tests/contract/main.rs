@@ -13,6 +13,7 @@ mod certificates;
 mod client_expectations;
 mod clients;
 mod compare;
+mod concurrent_writes;
 mod configuration;
 mod conversion;
 mod deletion;

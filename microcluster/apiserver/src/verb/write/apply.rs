@@ -3,11 +3,12 @@
 use microcluster::axum::http::StatusCode;
 use serde_json::{Value, json};
 
+use super::attempts::{Attempts, names_version};
 use super::create::check_open;
 use super::decode::{Unknown, check_growth, check_name, check_type, prune, set_namespace};
 use super::pipeline::{Current, Origin, Pipeline};
 use super::subresource::Subresource;
-use super::target::{ATTEMPTS_MAX, Target};
+use super::target::Target;
 use crate::kind::metadata_validation;
 use crate::store::kinds;
 use crate::store::objects::Freshness;
@@ -58,7 +59,8 @@ pub(super) async fn apply_config(
     }
     keep_part(&mut config, part, target.served.version().has_status);
 
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = Attempts::new(target, wanted).with_precondition(names_version(&config));
+    while attempts.next().await {
         let stored = target.find(Freshness::Newest, wanted).await?;
         let current = stored.map(|stored| Current::new(target, stored)).transpose()?;
         let (status, changed) = match &current {

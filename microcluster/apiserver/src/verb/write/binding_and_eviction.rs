@@ -3,6 +3,7 @@
 use microcluster::axum::http::StatusCode;
 use serde_json::{Value, json};
 
+use super::attempts::Attempts;
 use super::decode::check_name;
 use super::delete::{delete, delete_stored};
 use super::disruption_budgets::{self, Disruption};
@@ -30,7 +31,8 @@ pub(crate) async fn bind(
         let error = FieldError::new("target.name", Cause::Required, "Required value");
         return Err(ApiError::invalid(target.served.kind.content(name), vec![error]));
     }
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = Attempts::new(target, name);
+    while attempts.next().await {
         let current = Current::read(target, name).await?;
         let conflict = |reason: String| Err(ApiError::conflict(target.subject(name), &format!("pod {name} {reason}")));
         match (text(&current.object, "/metadata/uid"), text(&current.object, "/spec/nodeName")) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use microcluster::axum::http::StatusCode;
 use serde_json::{Value, json};
 
+use super::attempts::{Attempts, names_version};
 use super::crd_lifecycle;
 use super::target::{ATTEMPTS_MAX, Features, Target};
 use crate::kind::crd::{self, Kind, Trait};
@@ -62,7 +63,8 @@ pub(crate) fn with_default_policy(kind: &Kind, options: DeleteOptions) -> Delete
 
 /// Deletes one object.
 pub(crate) async fn delete(target: &Target, name: &str, options: &DeleteOptions) -> Result<ApiResponse> {
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = Attempts::new(target, name).with_precondition(options.version.is_some());
+    while attempts.next().await {
         let stored = target.read(Freshness::Newest, name).await?;
         if let Some(Deletion { response, is_pending }) = delete_stored(target, &stored, options).await? {
             let warnings = target.served.deprecation().into_iter().collect();
@@ -200,7 +202,8 @@ pub(crate) async fn finalize(target: &Target, name: &str, body: &Value) -> Resul
     if !finalizers.is_null() && !finalizers.as_array().is_some_and(|list| list.iter().all(Value::is_string)) {
         return Err(ApiError::bad_request("spec.finalizers must be a list of strings"));
     }
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = Attempts::new(target, name).with_precondition(names_version(body));
+    while attempts.next().await {
         let stored = target.read(Freshness::Newest, name).await?;
         // A stale list would bring back the finalizer that another controller has removed.
         if !["", &stored.version.to_string()].contains(&text(body, "/metadata/resourceVersion")) {

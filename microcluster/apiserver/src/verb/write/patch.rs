@@ -3,10 +3,11 @@
 use serde_json::Value;
 
 use super::apply::apply_config;
+use super::attempts::{Attempts, names_version};
 use super::decode::{Unknown, check_growth, check_name, check_type, drop_unknown, set_namespace};
 use super::pipeline::{Current, Origin, Pipeline};
 use super::subresource::Subresource;
-use super::target::{ATTEMPTS_MAX, Target};
+use super::target::Target;
 use crate::kind::crd::Kind;
 use crate::kind::metadata_validation;
 use crate::store::kinds;
@@ -46,7 +47,8 @@ pub(crate) async fn patch(
         Patch::Edit(edit) => edit,
         Patch::Apply(config) => return apply_config(target, name, part, options, config).await,
     };
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = Attempts::new(target, name).with_precondition(edit.names_version());
+    while attempts.next().await {
         let current = Current::read(target, name).await?;
         let mut new = kinds::null_fields::shown(&target.served.kind, &current.object).into_owned();
         edit.apply(&mut new)?;
@@ -121,6 +123,16 @@ impl Edit {
             }
         }
         Ok(())
+    }
+
+    /// Whether the patch sets or tests the resource version.
+    pub fn names_version(&self) -> bool {
+        match self {
+            Edit::Merge(patch) | Edit::Strategic(patch, _) => names_version(&patch.value),
+            Edit::Json(operations) => operations
+                .iter()
+                .any(|operation| operation["path"] == "/metadata/resourceVersion" && operation["op"] != "remove"),
+        }
     }
 
     /// The fields that the patch has twice.

@@ -3,10 +3,11 @@
 use serde_json::{Value, json};
 
 use super::apply;
+use super::attempts::{Attempts, names_version};
 use super::patch::Patch;
 use super::pipeline::{Current, Origin, Pipeline};
 use super::subresource::Subresource;
-use super::target::{ATTEMPTS_MAX, Target};
+use super::target::Target;
 use crate::kind::crd::{Column, ColumnValue, Scale};
 use crate::kind::selector_string::label_text;
 use crate::kind::table_output;
@@ -31,7 +32,7 @@ pub(crate) async fn replace_scale(
     options: WriteParameters,
     scale: &Value,
 ) -> Result<ApiResponse> {
-    change(target, name, options, |_| Ok(scale.clone())).await
+    change(target, name, options, names_version(scale), |_| Ok(scale.clone())).await
 }
 
 pub(crate) async fn patch_scale(
@@ -42,7 +43,10 @@ pub(crate) async fn patch_scale(
 ) -> Result<ApiResponse> {
     match patch {
         Patch::Apply(config) => apply_scale(target, name, options, &config.value).await,
-        Patch::Edit(edit) => change(target, name, options, |mut scale| edit.apply(&mut scale).map(|()| scale)).await,
+        Patch::Edit(edit) => {
+            change(target, name, options, edit.names_version(), |mut scale| edit.apply(&mut scale).map(|()| scale))
+                .await
+        }
     }
 }
 
@@ -61,10 +65,12 @@ async fn change(
     target: &Target,
     name: &str,
     options: WriteParameters,
+    has_precondition: bool,
     changed: impl Fn(Value) -> Result<Value>,
 ) -> Result<ApiResponse> {
     let scale = scale_of(target)?;
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = Attempts::new(target, name).with_precondition(has_precondition);
+    while attempts.next().await {
         let current = Current::read(target, name).await?;
         let old = show(scale, &current.object);
         let wanted = changed(old.clone())?;
@@ -90,7 +96,8 @@ async fn apply_scale(target: &Target, name: &str, options: WriteParameters, want
     }
     let mut wanted = wanted.clone();
     provide(&mut wanted, &["metadata", "name"], name);
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = Attempts::new(target, name).with_precondition(names_version(&wanted));
+    while attempts.next().await {
         let current = Current::read(target, name).await?;
         check(target, &current.stored, &wanted)?;
         let old = show(scale, &current.object);

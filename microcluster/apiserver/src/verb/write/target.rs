@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::admission::{AdmissionRequest, Admitter};
+use super::attempts::WriteQueues;
 use crate::auth::admission_rules::Candidate;
 use crate::kind::crd::Builtin;
 use crate::kind::selector::Selector;
@@ -17,7 +18,7 @@ use crate::wire::object::{name, text};
 use crate::wire::response::{ApiResponse, Content, Written};
 use crate::wire::{memory, offload};
 
-/// How often a change is tried again after the object has changed meanwhile.
+/// The most attempts of a creation, and of a change that the server makes itself.
 pub(super) const ATTEMPTS_MAX: usize = 10;
 /// To check an object by rules, or a definition, takes so many times as long as other work on it.
 const RULES_FACTOR: usize = 16;
@@ -33,6 +34,8 @@ pub(crate) struct Target {
     /// The webhooks, policies and quotas; `None` without Kubernetes' kinds, and for changes of the server itself.
     pub admitter: Option<Arc<Admitter>>,
     pub features: Features,
+    /// `None` for changes of the server itself.
+    pub queues: Option<Arc<WriteQueues>>,
 }
 
 /// The optional behaviour of a server with Kubernetes' kinds.
@@ -50,7 +53,14 @@ pub(crate) struct Features {
 impl Target {
     /// For changes that the server makes itself.
     pub fn new(store: Store, served: Served, namespace: impl Into<String>) -> Target {
-        Target { store, served, namespace: namespace.into(), admitter: None, features: Features::default() }
+        Target {
+            store,
+            served,
+            namespace: namespace.into(),
+            admitter: None,
+            features: Features::default(),
+            queues: None,
+        }
     }
 
     /// The same for a built-in kind.

@@ -1,10 +1,11 @@
 //! Replaces objects and their subresources.
 
+use super::attempts::{Attempts, names_version};
 use super::create::create;
 use super::decode::{check_name, check_type, complete_type, drop_unknown, set_namespace};
 use super::pipeline::{Current, Origin, Pipeline};
 use super::subresource::Subresource;
-use super::target::{ATTEMPTS_MAX, Target};
+use super::target::Target;
 use crate::kind::crd::Trait;
 use crate::kind::metadata_validation;
 use crate::store::objects::Freshness;
@@ -33,7 +34,8 @@ pub(crate) async fn replace(
     warnings.extend(metadata_validation::unite_owners(&mut new));
     let (kind, subject) = (&target.served.kind, || target.subject(name));
     let uid = text(&new, "/metadata/uid").to_owned();
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = Attempts::new(target, name).with_precondition(names_version(&new));
+    while attempts.next().await {
         let stored = target.find(Freshness::Newest, name).await?;
         let Some(stored) = stored else {
             if part != Subresource::Object || !kind.has(Trait::CreatedByUpdate) {
