@@ -37,7 +37,7 @@ mod user_authentication;
 mod websocket_close;
 mod websocket_frames;
 
-pub(crate) use admission_control::{Admission, ConnectionSlot, user_key};
+pub(crate) use admission_control::{Admission, ConnectionSlot, current_client, user_key};
 pub use audited_requests::OwnAuditLine;
 pub(crate) use body_limits::{BODY_MAX, read_body};
 pub use caller::{Caller, ClientAddress, ClientCertificates, Notification};

@@ -59,14 +59,36 @@ impl FairShare {
     }
 }
 
+impl Usage {
+    fn release(&mut self, client: ClientKey) {
+        match self.held.get_mut(&client) {
+            Some(held) if *held > 1 => *held -= 1,
+            _ => drop(self.held.remove(&client)),
+        }
+    }
+}
+
+impl Share {
+    /// Counts the slot against another client. `false` if that client could not have taken it.
+    pub(crate) fn transfer(&mut self, client: ClientKey) -> bool {
+        if client == self.client {
+            return true;
+        }
+        let mut usage = self.pool.0.lock();
+        if usage.held.get(&client).copied().unwrap_or(0) >= (usage.free + 1).saturating_mul(HELD_PER_FREE) {
+            return false;
+        }
+        usage.release(std::mem::replace(&mut self.client, client));
+        *usage.held.entry(client).or_default() += 1;
+        true
+    }
+}
+
 impl Drop for Share {
     fn drop(&mut self) {
         let mut usage = self.pool.0.lock();
         usage.free += 1;
-        match usage.held.get_mut(&self.client) {
-            Some(held) if *held > 1 => *held -= 1,
-            _ => drop(usage.held.remove(&self.client)),
-        }
+        usage.release(self.client);
     }
 }
 

@@ -1,5 +1,7 @@
 //! Admission control: the slots that a request needs before its handler runs.
 
+use std::cell::RefCell;
+use std::hash::Hash;
 use std::sync::Arc;
 
 use http::StatusCode;
@@ -11,6 +13,15 @@ use super::route::Peer;
 use crate::User;
 use crate::error::Error;
 use crate::fair_share::{ClientKey, Share};
+use crate::memory_budget::RequestMemory;
+use crate::state::State;
+
+const NO_SLOT: &str = "this member is handling too many concurrent requests; try again, or use another member";
+
+tokio::task_local! {
+    /// The slots of the request that this task handles.
+    static ADMITTED: RefCell<Admitted>;
+}
 
 /// The slot that a connection holds in its listener.
 pub(crate) trait ConnectionSlot: Send + Sync {
@@ -42,6 +53,53 @@ impl Admitted {
             Admitted::Unlimited | Admitted::Token(_) => None,
         }
     }
+
+    /// Holds the slots while `work` runs.
+    pub fn hold<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        ADMITTED.scope(RefCell::new(self), work)
+    }
+}
+
+impl State {
+    /// Runs `work` as a request of `client`, for a handler that authenticates its callers itself.
+    ///
+    /// The daemon shares request slots, memory, slow reads and turns at the write lock fairly among clients. It knows a
+    /// caller that is not one of its users only by the IP address, which all callers behind a load balancer share. From
+    /// this call on, the current request and its response count against `client` instead. No such client is the same as
+    /// a user of the cluster. Outside of a request, only the database calls of `work` count.
+    ///
+    /// ```
+    /// use microcluster::{Result, State};
+    ///
+    /// async fn visit_record(state: &State, tenant: &str) -> Result<()> {
+    ///     let database = state.database()?;
+    ///     state.on_behalf_of(tenant, database.execute("INSERT INTO visits VALUES (?1)", [tenant])).await??;
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// 429 if the client's other requests hold its share of the request slots or of the memory budget, and 507 if this
+    /// request alone exceeds its share of the memory. `work` does not run then.
+    pub async fn on_behalf_of<F: Future>(&self, client: impl Hash, work: F) -> Result<F::Output, Error> {
+        let client = ClientKey::of(("application", client));
+        let transfer = |admitted: &RefCell<Admitted>| match &mut *admitted.borrow_mut() {
+            Admitted::Share(share) => share.transfer(client),
+            Admitted::Unlimited | Admitted::Token(_) => true,
+        };
+        if !ADMITTED.try_with(transfer).unwrap_or(true) {
+            return Err(too_many(NO_SLOT));
+        }
+        if let Some(memory) = RequestMemory::current() {
+            memory.transfer(self.budgets().memory.charge(Some(client)))?;
+        }
+        Ok(ClientKey::scope(Some(client), work).await)
+    }
+}
+
+/// The client against which the slot of the current request counts by now.
+pub(crate) fn current_client() -> Option<ClientKey> {
+    ADMITTED.try_with(|admitted| admitted.borrow().client()).ok().flatten()
 }
 
 pub(crate) fn user_key(user: &User) -> ClientKey {
@@ -61,8 +119,7 @@ pub(super) fn client_key(context: &RequestContext) -> ClientKey {
 
 /// Takes one of the member's request slots.
 pub(super) fn request_slot(context: &RequestContext, client: ClientKey) -> Result<Share, Error> {
-    let message = "this member is handling too many concurrent requests; try again, or use another member";
-    context.state.request_slots().take(client).ok_or_else(|| too_many(message))
+    context.state.request_slots().take(client).ok_or_else(|| too_many(NO_SLOT))
 }
 
 /// Admits a request on its connection. Unauthenticated requests beyond the connection's limit wait.

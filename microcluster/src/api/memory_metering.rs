@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use http::StatusCode;
 use hyper::body::{Frame, SizeHint};
 
-use super::admission_control::client_key;
+use super::admission_control::{client_key, current_client};
 use super::context::RequestContext;
 use super::route::{Access, Route};
 use crate::error::Error;
@@ -31,7 +31,6 @@ const BODY_COPIES: usize = 3;
 /// A request whose handler is running.
 pub(super) struct Metered {
     pub memory: RequestMemory,
-    client: Option<ClientKey>,
     /// Whether the request may change something.
     is_mutating: bool,
     /// Health checks and `status` count, but are never rejected.
@@ -94,7 +93,7 @@ impl Metered {
             *request.body_mut() = Body::new(Incoming { body, memory: memory.clone(), scan, live: Arc::default() });
         }
         let (is_mutating, is_reserved) = (!request.method().is_safe(), route.reserved);
-        Ok(Some(Metered { memory, client, is_mutating, is_reserved, has_metered_body }))
+        Ok(Some(Metered { memory, is_mutating, is_reserved, has_metered_body }))
     }
 
     /// Counts the handler's response, or replaces it with an error if it does not fit.
@@ -125,7 +124,7 @@ impl Metered {
             Some(Poll::Ready(None)) => return Response::from_parts(head, Body::empty()),
             Some(Poll::Pending) | None => None,
         };
-        let (memory, client) = (self.memory.clone(), self.client);
+        let (memory, client) = (self.memory.clone(), current_client());
         Response::from_parts(head, Body::new(Outgoing { body, memory, client, first, failure: None }))
     }
 

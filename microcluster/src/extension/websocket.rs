@@ -10,7 +10,7 @@ use http::request::Parts;
 use tokio::sync::oneshot;
 
 use super::response::Response;
-use crate::api::{End, READ_BUFFER_BYTES, ReleaseSignal, RequestContext, Revocation, StreamOwner};
+use crate::api::{End, READ_BUFFER_BYTES, ReleaseSignal, RequestContext, Revocation, StreamOwner, current_client};
 use crate::error::{Chain, Error, Result};
 use crate::fair_share::ClientKey;
 use crate::memory_budget::{MemoryReservation, RequestMemory};
@@ -85,7 +85,8 @@ impl WebSocketUpgrade {
         let (ended, wait) = oneshot::channel::<()>();
         // A shutdown waits for this task. It ends when `ended` is dropped: with the websocket, or if the upgrade fails.
         tasks.spawn("websocket", async move { drop(wait.await) });
-        let (client, memory, buffers) = (ClientKey::current(), RequestMemory::current(), MemoryReservation::new());
+        let client = current_client().or_else(ClientKey::current);
+        let (memory, buffers) = (RequestMemory::current(), MemoryReservation::new());
         Response::raw(upgrade.read_buffer_size(READ_BUFFER_BYTES).on_upgrade(move |socket| async move {
             let closing = stream_owner.begin_websocket();
             stream_owner.count_in(buffers);

@@ -181,6 +181,14 @@ impl RequestMemory {
         CURRENT.try_with(Option::clone).ok().flatten()
     }
 
+    /// Moves all that the request holds to an empty `charge` of another client, if it fits into that client's share.
+    pub fn transfer(&self, charge: Charge) -> Result<(), OverBudget> {
+        let (mut account, mut charge) = (self.0.lock(), charge.for_request());
+        charge.grow(account.charge.bytes())?;
+        account.charge = charge;
+        Ok(())
+    }
+
     /// Raises a peak to at least `bytes`.
     pub fn raise(&self, peak: Peak, bytes: usize) -> Result<(), OverBudget> {
         let mut account = self.0.lock();

@@ -34,11 +34,8 @@ pub(super) async fn run(route: &Route, context: &RequestContext, request: &mut R
         let revocation = context.revocation.clone().filter(|_| !route.is_core());
         let (route, state, span) = (route.clone(), context.state.clone(), Span::current());
         let mut request = std::mem::take(request);
-        let run = async move {
-            let _slot = slot;
-            forward_or_handle(&route, state, client, metered, &mut request).await
-        };
-        let run = Box::pin(run);
+        let run = async move { forward_or_handle(&route, state, client, metered, &mut request).await };
+        let run = Box::pin(slot.hold(run));
         let run = async move {
             match revocation {
                 Some(revocation) => revocation.finish(run).await,
@@ -48,10 +45,9 @@ pub(super) async fn run(route: &Route, context: &RequestContext, request: &mut R
         let done = context.tasks.detached("request", run.instrument(span)).await;
         return done.unwrap_or_else(|lost| Error::from(lost).into_response());
     }
-    let _slot = slot;
+    let run = slot.hold(forward_or_handle(route, context.state.clone(), client, metered, request));
     // A panic drops all that the handler held, so no half-changed value remains.
-    let run =
-        AssertUnwindSafe(forward_or_handle(route, context.state.clone(), client, metered, request)).catch_unwind();
+    let run = AssertUnwindSafe(run).catch_unwind();
     let done = if route.traced {
         match Box::pin(context.tasks.counted("request", run)).await {
             Ok(done) => done,
