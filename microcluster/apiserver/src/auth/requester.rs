@@ -99,6 +99,11 @@ impl Requester {
         self.is_from_host
     }
 
+    /// What tells the shares of two requesters apart. A host cluster can have a user of the same name.
+    pub(crate) fn share(&self) -> (bool, String) {
+        (self.is_from_host, self.name.clone())
+    }
+
     /// The same name and groups as a user whom the host cluster has authenticated.
     pub(crate) fn in_host(mut self) -> Requester {
         if self.name != ANONYMOUS && !self.is_in(UNAUTHENTICATED) && !self.is_in(AUTHENTICATED) {

@@ -7,12 +7,13 @@ use microcluster::axum::body::Body;
 use microcluster::axum::extract::{FromRequestParts as _, Request};
 use microcluster::axum::http::header::AUTHORIZATION;
 use microcluster::axum::http::request::Parts;
-use microcluster::axum::http::{HeaderName, HeaderValue, Method, StatusCode};
+use microcluster::axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use microcluster::axum::response::{IntoResponse as _, Response};
-use microcluster::{Caller, ClientCertificates, Revocation, State};
+use microcluster::{Caller, ClientAddress, ClientCertificates, Revocation, State};
 use serde::Deserialize as _;
 use serde_json::Value;
 
+use crate::ApiServer;
 use crate::auth::admission_rules::Admission;
 use crate::auth::audit::{AuditPolicy, NotAllowed};
 use crate::auth::client_ca::ClientCaFile;
@@ -59,6 +60,13 @@ pub(crate) struct AuthFilter {
     kinds: OnceLock<ApplicationKinds>,
 }
 
+/// A requester's share of the daemon's request slots, memory and write turns.
+struct Share {
+    state: State,
+    client: (bool, String),
+    is_elsewhere: bool,
+}
+
 impl AuthFilter {
     pub fn new(
         service: Service,
@@ -97,7 +105,7 @@ impl AuthFilter {
         response
     }
 
-    async fn pass(&self, state: State, caller: &Caller, mut parts: Parts, mut body: Body) -> Response {
+    async fn pass(&self, state: State, caller: &Caller, mut parts: Parts, body: Body) -> Response {
         let own = parts.extensions.get::<NonResourceAction>();
         let path = if own.is_some() { Path::Unknown } else { Path::parse(parts.uri.path()) };
         // The registry needs the conversions of the application before it reads a definition.
@@ -130,6 +138,23 @@ impl AuthFilter {
             // The daemon writes the line into the audit log, and not too many of them.
             Err(failure) => return reject(failure, &parts),
         };
+        // The daemon has charged the request to its own users already.
+        let share = Share::of(&own.user, &state, &parts).filter(|_| !matches!(own.proof, Proof::Daemon));
+        match share {
+            Some(share) => share.charge(Box::pin(self.audited(state, (caller, own), path, parts, body))).await,
+            None => self.audited(state, (caller, own), path, parts, body).await,
+        }
+    }
+
+    /// Handles the request of an authenticated user, and writes it to the audit log if the policy says so.
+    async fn audited(
+        &self,
+        state: State,
+        (caller, own): (&Caller, Identity),
+        path: Path,
+        parts: Parts,
+        mut body: Body,
+    ) -> Response {
         let action = Action::of(&parts, &path);
         let is_proxied = matches!((&own.proof, &self.rbac.host), (Proof::External(chain), Some(host))
             if host.claims_proxy(chain, &parts.headers));
@@ -154,7 +179,7 @@ impl AuthFilter {
         (caller, own): (&Caller, Identity),
         action: Action,
         path: Path,
-        mut parts: Parts,
+        parts: Parts,
         body: Body,
     ) -> Response {
         let is_elsewhere = parts.extensions.get::<NonResourceAction>().is_some_and(|own| own.is_elsewhere);
@@ -170,6 +195,26 @@ impl AuthFilter {
                 return response;
             }
         };
+        // As in Kubernetes, the request counts against the impersonated user.
+        let share = if user.name == own.user.name { None } else { Share::of(&user, &state, &parts) };
+        match share {
+            Some(share) => {
+                share.charge(Box::pin(self.authorized(state, (caller, own, user), action, path, parts, body))).await
+            }
+            None => self.authorized(state, (caller, own, user), action, path, parts, body).await,
+        }
+    }
+
+    /// Handles a request that `user` may make.
+    async fn authorized(
+        &self,
+        state: State,
+        (caller, own, user): (&Caller, Identity, Requester),
+        action: Action,
+        path: Path,
+        mut parts: Parts,
+        body: Body,
+    ) -> Response {
         let own_action = parts.extensions.remove::<NonResourceAction>();
         // Other reads answer from one snapshot and finish.
         let can_last = own_action.is_some() || action.verb == "watch" || !parts.method.is_safe();
@@ -268,6 +313,24 @@ impl AuthFilter {
             self.rbac.describe(kinds.namespaced());
             kinds
         })
+    }
+}
+
+impl Share {
+    /// `None` for an in-process request, which is a part of the request or the task that makes it.
+    fn of(user: &Requester, state: &State, parts: &Parts) -> Option<Share> {
+        parts.extensions.get::<ClientAddress>()?;
+        let is_elsewhere = parts.extensions.get::<NonResourceAction>().is_some_and(|own| own.is_elsewhere);
+        Some(Share { state: state.clone(), client: user.share(), is_elsewhere })
+    }
+
+    /// Runs the rest of a request, unless the share is used up.
+    async fn charge(self, rest: impl Future<Output = Response>) -> Response {
+        match self.state.on_behalf_of((ApiServer::MODULE, self.client), rest).await {
+            Ok(response) => response,
+            Err(error) if self.is_elsewhere => error.into_response(),
+            Err(error) => respond(Err(error.into()), Encoding::Json, &HeaderMap::new()),
+        }
     }
 }
 

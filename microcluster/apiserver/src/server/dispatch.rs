@@ -85,7 +85,12 @@ impl Service {
     }
 
     /// Does the work of a request that is no watch, if there is a place for it.
-    async fn limit<T>(&self, method: &Method, user: &str, work: impl Future<Output = T>) -> Result<T> {
+    async fn limit<T>(
+        &self,
+        method: &Method,
+        user: Option<(bool, String)>,
+        work: impl Future<Output = T>,
+    ) -> Result<T> {
         let time = self.limits.request_time;
         let late = |_| {
             let outcome = if method.is_safe() { "" } else { " and may still be applied; check before you retry" };
@@ -165,7 +170,8 @@ async fn answer(
         return request.answer(path, body).await;
     }
     request.parameters.check_timeout()?;
-    let user = parts.extensions.get::<Arc<Admission>>().map_or("", |admission| &admission.user.name);
+    let user = parts.extensions.get::<Arc<Admission>>().map(|admission| &admission.user);
+    let user = user.or(parts.extensions.get::<Requester>()).map(Requester::share);
     service.limit(&parts.method, user, request.answer(path, body)).await?
 }
 
@@ -181,8 +187,8 @@ pub(crate) async fn run(
         return action.next.run(http::Request::from_parts(parts, body)).await;
     }
     let (begun, method, headers) = (Instant::now(), parts.method.clone(), parts.headers.clone());
-    let user = parts.extensions.get::<Requester>().map(|user| user.name.clone()).unwrap_or_default();
-    let answer = service.limit(&method, &user, action.next.run(http::Request::from_parts(parts, body))).await;
+    let user = parts.extensions.get::<Requester>().map(Requester::share);
+    let answer = service.limit(&method, user, action.next.run(http::Request::from_parts(parts, body))).await;
     let response = answer.unwrap_or_else(|failure| respond(Err(failure), Encoding::Json, &headers));
     let subject = Subject::new(&method, &Path::Unknown, false, |_| false);
     service.requests.note(state.metrics(), subject, response.status(), begun);

@@ -6,15 +6,12 @@
 //! dependents.
 
 mod cascading_deletion;
+mod scheduler;
 
-use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use microcluster::State;
-use microcluster::client::Backoff;
 use serde_json::Value;
-use tokio::time::Instant;
 
 use crate::auth::host_cluster::is_delegated;
 use crate::kind::crd::{Builtin, Kind};
@@ -27,20 +24,12 @@ use crate::verb::served_version::Served;
 use crate::verb::write::{self, Features, Target};
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{finalizers, map};
-use crate::wire::offload;
+use scheduler::collect_all;
 
 /// The finalizer of an owner that waits for its dependents to be deleted.
 const FOREGROUND: &str = "foregroundDeletion";
 /// The finalizer of an owner that leaves its dependents behind.
 const ORPHAN: &str = "orphan";
-
-/// Between two looks for work.
-const PAUSE: Duration = Duration::from_millis(20);
-/// The delay after a failure with one object. Others are collected meanwhile.
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
-
-/// When to look again at the objects that have failed, and their backoffs, by their uids.
-type Failed = HashMap<String, (Instant, Backoff)>;
 
 /// Looks at one list of objects.
 struct Collector {
@@ -70,52 +59,6 @@ pub(crate) async fn collect(
         result = collect_all(registry, features, &store) => {
             result.map_err(|failure| microcluster::Error::internal(failure.to_string()))
         }
-    }
-}
-
-async fn collect_all(registry: &Registry, features: Features, store: &Store) -> Result<()> {
-    let (mut changed, mut failed) = (store.watch_collectable(), Failed::new());
-    loop {
-        let now = Instant::now();
-        let waiting: Vec<&str> = failed.iter().filter(|(_, (at, _))| *at > now).map(|(uid, _)| uid.as_str()).collect();
-        let due = store.collectable(&waiting).await?;
-        if due.is_empty() {
-            failed.retain(|_, (at, backoff)| *at + backoff.limit() > now);
-            let next = failed.values().map(|(at, _)| *at).filter(|at| *at > now).min();
-            let retry = async {
-                match next {
-                    Some(at) => tokio::time::sleep_until(at).await,
-                    None => std::future::pending().await,
-                }
-            };
-            // Every change of an object wakes the collector, so it looks once for many.
-            tokio::select! {
-                changed = changed.changed() => drop(changed?),
-                () = retry => {}
-            }
-            tokio::time::sleep(PAUSE).await;
-            continue;
-        }
-        let (kinds, is_aggregated) = (registry.all(store).await?, store.is_aggregated().await?);
-        let collector = Collector { store: store.clone(), kinds, is_aggregated, features };
-        let mut done = Vec::new();
-        for item in due {
-            match offload::spare(collector.look(&item)).await {
-                Ok(true) => {
-                    failed.remove(&item.uid);
-                    done.push(item);
-                }
-                // An object has changed meanwhile, so the collector looks again.
-                Ok(false) => {}
-                Err(failure) => {
-                    let mut backoff = failed.remove(&item.uid).map_or(BACKOFF, |(_, backoff)| backoff);
-                    let pause = backoff.next_delay();
-                    tracing::warn!(uid = item.uid, %failure, ?pause, "garbage collection failed; will retry");
-                    failed.insert(item.uid, (Instant::now() + pause, backoff));
-                }
-            }
-        }
-        store.collected(done).await?;
     }
 }
 

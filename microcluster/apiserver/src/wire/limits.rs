@@ -1,6 +1,7 @@
 //! The API server's limits, including the number of concurrent requests.
 
 use std::cell::Cell;
+use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -87,7 +88,7 @@ impl Slots {
     }
 
     /// Takes a place for as long as the work on a request takes.
-    pub async fn hold<T>(&self, method: &Method, user: &str, work: impl Future<Output = T>) -> Result<T> {
+    pub async fn hold<T>(&self, method: &Method, user: impl Hash, work: impl Future<Output = T>) -> Result<T> {
         let (places, shares, what) = match method.is_safe() {
             true => (&self.reads, &self.read_shares, "read"),
             false => (&self.writes, &self.write_shares, "write"),

@@ -36,6 +36,7 @@ mod selectors;
 mod send;
 mod sequences;
 mod service_accounts;
+mod shares;
 mod stored_forms;
 mod unready_members;
 mod watches;

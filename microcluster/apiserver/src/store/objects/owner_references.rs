@@ -22,6 +22,8 @@ pub(crate) struct Collectable {
     times: i64,
     /// Whether the object was deleted.
     pub is_gone: bool,
+    /// The namespace that the work is in. Empty for a cluster-scoped object.
+    pub namespace: String,
 }
 
 /// An object, and its kind.
@@ -53,13 +55,21 @@ impl Store {
         self.database.watch(["apiserver_collectable"])
     }
 
-    /// Some of the objects to look at, except for some uids.
-    pub async fn collectable(&self, without: &[&str]) -> Result<Vec<Collectable>> {
+    /// Some of the objects to look at, except for some uids and namespaces. Namespaces take turns in the result.
+    pub async fn collectable(&self, without: &[&str], without_namespaces: &[&str]) -> Result<Vec<Collectable>> {
         // In a random order, so that objects that change all the time do not hold up the others.
-        let sql = "SELECT uid, times, gone FROM apiserver_collectable \
-                   WHERE uid NOT IN (SELECT value FROM json_each(?1)) ORDER BY random() LIMIT 100";
-        let read = |row: &Row<'_>| Ok(Collectable { uid: row.get(0)?, times: row.get(1)?, is_gone: row.get(2)? });
-        Ok(self.database.query(Consistency::Local, sql, [json!(without).to_string()], read).await?)
+        let sql = "WITH due AS MATERIALIZED (SELECT uid, times, gone, coalesce( \
+                     (SELECT iif(resource = 'namespaces', name, namespace) FROM apiserver_objects WHERE uid = c.uid), \
+                     (SELECT namespace FROM apiserver_owners WHERE owner = c.uid), '') AS namespace \
+                   FROM apiserver_collectable AS c WHERE uid NOT IN (SELECT value FROM json_each(?1))) \
+                   SELECT uid, times, gone, namespace FROM due \
+                   WHERE namespace NOT IN (SELECT value FROM json_each(?2)) \
+                   ORDER BY row_number() OVER (PARTITION BY namespace ORDER BY random()), random() LIMIT 100";
+        let read = |row: &Row<'_>| {
+            Ok(Collectable { uid: row.get(0)?, times: row.get(1)?, is_gone: row.get(2)?, namespace: row.get(3)? })
+        };
+        let parameters = [without, without_namespaces].map(|names| json!(names).to_string());
+        Ok(self.database.query(Consistency::Local, sql, parameters, read).await?)
     }
 
     /// Takes objects off the list, except those that have another reason meanwhile.

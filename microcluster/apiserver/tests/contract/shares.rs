@@ -1,0 +1,143 @@
+//! Requesters that connect from one address have separate shares, and so has the background work for them.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures_util::future::join_all;
+use microcluster::axum::body::Bytes;
+use microcluster::axum::http::Request;
+use microcluster::client::ServerTrust;
+use microcluster::db::{Consistency, Statement};
+use microcluster::testing::{Cluster, address_free, eventually};
+use microcluster::{Builder, Endpoint, MemoryReservation, Resources};
+use microcluster_apiserver::ApiServer;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use crate::send::{Api, HalfSent};
+use crate::workloads::patch;
+
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+
+/// Creates a service account that may do everything, and returns its token.
+pub async fn account(admin: &Api, name: &str) -> String {
+    let accounts = "/api/v1/namespaces/default/serviceaccounts";
+    admin.create(accounts, json!({"metadata": {"name": name}})).await;
+    let binding = json!({
+        "metadata": {"name": name}, "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
+        "subjects": [{"kind": "ServiceAccount", "name": name, "namespace": "default"}],
+    });
+    admin.create("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", binding).await;
+    let created = admin.create(&format!("{accounts}/{name}/token"), json!({"spec": {}})).await;
+    created["status"]["token"].as_str().expect("a token").to_owned()
+}
+
+struct Site {
+    cluster: Cluster,
+    admin: Api,
+    busy_token: String,
+    busy: Api,
+    quiet: Api,
+}
+
+async fn start(server: ApiServer, limit: fn(Builder) -> Builder) -> Site {
+    let address = address_free();
+    let server = server.listen(address.to_string());
+    let cluster = Cluster::start(1, move |builder| limit(builder).module(server.clone())).await;
+    let admin = Api::new(cluster.member(0), address);
+    let (busy_token, quiet_token) = (account(&admin, "busy").await, account(&admin, "quiet").await);
+    let [busy, quiet] = [&busy_token, &quiet_token].map(|token| Api::with_token(cluster.member(0), address, token));
+    Site { cluster, admin, busy_token, busy, quiet }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_account_that_holds_its_request_slots_leaves_some_to_another() {
+    let site = start(ApiServer::new(), |builder| builder.requests_max(18)).await;
+    let member = site.cluster.member(0);
+    let trust = ServerTrust::pinned_pem(&member.state().cluster_certificate().expect("a certificate")).expect("PEM");
+    let mut held = Vec::new();
+    while site.busy.call("GET", MAPS, Value::Null).await.0 != 429 {
+        assert!(held.len() < 100, "the account has no limit");
+        held.push(HalfSent::post(member.server_address("apiserver"), &trust, MAPS, &site.busy_token).await);
+    }
+    assert_eq!(site.quiet.call("GET", MAPS, Value::Null).await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn memory_counts_against_the_authenticated_or_impersonated_user() {
+    static HELD: Mutex<Vec<MemoryReservation>> = Mutex::new(Vec::new());
+    async fn reserve() -> microcluster::Result<()> {
+        let mut memory = MemoryReservation::new();
+        memory.grow(16 << 20)?;
+        HELD.lock().push(memory);
+        Ok(())
+    }
+    let server = ApiServer::new().resources(Resources::at("test").endpoint(Endpoint::new("memory").get(reserve)));
+    let site = start(server, |builder| builder.memory_budget(64 << 20)).await;
+    assert_eq!(site.busy.headers("GET", "/test/memory").await.0, 200);
+    assert_eq!(site.busy.headers("GET", "/test/memory").await.0, 429);
+    let as_busy = Request::get("/test/memory").header("Impersonate-User", "system:serviceaccount:default:busy");
+    let response = site.quiet.client().forward(as_busy.body(Bytes::new()).expect("a request")).await;
+    assert_eq!(response.expect("a response").status(), 429);
+    assert_eq!(site.quiet.headers("GET", "/test/memory").await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_does_not_wait_behind_the_bulk_writes_of_another_account() {
+    const WRITES: u64 = 60;
+    let site = start(ApiServer::new(), |builder| builder).await;
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
+    site.admin.create(leases, json!({"metadata": {"name": "l"}})).await;
+    let renew = async || -> u64 {
+        let renewal = json!({"spec": {"holderIdentity": rand::random::<u64>().to_string()}});
+        let (_, lease) = patch(&site.quiet, &format!("{leases}/l"), "application/merge-patch+json", renewal).await;
+        lease["metadata"]["resourceVersion"].as_str().and_then(|version| version.parse().ok()).expect("a version")
+    };
+    let (mut last, mut longest, is_done) = (renew().await, 0_u64, AtomicBool::new(false));
+    let bulk = async {
+        let map = |number| json!({"metadata": {"name": format!("m{number}")}, "data": {"a": "x".repeat(400_000)}});
+        join_all((0..WRITES).map(|number| site.busy.create(MAPS, map(number)))).await;
+        is_done.store(true, Ordering::Relaxed);
+    };
+    let renewals = async {
+        while !is_done.load(Ordering::Relaxed) {
+            let previous = std::mem::replace(&mut last, renew().await);
+            longest = longest.max(last - previous - 1);
+        }
+    };
+    tokio::join!(bulk, renewals);
+    assert!(longest <= WRITES / 2, "a renewal waited for {longest} writes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_deletion_of_a_large_namespace_does_not_delay_that_of_a_small_one() {
+    let (cluster, api) = crate::workloads::start().await;
+    for namespace in ["large", "small"] {
+        api.create(&format!("/api/v1/namespaces/{namespace}/secrets"), json!({"metadata": {"name": "s"}})).await;
+    }
+    // The collector needs a write for each object with a finalizer.
+    let insert = |number: usize| {
+        let metadata = json!({"name": format!("m{number}"), "namespace": "large", "finalizers": ["a.example/hold"]});
+        let sql = "INSERT INTO apiserver_objects SELECT 'configmaps', 'large', ?1, ?1, max(version) + 1, 0, ?2 \
+                   FROM apiserver_changes";
+        let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata});
+        Statement::new(sql).bind(format!("m{number}")).bind(body.to_string())
+    };
+    let database = cluster.member(0).state().database().expect("a database");
+    database.batch((0..2000).map(insert).collect()).await.expect("the objects");
+    let count = async |deleting: i64| {
+        let sql = "SELECT count(*) FROM apiserver_objects WHERE resource = 'configmaps' AND namespace = 'large' \
+                   AND deleting = ?1";
+        let count = database.query_row(Consistency::Local, sql, (deleting,), |row| row.get::<_, i64>(0)).await;
+        count.expect("a query").expect("a row")
+    };
+    assert_eq!(api.call("DELETE", "/api/v1/namespaces/large", Value::Null).await.0, 200);
+    eventually("the collector has started", async || if count(1).await > 0 { Ok(()) } else { Err("no") }).await;
+    let small = "/api/v1/namespaces/small";
+    assert_eq!(api.call("DELETE", small, Value::Null).await.0, 200);
+    eventually("the small namespace is gone", async || match api.call("GET", small, Value::Null).await {
+        (404, _) => Ok(()),
+        (_, namespace) => Err(namespace),
+    })
+    .await;
+    assert!(count(0).await > 0, "the small namespace has waited for the large one");
+}
