@@ -10,6 +10,7 @@ mod node_authorizer;
 mod role_aggregation;
 mod role_evaluation;
 mod rule;
+mod sharded_map;
 mod wildcard_roles;
 
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use futures_util::future::{BoxFuture, Shared};
 use microcluster::State;
 use microcluster::db::{Consistency, Database};
 use parking_lot::Mutex;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::auth::custom_auth::{Authorize, Verdict};
@@ -70,7 +72,7 @@ impl Rbac {
 
     /// Sets the application's namespaced kinds, before the first request.
     pub fn describe(&self, kinds: CustomKinds) {
-        *self.loader.own_kinds.lock() = kinds;
+        self.loader.describe(kinds);
         *self.known.lock() = None;
     }
 
@@ -150,9 +152,13 @@ impl Rbac {
     }
 
     fn read(&self, database: &Database) -> BoxFuture<'static, Result<Arc<Roles>>> {
-        let (loader, database) = (self.loader.clone(), database.clone());
+        let load = self.loader.clone().load(database.clone());
         Box::pin(async move {
-            Ok(Arc::new(database.read(Consistency::Local, move |connection| loader.read(connection)).await?))
+            // In a task of its own, because all requests wait for it: it must not queue behind one client's reads.
+            match JoinSet::from_iter([load]).join_next().await {
+                Some(Ok(roles)) => roles,
+                _ => Err(ApiError::internal("the task that reads the roles failed")),
+            }
         })
     }
 }

@@ -22,7 +22,7 @@ pub(crate) async fn maintain(rbac: &Rbac, state: &State) -> Result<()> {
     let mut changes = store.watch_objects();
     loop {
         let roles = rbac.roles(&database).await?;
-        for role in &roles.outdated {
+        for role in roles.outdated.iter() {
             store_rules(&store, role, roles.cluster_role(&role.name).unwrap_or_default()).await?;
         }
         changes.changed().await?;

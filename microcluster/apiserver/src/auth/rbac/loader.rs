@@ -1,27 +1,58 @@
-//! Reads the roles, the bindings and the custom kinds from one snapshot of the database.
+//! Reads the roles, the bindings and the custom kinds from one snapshot of the database. After the first read, it
+//! reads only the objects that the history lists as changed.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
-use microcluster::db::rusqlite::{self, Connection};
+use microcluster::db::rusqlite::{self, Connection, OptionalExtension as _, Row};
+use microcluster::db::{Consistency, Database};
 use parking_lot::Mutex;
 use serde::Deserialize;
+use tokio::sync::watch;
 
 use super::access_reviews::REVIEWS;
-use super::built_in_roles::CustomKinds;
-use super::built_in_roles::KINDS;
-use super::role_evaluation::{Roles, RolesBuilder};
+use super::built_in_roles::{CLUSTER_ROLES, CustomKinds, KINDS};
+use super::role_evaluation::Roles;
 use crate::kind::crd::{Builtin, DEFINITIONS};
+use crate::wire::api_error::Result;
 
-/// Read from the same snapshot as the roles, because a restore can bring back roles from before the migration.
-const IS_MIGRATED: &str = "SELECT EXISTS (SELECT 1 FROM apiserver_newest WHERE kinds = 'explicit roles')";
+/// The columns of a [`Position`]. The migration is read from the same snapshot as the roles, because a restore can
+/// bring back roles from before it.
+const POSITION: &str = "SELECT (SELECT max(version) FROM apiserver_changes), \
+                        ifnull((SELECT version FROM apiserver_changes_lost WHERE resource = ''), 0), \
+                        (SELECT ifnull(max(version), 0) FROM apiserver_changes_lost \
+                         WHERE resource IN (?1, ?2, ?3, ?4, ?5)), \
+                        EXISTS (SELECT 1 FROM apiserver_newest WHERE kinds = 'explicit roles')";
+const OBJECTS: &str = "SELECT resource, namespace, name, version, body FROM apiserver_objects";
 
 #[derive(Debug, Default)]
 pub(super) struct Loader {
     builtin: Builtin,
     /// The application's namespaced kinds. They count before their CRDs are stored, which a first request causes.
-    pub own_kinds: Mutex<CustomKinds>,
+    own_kinds: Mutex<Arc<CustomKinds>>,
     /// Whether each CRD is namespaced, by uid. The scope is immutable, and CRDs are too large to read every time.
     scopes: Mutex<HashMap<String, bool>>,
+    last: Mutex<Option<Loaded>>,
+}
+
+#[derive(Clone, Debug)]
+struct Loaded {
+    roles: Arc<Roles>,
+    position: Position,
+    own_kinds: Arc<CustomKinds>,
+    /// Tells the databases of a daemon apart.
+    database: watch::Receiver<u64>,
+}
+
+/// The state of the history in a snapshot.
+#[derive(Clone, Copy, Debug)]
+struct Position {
+    newest: i64,
+    /// The version after the last restore.
+    jump: i64,
+    /// The newest change of a role, a binding or a CRD that is no longer in the history.
+    lost: i64,
+    is_migrated: bool,
 }
 
 #[derive(Deserialize)]
@@ -39,22 +70,39 @@ impl Loader {
         Loader { builtin, ..Loader::default() }
     }
 
-    pub fn read(&self, connection: &Connection) -> rusqlite::Result<Roles> {
-        let sql = "SELECT resource, namespace, name, version, body FROM apiserver_objects \
-                   WHERE resource IN (?1, ?2, ?3, ?4)";
-        let mut statement = connection.prepare_cached(sql)?;
-        let (mut rows, mut roles) = (statement.query(KINDS)?, RolesBuilder::default());
-        while let Some(row) = rows.next()? {
-            let (resource, name, body) = (row.get_ref(0)?.as_str()?, row.get_ref(2)?.as_str()?, row.get_ref(4)?);
-            roles.add(resource, row.get(1)?, name, row.get::<_, i64>(3)? as u64, body.as_str()?);
+    /// Sets the application's namespaced kinds.
+    pub fn describe(&self, kinds: CustomKinds) {
+        *self.own_kinds.lock() = Arc::new(kinds);
+    }
+
+    pub async fn load(self: Arc<Self>, database: Database) -> Result<Arc<Roles>> {
+        let (loader, identity) = (self.clone(), database.applied_index_watch());
+        let own_kinds = self.own_kinds.lock().clone();
+        // Before the snapshot, so that it is not newer.
+        let last = self.last.lock().clone();
+        let last =
+            last.filter(|last| last.database.same_channel(&identity) && Arc::ptr_eq(&last.own_kinds, &own_kinds));
+        let read = move |connection: &Connection| loader.read(connection, last.as_ref());
+        let (roles, position) = database.read(Consistency::Local, read).await?;
+        let roles = Arc::new(roles);
+        *self.last.lock() = Some(Loaded { roles: roles.clone(), position, own_kinds, database: identity });
+        Ok(roles)
+    }
+
+    fn read(&self, connection: &Connection, last: Option<&Loaded>) -> rusqlite::Result<(Roles, Position)> {
+        let position = Position::read(connection)?;
+        let (mut roles, is_unresolved) = match last.filter(|last| position.continues(&last.position)) {
+            Some(last) => read_changes(connection, last)?,
+            None => (read_all(connection)?, true),
+        };
+        if is_unresolved {
+            roles.resolve(position.is_migrated.then(|| self.custom_kinds(connection)).transpose()?.as_ref());
         }
-        let is_migrated: bool = connection.query_row(IS_MIGRATED, (), |row| row.get(0))?;
-        let custom_kinds = is_migrated.then(|| self.custom_kinds(connection)).transpose()?;
-        Ok(roles.finish(custom_kinds.as_ref()))
+        Ok((roles, position))
     }
 
     fn custom_kinds(&self, connection: &Connection) -> rusqlite::Result<CustomKinds> {
-        let (mut kinds, known) = (self.own_kinds.lock().clone(), self.scopes.lock().clone());
+        let (mut kinds, known) = (CustomKinds::clone(&self.own_kinds.lock()), self.scopes.lock().clone());
         let mut definitions =
             connection.prepare_cached("SELECT name, uid, rowid FROM apiserver_objects WHERE resource = ?1")?;
         let (mut rows, mut scopes) = (definitions.query([DEFINITIONS])?, HashMap::new());
@@ -72,6 +120,57 @@ impl Loader {
         kinds.retain(|name, _| !self.builtin.has(name) && !is_review(name));
         Ok(kinds)
     }
+}
+
+impl Position {
+    fn read(connection: &Connection) -> rusqlite::Result<Position> {
+        let [first, second, third, fourth] = KINDS;
+        connection.prepare_cached(POSITION)?.query_row([first, second, third, fourth, DEFINITIONS], |row| {
+            Ok(Position { newest: row.get(0)?, jump: row.get(1)?, lost: row.get(2)?, is_migrated: row.get(3)? })
+        })
+    }
+
+    /// Whether the history has every change of the permissions since an earlier snapshot.
+    fn continues(&self, earlier: &Position) -> bool {
+        (self.lost..=self.newest).contains(&earlier.newest)
+            && (self.jump, self.is_migrated) == (earlier.jump, earlier.is_migrated)
+    }
+}
+
+fn read_all(connection: &Connection) -> rusqlite::Result<Roles> {
+    let mut statement = connection.prepare_cached(&format!("{OBJECTS} WHERE resource IN (?1, ?2, ?3, ?4)"))?;
+    let (mut rows, mut roles) = (statement.query(KINDS)?, Roles::default());
+    while let Some(row) = rows.next()? {
+        add(&mut roles, row)?;
+    }
+    Ok(roles)
+}
+
+/// The roles with the changes since they were loaded, and whether these affect the effective cluster roles.
+fn read_changes(connection: &Connection, last: &Loaded) -> rusqlite::Result<(Roles, bool)> {
+    let sql = "SELECT DISTINCT resource, namespace, name FROM apiserver_changes \
+               WHERE version > ?1 AND resource IN (?2, ?3, ?4, ?5, ?6)";
+    let [first, second, third, fourth] = KINDS;
+    let mut changes = connection.prepare_cached(sql)?;
+    let mut object =
+        connection.prepare_cached(&format!("{OBJECTS} WHERE resource = ?1 AND namespace = ?2 AND name = ?3"))?;
+    let mut rows = changes.query((last.position.newest, first, second, third, fourth, DEFINITIONS))?;
+    let (mut roles, mut is_unresolved) = (Roles::clone(&last.roles), false);
+    while let Some(row) = rows.next()? {
+        let (resource, key): (String, (String, String)) = (row.get(0)?, (row.get(1)?, row.get(2)?));
+        is_unresolved |= resource == CLUSTER_ROLES || resource == DEFINITIONS;
+        if resource != DEFINITIONS {
+            roles.remove(&resource, &key);
+            object.query_row((&resource, &key.0, &key.1), |row| add(&mut roles, row)).optional()?;
+        }
+    }
+    Ok((roles, is_unresolved))
+}
+
+fn add(roles: &mut Roles, row: &Row<'_>) -> rusqlite::Result<()> {
+    let (resource, version, body) = (row.get_ref(0)?.as_str()?, row.get::<_, i64>(3)?, row.get_ref(4)?.as_str()?);
+    roles.add(resource, (row.get(1)?, row.get(2)?), version as u64, body);
+    Ok(())
 }
 
 /// Whether a CRD is namespaced.

@@ -18,10 +18,10 @@ use crate::{Cause, FieldError};
 const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
 /// The stored cluster roles by name.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ClusterRoles(BTreeMap<String, ClusterRole>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct ClusterRole {
     /// `None` for a built-in role that is not stored.
     version: Option<u64>,
@@ -44,6 +44,10 @@ impl ClusterRoles {
     pub fn add(&mut self, name: String, version: u64, body: &str) -> serde_json::Result<()> {
         self.0.insert(name, ClusterRole::parse(&serde_json::from_str(body)?, Some(version))?);
         Ok(())
+    }
+
+    pub fn remove(&mut self, name: &str) {
+        self.0.remove(name);
     }
 
     /// The effective rules by role, and the roles that are stored otherwise.

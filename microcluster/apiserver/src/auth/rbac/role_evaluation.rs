@@ -1,7 +1,7 @@
 //! A snapshot of all RBAC roles and bindings, and the decisions that follow from it.
 
 use std::collections::HashMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use serde::Deserialize;
 
@@ -9,6 +9,7 @@ use super::Rule;
 use super::attributes::Action;
 use super::built_in_roles::{CLUSTER_ROLES, CustomKinds, READ, ROLES};
 use super::role_aggregation::{ClusterRoles, Outdated};
+use super::sharded_map::ShardedMap;
 use crate::auth::requester::Requester;
 
 /// What every user may do: find out what there is, and what the user may do.
@@ -32,29 +33,34 @@ static VIEW: LazyLock<Vec<Rule>> = LazyLock::new(|| {
     vec![objects, Rule::on_paths(&["get", "head"], &["*"])]
 });
 
-/// All roles and bindings.
-#[derive(Debug, Default)]
+/// A namespace, which is empty for the whole cluster, and a name.
+type Key = (String, String);
+
+/// All roles and bindings. A clone is cheap, and shares what neither changes.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Roles {
-    cluster: HashMap<String, Vec<Rule>>,
-    /// By namespace and name.
-    local: HashMap<(String, String), Vec<Rule>>,
-    /// By namespace; an empty one for the whole cluster.
-    bindings: HashMap<String, Bound>,
-    pub outdated: Vec<Outdated>,
+    stored_cluster: Arc<ClusterRoles>,
+    /// The effective rules of the cluster roles.
+    cluster: Arc<HashMap<String, Vec<Rule>>>,
+    local: ShardedMap<Key, Arc<[Rule]>>,
+    /// The subjects of each binding.
+    bindings: ShardedMap<Key, Arc<[Grantee]>>,
+    /// The grants of each subject, ordered by the name of their binding.
+    grants: ShardedMap<Grantee, Arc<Vec<Arc<Grant>>>>,
+    pub outdated: Arc<[Outdated]>,
 }
 
-/// Collects stored objects for a [`Roles`].
-#[derive(Default)]
-pub(super) struct RolesBuilder {
-    roles: Roles,
-    cluster: ClusterRoles,
+/// A subject of the bindings of a namespace. A service account counts as a user.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Grantee {
+    User(Key),
+    Group(Key),
 }
 
-/// The roles of each subject, by its name. A service account counts as a user.
-#[derive(Debug, Default)]
-struct Bound {
-    users: HashMap<String, Vec<RoleRef>>,
-    groups: HashMap<String, Vec<RoleRef>>,
+#[derive(Debug)]
+struct Grant {
+    binding: String,
+    role: RoleRef,
 }
 
 #[derive(Deserialize)]
@@ -85,43 +91,70 @@ pub(crate) struct RoleRef {
     pub name: String,
 }
 
-impl RolesBuilder {
-    /// Adds a stored object of one of the RBAC kinds.
-    pub fn add(&mut self, resource: &str, namespace: String, name: &str, version: u64, body: &str) {
+impl Roles {
+    /// Adds a stored object of one of the RBAC kinds. A cluster role counts only after [`Roles::resolve`].
+    pub(super) fn add(&mut self, resource: &str, key: Key, version: u64, body: &str) {
+        let name = &key.1;
         let added = match resource {
-            CLUSTER_ROLES => self.cluster.add(name.to_owned(), version, body),
+            CLUSTER_ROLES => Arc::make_mut(&mut self.stored_cluster).add(name.clone(), version, body),
             ROLES => serde_json::from_str(body).map(|role: Role| {
-                self.roles.local.insert((namespace, name.to_owned()), role.rules.unwrap_or_default());
+                self.local.shard_mut(&key).insert(key.clone(), role.rules.unwrap_or_default().into());
             }),
-            _ => serde_json::from_str(body).map(|binding| self.bind(&namespace, binding)),
+            _ => serde_json::from_str(body).map(|binding| self.bind(&key, binding)),
         };
         if let Err(error) = added {
             tracing::error!(resource, name, %error, "a stored role or binding is invalid and grants no permissions");
         }
     }
 
-    /// `custom_kinds` is `None` as long as the stored roles are not migrated.
-    pub fn finish(self, custom_kinds: Option<&CustomKinds>) -> Roles {
-        let (cluster, outdated) = match custom_kinds {
-            Some(kinds) => self.cluster.resolve(kinds),
-            None => (self.cluster.resolve_unmigrated(), Vec::new()),
-        };
-        Roles { cluster, outdated, ..self.roles }
+    /// Removes an object, if it was added.
+    pub(super) fn remove(&mut self, resource: &str, key: &Key) {
+        match resource {
+            CLUSTER_ROLES => Arc::make_mut(&mut self.stored_cluster).remove(&key.1),
+            ROLES => drop(self.local.shard_mut(key).remove(key)),
+            _ => self.unbind(key),
+        }
     }
 
-    fn bind(&mut self, own_namespace: &str, binding: Binding) {
-        let bound = self.roles.bindings.entry(own_namespace.to_owned()).or_default();
-        for Subject { kind, name, namespace } in binding.subjects.into_iter().flatten() {
-            let roles = match kind.as_str() {
-                "User" => bound.users.entry(name),
-                "Group" => bound.groups.entry(name),
-                "ServiceAccount" => {
-                    let namespace = if namespace.is_empty() { own_namespace } else { &namespace };
-                    bound.users.entry(format!("system:serviceaccount:{namespace}:{name}"))
-                }
-                _ => continue,
-            };
-            roles.or_default().push(binding.role_ref.clone());
+    /// Derives the effective cluster roles. `custom_kinds` is `None` as long as the stored roles are not migrated.
+    pub(super) fn resolve(&mut self, custom_kinds: Option<&CustomKinds>) {
+        let stored = ClusterRoles::clone(&self.stored_cluster);
+        let (cluster, outdated) = match custom_kinds {
+            Some(kinds) => stored.resolve(kinds),
+            None => (stored.resolve_unmigrated(), Vec::new()),
+        };
+        (self.cluster, self.outdated) = (cluster.into(), outdated.into());
+    }
+
+    fn bind(&mut self, key: &Key, binding: Binding) {
+        let own_namespace = &key.0;
+        let grantee = |Subject { kind, name, namespace }| match kind.as_str() {
+            "User" => Some(Grantee::User((own_namespace.clone(), name))),
+            "Group" => Some(Grantee::Group((own_namespace.clone(), name))),
+            "ServiceAccount" => {
+                let namespace = if namespace.is_empty() { own_namespace } else { &namespace };
+                Some(Grantee::User((own_namespace.clone(), format!("system:serviceaccount:{namespace}:{name}"))))
+            }
+            _ => None,
+        };
+        let grantees: Arc<[Grantee]> = binding.subjects.into_iter().flatten().filter_map(grantee).collect();
+        let grant = Arc::new(Grant { binding: key.1.clone(), role: binding.role_ref });
+        for grantee in grantees.iter() {
+            let grants = Arc::make_mut(self.grants.shard_mut(grantee).entry(grantee.clone()).or_default());
+            grants.insert(grants.partition_point(|other| other.binding < grant.binding), grant.clone());
+        }
+        self.bindings.shard_mut(key).insert(key.clone(), grantees);
+    }
+
+    fn unbind(&mut self, key: &Key) {
+        let Some(grantees) = self.bindings.shard_mut(key).remove(key) else { return };
+        for grantee in grantees.iter() {
+            let shard = self.grants.shard_mut(grantee);
+            let Some(grants) = shard.get_mut(grantee) else { continue };
+            Arc::make_mut(grants).retain(|grant| grant.binding != key.1);
+            if grants.is_empty() {
+                shard.remove(grantee);
+            }
         }
     }
 }
@@ -156,7 +189,7 @@ impl Roles {
     pub fn role(&self, namespace: &str, role: &RoleRef) -> Option<&[Rule]> {
         match role.kind.as_str() {
             "ClusterRole" => self.cluster_role(&role.name),
-            _ => self.local.get(&(namespace.to_owned(), role.name.clone())).map(Vec::as_slice),
+            _ => self.local.get(&(namespace.to_owned(), role.name.clone())).map(|rules| &**rules),
         }
     }
 
@@ -168,12 +201,14 @@ impl Roles {
     /// The rules that the bindings give to the user, in the whole cluster and in the namespace.
     fn rules<'a>(&'a self, user: &'a Requester, namespace: Option<&'a str>) -> impl Iterator<Item = &'a Rule> {
         let namespaces = [Some(""), namespace.filter(|namespace| !namespace.is_empty())];
-        namespaces.into_iter().flatten().flat_map(move |namespace| {
-            let roles = self.bindings.get(namespace).into_iter().flat_map(move |bound| {
-                let of_groups = user.groups.iter().filter_map(move |group| bound.groups.get(group));
-                bound.users.get(&user.name).into_iter().chain(of_groups).flatten()
-            });
-            roles.flat_map(move |role| self.role(namespace, role).unwrap_or_default())
+        // Every request first asks an empty snapshot, which must cost nothing.
+        let has_grants = !self.grants.is_empty();
+        namespaces.into_iter().flatten().filter(move |_| has_grants).flat_map(move |namespace| {
+            let key = move |name: &String| (namespace.to_owned(), name.clone());
+            let groups = user.groups.iter().map(move |group| Grantee::Group(key(group)));
+            let grantees = [Grantee::User(key(&user.name))].into_iter().chain(groups);
+            let grants = grantees.filter_map(move |grantee| self.grants.get(&grantee)).flat_map(|grants| grants.iter());
+            grants.flat_map(move |grant| self.role(namespace, &grant.role).unwrap_or_default())
         })
     }
 }
