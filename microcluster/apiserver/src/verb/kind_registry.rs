@@ -94,9 +94,13 @@ impl Registry {
     pub async fn all(&self, store: &Store) -> Result<Arc<Catalog>> {
         let (known_at, known) = self.catalog.lock().clone().unzip();
         let (newest, are_same) = store.same_definitions_since(known_at.unwrap_or_default()).await?;
-        let catalog = match known.filter(|_| are_same) {
-            Some(catalog) => catalog,
-            None => Arc::new(self.read_all(store).await?),
+        let catalog = match known {
+            Some(catalog) if are_same => catalog,
+            known => {
+                let read = self.read_all(store).await?;
+                // Many writes to other kinds lead here too, and must not discard the cached documents.
+                known.filter(|known| known.is_same(&read)).unwrap_or_else(|| Arc::new(read))
+            }
         };
         *self.catalog.lock() = Some((newest, catalog.clone()));
         Ok(catalog)

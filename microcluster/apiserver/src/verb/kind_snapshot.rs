@@ -1,9 +1,12 @@
 //! A snapshot of all served kinds, valid until a CRD changes.
 
+use std::collections::HashMap;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 use microcluster::axum::body::Bytes;
+use parking_lot::Mutex;
+use sha2::{Digest as _, Sha256};
 
 use crate::auth::rbac::{REVIEWS, ReviewKind};
 use crate::kind::crd::{Kind, KindVersion, priority};
@@ -14,21 +17,49 @@ pub(crate) struct Catalog {
     kinds: Vec<Arc<Kind>>,
     /// The kinds without objects, which only discovery lists.
     pub reviews: Vec<&'static ReviewKind>,
-    /// The document of OpenAPI 2 in JSON and in protobuf, compressed, once a client has asked for it.
-    pub openapi_v2: [OnceLock<Bytes>; 2],
+    /// The discovery and OpenAPI documents that clients have requested, by name.
+    documents: Mutex<HashMap<String, Arc<OnceLock<Option<CachedDocument>>>>>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct CachedDocument {
+    /// Compressed with gzip.
+    pub bytes: Bytes,
+    /// With its quotes. It depends only on the content, so all members agree on it.
+    pub etag: String,
 }
 
 impl Catalog {
     pub fn new(mut kinds: Vec<Arc<Kind>>) -> Catalog {
         kinds.sort_by(|one, other| (&one.group, &one.names.plural).cmp(&(&other.group, &other.names.plural)));
-        Catalog { kinds, reviews: REVIEWS.iter().collect(), openapi_v2: Default::default() }
+        Catalog { kinds, reviews: REVIEWS.iter().collect(), documents: Mutex::default() }
     }
 
     /// The kinds whose group and plural name `keeps` accepts.
     pub fn only(&self, keeps: impl Fn(&str, &str) -> bool) -> Catalog {
         let kinds = self.kinds.iter().filter(|kind| keeps(&kind.group, &kind.names.plural)).cloned().collect();
         let reviews = self.reviews.iter().copied().filter(|review| keeps(review.group, review.plural)).collect();
-        Catalog { kinds, reviews, openapi_v2: Default::default() }
+        Catalog { kinds, reviews, documents: Mutex::default() }
+    }
+
+    /// Whether both have the same revisions of the same kinds.
+    pub fn is_same(&self, other: &Catalog) -> bool {
+        self.len() == other.len() && self.iter().zip(other.iter()).all(|(one, other)| Arc::ptr_eq(one, other))
+    }
+
+    /// A document about these kinds, which `build` compresses once. `None` if there is no such document.
+    pub fn document(&self, name: &str, build: impl FnOnce() -> Option<Bytes>) -> Option<CachedDocument> {
+        let cell = self.documents.lock().entry(name.to_owned()).or_default().clone();
+        let document = cell.get_or_init(|| {
+            let bytes = build()?;
+            let digest: String = Sha256::digest(&bytes).iter().take(16).map(|byte| format!("{byte:02X}")).collect();
+            Some(CachedDocument { bytes, etag: format!("\"{digest}\"") })
+        });
+        // Clients choose the names.
+        if document.is_none() {
+            self.documents.lock().remove(name);
+        }
+        document.clone()
     }
 
     /// The groups with kinds. The one without a name comes first.

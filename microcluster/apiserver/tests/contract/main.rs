@@ -17,6 +17,7 @@ mod concurrent_writes;
 mod configuration;
 mod conversion;
 mod deletion;
+mod discovery_cache;
 mod error_messages;
 mod garbage_collector;
 mod kinds;

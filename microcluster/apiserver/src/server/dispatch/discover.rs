@@ -1,19 +1,22 @@
 //! Handles version, metrics, discovery and OpenAPI requests.
 
-use microcluster::axum::http::header::{ACCEPT, HOST};
+use microcluster::axum::body::Bytes;
+use microcluster::axum::http::header::{ACCEPT, ETAG, HOST, IF_NONE_MATCH};
+use microcluster::axum::http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::{Value, json};
 
 use super::{Request, nothing};
 use crate::auth::requester::Requester;
 use crate::server::settings::reachable_address;
-use crate::verb::kind_snapshot::Catalog;
+use crate::verb::kind_snapshot::{CachedDocument, Catalog};
 use crate::verb::openapi::Format;
 use crate::verb::{discovery, openapi, path_listing};
 use crate::wire::api_error::Result;
 use crate::wire::offload;
-use crate::wire::request::{Form, Path};
-use crate::wire::response::{ApiResponse, Content};
+use crate::wire::request::{Encoding, Form, Path};
+use crate::wire::response::{ApiResponse, Content, compressed, respond};
 
+const JSON_TYPE: &str = "application/json";
 const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// About how much discovery says of a kind.
 const DISCOVERY_BYTES: usize = 400;
@@ -37,21 +40,42 @@ impl Request<'_> {
             _ => 0,
         };
         offload::announce(answer_bytes).await;
-        let document = match (path, self.accept.form) {
-            (Path::Root, _) => Some(json!({"paths": path_listing::all(self.state, &kinds, &self.service.paths).await})),
-            (Path::CoreVersions | Path::Groups, Form::Groups(meta)) => {
-                return Ok(aggregated(discovery::aggregated(&kinds, *path == Path::CoreVersions, meta), meta));
+        Ok(match (path, self.accept.form) {
+            (Path::Root, _) => {
+                ApiResponse::ok(json!({"paths": path_listing::all(self.state, &kinds, &self.service.paths).await}))
             }
-            (Path::CoreVersions, _) => Some(discovery::core_versions(&kinds, self.address())),
-            (Path::Groups, _) => Some(discovery::groups(&kinds)),
-            (Path::Group(group), _) => discovery::group(&kinds, group),
-            (Path::GroupVersion(group, version), _) => discovery::resources(&kinds, group, version),
-            (Path::OpenApiV2, _) => return Ok(self.openapi_v2(&kinds)),
-            (Path::OpenApiV3, _) => Some(openapi::index(&kinds)),
-            (Path::OpenApiV3Group(group, version), _) => openapi::document(&kinds, group, version),
-            _ => None,
+            (Path::CoreVersions | Path::Groups, Form::Groups(meta)) => {
+                let build = || Some(to_gzip(&discovery::aggregated(&kinds, *path == Path::CoreVersions, meta)));
+                self.cached(&kinds, path, aggregated_type(meta), build)
+            }
+            (Path::CoreVersions, _) => ApiResponse::ok(discovery::core_versions(&kinds, self.address())),
+            (Path::OpenApiV2, _) => self.openapi_v2(&kinds),
+            _ if self.accept.encoding == Encoding::Json => {
+                self.cached(&kinds, path, JSON_TYPE, || document(&kinds, path).as_ref().map(to_gzip))
+            }
+            _ => document(&kinds, path).map_or_else(|| nothing(self.parts.uri.path()), ApiResponse::ok),
+        })
+    }
+
+    /// Sends a document that depends only on the kinds, or 304 if the client has it.
+    fn cached(
+        &self,
+        kinds: &Catalog,
+        path: &Path,
+        content_type: &'static str,
+        build: impl FnOnce() -> Option<Bytes>,
+    ) -> ApiResponse {
+        let Some(CachedDocument { bytes, etag }) = kinds.document(&format!("{path:?} {content_type}"), build) else {
+            return nothing(self.parts.uri.path());
         };
-        Ok(document.map_or_else(|| nothing(self.parts.uri.path()), ApiResponse::ok))
+        let headers = &self.parts.headers;
+        let (status, content) = match has_etag(headers, &etag) {
+            true => (StatusCode::NOT_MODIFIED, Content::Text(content_type, String::new())),
+            false => (StatusCode::OK, Content::Compressed(content_type, bytes)),
+        };
+        let mut response = respond(Ok(ApiResponse { status, ..ApiResponse::new(content) }), Encoding::Json, headers);
+        response.headers_mut().extend(HeaderValue::try_from(etag).map(|etag| (ETAG, etag)));
+        ApiResponse::new(Content::Response(response))
     }
 
     /// Where clients reach this server. Without a listener of the daemon, that is where this client has reached it.
@@ -67,17 +91,36 @@ impl Request<'_> {
         let accepted = self.parts.headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (format, content_type) = match accepted.contains("proto-openapi") {
             true => (Format::Protobuf, "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"),
-            false => (Format::Json, "application/json"),
+            false => (Format::Json, JSON_TYPE),
         };
-        ApiResponse::new(Content::Compressed(content_type, openapi::version_2(kinds, format)))
+        self.cached(kinds, &Path::OpenApiV2, content_type, || Some(openapi::version_2(kinds, format)))
     }
 }
 
-/// Clients know this form by its type.
-fn aggregated(groups: Value, meta: &str) -> ApiResponse {
-    let content_type = match meta {
+fn document(kinds: &Catalog, path: &Path) -> Option<Value> {
+    match path {
+        Path::Groups => Some(discovery::groups(kinds)),
+        Path::Group(group) => discovery::group(kinds, group),
+        Path::GroupVersion(group, version) => discovery::resources(kinds, group, version),
+        Path::OpenApiV3 => Some(openapi::index(kinds)),
+        Path::OpenApiV3Group(group, version) => openapi::document(kinds, group, version),
+        _ => None,
+    }
+}
+
+/// Clients know aggregated discovery by its type.
+fn aggregated_type(meta: &str) -> &'static str {
+    match meta {
         "v2" => "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList",
         _ => "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList",
-    };
-    ApiResponse::new(Content::Text(content_type, groups.to_string()))
+    }
+}
+
+fn to_gzip(document: &Value) -> Bytes {
+    compressed(|out| out.write_all(format!("{document}\n").as_bytes()))
+}
+
+fn has_etag(headers: &HeaderMap, etag: &str) -> bool {
+    let lists = headers.get_all(IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
+    lists.flat_map(|list| list.split(',')).any(|known| ["*", etag].contains(&known.trim().trim_start_matches("W/")))
 }

@@ -39,13 +39,10 @@ pub(crate) fn version_2(kinds: &Catalog, format: Format) -> Bytes {
         translate_definition(&mut schema);
         (name, schema)
     });
-    let write = || {
-        compressed(|out| match format {
-            Format::Json => write_json(paths, definitions, out),
-            Format::Protobuf => write_openapi(&json!({"swagger": "2.0", "info": info()}), paths, definitions, out),
-        })
-    };
-    kinds.openapi_v2[format as usize].get_or_init(write).clone()
+    compressed(|out| match format {
+        Format::Json => write_json(paths, definitions, out),
+        Format::Protobuf => write_openapi(&json!({"swagger": "2.0", "info": info()}), paths, definitions, out),
+    })
 }
 
 fn write_json(
