@@ -19,6 +19,7 @@ mod conversion;
 mod deletion;
 mod discovery_cache;
 mod error_messages;
+mod fleet;
 mod garbage_collector;
 mod kinds;
 mod large_objects;
