@@ -94,9 +94,13 @@ impl Registry {
     pub async fn all(&self, store: &Store) -> Result<Arc<Catalog>> {
         let (known_at, known) = self.catalog.lock().clone().unzip();
         let (newest, are_same) = store.same_definitions_since(known_at.unwrap_or_default()).await?;
-        let catalog = match known.filter(|_| are_same) {
-            Some(catalog) => catalog,
-            None => Arc::new(self.read_all(store).await?),
+        let catalog = match known {
+            Some(catalog) if are_same => catalog,
+            known => {
+                let read = self.read_all(store).await?;
+                // Many writes to other kinds lead here too, and must not discard the cached documents.
+                known.filter(|known| known.is_same(&read)).unwrap_or_else(|| Arc::new(read))
+            }
         };
         *self.catalog.lock() = Some((newest, catalog.clone()));
         Ok(catalog)
@@ -137,14 +141,13 @@ impl Registry {
             kind.computed = added.objects.as_ref().map(|objects| objects.writes());
         }
         kind.webhook.take_if(|_| !kind.conversions.is_empty());
-        if kind.is_converted() {
-            // Selectors read stored objects.
-            let others = kind.versions.iter_mut().filter(|version| version.name != kind.storage);
-            others.for_each(|version| version.selectable.clear());
+        let mut kinds = self.kinds.lock();
+        // Concurrent requests share one kind, and with it the connections and the cache of its webhook.
+        if let Some(known) = kinds.get(&definition.name).filter(|known| known.version == definition.version) {
+            return Some(known.kind.clone());
         }
         let kind = Arc::new(kind);
-        let known = Known { version: definition.version, kind: kind.clone(), at: None };
-        self.kinds.lock().insert(definition.name.clone(), known);
+        kinds.insert(definition.name.clone(), Known { version: definition.version, kind: kind.clone(), at: None });
         Some(kind)
     }
 }
