@@ -113,6 +113,20 @@ mod tests {
     }
 
     #[test]
+    fn a_transferred_slot_counts_against_its_new_client_only() {
+        let (pool, proxy) = (FairShare::new(90), ClientKey::of("proxy"));
+        let through_proxy = |name: &str| {
+            let mut share = pool.take(proxy).unwrap();
+            share.transfer(ClientKey::of(name)).then_some(share)
+        };
+        let busy: Vec<_> = std::iter::from_fn(|| through_proxy("busy")).collect();
+        assert_eq!(busy.len(), 80);
+        assert!(through_proxy("quiet").is_some());
+        drop(busy);
+        assert!(pool.0.lock().held.is_empty());
+    }
+
+    #[test]
     fn one_client_can_use_all_of_a_small_pool() {
         for slots in 0..=8 {
             assert_eq!(take_all(&FairShare::new(slots), "a").len(), slots);

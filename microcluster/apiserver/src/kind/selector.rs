@@ -297,7 +297,12 @@ mod tests {
     const OBJECT: &str = r#"{"metadata": {"name": "h1", "labels": {"tier": "gold", "n": "5"}}, "spec": {"size": 3}}"#;
 
     fn selects(labels: &str, fields: &str) -> Option<bool> {
-        Selector::parse(labels, fields, &[Selectable::new("spec.size")]).ok().map(|selector| selector.accepts(OBJECT))
+        let selectable = [Selectable::new("spec.size")];
+        let selector = Selector::parse(labels, fields, &selectable).ok()?;
+        let attributes = Attributes::of(&serde_json::from_str(OBJECT).unwrap(), &selectable);
+        let in_parts = selector.accepts_key("", "h1") && selector.accepts_attributes(&attributes);
+        assert_eq!(in_parts, selector.accepts(OBJECT), "{labels} {fields}");
+        Some(in_parts)
     }
 
     #[test]
@@ -319,6 +324,7 @@ mod tests {
     fn fields_are_compared() {
         assert_eq!(selects("", "metadata.name=h1,spec.size==3"), Some(true));
         assert_eq!(selects("tier", "spec.size!=3"), Some(false));
+        assert_eq!(selects("", "metadata.name!=h1"), Some(false));
         assert_eq!(selects("", "spec.other=3"), None);
         assert_eq!(selects("", "spec.size"), None);
     }

@@ -11,6 +11,8 @@ use sha2::{Digest as _, Sha256};
 use crate::auth::rbac::{REVIEWS, ReviewKind};
 use crate::kind::crd::{Kind, KindVersion, priority};
 
+type DocumentCell = OnceLock<Option<CachedDocument>>;
+
 /// The kinds, in the order of their groups and plural names.
 #[derive(Debug)]
 pub(crate) struct Catalog {
@@ -18,7 +20,7 @@ pub(crate) struct Catalog {
     /// The kinds without objects, which only discovery lists.
     pub reviews: Vec<&'static ReviewKind>,
     /// The discovery and OpenAPI documents that clients have requested, by name.
-    documents: Mutex<HashMap<String, Arc<OnceLock<Option<CachedDocument>>>>>,
+    documents: Mutex<HashMap<String, Arc<DocumentCell>>>,
 }
 
 #[derive(Clone, Debug)]

@@ -330,3 +330,17 @@ impl From<microcluster::Error> for ApiError {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_slow_query_is_a_timeout() {
+        let error = microcluster::db::Error::TooLong { what: "the read", limit: Duration::from_secs(30) };
+        let status = ApiError::from(error).to_status();
+        assert_eq!((&status["code"], &status["reason"]), (&json!(504), &json!("Timeout")));
+    }
+}

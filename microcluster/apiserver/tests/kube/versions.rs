@@ -3,7 +3,7 @@
 use std::pin::pin;
 
 use futures_util::StreamExt;
-use kube::api::{Patch, PatchParams, PostParams, WatchEvent, WatchParams};
+use kube::api::{ListParams, Patch, PatchParams, PostParams, WatchEvent, WatchParams};
 use kube::core::crd::merge_crds;
 use kube::{Api, CustomResourceExt, ResourceExt};
 use microcluster::State;
@@ -30,7 +30,7 @@ mod v2 {
     use serde::{Deserialize, Serialize};
 
     #[derive(CustomResource, Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-    #[kube(group = "fleet.example", version = "v2", kind = "Disk", namespaced)]
+    #[kube(group = "fleet.example", version = "v2", kind = "Disk", namespaced, selectable = ".spec.zone")]
     pub struct DiskSpec {
         pub zone: String,
         pub rack: Option<u32>,
@@ -75,6 +75,9 @@ async fn use_both_versions(state: &State) {
                WHERE resource = 'disks.fleet.example'";
     state.database().expect("the database").execute(sql, [stored]).await.expect("a change");
     assert_eq!(new.get("d1").await.expect("the disk").spec.rack, Some(7));
+    for (selector, count) in [("spec.zone=south", 1), ("spec.zone!=south", 0)] {
+        assert_eq!(new.list(&ListParams::default().fields(selector)).await.expect("a list").items.len(), count);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -180,3 +180,90 @@ fn read_scope(connection: &Connection, rowid: i64) -> rusqlite::Result<bool> {
         Ok(definition.is_ok_and(|definition| definition.spec.scope == "Namespaced"))
     })
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+    use serde_json::json;
+
+    use super::*;
+    use crate::auth::rbac::role_evaluation::RoleRef;
+    use crate::auth::rbac::{BINDINGS, CLUSTER_BINDINGS, ROLES};
+    use crate::auth::requester::Requester;
+
+    fn database() -> Connection {
+        let connection = Connection::open_in_memory().unwrap();
+        connection.execute_batch(include_str!("../../store/objects/schema.sql")).unwrap();
+        connection.execute_batch("CREATE TABLE apiserver_newest (kinds TEXT)").unwrap();
+        connection
+    }
+
+    /// Stores a role or a binding whose content depends on `variant`, or deletes it for 0.
+    fn write(connection: &Connection, resource: &str, name: &str, variant: usize) {
+        let is_local = [ROLES, BINDINGS].contains(&resource);
+        let (namespace, role_kind) = if is_local { ("a", "Role") } else { ("", "ClusterRole") };
+        if variant == 0 {
+            let sql = "DELETE FROM apiserver_objects WHERE resource = ?1 AND name = ?2";
+            connection.execute(sql, [resource, name]).unwrap();
+            return;
+        }
+        let body = json!({
+            "rules": [{"verbs": ["get"], "apiGroups": [""], "resources": [format!("{role_kind}-{name}-{variant}")]}],
+            "roleRef": {"kind": role_kind, "name": (variant % 2).to_string()},
+            "subjects": [{"kind": "User", "name": (variant / 2).to_string()}, {"kind": "Group", "name": name}],
+        });
+        let sql = "INSERT INTO apiserver_objects \
+                   VALUES (?1, ?2, ?3, '', (SELECT max(version) FROM apiserver_changes) + 1, 0, ?4) \
+                   ON CONFLICT DO UPDATE SET version = excluded.version, body = excluded.body";
+        connection.execute(sql, [resource, namespace, name, &body.to_string()]).unwrap();
+    }
+
+    fn load(connection: &Connection, last: Option<&Loaded>) -> Loaded {
+        let (roles, position) = Loader::default().read(connection, last).unwrap();
+        Loaded { roles: roles.into(), position, own_kinds: Arc::default(), database: watch::channel(0).1 }
+    }
+
+    #[test]
+    fn a_change_parses_no_other_role() {
+        let (connection, role) = (database(), RoleRef { kind: "Role".into(), name: "0".into() });
+        write(&connection, ROLES, "0", 1);
+        let first = load(&connection, None);
+        write(&connection, ROLES, "1", 1);
+        let second = load(&connection, Some(&first));
+        assert!(std::ptr::eq(first.roles.role("a", &role).unwrap(), second.roles.role("a", &role).unwrap()));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 24, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn reading_the_changes_gives_the_same_rules_as_reading_everything(
+            steps in prop::collection::vec((0..4_usize, 0..2_usize, 0..5_usize, 0..8), 1..30),
+        ) {
+            let rules = |loaded: &Loaded| {
+                let users = [Requester::new("0", []), Requester::new("1", ["0"]), Requester::new("2", ["1"])];
+                users.map(|user| loaded.roles.list(&user, Some("a")))
+            };
+            let connection = database();
+            let mut last = load(&connection, None);
+            for (kind, name, variant, then) in steps {
+                let before = rules(&last);
+                let resource = [ROLES, BINDINGS, CLUSTER_ROLES, CLUSTER_BINDINGS][kind];
+                write(&connection, resource, &name.to_string(), variant);
+                if then == 0 {
+                    let sql = "DELETE FROM apiserver_changes \
+                               WHERE version < (SELECT max(version) FROM apiserver_changes)";
+                    connection.execute(sql, ()).unwrap();
+                }
+                if then % 2 == 0 {
+                    let next = load(&connection, Some(&last));
+                    prop_assert_eq!(rules(&next), rules(&load(&connection, None)));
+                    prop_assert_eq!(rules(&last), before, "an earlier snapshot has changed");
+                    last = next;
+                }
+            }
+        }
+    }
+}

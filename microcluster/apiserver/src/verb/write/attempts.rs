@@ -158,3 +158,25 @@ pub(super) fn names_version(object: &Value) -> bool {
 async fn pause(limit: Duration) {
     sleep(limit.min(PAUSE_MAX).mul_f64(rand::random())).await;
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_queue_lasts_from_a_conflict_until_its_last_write() {
+        let (queues, key) = (WriteQueues::default(), ["hosts", "a", "h1"]);
+        let has_turn = |ticket: &mut Ticket<'_>| ticket.wait(Duration::ZERO).now_or_never().is_some();
+        assert!(queues.join(key, false).is_none());
+        let (mut first, mut second) = (queues.join(key, true).unwrap(), queues.join(key, false).unwrap());
+        assert!(queues.join(["hosts", "a", "h2"], false).is_none());
+        assert!(has_turn(&mut first) && !has_turn(&mut second));
+        drop(first);
+        assert!(has_turn(&mut second));
+        drop(second);
+        assert!(queues.0.lock().is_empty());
+    }
+}
