@@ -239,7 +239,8 @@ impl Draft {
         let write = || -> Result<(), ApplyError> {
             let connection = Connection::open(self.path())?;
             // Without a write-ahead log, the file has all of the state.
-            connection.execute_batch("PRAGMA journal_mode = DELETE; PRAGMA foreign_keys = ON; BEGIN IMMEDIATE")?;
+            state_file::set_journal_mode(&connection, "delete")?;
+            connection.execute_batch("PRAGMA foreign_keys = ON; BEGIN IMMEDIATE")?;
             connection.execute_batch(recovery_history::TABLE)?;
             rows(&connection)?;
             connection.execute(

@@ -9,7 +9,7 @@ use super::entry::{
     Batch, Body, CodecError, CompletedWrite, Entry, Execution, Failure, Outcome, chunk, command_of, is_restore,
 };
 use super::state::determinism::unknown_name;
-use super::state::{Applier, ApplyError, Level, level};
+use super::state::{Applier, ApplyError, Level, level, state_file};
 
 /// The write-ahead log is checkpointed after this many bytes of entries.
 const CHECKPOINT_BYTES: usize = 1 << 20;
@@ -105,7 +105,7 @@ impl Replay {
     pub fn finish<T>(self, read: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, ReplayError> {
         drop(self.applier);
         let connection = Connection::open(&self.path)?;
-        connection.execute_batch("PRAGMA journal_mode = DELETE")?;
+        state_file::set_journal_mode(&connection, "delete")?;
         Ok(read(&connection)?)
     }
 

@@ -84,7 +84,8 @@ pub fn copy_sqlite_file(from: &Path, to: &Path) -> rusqlite::Result<()> {
         let message = "another process keeps the database locked".to_owned();
         return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_BUSY), Some(message)));
     }
-    target.execute_batch("PRAGMA journal_mode = DELETE")
+    // To its end, because SQLite commits the change after it has returned the row.
+    target.prepare("PRAGMA journal_mode = DELETE")?.query_map((), |_| Ok(()))?.collect()
 }
 
 #[cfg(test)]

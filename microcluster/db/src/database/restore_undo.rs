@@ -67,7 +67,7 @@ impl Database {
         let (source, mut target) = (Connection::open(&held)?, Connection::open(to)?);
         // All pages at once.
         Backup::new(&source, &mut target)?.step(-1)?;
-        target.execute_batch("PRAGMA journal_mode = DELETE")?;
+        state_file::set_journal_mode(&target, "delete")?;
         Ok(true)
     }
 

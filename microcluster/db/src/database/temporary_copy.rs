@@ -70,7 +70,7 @@ impl Database {
             let (meta, bytes, content, read_value) = if state.has_space_for_copy(&dir)? {
                 let (meta, file, read_value) = state.copy(&dir, &meter, read)?;
                 // A single file, that is read where nothing can be written.
-                state_file::connect(file.path())?.execute_batch("PRAGMA journal_mode = DELETE")?;
+                state_file::set_journal_mode(&state_file::connect(file.path())?, "delete")?;
                 (meta, std::fs::metadata(file.path())?.len(), Content::File(file), read_value)
             } else {
                 let (meta, pages, read_value) = PinnedPages::take(&shared, read)?;

@@ -31,6 +31,7 @@ use super::determinism::{self, Environment, Hazard, UnlistedUse, clock, with_clo
 use super::operation;
 use super::replay::Rules;
 use super::replay::step_limits::Work;
+use super::state_file::set_journal_mode;
 use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
 use super::written_tables::{WriteNotes, Written};
 use crate::entry::{AccessedTables, Failure, Permissions, QueryResult, Receipt, Request, Scope};
@@ -101,8 +102,9 @@ impl Executor {
         connection.set_prepared_statement_cache_capacity(STATEMENTS_CACHED);
         // With WAL and synchronous=NORMAL, a power loss may undo the newest transactions, but only as a whole. The log
         // replays them.
+        set_journal_mode(&connection, "wal")?;
         connection.execute_batch(
-            "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA foreign_keys = ON;
+            "PRAGMA synchronous = NORMAL; PRAGMA foreign_keys = ON;
              PRAGMA wal_autocheckpoint = 0; PRAGMA journal_size_limit = 67108864; PRAGMA busy_timeout = 5000",
         )?;
         let environment = Arc::new(Environment::default());

@@ -112,7 +112,7 @@ pub(crate) fn apply(
     }
     // Without a write-ahead log, so that a rename moves all of it.
     let new = state_file::connect(file)?;
-    new.execute_batch("PRAGMA journal_mode = DELETE")?;
+    state_file::set_journal_mode(&new, "delete")?;
     let missing = || ApplyError::Entry { index: entry.log_id.index, source: DecodeError::Empty };
     let outcome = Deduplication::load(&new)?.earlier_outcome(request.id).ok_or_else(missing)?;
     match outcome {

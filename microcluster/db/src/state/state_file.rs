@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::{Connection, OpenFlags, ffi};
 
 use super::operation::vfs;
 use crate::support::disk_health::DiskHealth;
@@ -47,6 +47,18 @@ pub(super) fn create_missing(path: &Path) -> io::Result<()> {
 /// notices failed syncs.
 pub(crate) fn connect(path: &Path) -> rusqlite::Result<Connection> {
     vfs::open(path, OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX, None)
+}
+
+/// Changes the journal mode to `wal` or `delete`. SQLite returns the new mode before it commits the change, so an error
+/// appears only if the statement runs to its end. A database in memory keeps its mode.
+pub(crate) fn set_journal_mode(connection: &Connection, mode: &str) -> rusqlite::Result<()> {
+    let mut statement = connection.prepare(&format!("PRAGMA journal_mode = {mode}"))?;
+    let modes = statement.query_map([], |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
+    if modes == [mode] || modes == ["memory"] {
+        return Ok(());
+    }
+    let message = format!("cannot change the journal mode to {mode}");
+    Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_IOERR), Some(message)))
 }
 
 /// The present state file, if there is one.

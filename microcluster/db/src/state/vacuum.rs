@@ -32,8 +32,6 @@ pub enum CopyLost {
     Purged,
     #[error("the tables were restored in the meantime")]
     Restored,
-    #[error("another connection uses the copy")]
-    InUse,
     #[error(transparent)]
     Apply(#[from] ApplyError),
     #[error("cannot read the log")]
@@ -66,11 +64,7 @@ pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot, meter: Meter) 
 
 /// Closes the copy as a single file, which a rename moves completely. A close alone would ignore a failed checkpoint.
 pub(crate) fn finish(copy: Applier) -> Result<(), CopyLost> {
-    let mode = copy.connection().query_row("PRAGMA journal_mode = DELETE", [], |row| row.get::<_, String>(0));
-    match mode.map_err(ApplyError::from)?.as_str() {
-        "delete" => Ok(()),
-        _ => Err(CopyLost::InUse),
-    }
+    Ok(super::state_file::set_journal_mode(copy.connection(), "delete").map_err(ApplyError::from)?)
 }
 
 /// Applies the log to the copy until it is at the entry `until`.

@@ -172,6 +172,7 @@ impl Disk {
         let mut state = self.lock();
         state.boot += 1;
         *state.power() = None;
+        state.injection.lock().iter_mut().for_each(|injection| injection.failed_syncs.clear());
     }
 
     /// The machine loses power, and any part of the unsynced data.

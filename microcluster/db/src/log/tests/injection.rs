@@ -34,7 +34,7 @@ pub(crate) struct Injection {
     is_armed: bool,
     /// The first operation that has failed, and its file.
     pub first: Option<(Operation, String)>,
-    /// The files whose syncs have failed. The directory has an empty name.
+    /// The files whose syncs have failed in the current process. The directory has an empty name.
     pub failed_syncs: Vec<String>,
     /// The last opportunity, and how often in a row it has come.
     run: (Operation, String, u32),

@@ -16,7 +16,8 @@ pub(super) fn take_over(file: &Path, present: &Path) -> Result<(), ApplyError> {
     let new = state_file::connect(file)?;
     // Indexes of the application may use these functions.
     install_for_schema(&new)?;
-    new.execute_batch("PRAGMA journal_mode = DELETE; PRAGMA synchronous = FULL; PRAGMA foreign_keys = OFF")?;
+    state_file::set_journal_mode(&new, "delete")?;
+    new.execute_batch("PRAGMA synchronous = FULL; PRAGMA foreign_keys = OFF")?;
     new.execute("ATTACH ?1 AS present", [present.to_string_lossy()])?;
     // Deferred, because it must not lock the present state for a write.
     new.execute_batch("BEGIN")?;

@@ -18,6 +18,7 @@ use crate::state::determinism::mend_checks;
 use crate::state::dump::{columns, rowid_name};
 use crate::state::executor::rejected_key;
 use crate::state::feature_level::{Level, level};
+use crate::state::state_file::set_journal_mode;
 
 /// The size limit of the rows that a restore takes from the cluster's own tables, because they go through the log.
 const KEPT_BYTES_MAX: usize = 8 << 20;
@@ -78,8 +79,9 @@ pub fn keep_application_tables(
 
 fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<PreparedFile, ApplicationFileError> {
     let connection = connection::open(path)?;
+    set_journal_mode(&connection, "delete")?;
     // The dropped tables contain the private keys of the cluster that wrote the file.
-    connection.execute_batch("PRAGMA journal_mode = DELETE; PRAGMA secure_delete = ON")?;
+    connection.execute_batch("PRAGMA secure_delete = ON")?;
     let encoding: String = connection.query_row("PRAGMA encoding", [], |row| row.get(0))?;
     if encoding != "UTF-8" {
         return Err(ApplicationFileError::Encoding { encoding });
