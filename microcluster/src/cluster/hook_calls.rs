@@ -1,12 +1,13 @@
 //! Runs hooks on the members from the leader: before and after a removal, and for a new member.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, join_all};
 use http::Method;
-use microcluster_client::{Client, Empty, Hook, Name, NewMemberHook, RemovalHook, Role};
+use microcluster_client::{Client, Empty, Error as ClientError, Hook, Name, NewMemberHook, RemovalHook, Role};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::departures::Roster;
@@ -251,7 +252,7 @@ impl HookCalls {
             match client.query(Method::POST, &path, hook).await {
                 Ok(Empty {}) => return Ok(HookCall::Ran),
                 // The member has died, which is not a failure of the hook.
-                Err(e) if e.code().is_none() && !self.stays_alive(row).await => {
+                Err(e) if e.code().is_none() && (!self.stays_alive(row).await || is_closed(&client).await) => {
                     return Ok(skipped(row, hook));
                 }
                 // The member may still be joining or starting. If it was up before the request, the 503 comes from its
@@ -282,6 +283,12 @@ fn skipped(row: &MemberRow, hook: &Hook) -> HookCall {
 /// Whether a member has started and works.
 async fn is_up(client: &Client) -> bool {
     client.timeout(STATUS_TIMEOUT).status().await.is_ok_and(|status| status.ready)
+}
+
+/// Whether a member has closed its listener. While it stops, it still answers pings on its open connections.
+async fn is_closed(client: &Client) -> bool {
+    let status = client.timeout(STATUS_TIMEOUT).status().await;
+    matches!(status, Err(ClientError::Unreachable { source, .. }) if source.kind() == ErrorKind::ConnectionRefused)
 }
 
 /// Logs all failures, and returns the first.

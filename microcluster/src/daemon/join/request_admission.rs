@@ -24,6 +24,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const NEXT_PROBE_AFTER: Duration = Duration::from_millis(50);
 /// How long to retry while the cluster is unavailable.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to retry while the leader is busy with other joins and removals.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_millis(200);
 /// `answering` tells the leader that this joiner answers at its address, so that the leader can try to connect there.
@@ -54,8 +56,12 @@ pub(super) async fn request_admission(
             Err(e) => e,
         };
         // The cluster may have lost its leader. Admission is idempotent, so a retry is safe.
-        let is_passing = matches!(failed, InitError::Rejected { code: 503 | 504, .. });
-        if !is_passing || begun.elapsed() >= RETRY_TIMEOUT {
+        let limit = match failed {
+            InitError::Rejected { code: 503, .. } => RETRY_TIMEOUT,
+            InitError::Rejected { code: 504, .. } => BUSY_TIMEOUT,
+            _ => Duration::ZERO,
+        };
+        if begun.elapsed() >= limit {
             return Err(failed);
         }
         tracing::debug!(error = %Chain(&failed), "not admitted yet");
@@ -115,7 +121,13 @@ async fn request_from(
     client.timeout(PROBE_TIMEOUT).status().await?;
     is_reached.store(true, Ordering::Relaxed);
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
-    client.timeout(TIMEOUT).query::<JoinResponse>(Method::POST, &format!("{path}&clock={clock}"), request).await
+    match client.timeout(TIMEOUT).query(Method::POST, &format!("{path}&clock={clock}"), request).await {
+        // The member was up, so the cluster is busy or changing, not unreachable.
+        Err(e @ (Error::Timeout { .. } | Error::Interrupted { .. })) => {
+            Err(Error::Status { code: 504, message: e.to_string(), retry_after: None })
+        }
+        response => response,
+    }
 }
 
 /// Why no member has admitted the joiner so far.
