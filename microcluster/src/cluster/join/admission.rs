@@ -110,6 +110,8 @@ pub(crate) struct Joins {
     pub(super) trust_refresher: Arc<TrustRefresher>,
     certificates: Arc<Certificates>,
     hooks: Arc<HookCalls>,
+    /// Held while a row is inserted, because concurrent transactions on the table would conflict.
+    admitting: Mutex<()>,
     /// Held from a joiner's `on_new_member` until it is a member, so that it is told of the next one.
     queue: Mutex<()>,
     queue_places: Semaphore,
@@ -123,8 +125,9 @@ impl Joins {
         certificates: Arc<Certificates>,
         hooks: Arc<HookCalls>,
     ) -> Joins {
-        let (system_db, queue, queue_places) = (local.system_db.clone(), Mutex::default(), Semaphore::new(QUEUED_MAX));
-        Joins { system_db, local, membership, trust_refresher, certificates, hooks, queue, queue_places }
+        let (admitting, queue, queue_places) = (Mutex::default(), Mutex::default(), Semaphore::new(QUEUED_MAX));
+        let system_db = local.system_db.clone();
+        Joins { system_db, local, membership, trust_refresher, certificates, hooks, admitting, queue, queue_places }
     }
 
     /// Admits a joiner: checks its token and inserts its row with a new id.
@@ -157,14 +160,17 @@ impl Joins {
         let MemberLocal { name, address, .. } = joiner.identity.clone();
         // Without the lock, so that rejected joiners do not delay others. And before the leader connects to the
         // address, which it does only for the owner of a good token.
-        self.check_admission(&joiner).await?;
+        let replaces = matches!(self.check_admission(&joiner).await?.earlier, Some(Earlier::Other(_)));
         if state.answering {
             let tried = check_reachability(address, joiner.fingerprint).await;
             let leader = self.local.name.clone();
             tried.map_err(|reason| AdmitError::Unreachable { leader, name: name.clone(), address, reason })?;
             self.local.reached("way back tried");
         }
-        let membership = self.membership.turn.lock().await;
+        let database = |source| AdmitError::Database { name: name.clone(), source };
+        // A new row conflicts with no other change, so it need not wait behind joins and removals. Replacing one does.
+        let membership = if replaces { Some(self.membership.turn.lock().await) } else { None };
+        let admitting = self.admitting.lock().await;
         let raft = self.system_db.status();
         let (local, now, join) = (self.local.versions.clone(), self.local.now(), members::new_join());
         let admitted = self.system_db.local_transaction(move |tx| {
@@ -183,6 +189,9 @@ impl Joins {
                     return Err(db::Error::other(AdmitError::InProgress { name: name() }));
                 }
                 Some(Earlier::Same(id)) => return Ok(id),
+                Some(Earlier::Other(_)) if !replaces => {
+                    return Err(db::Error::Busy { detail: "another daemon has just used this token" });
+                }
                 Some(Earlier::Other(id)) => drop(members::delete(tx, id, RowRole::Pending)?),
                 None => {}
             }
@@ -191,10 +200,9 @@ impl Joins {
             registrations::mark_member(tx, token_id, id)?;
             Ok(id)
         });
-        let database = |source| AdmitError::Database { name: name.clone(), source };
         let id = admitted.await.map_err(|e| e.downcast::<AdmitError>().unwrap_or_else(&database))?;
         self.local.reached("admitted");
-        drop(membership);
+        drop((admitting, membership));
         self.local.wake_reconciler();
         // Before the answer, because the joiner's next request is authenticated by its certificate.
         self.trust_refresher.refresh().await.map_err(&database)?;
@@ -207,14 +215,13 @@ impl Joins {
     }
 
     /// Checks whether a joiner would be admitted, without a change.
-    async fn check_admission(&self, joiner: &Joiner) -> Result<(), AdmitError> {
+    async fn check_admission(&self, joiner: &Joiner) -> Result<Admission, AdmitError> {
         let database = |source| AdmitError::Database { name: joiner.identity.name.clone(), source };
         let read = |db: &rusqlite::Connection| Ok((tokens::all(db)?, members::all(db)?, db::level(db)?));
         let (tokens, members, cluster) =
             self.system_db.read(Consistency::Linearizable, read).await.map_err(database)?;
         let (leader, now) = (&self.local.versions, self.local.now());
-        eligibility::admit(&Situation { tokens: &tokens, members: &members, leader, cluster, now }, joiner)?;
-        Ok(())
+        Ok(eligibility::admit(&Situation { tokens: &tokens, members: &members, leader, cluster, now }, joiner)?)
     }
 
     /// Makes an admitted joiner a member, or only a learner if it asks for that. Idempotent: a retry does the

@@ -30,9 +30,12 @@ pub(super) async fn wait_until_free(state: &State, request: &ControlRequest) -> 
     loop {
         match state.lifecycle() {
             Lifecycle::Member(node) => {
-                let Some(token) = &token else { return Err(already_member(&node)) };
-                let token = token.as_ref().map_err(|e| InitError::from(e.clone()))?;
-                check_removed(&node, token, request.name.as_ref(), deadline).await?;
+                let name = request.name.as_ref();
+                match &token {
+                    Some(Ok(token)) => check_removed(&node, token, name, deadline).await?,
+                    Some(Err(e)) if name == Some(&node.name) => return Err(InitError::from(e.clone()).into()),
+                    _ => return Err(already_member(&node)),
+                }
                 state.leave(node.id).await?;
             }
             Lifecycle::Resetting => {
