@@ -59,7 +59,8 @@ fn round_trip(seed: u64) -> usize {
             true => generator::statement(&mut rng),
             false => schemas::statement(&mut rng, &names),
         };
-        if member.run(Scope::User, &sql) {
+        // FTS5's special queries read counters of the connection. A leader isolates them, but this log has no leader.
+        if !sql.contains("FROM f('*") && member.run(Scope::User, &sql) {
             history.push(sql);
         }
     }
