@@ -59,8 +59,8 @@ fn round_trip(seed: u64) -> usize {
             true => generator::statement(&mut rng),
             false => schemas::statement(&mut rng, &names),
         };
-        // FTS5's special queries read counters of the connection. A leader isolates them, but this log has no leader.
-        if !sql.contains("FROM f('*") && member.run(Scope::User, &sql) {
+        // FTS5's hidden column is a counter of the connection. A leader isolates such a write, but this log has none.
+        if !sql.contains(", f FROM f") && member.run(Scope::User, &sql) {
             history.push(sql);
         }
     }
