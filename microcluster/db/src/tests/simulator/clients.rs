@@ -132,8 +132,8 @@ impl Client {
     }
 
     async fn plain(&self, id: i64, seen: &mut Option<Seen>) -> Result<Effect, Error> {
-        // A large write takes another connection to the leader.
-        let payload = vec![7_u8; if random_ratio(1, 50) { 300_000 } else { 8 }];
+        // A large write takes another connection to the leader. Text is cheaper to encode than a blob.
+        let payload = "7".repeat(if random_ratio(1, 50) { 300_000 } else { 8 });
         let mix = format!("UPDATE register SET value = (value * {FACTOR} + ?1 + 1) % {MODULUS}, payload = ?2");
         let statements =
             vec![Statement::new(LOOK), Statement::with(&mix, (id, payload))?, Statement::with(APPEND, [id])?];
