@@ -89,7 +89,7 @@ async fn a_joiner_and_a_restore_succeed_once_their_disks_have_space() {
     let large = format!("UPDATE t SET a = length('{}')", "x".repeat(2 << 20));
     eventually("the log is compacted", async || {
         cluster.any().sql(&large).await;
-        if oldest.exists() { Err(&oldest) } else { Ok(()) }
+        if oldest.exists() { Err(oldest.display()) } else { Ok(()) }
     })
     .await;
     let mut joiner = Daemon::new("c2");
