@@ -48,7 +48,7 @@ impl World {
     pub async fn start() -> World {
         let pick = |values: &[u64]| *values.choose(&mut rand::rng()).unwrap();
         let (voters, round_trip) = (pick(&[3, 3, 3, 5]), Duration::from_millis(pick(&[0, 2, 2, 20, 120])));
-        let pause_max = Duration::from_secs(pick(&[2, 6, 20]));
+        let pause_max = Duration::from_secs(pick(&[3, 8, 25]));
         tracing::info!(voters, ?round_trip, ?pause_max, "the simulation begins");
         let links = Links::new(rand::random());
         let cluster = Cluster::without_members(&links);
