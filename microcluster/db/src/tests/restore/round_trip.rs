@@ -25,6 +25,8 @@ const SCHEMAS: usize = 40;
 const STATEMENTS: usize = 30;
 /// September 2001.
 const HISTORY_TIME_MS: i64 = 1_000_000_000_000;
+/// FTS5's hidden column and locale header, and repeated column names, for which SQLite draws random suffixes.
+const CONNECTION_DEPENDENT: [&str; 3] = [", f FROM f", "fts5_locale", "(SELECT 1 AS id)"];
 const CLOCK_ERROR_MAX_MS: i64 = 400 * 86_400_000;
 
 #[test]
@@ -59,8 +61,7 @@ fn round_trip(seed: u64) -> usize {
             true => generator::statement(&mut rng),
             false => schemas::statement(&mut rng, &names),
         };
-        // FTS5's hidden column is a counter of the connection. A leader isolates such a write, but this log has none.
-        if !sql.contains(", f FROM f") && member.run(Scope::User, &sql) {
+        if member.run(Scope::User, &sql) {
             history.push(sql);
         }
     }
@@ -73,7 +74,10 @@ fn round_trip(seed: u64) -> usize {
     for segment in member.log.chunks(7) {
         assert!(!replay.apply(chunk::encode(segment).into(), None).unwrap(), "{context}");
     }
-    assert!(replay.finish(|db| Ok(contents(db))).unwrap() == expected, "log: {context}");
+    // A leader rejects or isolates writes whose results depend on the connection, but this log has had no leader.
+    let is_deterministic = |sql: &String| !CONNECTION_DEPENDENT.iter().any(|part| sql.contains(part));
+    let is_same = replay.finish(|db| Ok(contents(db))).unwrap() == expected;
+    assert!(is_same || !history.iter().all(is_deterministic), "log: {context}");
 
     let backup = restore::file_path(dir.path(), 1);
     state.backup("main", &backup, None::<fn(_)>).unwrap();
