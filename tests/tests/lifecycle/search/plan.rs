@@ -68,7 +68,7 @@ impl Round {
         names.shuffle(random);
         let has_faults = site.reconciles && random.random_bool(0.5);
         let all: Vec<usize> = members.keys().copied().collect();
-        let (mut commands, mut staying) = (Vec::new(), all.len());
+        let (mut commands, mut staying) = (Vec::<Command>::new(), all.len());
         let (share, spread_ms) = (random.random_range(0.3..1.0), *[1, 100, 600].choose(random).unwrap());
         for &machine in &machines {
             if !random.random_bool(share) && members.contains_key(&machine) {
@@ -87,6 +87,13 @@ impl Round {
             let (through, delay_ms) = (*all.choose(random).unwrap(), random.random_range(0..spread_ms));
             let repeat_ms = random.random_bool(0.2).then(|| random.random_range(0..300));
             commands.push(Command { machine, name, through, action, delay_ms, repeat_ms });
+        }
+        // A daemon that is down while all members that it knows leave needs an operator to name the new ones.
+        if has_faults
+            && staying == 0
+            && let Some(first) = commands.iter().position(|command| matches!(command.action, Action::Remove { .. }))
+        {
+            commands.remove(first);
         }
         for command in &mut commands {
             if let Action::Remove { force, rejoins } = &mut command.action {
