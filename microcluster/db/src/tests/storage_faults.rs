@@ -21,6 +21,7 @@ use site::{MEMBERS, Site};
 
 /// How many cases of each activity run by default.
 const SAMPLE: usize = 7;
+const STATE_SYNC: &str = "Sync state-1.db";
 
 #[derive(Debug, Clone, Copy)]
 struct Case {
@@ -77,7 +78,8 @@ fn search(activity: Activity) {
         events.iter().for_each(|event| *tally.entry(event.clone()).or_default() += 1);
         !events.is_empty()
     };
-    if std::env::var("STORAGE_FAULTS").is_ok_and(|all| all == "all") {
+    let is_complete = std::env::var("STORAGE_FAULTS").is_ok_and(|all| all == "all");
+    if is_complete {
         for fault in StorageFault::ALL {
             let mut skip = 0;
             while run(&mut rng, fault, skip) {
@@ -94,6 +96,8 @@ fn search(activity: Activity) {
     }
     println!("{activity:?}: {tally:?}");
     assert!(tally.contains_key("cases"), "no fault was injected");
+    let needs_sync = is_complete && activity == Activity::Checkpoint;
+    assert!(!needs_sync || tally.contains_key(STATE_SYNC), "the search has not reached a checkpoint");
 }
 
 /// Returns what has happened; nothing if the activity has fewer opportunities.
@@ -103,10 +107,13 @@ async fn run_case(case: Case) -> Vec<String> {
     let victims = if case.is_on_all { MEMBERS.to_vec() } else { vec![subject] };
     victims.iter().for_each(|id| site.inject(*id, Injection::new(case.fault, case.skip, case.is_lasting)));
     case.activity.run(&mut site, subject, prepared).await;
-    let Some((operation, _)) = site.injection(subject).and_then(|injection| injection.first) else {
+    let Some((operation, file)) = site.injection(subject).and_then(|injection| injection.first) else {
         return Vec::new();
     };
     let mut events = vec!["cases".to_owned(), format!("{operation:?}")];
+    if format!("{operation:?} {file}") == STATE_SYNC {
+        events.push(STATE_SYNC.to_owned());
+    }
     if case.is_lasting && site.check_cause_is_named(case.fault).await {
         events.push("causes named".to_owned());
     }

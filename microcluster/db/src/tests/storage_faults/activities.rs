@@ -14,6 +14,8 @@ use crate::tests::restore::{restore_parameters, taken};
 const LEADER: NodeId = 1;
 const FOLLOWER: NodeId = 2;
 const PATIENCE: Duration = Duration::from_secs(5);
+/// Longer than the pause between two attempts to reset the write-ahead log.
+const CHECKPOINT_TIME: Duration = Duration::from_millis(1_500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Activity {
@@ -86,10 +88,11 @@ impl Activity {
         match (self, prepared) {
             (Activity::Checkpoint, Prepared::Views(views)) => {
                 // Passes half of the WAL's limit.
-                let large = "INSERT INTO other VALUES (zeroblob(200000))";
+                let large = "INSERT INTO other VALUES (zeroblob(300000))";
                 drop(timeout(PATIENCE, site.cluster.db(LEADER).execute(large, ())).await);
-                site.settle().await;
+                sleep(CHECKPOINT_TIME).await;
                 drop(views);
+                sleep(CHECKPOINT_TIME).await;
             }
             (Activity::Compaction, _) => {
                 site.write(LEADER, 3).await;
