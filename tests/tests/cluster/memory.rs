@@ -15,7 +15,9 @@ async fn a_query_that_sorts_large_values_takes_no_multiple_of_their_size() {
     daemon.sql("CREATE TABLE pictures (content BLOB)").await;
     for _ in 0..VALUES / 10 {
         let ten = "WITH RECURSIVE n(x) AS (VALUES (1) UNION ALL SELECT x + 1 FROM n LIMIT 10)";
-        daemon.sql(&format!("{ten} INSERT INTO pictures SELECT randomblob({MIB}) FROM n")).await;
+        // Random bytes are slow in a debug build.
+        let picture = format!("CAST(randomblob(16) || zeroblob({MIB} - 16) AS BLOB)");
+        daemon.sql(&format!("{ten} INSERT INTO pictures SELECT {picture} FROM n")).await;
     }
     let process = format!("/proc/{}", daemon.process_id());
     let most = || {
