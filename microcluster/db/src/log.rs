@@ -220,6 +220,11 @@ impl LogStore {
         self.shared().closing.cancel();
     }
 
+    /// While Raft starts, a failed read is not repeated. The member could not report the cause yet.
+    pub(crate) fn set_starting(&self, is_starting: bool) {
+        self.shared().is_starting.store(is_starting, Ordering::Relaxed);
+    }
+
     /// Returns when a write has found the disk full, and waits for space.
     pub(crate) async fn needs_space(&self) {
         self.shared().needs_space.notified().await;
@@ -412,7 +417,8 @@ impl LogReader {
     /// The entries in `range`, up to `bytes_max` in total, but at least one.
     async fn entries(&self, range: Range<u64>, bytes_max: u64) -> Result<Vec<Entry>, LogError> {
         const ACTION: &str = "read its Raft log";
-        let (SharedLog { disk, closing, .. }, mut backoff) = (&*self.shared, RETRY_BACKOFF);
+        let (SharedLog { disk, closing, is_starting, .. }, mut backoff) = (&*self.shared, RETRY_BACKOFF);
+        let may_wait = || !closing.is_cancelled() && !is_starting.load(Ordering::Relaxed);
         // Also when the caller gives up, because nothing else may read from the disk for a long time.
         let mut _reported = None;
         loop {
@@ -422,7 +428,7 @@ impl LogReader {
             }
             // Fails only if the runtime shuts down.
             match tasks::caught(move || located.read()).await.map_err(|_| LogError::Closed)? {
-                Err(ref error @ LogError::Io { ref source, .. }) if is_transient(source) && !closing.is_cancelled() => {
+                Err(ref error @ LogError::Io { ref source, .. }) if is_transient(source) && may_wait() => {
                     disk.note_failure(ACTION, error);
                     _reported.get_or_insert_with(|| disk.until_dropped(ACTION));
                 }

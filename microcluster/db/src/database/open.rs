@@ -88,12 +88,14 @@ impl Database {
         let (tasks, cancelled) = (TaskTracker::new(), CancellationToken::new());
         let own_tasks = OwnTasks::new(tasks.clone(), runtime.clone());
         let start = Start { node_id, log: log.clone(), state_machine, connector, timings: timings.clone() };
+        log.set_starting(true);
         let started = run_on(&runtime, {
             let (tasks, cancelled) = (own_tasks.clone(), cancelled.clone());
             async move { Consensus::start(start, &tasks, &cancelled).await }
         });
         let started = started.await.unwrap_or_else(|| Err("the daemon is shutting down".to_owned()));
         let consensus = started.map_err(OpenError::Raft)?;
+        log.set_starting(false);
 
         let (sequencer, task) =
             Sequencer::new(Arc::clone(&consensus), Arc::clone(&shared), Arc::clone(&writer), cancelled.clone());

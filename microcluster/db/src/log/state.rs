@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use openraft::EntryPayload;
 use parking_lot::{Mutex, MutexGuard};
@@ -33,6 +33,8 @@ pub(super) struct SharedLog {
     pub(super) sync_times: RawHistogram,
     /// See [`LogStore::stop_waiting`](super::LogStore::stop_waiting).
     pub(super) closing: CancellationToken,
+    /// See [`LogStore::set_starting`](super::LogStore::set_starting).
+    pub(super) is_starting: AtomicBool,
     /// Notified whenever a write finds the disk full.
     pub(super) needs_space: Notify,
     /// Notified after each group, and when the writer thread ends.
@@ -68,6 +70,7 @@ impl SharedLog {
             needs_space: Notify::new(),
             flushed: Notify::new(),
             closing: CancellationToken::new(),
+            is_starting: AtomicBool::new(false),
             pace: Arc::default(),
             committed: AtomicU64::new(0),
             due_for_purge: AtomicU64::new(0),

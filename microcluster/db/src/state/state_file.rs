@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags, ffi};
 
+use super::apply::read_position;
 use super::operation::vfs;
+use super::writer::WriterError;
 use crate::support::disk_health::DiskHealth;
 use crate::support::files::{self, File, with_suffix};
 
@@ -92,6 +94,18 @@ pub(crate) fn stage(dir: &Path, present: Option<&Path>, file: &Path, snapshot: u
     remove(&path)?;
     files::rename(file, &path)?;
     Ok(Staged { dir: dir.to_owned(), generation, snapshot })
+}
+
+/// Completes an [`install`] that a crash has interrupted. The staged file may be the only copy of a committed restore.
+pub(super) fn complete_install(dir: &Path, health: &DiskHealth) -> Result<(), WriterError> {
+    let Some((present, _)) = read_pointer(dir)? else { return Ok(()) };
+    let generation = present.saturating_add(1);
+    let path = dir.join(generation_name(generation));
+    if path.try_exists()? {
+        let snapshot = read_position(&connect(&path)?)?.last_applied.map_or(0, |log_id| log_id.index);
+        Staged { dir: dir.to_owned(), generation, snapshot }.activate(health)?;
+    }
+    Ok(())
 }
 
 impl Staged {

@@ -192,6 +192,7 @@ impl Writer {
         disk: Arc<DiskHealth>,
     ) -> Result<(Writer, Arc<Replica>, Position), WriterError> {
         vfs::watch_directory(dir, &disk)?;
+        state_file::complete_install(dir, &disk)?;
         let path = state_file::current(dir)?;
         // The pointer may be only in the page cache, and the disk may still name a file that is about to be removed.
         disk.open_and_sync(dir)?;

@@ -118,7 +118,7 @@ impl Site {
 
     /// A start may fail, but must not take a fault for corruption.
     pub async fn try_start(&mut self, id: NodeId) {
-        match self.cluster.try_start(id).await {
+        match timeout(Duration::from_secs(60), self.cluster.try_start(id)).await.expect("a start or an error") {
             Ok(()) => drop(self.start_errors.remove(&id)),
             Err(error @ OpenError::Damaged { .. }) => panic!("member {id}: {error}"),
             Err(error) => {
