@@ -242,7 +242,7 @@ impl Thread {
         if means_corruption(error) {
             self.corruption.send_replace(Some(chain(error)));
         }
-        // SQLite opens a file for reading if it cannot open it for writing, and such a connection would never recover.
+        // A connection that could open the wal-index only for reading would never recover.
         self.open = None;
     }
 }
