@@ -24,6 +24,7 @@ mod schema_inference;
 mod shipping;
 #[cfg(not(feature = "s3"))]
 mod shipping_disabled;
+mod storage_probe;
 
 pub use atomic_file::NewFile;
 #[cfg(feature = "s3")]

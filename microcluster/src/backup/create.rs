@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 
 use super::checksummed_archive::{self, FORMAT};
 use super::cluster_identity::Identity;
+use super::storage_probe::storage_fault;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
 use crate::db::progress::Step;
@@ -49,12 +50,19 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
         None if !is_local => Identity::establish(node).await.ok(),
         identity => identity,
     };
-    let (copy, (rows, level)) =
-        node.system_db.copy(|db| Ok((members::all(db)?, level(db)?))).await.map_err(|error| {
+    let (copy, (rows, level)) = match node.system_db.copy(|db| Ok((members::all(db)?, level(db)?))).await {
+        Ok(copied) => copied,
+        Err(error) => {
             let is_disk_full = Need::of(&error) == Some(Need::DiskSpace)
                 || matches!(error, CopyError::Snapshot(SnapshotError::DiskFull { .. }));
-            CreateError::Copy { cause: node.system_db.disk().explain(&error), is_disk_full }
-        })?;
+            let cause = node.system_db.disk().explain(&error);
+            let cause = match storage_fault(node).await {
+                Some(fault) if !cause.contains(&fault.to_string()) => format!("{cause}: {fault}"),
+                _ => cause,
+            };
+            return Err(CreateError::Copy { cause, is_disk_full });
+        }
+    };
     let cluster = node.cluster_certificate.current().fingerprint();
     let mut description = BackupDescription::new(FORMAT, node.now(), node.name.clone(), cluster);
     description.version = state.version().to_owned();

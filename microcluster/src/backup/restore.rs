@@ -18,6 +18,7 @@ use super::checksummed_archive::ArchiveError;
 use super::file_version::{FileVersion, RestoredFileVersion};
 use super::restore_source::{SourceError, unpack};
 use super::schema_inference::SchemaError;
+use super::storage_probe::storage_fault;
 use crate::cluster::{Node, schema};
 use crate::db::{
     self, ApplicationFileError, Consistency, Counter, Level, PreparedFile, RestoreParameters, SnapshotError,
@@ -68,6 +69,8 @@ pub(crate) enum RestoreError {
     Source(#[from] SourceError),
     #[error("the file cannot be restored: {}", Chain(.0))]
     Application(#[from] ApplicationFileError),
+    #[error("this member cannot store the restore file: {0}; repair its disk or free space on it, and try again")]
+    Storage(io::Error),
     #[error(transparent)]
     Schema(#[from] SchemaError),
     #[error("cannot read the file: {0}")]
@@ -201,6 +204,25 @@ pub(super) async fn restore_file(
     // The daemon adds this value when it starts.
     let restores = state.shared::<Restores>().ok_or(RestoreError::Starting)?;
     let _running = restores.running.try_lock().map_err(|_| RestoreError::Running)?;
+    match replace_tables(node, &restores, takeover, versioning, fill).await {
+        Err(
+            error @ (RestoreError::Source(_)
+            | RestoreError::Application(_)
+            | RestoreError::Schema(_)
+            | RestoreError::Copy(_)
+            | RestoreError::Cluster(db::RestoreError::File(_))),
+        ) => Err(storage_fault(node).await.map_or(error, RestoreError::Storage)),
+        restored => restored,
+    }
+}
+
+async fn replace_tables(
+    node: &Node,
+    restores: &Restores,
+    takeover: Takeover,
+    versioning: Versioning,
+    fill: impl FnOnce(&Path) -> Result<Option<BackupDescription>, RestoreError> + Send + 'static,
+) -> Result<RestoreReport, RestoreError> {
     let file = node.system_db.restore_file();
     let (path, db) = (file.path(), node.system_db.clone());
     let fill_and_prepare = move || -> Result<_, RestoreError> {
@@ -231,7 +253,7 @@ pub(super) async fn restore_file(
     };
     let (schema, is_upgrading) = schema_versions(file_level, node.upgrades.restorable_level().await?)?;
 
-    let (replaced, granted, current) = keep_credentials(node, &restores, file.path(), takes_credentials).await?;
+    let (replaced, granted, current) = keep_credentials(node, restores, file.path(), takes_credentials).await?;
     access.append(granted);
     warnings.extend(replaced.warnings);
     then.push(record(backup.as_ref()));
@@ -354,6 +376,10 @@ impl From<RestoreError> for Error {
             RestoreError::Source(error) if is_disk_full(&error) => {
                 Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
             }
+            RestoreError::Storage(error) if error.kind() == io::ErrorKind::StorageFull => {
+                Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
+            }
+            RestoreError::Storage(_) => Error::internal(message),
             RestoreError::Source(_)
             | RestoreError::Application(_)
             | RestoreError::Schema(_)
