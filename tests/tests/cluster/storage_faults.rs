@@ -115,9 +115,9 @@ impl Site {
         }
         self.disk.repair();
         let daemon = &mut self.cluster.members[0];
-        if self.disk.has_failed_final_sync() && daemon.is_running() && self.activity != Activity::Start {
+        if self.disk.has_failed_final_sync() && daemon.is_running() {
             // SQLite ignores a failed sync of the directory, and then the daemon's own follows.
-            until(tokio::time::sleep(Duration::from_secs(2)), async || daemon.take_exit().is_some()).await;
+            until(tokio::time::sleep(Duration::from_secs(5)), async || daemon.take_exit().is_some()).await;
         }
         daemon.take_exit();
         if !daemon.is_running() {
