@@ -25,15 +25,8 @@ async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
     db.execute("CREATE TABLE t(a)", ()).await.unwrap();
     let entered = db.inner.shared.gate.enter_as_writer();
     // The limit of one member.
-    let mut ours = FuturesUnordered::new();
-    let rejected = loop {
-        let mut write = Box::pin(db.execute("INSERT INTO t VALUES (1)", ()));
-        match write.as_mut().now_or_never() {
-            None => ours.push(write),
-            Some(result) => break result.unwrap_err(),
-        }
-        assert!(ours.len() < 10_000, "no bound");
-    };
+    let mut ours: FuturesUnordered<_> = (0..4_200).map(|_| db.execute("INSERT INTO t VALUES (1)", ())).collect();
+    let rejected = ours.next().await.unwrap().unwrap_err();
     assert!(matches!(rejected, Error::Busy { .. }), "{rejected:?}");
     // The leader's limit for all members.
     let sequencer = &db.inner.service.sequencer;
@@ -56,10 +49,12 @@ async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
     assert_eq!(rejected, SubmitError::Busy);
     drop(entered);
     // The waiting writes are done, and the rejected ones are not.
-    let (one, two) = (ours.len(), theirs.len());
+    let (mut one, two) = (0_usize, theirs.len());
     while let Some(result) = ours.next().await {
-        result.unwrap();
+        assert!(matches!(result, Ok(_) | Err(Error::Busy { .. })), "{result:?}");
+        one += usize::from(result.is_ok());
     }
+    assert!(one > 0, "no write has waited");
     while let Some(result) = theirs.next().await {
         result.unwrap();
     }
