@@ -180,6 +180,7 @@ impl Site {
         if self.activity == Activity::Backup {
             drop(fs::remove_file(&backup));
         }
+        let logged = self.cluster.members[0].log().len();
         self.disk.inject(plan);
         // A committed restore waits for the end of the fault.
         let (mut finished, mut waited) = (std::pin::pin!(self.microctl(command)), false);
@@ -195,6 +196,14 @@ impl Site {
                 }
             }
         };
+        if finished.stderr.contains("the backup is incomplete") {
+            // The response had begun, so only the log can name the cause.
+            let log = async || {
+                let log = self.cluster.members[0].log().split_off(logged);
+                if log.contains("backup transfer was interrupted") { Ok(log) } else { Err(log) }
+            };
+            return Some(eventually("the failure is logged", log).await);
+        }
         (finished.code != Some(0)).then_some(finished.stderr)
     }
 

@@ -24,7 +24,7 @@ pub(crate) use builtin::autoscaler::OTHER_METRICS;
 pub(crate) use name_conflicts::{accept, has_names, terminate};
 pub(crate) use row::Trait;
 pub(crate) use validation::{check, complete};
-pub(crate) use version::{Column, ColumnValue, KindVersion, Scale, Selectable};
+pub(crate) use version::{Column, ColumnValue, KindVersion, Scale};
 
 /// The kind of definitions themselves.
 pub(crate) const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::kind::crd::Selectable;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::name_syntax::{is_label_value, is_qualified_name};
 
@@ -45,6 +44,24 @@ struct FieldRequirement {
     missing: String,
     value: String,
     is_equal: bool,
+}
+
+/// A field that clients can select by.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Selectable {
+    pub name: String,
+    /// Where stored objects have it.
+    pub pointer: String,
+    /// The value of an object without the field.
+    pub missing: String,
+}
+
+impl Selectable {
+    /// `metadata.name`, or another path of names.
+    pub fn new(name: impl Into<String>) -> Selectable {
+        let name = name.into();
+        Selectable { pointer: format!("/{}", name.replace('.', "/")), name, missing: String::new() }
+    }
 }
 
 /// The labels and the selectable fields of an object, so that many selectors can test it without parsing it.

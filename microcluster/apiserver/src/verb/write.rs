@@ -17,8 +17,8 @@ mod storage_protection;
 mod subresource;
 mod target;
 mod update;
+mod write_queues;
 
-pub(crate) use attempts::WriteQueues;
 pub(crate) use binding_and_eviction::{bind, evict};
 pub(crate) use create::create;
 pub(crate) use delete::{
@@ -31,3 +31,4 @@ pub(crate) use storage_protection::release_unused;
 pub(crate) use subresource::Subresource;
 pub(crate) use target::{Features, Target};
 pub(crate) use update::replace;
+pub(crate) use write_queues::WriteQueues;

@@ -9,8 +9,9 @@ use serde_json::Value;
 
 use super::lazy_schema::LazySchema;
 use super::row::{Row, Trait};
-use super::{Column, Kind, KindVersion, Names, Scale, Selectable};
+use super::{Column, Kind, KindVersion, Names, Scale};
 use crate::kind::conversion::Conversions;
+use crate::kind::selector::Selectable;
 use crate::wire::object::api_version;
 use crate::wire::request::parse_yaml;
 use crate::wire::types::Type;

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::lazy_schema::LazySchema;
+use crate::kind::selector::Selectable;
 use crate::wire::json_path::JsonPath;
 use crate::wire::name_syntax::reject;
 use crate::wire::nesting_limit::DEPTH_MAX;
@@ -52,24 +53,6 @@ pub(crate) enum ColumnValue {
     Cell(fn(&Value) -> Value),
     /// Finds a time, of which the cell is the age.
     Age(fn(&Value) -> Value),
-}
-
-/// A field that clients can select by.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Selectable {
-    pub name: String,
-    /// Where stored objects have it.
-    pub pointer: String,
-    /// The value of an object without the field.
-    pub missing: String,
-}
-
-impl Selectable {
-    /// `metadata.name`, or another path of names.
-    pub fn new(name: impl Into<String>) -> Selectable {
-        let name = name.into();
-        Selectable { pointer: format!("/{}", name.replace('.', "/")), name, missing: String::new() }
-    }
 }
 
 /// Where an object has the fields of its `Scale`.

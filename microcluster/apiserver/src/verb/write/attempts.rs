@@ -1,50 +1,11 @@
 //! Repeats a write whose object has changed meanwhile.
-//!
-//! Writes are optimistic, and only one of those that have read the same version succeeds. After a conflict, the writes
-//! of a member to that object therefore take turns until its queue is empty. An uncontended write waits for nothing.
-//! The conditional write alone ensures correctness; a turn only saves attempts.
 
-use std::collections::HashMap;
-use std::sync::Arc;
-use std::time::Duration;
-
-use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use serde_json::Value;
-use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 
 use super::target::{ATTEMPTS_MAX, Target};
+use super::write_queues::Ticket;
 use crate::wire::object::text;
-
-/// After this time, a queued write makes an attempt out of turn, because the holder may wait for a slow webhook.
-const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
-/// After so many turns, a queue pauses for up to [`GAP_ATTEMPTS`] times the duration of an attempt. The leader's queue
-/// would otherwise always win against those of the members that are further from the log.
-const TURNS_PER_GAP: u32 = 16;
-const GAP_ATTEMPTS: u32 = 10;
-const PAUSE_MAX: Duration = Duration::from_secs(1);
-
-/// The resource, the namespace and the name of an object.
-type Key = [String; 3];
-
-/// This member's queues of writes, by contended object.
-#[derive(Debug, Default)]
-pub(crate) struct WriteQueues(Mutex<HashMap<Key, Queue>>);
-
-#[derive(Debug, Default)]
-struct Queue {
-    turn: Arc<AsyncMutex<Turns>>,
-    /// How many writes wait or have the turn.
-    length: usize,
-}
-
-/// What one holder of the turn passes on to the next.
-#[derive(Debug, Default)]
-struct Turns {
-    count: u32,
-    last_attempt: Duration,
-}
 
 /// The attempts of one write. Those of a client continue until the request times out.
 pub(super) struct Attempts<'a> {
@@ -54,18 +15,6 @@ pub(super) struct Attempts<'a> {
     count: usize,
     started_at: Instant,
     ticket: Option<Ticket<'a>>,
-}
-
-/// A place in a queue.
-struct Ticket<'a> {
-    queues: &'a WriteQueues,
-    key: Key,
-    state: TicketState,
-}
-
-enum TicketState {
-    Waiting(BoxFuture<'static, OwnedMutexGuard<Turns>>),
-    Holding(OwnedMutexGuard<Turns>),
 }
 
 impl<'a> Attempts<'a> {
@@ -102,49 +51,8 @@ impl<'a> Attempts<'a> {
 
 impl Drop for Attempts<'_> {
     fn drop(&mut self) {
-        if let Some(Ticket { state: TicketState::Holding(turns), .. }) = &mut self.ticket {
-            turns.last_attempt = self.started_at.elapsed();
-        }
-    }
-}
-
-impl WriteQueues {
-    /// Joins the queue of an object. Only a write that `has_conflicted` creates one.
-    fn join(&self, key: [&str; 3], has_conflicted: bool) -> Option<Ticket<'_>> {
-        let mut queues = self.0.lock();
-        if !has_conflicted && queues.is_empty() {
-            return None;
-        }
-        let key = key.map(str::to_owned);
-        let queue = if has_conflicted { queues.entry(key.clone()).or_default() } else { queues.get_mut(&key)? };
-        queue.length += 1;
-        Some(Ticket { queues: self, key, state: TicketState::Waiting(Box::pin(queue.turn.clone().lock_owned())) })
-    }
-}
-
-impl Ticket<'_> {
-    async fn wait(&mut self, last_attempt: Duration) {
-        let TicketState::Waiting(turn) = &mut self.state else {
-            // Usually, another member has won. The jitter keeps the two from repeating the same race.
-            return pause(last_attempt.max(Duration::from_millis(1))).await;
-        };
-        // The ticket keeps its place after a timeout.
-        let Ok(mut turns) = timeout(TURN_WAIT_MAX, turn).await else { return };
-        turns.count = (turns.count + 1) % TURNS_PER_GAP;
-        let gap = (turns.count == 0).then(|| turns.last_attempt * GAP_ATTEMPTS);
-        self.state = TicketState::Holding(turns);
-        if let Some(gap) = gap {
-            pause(gap).await;
-        }
-    }
-}
-
-impl Drop for Ticket<'_> {
-    fn drop(&mut self) {
-        let mut queues = self.queues.0.lock();
-        match queues.get_mut(&self.key) {
-            Some(queue) if queue.length > 1 => queue.length -= 1,
-            _ => drop(queues.remove(&self.key)),
+        if let Some(ticket) = &mut self.ticket {
+            ticket.note_attempt(self.started_at.elapsed());
         }
     }
 }
@@ -152,31 +60,4 @@ impl Drop for Ticket<'_> {
 /// Whether an object or a patch names the resource version that it is based on.
 pub(super) fn names_version(object: &Value) -> bool {
     !text(object, "/metadata/resourceVersion").is_empty()
-}
-
-/// Sleeps for a random time up to `limit`.
-async fn pause(limit: Duration) {
-    sleep(limit.min(PAUSE_MAX).mul_f64(rand::random())).await;
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use futures_util::FutureExt as _;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_queue_lasts_from_a_conflict_until_its_last_write() {
-        let (queues, key) = (WriteQueues::default(), ["hosts", "a", "h1"]);
-        let has_turn = |ticket: &mut Ticket<'_>| ticket.wait(Duration::ZERO).now_or_never().is_some();
-        assert!(queues.join(key, false).is_none());
-        let (mut first, mut second) = (queues.join(key, true).unwrap(), queues.join(key, false).unwrap());
-        assert!(queues.join(["hosts", "a", "h2"], false).is_none());
-        assert!(has_turn(&mut first) && !has_turn(&mut second));
-        drop(first);
-        assert!(has_turn(&mut second));
-        drop(second);
-        assert!(queues.0.lock().is_empty());
-    }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::admission::{AdmissionRequest, Admitter};
-use super::attempts::WriteQueues;
+use super::write_queues::WriteQueues;
 use crate::auth::admission_rules::Candidate;
 use crate::kind::crd::Builtin;
 use crate::kind::selector::Selector;
