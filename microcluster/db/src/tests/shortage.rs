@@ -87,9 +87,12 @@ async fn a_snapshot_waits_for_disk_space_also_across_a_restart() {
     let full = fill_disk(&cluster, away);
     cluster.start(away).await;
     until_needs(&cluster.db(away), Some(Need::DiskSpace)).await;
-    cluster.restart(away).await;
-    until_needs(&cluster.db(away), Some(Need::DiskSpace)).await;
+    cluster.kill(away).await;
+    // The start keeps the received file, because it could be the only copy of a restore.
+    let error = cluster.try_start(away).await.unwrap_err().to_string();
+    assert!(error.contains("No space left on device"), "{error}");
     std::fs::remove_file(full).unwrap();
+    cluster.start(away).await;
     cluster.wait_same().await;
     assert_eq!(local_count(&cluster.db(away)).await, 1);
 }

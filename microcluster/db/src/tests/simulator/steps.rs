@@ -20,10 +20,17 @@ pub(super) const COMMIT: &str = "COMMIT";
 pub(super) const STORE_RANDOM: &str = "INSERT INTO noise VALUES (hex(randomblob(12))) RETURNING value";
 pub(super) const DRAW_RANDOM: &str = "SELECT hex(randomblob(12))";
 
-#[derive(Debug, Clone, Hash)]
+#[derive(Debug, Clone)]
 pub(super) struct Step {
     pub sql: String,
     pub seen: Observed,
+}
+
+impl std::hash::Hash for Step {
+    /// A reading connection draws from SQLite's own generator, which the seed does not control.
+    fn hash<H: std::hash::Hasher>(&self, hasher: &mut H) {
+        (&self.sql, (self.sql != DRAW_RANDOM).then_some(&self.seen)).hash(hasher);
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
