@@ -179,6 +179,15 @@ unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
     code
 }
 
+unsafe extern "C" fn read(file: *mut ffi::sqlite3_file, bytes: *mut c_void, count: c_int, offset: i64) -> c_int {
+    let member = unsafe { member(file) };
+    access_file(member, ffi::SQLITE_IOERR_READ, || match call!(inner(file), xRead(bytes, count, offset)) {
+        // SQLite takes `EIO` for corruption. It may pass, and if it hits all members, none could be rebuilt.
+        ffi::SQLITE_IOERR_CORRUPTFS if member.is_some() => ffi::SQLITE_IOERR_READ,
+        code => code,
+    })
+}
+
 unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, bytes: *const c_void, count: c_int, offset: i64) -> c_int {
     let written = unsafe { std::slice::from_raw_parts(bytes.cast::<u8>(), count.unsigned_abs() as usize) };
     let write = || call!(inner(file), xWrite(bytes, count, offset));
@@ -246,7 +255,6 @@ macro_rules! forward {
     };
 }
 
-forward!(read, xRead(bytes: *mut c_void, count: c_int, offset: i64), SQLITE_IOERR_READ);
 forward!(file_size, xFileSize(size: *mut i64), SQLITE_IOERR_FSTAT);
 forward!(unlock, xUnlock(level: c_int));
 forward!(check_reserved_lock, xCheckReservedLock(out: *mut c_int));
