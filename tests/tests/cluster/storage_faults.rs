@@ -1,5 +1,5 @@
-//! Searches the file operations of a real daemon, for the work that the database's own search does not include: backups,
-//! log shipping, restores, certificate renewals, startup and shutdown. Each case injects one fault at the n-th
+//! Searches the file operations of a real daemon, for the work that the database's own search does not include:
+//! backups, log shipping, restores, certificate renewals, startup and shutdown. Each case injects one fault at the n-th
 //! operation. `STORAGE_FAULTS=all` tries every opportunity with every fault.
 
 pub mod disk;

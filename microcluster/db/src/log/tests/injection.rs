@@ -6,7 +6,8 @@ use super::disk::Operation;
 
 /// A run of the same operation on the same file counts as this many opportunities at most.
 const RUN_MAX: u32 = 2;
-/// The log's thread repeats a write without letting virtual time pass, so a lasting fault lets every fourth one through.
+/// The log's thread repeats a write without letting virtual time pass, so a lasting fault lets every fourth one
+/// through.
 const LOG_FAILURES_MAX: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

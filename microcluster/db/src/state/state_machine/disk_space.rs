@@ -19,8 +19,8 @@ pub(crate) const ENOUGH_BYTES: u64 = 80 << 20;
 /// Temporary files, large writes and backups leave this much free above the reserve. The logs grow into it meanwhile,
 /// so one large request does not make the member reject all writes.
 pub(crate) const HEADROOM_BYTES: u64 = 48 << 20;
-/// Free pages of the state file count towards the reserve only while the disk itself has this much, because the Raft log
-/// and the write-ahead log cannot use them.
+/// Free pages of the state file count towards the reserve only while the disk itself has this much, because the Raft
+/// log and the write-ahead log cannot use them.
 const LOGS_BYTES: u64 = 32 << 20;
 /// They count again from this many free bytes on.
 const LOGS_ENOUGH_BYTES: u64 = 40 << 20;
