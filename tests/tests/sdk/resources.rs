@@ -287,8 +287,9 @@ async fn a_mounted_router_answers_below_its_path() {
 #[tokio::test]
 async fn a_mounted_router_has_the_database_and_limits() {
     let notes = || {
-        let bounded = service(notes()).body_limit(3 << 20).timeout(Duration::from_millis(300));
-        Resources::at("1.0").mount("notes", bounded.access(Access::Open).allowed_before_init())
+        let bounded = service(notes()).body_limit(3 << 20).access(Access::Open).allowed_before_init();
+        let hurried = service(notes()).timeout(Duration::from_millis(50));
+        Resources::at("1.0").mount("notes", bounded).mount("hurried", hurried)
     };
     let cluster = Cluster::start(1, move |builder| {
         product(builder).server("notes", Server::core_api().serve_unix().resources(notes()))
@@ -304,7 +305,7 @@ async fn a_mounted_router_has_the_database_and_limits() {
     let read = ask(&client, "/1.0/notes/a").await.unwrap();
     assert_eq!(read, json!({"key": "a", "value": format!("Socket: {} bytes", 5 << 19)}));
     assert_eq!(refusal(&client, Method::GET, "/1.0/notes/b", Value::Null).await.0, 404);
-    assert_eq!(refusal(&client, Method::GET, "/1.0/notes/hang/here", Value::Null).await.0, 504);
+    assert_eq!(refusal(&client, Method::GET, "/1.0/hurried/hang/here", Value::Null).await.0, 504);
 
     let dir = tempfile::tempdir().unwrap();
     let builder = product(microcluster::Daemon::builder(dir.path()));
