@@ -1,6 +1,7 @@
 //! The pool of read-only connections. A read sees a consistent snapshot and never waits for the writer.
 
 mod cached_view;
+mod idle;
 mod permissions;
 mod raw_connection;
 mod read_set;
@@ -26,12 +27,11 @@ use super::table_watch::TableClock;
 use crate::entry::{Error, Scope, is_corruption};
 use crate::sql::Directive;
 use cached_view::CachedView;
+use idle::Idle;
 use read_transaction::Pinned;
 
 pub(crate) use read_transaction::ReadTransaction;
 
-/// How many idle connections are kept.
-const IDLE_MAX: usize = 8;
 /// A running read checks its deadline after this many steps of SQLite's virtual machine. With values of many megabytes,
 /// some steps take more than 10 ms.
 const STEPS_PER_CHECK: i32 = 500;
@@ -64,7 +64,7 @@ pub struct Readers {
 struct Pool {
     path: PathBuf,
     generation: u64,
-    idle: Vec<Reader>,
+    idle: Idle,
 }
 
 /// One read-only connection.
@@ -86,7 +86,7 @@ pub struct Reader {
 impl Readers {
     /// A pool of connections to `path`, which reports a corrupt file through `corruption`.
     pub fn new(path: PathBuf, corruption: watch::Sender<Option<String>>) -> Readers {
-        let pool = Mutex::new(Pool { path, generation: 0, idle: Vec::new() });
+        let pool = Mutex::new(Pool { path, generation: 0, idle: Idle::default() });
         let (sorting, checking) = (Semaphore::new(SORTING_MAX), Mutex::default());
         let (kept_view, pinned, tables) = Default::default();
         Readers { pool, kept_view, pinned, tables, corruption, sorting, checking }
@@ -127,6 +127,9 @@ impl Readers {
     /// Called by the writer thread after a commit and its part of a checkpoint.
     pub fn resume_view(&self) {
         self.kept_view.resume();
+        // The cluster's heartbeat is a write, so this also runs on an idle member.
+        let expired = self.pool.lock().idle.take_expired();
+        drop(expired);
     }
 
     /// Closes all idle connections, and keeps no view any more.
@@ -290,7 +293,7 @@ impl Readers {
     fn put_back(&self, reader: Reader) {
         let mut pool = self.pool.lock();
         let is_reusable = !reader.is_spent.get() && !reader.is_customised.get();
-        if reader.generation == pool.generation && is_reusable && pool.idle.len() < IDLE_MAX {
+        if reader.generation == pool.generation && is_reusable {
             pool.idle.push(reader);
         }
     }
@@ -448,6 +451,21 @@ mod tests {
         for (reader, expected) in [(before, 1), (during.unwrap(), 2)] {
             let found = reader.connection().query_row("SELECT a FROM t", [], |row| row.get::<_, i64>(0));
             assert_eq!(found.unwrap(), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_connections_of_a_burst_are_kept_until_they_expire() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("state.db");
+        Connection::open(&path).unwrap().execute_batch("CREATE TABLE t(a)").unwrap();
+        let readers = Readers::new(path, watch::Sender::new(None));
+        let burst: Vec<Reader> = (0..32).map(|_| readers.take().unwrap()).collect();
+        burst.into_iter().for_each(|reader| readers.put_back(reader));
+        for (pause, expected) in [(9, 32), (2, 8)] {
+            tokio::time::advance(Duration::from_secs(pause)).await;
+            readers.resume_view();
+            assert_eq!(readers.pool.lock().idle.len(), expected);
         }
     }
 

@@ -42,6 +42,12 @@ impl CacheSize {
         }
     }
 
+    /// Call this after emptying the cache.
+    pub fn forget(&self) {
+        self.measured.set(0);
+        self.unmeasured.set(0);
+    }
+
     /// At least the memory of the connection's statements and pages.
     pub fn with_pages(&self, connection: &Connection) -> usize {
         self.measured.get() + self.unmeasured.get() + status(connection, ffi::SQLITE_DBSTATUS_CACHE_USED)

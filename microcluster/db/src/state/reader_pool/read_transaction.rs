@@ -20,7 +20,7 @@ use crate::support::memory_budget::Charge;
 use crate::support::worker::wait_for_other_threads;
 
 /// How many transactions have a connection at once. Each connection has two file descriptors and a page cache.
-const PINNED_MAX: usize = 128;
+pub(super) const PINNED_MAX: usize = 128;
 /// For how many milliseconds a transaction waits for the writer thread to note the tables of an entry that it has just
 /// committed.
 const NOTE_WAIT_MS: u32 = 100;
