@@ -85,7 +85,8 @@ pub mod internal {
         ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, load_sql,
     };
     pub use crate::state::{
-        Budgets, Contents, DiskSpace, Level, ModuleVersions, Need, Shortage, SnapshotError, check_space, level,
+        Budgets, Contents, DiskSpace, KEY_PROBE_TABLE, Level, ModuleVersions, Need, Shortage, SnapshotError,
+        check_space, level,
     };
     pub use crate::support::disk_health::DiskHealth;
     pub use crate::support::progress;

@@ -36,6 +36,7 @@ mod wal_recovery;
 mod writer;
 mod written_tables;
 
+pub use apply::KEY_PROBE_TABLE;
 pub(crate) use apply::{
     Applier, ApplyError, BATCH_TIME_MAX, Candidate, Position, put_position, read_applied_index, read_position,
 };
@@ -43,7 +44,9 @@ pub use budgets::Budgets;
 pub(crate) use corruption::{Standing, means_corruption};
 pub(crate) use digest::Digest;
 pub use dump::Contents;
-pub(crate) use executor::{Analysis, ConnectionState, Effects, Executor, Queried, query as run_query, reserve_row};
+pub(crate) use executor::{
+    Analysis, ConnectionState, Effects, Executor, Footprint, KnownTables, Queried, query as run_query, reserve_row,
+};
 pub use feature_level::Level;
 pub use feature_level::level;
 pub(crate) use file_lock::{Entered, Preemptible};

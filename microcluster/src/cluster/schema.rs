@@ -342,6 +342,10 @@ CREATE TABLE core_cluster_departures (
     forced INTEGER NOT NULL
 );
 DELETE FROM core_cluster_settings WHERE name GLOB 'removal_of_*';
+CREATE TABLE IF NOT EXISTS core_cluster_key_probe (
+    id INTEGER PRIMARY KEY,
+    parent INTEGER REFERENCES core_cluster_key_probe DEFERRABLE INITIALLY DEFERRED
+) WITHOUT ROWID;
 ";
 
 /// Why a call needs an upgrade first.
@@ -403,6 +407,7 @@ mod tests {
     #[test]
     fn the_level_of_exact_commits_is_its_update() {
         assert_eq!(version_of(EXACT_COMMITS), Level::EXACT_COMMITS);
+        assert!(EXACT_COMMITS.contains(microcluster_db::internal::KEY_PROBE_TABLE));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! records the last applied log id. Each request runs in a savepoint, or in its own transaction (`isolated`). The
 //! leader has usually executed the requests already, and only commits them (`execute_first`).
 
+mod deferred_keys;
 mod execute_first;
 mod isolated;
 mod position;
@@ -24,10 +25,12 @@ use crate::entry::{
     Batch, CompletedWrite, DecodeError, Entry, Execution, Failure, LogId, Outcome, Request, RequestId, StoredMembership,
 };
 use crate::support::errors::chain;
+use deferred_keys::DeferredKeys;
 use execute_first::Pending;
 use isolated::catch_panic;
 use position::{FORMAT, TABLE as POSITION_TABLE, write_position};
 
+pub use deferred_keys::KEY_PROBE_TABLE;
 pub(crate) use execute_first::{BATCH_TIME_MAX, Candidate};
 pub(crate) use isolated::is_sound;
 pub(crate) use position::{Position, put_position, read_applied_index, read_position};
@@ -78,7 +81,7 @@ pub(crate) struct Applier {
     executor: Executor,
     sessions: Deduplication,
     position: Position,
-    has_deferred_keys: bool,
+    deferred_keys: DeferredKeys,
     /// The request that rolled back its group's transaction, and its failure.
     group_ended_by: Option<(RequestId, Failure)>,
     is_reopened: bool,
@@ -105,7 +108,7 @@ impl Applier {
         ))?;
         let position = read_position(connection)?;
         let sessions = Deduplication::load(connection)?;
-        let has_deferred_keys = has_deferred_keys(connection)?;
+        let deferred_keys = DeferredKeys::of(connection)?;
         executor.set_rules(Rules::of(connection)?)?;
         let path = path.to_owned();
         Ok(Applier {
@@ -113,7 +116,7 @@ impl Applier {
             executor,
             sessions,
             position,
-            has_deferred_keys,
+            deferred_keys,
             group_ended_by: None,
             is_reopened: false,
             needs_reopening: false,
@@ -185,9 +188,8 @@ impl Applier {
 
     fn run_entries(&mut self, entries: &[Entry]) -> Result<Vec<CompletedWrite>, ApplyError> {
         let decoded = entries.iter().map(Decoded::of).collect::<Result<Vec<_>, _>>()?;
-        // SQLite checks deferred foreign keys at the end of a transaction. Then each request needs its own transaction,
-        // or its outcome would depend on other requests.
-        if !self.has_deferred_keys && !decoded.iter().any(|decoded| decoded.start().is_isolated()) {
+        if self.deferred_keys != DeferredKeys::AtCommit && !decoded.iter().any(|decoded| decoded.start().is_isolated())
+        {
             match catch_panic(|| self.apply_together(&decoded)) {
                 Ok(Some(answers)) => return Ok(answers),
                 Ok(None) => self.roll_back()?,
@@ -226,10 +228,10 @@ impl Applier {
         for decoded in decoded {
             let mut place = decoded.start();
             for request in &decoded.requests {
-                let outcome = self.apply_in_savepoint(request, place)?;
-                let Some(outcome) = outcome.filter(|_| !self.has_deferred_keys && !self.needs_reopening) else {
+                let Some(outcome) = self.apply_in_savepoint(request, place)? else { return Ok(None) };
+                if !self.may_continue()? {
                     return Ok(None);
-                };
+                }
                 answers.push(place.pass(request, outcome));
             }
         }
@@ -239,6 +241,11 @@ impl Applier {
         self.executor.commit()?;
         self.position = position;
         Ok(Some(answers))
+    }
+
+    /// Whether the last request has the outcome that it would have in a transaction of its own, and another may follow.
+    fn may_continue(&self) -> rusqlite::Result<bool> {
+        Ok(!self.needs_reopening && self.deferred_keys.are_satisfied(&self.executor)?)
     }
 
     /// Applies one request in a savepoint. `None` if it needs a transaction of its own.
@@ -320,7 +327,7 @@ impl Applier {
     fn reload_changed_schema(&mut self) -> Result<(), ApplyError> {
         if self.executor.take_schema_changed() {
             self.executor.make_all_reload_schema()?;
-            self.has_deferred_keys = has_deferred_keys(self.executor.engine())?;
+            self.deferred_keys = DeferredKeys::of(self.executor.engine())?;
             // An upgrade of the cluster changes the schema, too.
             self.needs_reopening = !self.executor.set_rules(Rules::of(self.executor.engine())?)?;
             if self.needs_reopening && mend_checks(self.executor.engine())? {
@@ -341,7 +348,7 @@ impl Applier {
         self.executor.forget_reserved();
         self.needs_reopening = false;
         self.executor.set_rules(Rules::of(self.executor.engine())?)?;
-        self.has_deferred_keys = has_deferred_keys(self.executor.engine())?;
+        self.deferred_keys = DeferredKeys::of(self.executor.engine())?;
         self.sessions = Deduplication::load(self.executor.engine())?;
         Ok(())
     }
@@ -369,11 +376,6 @@ impl Applier {
         }
         position
     }
-}
-
-/// Whether the schema may have deferred foreign keys, which SQLite checks at the end of a transaction.
-fn has_deferred_keys(connection: &Connection) -> rusqlite::Result<bool> {
-    connection.query_row("SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE sql LIKE '%DEFERR%')", [], |row| row.get(0))
 }
 
 impl Place {

@@ -17,6 +17,7 @@ use std::time::Duration;
 use openraft::EntryPayload;
 use tokio::time::Instant;
 
+use super::deferred_keys::DeferredKeys;
 use super::isolated::catch_panic;
 use super::position::write_position;
 use super::{Applier, ApplyError, Place, Position, RESET};
@@ -136,8 +137,7 @@ impl Applier {
 
         // The rest overlaps with the replication.
         self.group_ended_by = None;
-        // With deferred foreign keys, members apply each request in a transaction of its own.
-        if !is_kept || self.has_deferred_keys {
+        if !is_kept || self.deferred_keys == DeferredKeys::AtCommit {
             return self.roll_back();
         }
         let position = Position { last_applied: Some(log_id), ..self.position.clone() };
@@ -251,8 +251,12 @@ impl Applier {
     fn run_request(&mut self, request: &Request, place: Place, is_first: bool) -> Result<Ran, ApplyError> {
         let was_reset = self.executor.asks_for_connection_state();
         if let Some(outcome) = self.apply_in_savepoint(request, place)? {
-            let is_last = self.needs_reopening || self.has_deferred_keys && self.executor.violates_deferred_keys();
-            return Ok(if is_last { Ran::Last } else { Ran::Kept(outcome) });
+            let may_continue = match self.deferred_keys {
+                // The entry is applied again in any case.
+                DeferredKeys::AtCommit => !self.needs_reopening && !self.executor.violates_deferred_keys(),
+                _ => self.may_continue()?,
+            };
+            return Ok(if may_continue { Ran::Kept(outcome) } else { Ran::Last });
         }
         let needs_reset = !was_reset && self.executor.asks_for_connection_state();
         if !needs_reset && !self.executor.has_unrun_statements() {

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod bounded;
+mod deferred_keys;
 mod extensions;
 
 use std::sync::Arc;
@@ -30,11 +31,7 @@ fn entry_of(index: u64, scope: Scope, body: Body) -> Entry {
     Entry { log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, index), payload: EntryPayload::Normal(command) }
 }
 
-#[test]
-fn waiting_entries_share_a_transaction_even_if_some_fail() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut applier = Applier::open(&dir.path().join("state.db")).unwrap();
-    applier.apply(&[entry(1, "CREATE TABLE t(a UNIQUE)")]).unwrap();
+fn count_commits(applier: &mut Applier) -> Arc<AtomicU64> {
     let commits = Arc::new(AtomicU64::new(0));
     let counted = Arc::clone(&commits);
     let count = move || {
@@ -42,6 +39,48 @@ fn waiting_entries_share_a_transaction_even_if_some_fail() {
         false
     };
     applier.connection_mut().commit_hook(Some(count)).unwrap();
+    commits
+}
+
+/// The first entry of a cluster at the present level.
+fn present_level() -> Entry {
+    let level = Level::EXACT_COMMITS;
+    let sql = format!("CREATE TABLE core_schema AS SELECT 'internal' AS kind, {level} AS version; {KEY_PROBE_TABLE}");
+    entry_of(1, Scope::Core, Body::Script(sql))
+}
+
+#[test]
+fn a_definition_without_a_lasting_effect_reloads_no_schema() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut applier = Applier::open(&dir.path().join("state.db")).unwrap();
+    applier.apply(&[present_level(), entry(2, "CREATE TABLE t(a)")]).unwrap();
+    let texts = [
+        ("CREATE TABLE IF NOT EXISTS t(a); DROP TABLE IF EXISTS u", false),
+        ("CREATE TEMP TABLE u AS SELECT 1; INSERT INTO t SELECT * FROM u", false),
+        ("CREATE TABLE IF NOT EXISTS u(a)", true),
+        ("SAVEPOINT s; DROP TABLE u; ROLLBACK TO s; RELEASE s", true),
+        ("ANALYZE", true),
+    ];
+    for (index, (text, reloads)) in (3..).zip(texts) {
+        let version = |applier: &Applier| applier.connection().query_one("PRAGMA schema_version", [], |row| row.get(0));
+        let (before, _): (i64, _) = (version(&applier).unwrap(), applier.take_written());
+        assert!(
+            applier.apply(&[entry_of(index, Scope::User, Body::Script(text.to_owned()))]).unwrap()[0].2.is_applied()
+        );
+        assert_eq!(
+            (version(&applier).unwrap() != before, applier.take_written().everything),
+            (reloads, reloads),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn waiting_entries_share_a_transaction_even_if_some_fail() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut applier = Applier::open(&dir.path().join("state.db")).unwrap();
+    applier.apply(&[entry(1, "CREATE TABLE t(a UNIQUE)")]).unwrap();
+    let commits = count_commits(&mut applier);
     // Every second value exists already.
     let entries: Vec<Entry> =
         (2..=101).map(|index| entry(index, &format!("INSERT INTO t VALUES ({})", index / 2))).collect();

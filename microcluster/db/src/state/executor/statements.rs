@@ -59,14 +59,17 @@ impl Executor {
         self.begin_compiling();
         self.begin_restricted_statement()?;
         operation::note_statement(&statement.sql);
-        let sql = self.keyed(&statement.sql, scope);
+        let (sql, version) = (self.keyed(&statement.sql, scope), self.version_before(&statement.sql)?);
         match prepare_one(&self.connection, &sql) {
             Err(error) if lacks_statement(&self.connection, &sql, &error) => {
                 run_nothing(&statement.parameters, collected)?;
             }
             prepared => {
                 if self.run_prepared(prepared?, statement, collected)? {
-                    self.notes.note(&statement.sql, self.end_compiling());
+                    match self.end_without_change(version)? {
+                        Some(touched) => self.notes.note_once(touched),
+                        None => self.notes.note(&statement.sql, self.end_compiling()),
+                    }
                 }
             }
         }
@@ -155,6 +158,7 @@ impl Executor {
         self.begin_compiling();
         self.begin_restricted_statement()?;
         self.environment.begin_statement(index);
+        let version = self.version_before(script.rest())?;
         let mut prepared = match script.next(&self.connection) {
             Ok(Some(prepared)) => prepared,
             Ok(None) => return Ok(false),
@@ -175,7 +179,7 @@ impl Executor {
         ran?;
         self.check_temporary(&prepared, script.sql())?;
         self.request_state.borrow_mut().has_written |= !prepared.readonly();
-        let touched = self.end_compiling();
+        let touched = self.end_without_change(version)?.unwrap_or_else(|| self.end_compiling());
         self.note_written(&touched);
         self.notes.note_once(touched);
         Ok(true)

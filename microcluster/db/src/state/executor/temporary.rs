@@ -6,6 +6,7 @@ use rusqlite::{OptionalExtension, Statement, TransactionState};
 use super::reserved_names::is_reserved;
 use super::{Executor, Stop};
 use crate::sql::{Verb, identifier};
+use crate::state::Rules;
 
 impl Executor {
     /// Checks the temporary objects after a statement. It does not rely on the authorizer, which sees neither a cached
@@ -33,7 +34,7 @@ impl Executor {
         })?;
         let Some((kind, name, reason)) = first else { return Ok(()) };
         self.request_state.borrow_mut().has_temporary = true;
-        self.schema_changed.set(true);
+        self.schema_changed.set(self.schema_changed.get() || rules < Rules::Exact);
         match reason {
             Some(reason) => Err(Stop::refused(format!("the temporary {kind} {name} is not allowed: {reason}"))),
             None => Ok(()),
