@@ -7,6 +7,7 @@ mod no_effect;
 mod removal;
 mod script;
 mod setting;
+mod shape;
 mod verb;
 
 pub use control::TransactionControl;
@@ -16,9 +17,12 @@ pub use microcluster_client::sql::tokens::identifier;
 pub use microcluster_client::sql::tokens::tokens;
 pub(crate) use microcluster_client::sql::tokens::{Tokens, begins_with};
 pub use names::created_tables;
-pub(crate) use names::{Word, contains, implicitly_joined, names_last_write, virtual_table_sources, words};
+pub(crate) use names::{
+    Word, contains, implicitly_joined, listed_tables, names_last_write, virtual_table_sources, words,
+};
 pub(crate) use no_effect::{left_unused, unsupported_setting, unused_setting, unused_temporary};
 pub(crate) use removal::{Removal, after, object_name};
 pub(crate) use script::{Script, expect_one, lacks_statement, prepare_one};
 pub(crate) use setting::Setting;
+pub(crate) use shape::{Shape, listed_rows};
 pub use verb::Verb;

@@ -18,6 +18,7 @@ mod long_steps;
 mod members;
 mod openraft_behaviour;
 mod openraft_suite;
+mod overlap;
 mod parked_callers;
 pub(crate) mod power_loss;
 mod random_sql;

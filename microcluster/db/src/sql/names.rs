@@ -61,9 +61,12 @@ pub(crate) fn names_last_write(sql: &str) -> bool {
 /// If there is a `NATURAL` join or one with `USING`: all names that may be tables of a `FROM` clause. SQLite does not
 /// ask the authorizer about the columns that such a join compares.
 pub(crate) fn implicitly_joined(words: &[Word]) -> Vec<&str> {
-    if !words.iter().any(|word| word.is("using") || word.is("natural")) {
-        return Vec::new();
-    }
+    let has_join = words.iter().any(|word| word.is("using") || word.is("natural"));
+    if has_join { listed_tables(words) } else { Vec::new() }
+}
+
+/// All names that may be tables of a `FROM` clause, with their schemas, and the first word of each subquery there.
+pub(crate) fn listed_tables(words: &[Word]) -> Vec<&str> {
     let mut names = Vec::new();
     // Whether the position is in a list of tables, and the same for the enclosing parentheses.
     let (mut in_list, mut outer) = (false, Vec::new());

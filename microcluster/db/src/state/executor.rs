@@ -5,6 +5,7 @@ mod autoincrement;
 mod closure;
 mod effects;
 mod error_classification;
+mod footprint;
 mod foreign_keys;
 mod hazards;
 mod permissions;
@@ -16,6 +17,7 @@ mod savepoints;
 mod statements;
 mod temporary;
 pub(super) mod time_zones;
+mod unchanged_schema;
 mod virtual_tables;
 
 use std::borrow::Cow;
@@ -42,6 +44,7 @@ use request_state::RequestState;
 pub(crate) use closure::{Analysis, ConnectionState};
 pub(crate) use effects::Effects;
 pub(crate) use error_classification::{cut, is_of_machine};
+pub(crate) use footprint::{Footprint, KnownTables};
 pub(crate) use reserved_names::rejected_key;
 pub(crate) use rows::{Limits, Queried, copy_row, fetch, query, reserve_row};
 
@@ -78,6 +81,7 @@ pub(crate) struct Executor {
     /// The results of `last_insert_rowid()` and `changes()` for the next statement of a closure.
     seen: Cell<Option<ConnectionState>>,
     effects: Cell<Effects>,
+    written_rows: Cell<Option<Vec<i64>>>,
     /// `last_insert_rowid()` after each statement of the last request, unless it was a script.
     rowids_after: RefCell<Vec<i64>>,
 }
@@ -143,6 +147,7 @@ impl Executor {
             notes: WriteNotes::default(),
             seen: Cell::default(),
             effects: Cell::default(),
+            written_rows: Cell::default(),
             rowids_after: RefCell::default(),
         };
         executor.install_rules(Rules::Bounded)?;
@@ -345,10 +350,10 @@ impl Executor {
         self.schema_changed.take()
     }
 
-    /// Whether the schema was changed since [`Executor::take_schema_changed`].
+    /// Whether the schema was changed since [`Executor::take_schema_changed`], or the last request had temporary objects.
     pub fn has_changed_schema(&self) -> bool {
         self.begin_compiling();
-        self.schema_changed.get()
+        self.schema_changed.get() || self.request_state.borrow().has_temporary
     }
 
     /// Makes all connections read the schema and the planner's statistics again, once they see this transaction.

@@ -12,6 +12,7 @@ mod group;
 mod guard;
 mod handle;
 mod interactive;
+mod overlap;
 mod prepared;
 mod queue;
 mod rows;

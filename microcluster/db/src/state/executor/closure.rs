@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use super::{Collected, Executor, Stop};
+use super::{Collected, Executor, Footprint, Stop};
 use crate::entry::{AccessedTables, Body, Description, Error, Permissions, QueryResult, Scope, Seed, Statement};
 use crate::sql::{Directive, Script, Verb, expect_one, prepare_one, tokens};
 use crate::state::Rules;
@@ -55,6 +55,8 @@ pub(crate) struct Analysis {
     pub is_ordinary: bool,
     /// The statement is an `INSERT` whose values come from no table.
     pub is_blind_insert: bool,
+    /// Unknown until the caller sets it from [`Executor::footprint`].
+    pub footprint: Footprint,
 }
 
 impl Executor {
@@ -314,6 +316,7 @@ impl Executor {
             is_reading,
             is_directive,
             is_local,
+            footprint: Footprint::default(),
         })
     }
 

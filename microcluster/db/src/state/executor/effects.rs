@@ -31,6 +31,11 @@ impl Executor {
         self.effects.take()
     }
 
+    /// The rowids that the update hook has reported for the last write of a closure. `None` if there were too many.
+    pub fn take_written_rows(&self) -> Option<Vec<i64>> {
+        self.written_rows.take()
+    }
+
     /// Whether `sql` resolves the violation with this code and message by `FAIL`. SQLite tells that only through the
     /// compiled program, which includes those of the triggers.
     pub fn resolves_by_fail(&self, sql: &str, code: Option<i32>, message: &str) -> rusqlite::Result<bool> {
@@ -60,7 +65,9 @@ impl Executor {
             self.set_last_insert_rowid(NO_ROWID);
         }
         self.rowids.has_any.store(false, Ordering::Relaxed);
+        *self.rowids.listed.lock() = Some(Vec::new());
         let ran = run();
+        self.written_rows.set(self.rowids.listed.lock().take());
         let rowid = Some(self.last_insert_rowid()).filter(|rowid| *rowid != NO_ROWID);
         self.set_last_insert_rowid(rowid.unwrap_or(earlier_rowid));
         // The hook misses tables without rowids, and the total misses the failed statement of a trigger.

@@ -11,6 +11,9 @@ use crate::entry::Failure;
 use crate::state::authorizer::BOOKKEEPING_PREFIX;
 use crate::state::determinism::{Hazard, LARGE_ROWID, check_rowids, unknown_name};
 
+/// How many written rows of one statement are listed.
+const LISTED_MAX: usize = 256;
+
 /// What SQLite's update hook has reported about rowids.
 #[derive(Default)]
 pub(super) struct Rowids {
@@ -20,11 +23,17 @@ pub(super) struct Rowids {
     pub has_any: AtomicBool,
     /// The tables that got a rowid that may be random.
     tables_with_large: Mutex<Vec<String>>,
+    /// The rows that the current statement wrote. `None` if nobody has asked, or if there are too many.
+    pub listed: Mutex<Option<Vec<i64>>>,
 }
 
 impl Rowids {
     pub fn note(&self, action: Action, table: &str, rowid: i64) {
         self.has_any.store(true, Ordering::Relaxed);
+        match &mut *self.listed.lock() {
+            Some(listed) if listed.len() < LISTED_MAX => listed.push(rowid),
+            listed => *listed = None,
+        }
         if rowid == i64::MAX {
             self.has_largest.store(true, Ordering::Relaxed);
         } else if rowid >= LARGE_ROWID && action == Action::SQLITE_INSERT && !table.starts_with(BOOKKEEPING_PREFIX) {

@@ -29,7 +29,7 @@ pub(super) fn check(schema: &str, calls: &[Call], journal: &[i64]) -> Result<Vec
     for state in 0..=order.len() {
         waiting.extend(starting.remove(&state).unwrap_or_default());
         waiting.retain(|(_, call)| {
-            let fits = difference(&db, &call.steps, rests_on_committed_state).is_none();
+            let fits = difference(&db, &call.steps).is_none_or(|(step, expected)| is_excused(step, &expected));
             db.execute_batch("ROLLBACK").unwrap();
             !fits
         });
@@ -37,8 +37,8 @@ pub(super) fn check(schema: &str, calls: &[Call], journal: &[i64]) -> Result<Vec
             return Err(format!("an uncommitted transaction fits no state of its time: {call:?}"));
         }
         let Some(call) = order.get(state).filter(|call| !call.steps.is_empty()) else { continue };
-        if let Some(difference) = difference(&db, &call.steps, |_| true) {
-            return Err(format!("a transaction saw something else than its place gives: {difference} in {call:?}"));
+        if let Some((Step { sql, .. }, expected)) = difference(&db, &call.steps) {
+            return Err(format!("a transaction saw something else than {expected:?} for {sql} in {call:?}"));
         }
         db.execute_batch("COMMIT").map_err(|error| format!("a transaction cannot commit: {error} in {call:?}"))?;
     }
@@ -75,13 +75,16 @@ fn uncommitted<'a>(calls: &'a [Call], journal: &[i64], order: &[&Call]) -> BTree
     found
 }
 
-/// A client may learn from a predecessor that never commits that its write has changed one row, and the rowid.
-fn rests_on_committed_state(step: &Step) -> bool {
-    !matches!(step.seen, Observed::Changed(1, _))
+/// A client may learn from a predecessor that never commits that its write has succeeded so far, and the rowid. Its later
+/// steps then follow from that write.
+fn is_excused(step: &Step, expected: &Observed) -> bool {
+    let listed = step.sql.matches("), (").count() as u64 + 1;
+    matches!(step.seen, Observed::Changed(count, _) if count == listed)
+        || *expected == Observed::Violation && step.sql != COMMIT
 }
 
-/// Runs the steps in a transaction, which stays open. Describes the first `compared` step that gives something else.
-fn difference(db: &Connection, steps: &[Step], compared: fn(&Step) -> bool) -> Option<String> {
+/// Runs the steps in a transaction, which stays open. Returns the first that gives something else, and what it gives.
+fn difference<'a>(db: &Connection, steps: &'a [Step]) -> Option<(&'a Step, Observed)> {
     db.execute_batch("BEGIN").unwrap();
     steps.iter().find_map(|step| {
         let expected = match (random_value(step), &*step.sql) {
@@ -93,7 +96,7 @@ fn difference(db: &Connection, steps: &[Step], compared: fn(&Step) -> bool) -> O
             (None, COMMIT) => Observed::Violation,
             (None, sql) => run(db, sql),
         };
-        (compared(step) && expected != step.seen).then(|| format!("{} gives {expected:?}", step.sql))
+        (expected != step.seen).then_some((step, expected))
     })
 }
 

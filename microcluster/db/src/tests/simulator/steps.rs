@@ -13,8 +13,8 @@ use crate::tests::virtual_time;
 use crate::{AsyncTransaction, Error, Session, SessionError, Transaction, Value};
 
 /// The tables that the steps use, and that the replay compares.
-pub(super) const TABLES: [&str; 8] =
-    ["account", "audit", "parent", "child", "late", "noise", "extra", "sqlite_sequence"];
+pub(super) const TABLES: [&str; 9] =
+    ["item", "account", "audit", "parent", "child", "late", "noise", "extra", "sqlite_sequence"];
 /// Stands for a commit that has failed on a deferred foreign key.
 pub(super) const COMMIT: &str = "COMMIT";
 pub(super) const STORE_RANDOM: &str = "INSERT INTO noise VALUES (hex(randomblob(12))) RETURNING value";
@@ -45,7 +45,7 @@ pub(super) enum Observed {
     Invalid,
 }
 
-/// With a deferred foreign key in the schema, members apply each request in a transaction of its own.
+/// With a deferred foreign key in the schema, members check it between requests.
 pub(super) fn schema(has_deferred_keys: bool) -> String {
     let deferred = if has_deferred_keys { "DEFERRABLE INITIALLY DEFERRED" } else { "" };
     format!(
@@ -54,6 +54,8 @@ pub(super) fn schema(has_deferred_keys: bool) -> String {
          CREATE TABLE parent(id INTEGER PRIMARY KEY AUTOINCREMENT, name UNIQUE);
          CREATE TABLE child(id INTEGER PRIMARY KEY, parent REFERENCES parent ON DELETE CASCADE);
          CREATE TABLE late(id INTEGER PRIMARY KEY, name REFERENCES parent(name) ON DELETE SET NULL {deferred});
+         CREATE TABLE item(id INTEGER PRIMARY KEY, shelf, stock);
+         INSERT INTO item VALUES (0, 0, 0), (1, 0, 0), (2, 1, 0), (3, 1, 0), (4, 2, 0), (5, 2, 0);
          CREATE TABLE noise(value NOT NULL);
          CREATE TRIGGER audit AFTER UPDATE ON account BEGIN
              INSERT INTO audit(account, balance) VALUES (new.id, new.balance);
@@ -73,7 +75,9 @@ pub(in crate::tests) fn define_spend(connection: &Connection) -> rusqlite::Resul
 
 /// The statements of a transaction. Schema changes are rare, because they make all connections reopen.
 fn plan(is_erratic: bool) -> Vec<String> {
-    let mut plan: Vec<String> = (0..random_range(1..5)).map(|_| statement(is_erratic)).collect();
+    let is_orm = random_ratio(2, 5);
+    let next = |_| if is_orm { orm_statement() } else { statement(is_erratic) };
+    let mut plan: Vec<String> = (0..random_range(1..5)).map(next).collect();
     if random_ratio(1, 3) {
         let start = random_range(0..plan.len());
         let end = *["ROLLBACK TO s", "ROLLBACK TO s", "RELEASE s"].choose(&mut rand::rng()).unwrap();
@@ -81,6 +85,20 @@ fn plan(is_erratic: bool) -> Vec<String> {
         plan.insert(start, "SAVEPOINT s".to_owned());
     }
     plan
+}
+
+/// A statement that needs no flush unless a predecessor has changed its rows.
+fn orm_statement() -> String {
+    let (id, shelf) = (random_range(0..8), random_range(0..4));
+    let condition = if random_ratio(2, 3) { format!("id = {id}") } else { format!("shelf = {shelf}") };
+    match random_range(0..10) {
+        0 => format!("INSERT INTO item VALUES ({id}, {shelf}, 0), ({}, 3, 0)", (id + 3) % 8),
+        1 => format!("DELETE FROM item WHERE {condition}"),
+        2 => format!("UPDATE item SET shelf = {shelf} WHERE {condition}"),
+        3 | 4 => format!("UPDATE item SET stock = stock + 1 WHERE {condition}"),
+        5 | 6 => format!("UPDATE item SET stock = stock + 1 WHERE {condition} RETURNING *"),
+        _ => format!("SELECT * FROM item WHERE {condition}"),
+    }
 }
 
 fn statement(is_erratic: bool) -> String {

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::overlap::Changes;
 use crate::entry::{Error, Key, Permissions, Scope, Seed};
 use crate::state::operation::{Operation, attempt, explain};
-use crate::state::{Analysis, Executor, Replica, Rules, read_applied_index};
+use crate::state::{Analysis, Executor, KnownTables, Replica, Rules, read_applied_index};
 
 /// How many idle connections are kept.
 const IDLE_MAX: usize = 8;
@@ -37,7 +38,9 @@ pub(super) struct Connection {
     analyses: HashMap<String, Arc<Analysis>>,
     /// The version of the schema that the analyses are valid for.
     schema: Option<i64>,
-    /// The connection has changed the schema or was interrupted. No other transaction may use it.
+    tables: KnownTables,
+    pub changes: Changes,
+    /// The connection has changed the schema, or was interrupted beyond recovery. No other transaction may use it.
     pub is_spent: bool,
 }
 
@@ -84,8 +87,8 @@ impl Connections {
         drop(idle);
         let executor = Executor::open_for_transactions(path)?;
         executor.limit_steps(false);
-        let path = path.to_owned();
-        Ok(Connection { executor, path, scope: Scope::User, analyses: HashMap::new(), schema: None, is_spent: false })
+        let (path, (analyses, schema, tables, changes)) = (path.to_owned(), Default::default());
+        Ok(Connection { executor, path, scope: Scope::User, analyses, schema, tables, changes, is_spent: false })
     }
 }
 
@@ -99,7 +102,9 @@ impl Connection {
             // The rules change only with the schema.
             self.executor.set_rules(Rules::of(engine)?)?;
             self.analyses.clear();
+            self.tables = KnownTables::default();
         }
+        self.changes = Changes::default();
         Ok(index)
     }
 
@@ -121,6 +126,7 @@ impl Connection {
         if std::mem::replace(&mut self.scope, scope) != scope {
             self.analyses.clear();
         }
+        self.changes.begin_successor();
         self.executor.begin_closure(time_ms, seed, scope, permissions)
     }
 
@@ -129,7 +135,11 @@ impl Connection {
         if let Some(analysis) = self.analyses.get(sql) {
             return Ok(Arc::clone(analysis));
         }
-        let analysis = Arc::new(self.executor.analyze(sql)?);
+        let mut analysis = self.executor.analyze(sql)?;
+        if analysis.is_ordinary && !self.is_spent && sql.len() <= ANALYSED_BYTES_MAX {
+            analysis.footprint = self.executor.footprint(sql, &analysis, &mut self.tables)?;
+        }
+        let analysis = Arc::new(analysis);
         // After a change of the schema, the connection may plan with statistics that were rolled back.
         self.is_spent |= analysis.touched.schema;
         if analysis.touched.schema || self.analyses.len() >= ANALYSES_MAX {

@@ -162,7 +162,7 @@ impl Run {
         }
         match self.read(sql, &analysis, |statement| run_query(statement, &parameters, ROWS_BYTES_MAX, rows_max))? {
             Queried::Rows { columns, rows } => {
-                self.check_rows(sql, &parameters, Limits::new(ROWS_BYTES_MAX, rows_max), &rows)?;
+                self.check_rows(sql, &analysis, &parameters, Limits::new(ROWS_BYTES_MAX, rows_max), &rows)?;
                 Ok(Rows { columns, rows })
             }
             Queried::None => Ok(Rows::default()),
@@ -200,6 +200,7 @@ impl Run {
         if bytes > REQUEST_BYTES_MAX {
             self.operation.stop(Stopped::TooLarge(bytes));
         }
+        let is_independent = self.is_independent(analysis, &statement.parameters)?;
         let stream = match self.environment.1 {
             // Its entry has no room for stream numbers.
             Seed::Predictable(_) => index,
@@ -216,10 +217,15 @@ impl Run {
                     Hazard::Unknown(message) => Err(Error::Sql { message }),
                 });
             self.effects.set(connection.executor.take_effects());
+            let rows = connection.executor.take_written_rows();
+            // Otherwise the transaction neither runs on trial nor gets a successor that does.
+            if self.digest.get().is_some() && result.is_ok() {
+                connection.changes.note(analysis, rows, is_independent);
+            }
             result.inspect(|_| self.last_insert_rowid.set(connection.executor.last_insert_rowid()))
         })?;
         self.asks_for_connection_state.set(self.asks_for_connection_state.get() | analysis.asks_for_connection_state);
-        self.check_write(analysis, &result)?;
+        self.check_write(analysis, &result, is_independent)?;
         if let Some(digest) = self.digest.get() {
             let seen = postcard::to_stdvec(&(&result, self.last_insert_rowid.get())).map_err(Error::other)?;
             self.digest.set(Some(crc32c::crc32c_append(digest, &seen)));
@@ -261,7 +267,8 @@ impl Run {
         let allocated = allocated_bytes();
         let operation = self.trial.as_ref().map_or(&*self.operation, |trial| &trial.operation);
         let result = operation.run(|| work(connection));
-        connection.is_spent |= result.is_err();
+        // The schema was loaded before the trial, and SQLite recovers from the progress handler's interruption.
+        connection.is_spent |= result.is_err() && !(self.trial.is_some() && operation.is_only_late());
         connection.executor.limit_cache(allocated);
         result.map_err(|reason| error(&self.operation, reason))?.map_err(|error| note_corruption(&self.shared, error))
     }

@@ -3,11 +3,13 @@
 //!
 //! A trial that turns out to be slow, unusual or dependent on a predecessor is discarded. The group then commits the
 //! predecessors, replays the transaction's earlier calls, and repeats the call. So no client gets rows or errors that
-//! rest on a transaction which never commits. It learns only that its own write has changed one row, and the new row.
+//! rest on a transaction which never commits. It learns only that its own write has succeeded so far, and the new rows.
+//! `overlap` finds the statements that no predecessor can have affected.
 
 use std::cell::Cell;
 use std::time::Duration;
 
+use super::overlap::Test;
 use super::run::{Run, affected, lock_lost};
 use crate::entry::{Error, QueryResult, Statement, Value};
 use crate::state::Analysis;
@@ -65,27 +67,44 @@ impl Run {
         self.discard_if(!analysis.is_ordinary, Verdict::NeedsThread)
     }
 
-    /// Ends a trial whose query gives other rows on the committed state. After a write of its own, it cannot compare.
+    /// Ends a trial whose query may give other rows without the predecessors.
     pub(super) fn check_rows(
         &self,
         sql: &str,
+        analysis: &Analysis,
         parameters: &[Value],
         limits: Limits,
         rows: &[Vec<Value>],
     ) -> Result<(), Error> {
-        let Some(trial) = self.trial.as_ref().filter(|trial| trial.is_speculative) else { return Ok(()) };
+        if !self.is_speculative() {
+            return Ok(());
+        }
+        let is_valid = match self.with(|connection| Ok(connection.changes.test_for(analysis)))? {
+            Test::None => true,
+            Test::Result => self.committed_rows(sql, parameters, limits).is_some_and(|committed| committed == rows),
+            Test::Rows => self.is_independent(analysis, parameters)?,
+        };
+        self.discard_if(!is_valid, Verdict::NeedsCommit)
+    }
+
+    /// The rows of a query on the state below the group. `None` outside a trial, and after any error.
+    pub(super) fn committed_rows(&self, sql: &str, parameters: &[Value], limits: Limits) -> Option<Vec<Vec<Value>>> {
+        let (trial, readers) = (self.trial.as_ref()?, &self.shared.readers);
         let statement = Statement { sql: sql.to_owned(), parameters: parameters.to_vec() };
-        let committed =
-            || self.shared.readers.with_operation(&trial.operation, |reader| select(reader, None, &statement, limits));
-        let is_same = self.writes.borrow().is_empty()
-            && matches!(committed(), Ok(Some(result)) if result.rows == rows && result.spool.is_none());
-        self.discard_if(!is_same, Verdict::NeedsCommit)
+        let result = readers.with_operation(&trial.operation, |reader| select(reader, None, &statement, limits));
+        result.ok()?.filter(|result| result.spool.is_none()).map(|result| result.rows)
     }
 
     /// Ends a trial whose write tells more than that it has succeeded. An application turns "no row" into a 404.
-    pub(super) fn check_write(&self, analysis: &Analysis, result: &QueryResult) -> Result<(), Error> {
+    pub(super) fn check_write(
+        &self,
+        analysis: &Analysis,
+        result: &QueryResult,
+        is_independent: bool,
+    ) -> Result<(), Error> {
         let has_stored_rows = matches!(result, QueryResult::Rows { .. }) && !analysis.is_blind_insert;
-        self.discard_if(self.is_speculative() && (has_stored_rows || affected(result) != 1), Verdict::NeedsCommit)
+        let has_only_succeeded = !has_stored_rows && affected(result) == analysis.footprint.listed_rows.unwrap_or(1);
+        self.discard_if(self.is_speculative() && !is_independent && !has_only_succeeded, Verdict::NeedsCommit)
     }
 
     /// The error never reaches the client.

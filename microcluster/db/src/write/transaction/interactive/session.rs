@@ -40,7 +40,7 @@ impl AsyncTransaction {
             let analysis = run.analyze(sql)?;
             if analysis.is_reading {
                 let result = run.read(sql, &analysis, |prepared| collect(prepared, parameters, limits))??;
-                return run.check_rows(sql, parameters, limits, &result.rows).map(|()| result);
+                return run.check_rows(sql, &analysis, parameters, limits, &result.rows).map(|()| result);
             }
             let result = run.write(sql, parameters.clone(), &analysis)?;
             let result = StatementResult::of_write(result, &analysis.description.columns);
