@@ -8,7 +8,7 @@ use crate::db::{QueryResult, Value};
 const HEAD: &[u8] =
     br#"{"type":"sync","status":"Success","status_code":200,"operation":"","error_code":0,"error":"","metadata":{"Results":"#;
 const TAIL: &[u8] = b"}}";
-pub(super) const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
+const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
 /// The longest number with its comma.
 const SCALAR_BYTES: usize = 25;
 /// The fields of a result without its columns and rows.

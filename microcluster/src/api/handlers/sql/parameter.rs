@@ -6,7 +6,6 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value as Json};
 
-use super::json::HEX_DIGITS;
 use crate::db::Value;
 use crate::error::Error;
 
@@ -65,7 +64,11 @@ impl From<Json> for Parameter {
 
 /// Reads lower-case hexadecimal digits.
 fn bytes(digits: &str) -> Option<Vec<u8>> {
-    let digit = |digit: u8| HEX_DIGITS.iter().position(|known| *known == digit).map(|value| value as u8);
+    let digit = |digit: u8| match digit {
+        b'0'..=b'9' => Some(digit - b'0'),
+        b'a'..=b'f' => Some(digit - b'a' + 10),
+        _ => None,
+    };
     let pairs = digits.as_bytes().chunks(2);
     pairs.map(|pair| if let [high, low] = pair { Some((digit(*high)? << 4) | digit(*low)?) } else { None }).collect()
 }
