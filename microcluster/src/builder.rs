@@ -223,6 +223,15 @@ impl Builder {
         self
     }
 
+    /// Makes a member that is asked to stop keep serving for this long, while `/readyz` already fails. Choose at least
+    /// twice the time that a load balancer needs to notice. In the second half, the member asks clients to reconnect.
+    /// It then waits for the open transactions of its [sessions](crate::db::Session), for up to the
+    /// [drain timeout](Builder::drain_timeout). Default: no delay.
+    pub fn shutdown_delay(mut self, delay: Duration) -> Self {
+        self.application.settings.shutdown_delay = delay;
+        self
+    }
+
     /// Adds lifecycle [`Hooks`], which run when the daemon or its cluster changes. If this is called several times, the
     /// hooks for an event run sequentially.
     pub fn hooks(mut self, hooks: impl Hooks) -> Self {

@@ -107,6 +107,8 @@ pub(crate) struct Settings {
     pub request_timeout: Option<Duration>,
     /// How long a stopping daemon lets requests go on.
     pub drain_timeout: Duration,
+    /// How long a member that is asked to stop keeps serving first.
+    pub shutdown_delay: Duration,
     /// How long a hook of the application may take.
     pub hook_timeout: Duration,
     /// How long `on_start` may take, if that differs.

@@ -22,6 +22,7 @@ mod second_cluster_guard;
 mod server_certificate;
 mod servers;
 mod shutdown;
+mod shutdown_delay;
 mod signals;
 mod start;
 mod systemd;
@@ -34,6 +35,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, Span};
 
 use self::application_parts::ApplicationParts;
@@ -242,8 +244,12 @@ impl Core {
     async fn run(mut self, done: oneshot::Sender<Result<(), Fatal>>) {
         let release = release_clients_while_unready(self.shared.state.clone());
         self.shared.changes.spawn_until_stop("client release", release);
+        let (state, asked_to_stop) = (self.shared.state.clone(), CancellationToken::new());
+        let mut delay = Box::pin(shutdown_delay::run(state, asked_to_stop.clone()));
         let ended = loop {
             tokio::select! {
+                biased;
+                () = &mut delay => break Ok(()),
                 // Never closed, because `shared.state` holds a sender.
                 Some(command) = self.commands.recv() => match command {
                     Command::Initialise { request, span, answer } => self.begin_initialise(request, span, answer),
@@ -262,10 +268,10 @@ impl Core {
                         self.begin_readdress(to, on_rejection, span, answer).await;
                     }
                     Command::GoOnAlone { lost, span, answer } => self.begin_alone(lost, span, answer),
-                    Command::Shutdown => break Ok(()),
+                    Command::Shutdown => asked_to_stop.cancel(),
                 },
                 Some(internal) = self.internal.recv() => match internal {
-                    Internal::Stop => break Ok(()),
+                    Internal::Stop => asked_to_stop.cancel(),
                     Internal::Reload => {
                         self.shared.reload_server_certificate().await;
                         // In a task, because it may wait for a server that is closing.
@@ -281,7 +287,6 @@ impl Core {
                     }
                     Internal::Fatal(fatal) => break Err(fatal),
                 },
-                else => break Ok(()),
             }
         };
         if let Err(fatal) = &ended {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
@@ -48,6 +49,8 @@ pub(crate) struct Health {
     checks: Vec<Check>,
     last: Mutex<Option<(Instant, Vec<Outcome>)>>,
     pub release: ClientRelease,
+    /// Set during the shutdown delay.
+    pub is_draining: AtomicBool,
 }
 
 impl Check {
@@ -108,7 +111,8 @@ impl Health {
                 outcomes
             }
         };
-        let stops = state.stopping().is_cancelled().then(|| LifecycleError::ShuttingDown.to_string());
+        let is_stopping = state.stopping().is_cancelled() || self.is_draining.load(Ordering::Relaxed);
+        let stops = is_stopping.then(|| LifecycleError::ShuttingDown.to_string());
         outcomes.insert(0, Outcome { name: OWN[0].to_owned(), failure: stops });
         outcomes
     }
@@ -169,7 +173,7 @@ impl fmt::Debug for Check {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::atomic::AtomicUsize;
 
     use super::*;
 

@@ -85,6 +85,10 @@ pub struct Options {
     /// Address for /livez and /readyz health checks over plain HTTP, as IP:PORT
     #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_HEALTH_LISTEN")]
     health_listen: Option<Address>,
+    /// Keep serving for this long after SIGTERM or `microctl shutdown`, while /readyz fails, so that a load balancer can
+    /// move the clients first [default: no delay]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_SHUTDOWN_DELAY", value_parser = parse_duration)]
+    shutdown_delay: Option<Duration>,
     /// Write an audit log to this file: one JSON line for each change, download of secrets and rejected request
     ///
     /// The file is rotated at 16 MiB, and four old files are kept.
@@ -212,6 +216,7 @@ impl Options {
         builder = self.socket_group.into_iter().fold(builder, Builder::socket_group);
         builder = self.pre_init_listen.iter().map(Address::to_string).fold(builder, Builder::pre_init_listen);
         builder = self.health_listen.iter().map(Address::to_string).fold(builder, Builder::health_listen);
+        builder = self.shutdown_delay.into_iter().fold(builder, Builder::shutdown_delay);
         builder = self.audit_log.into_iter().fold(builder, Builder::audit_log);
         builder = self.requests.into_iter().fold(builder, Builder::requests_max);
         builder = self.memory_budget.into_iter().fold(builder, Builder::memory_budget);

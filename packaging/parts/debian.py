@@ -10,6 +10,7 @@ FILES = {
     "packaging/microclusterd.service": "usr/lib/systemd/system/microclusterd.service",
     "packaging/sysusers.d/microclusterd.conf": "usr/lib/sysusers.d/microclusterd.conf",
     "doc/alerts.yml": "usr/share/microclusterd/alerts.yml",
+    "doc/haproxy.cfg": "usr/share/microclusterd/haproxy.cfg",
     "doc/dashboard.json": "usr/share/microclusterd/dashboard.json",
 }
 # What `programs.help_texts` generates, and where it is installed.

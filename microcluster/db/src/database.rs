@@ -126,6 +126,8 @@ crate::thread_safe!(
         internal_schema: Vec<&'static str>,
         reads: ReadScheduler,
         schema_check: OnceLock<SchemaCheck>,
+        /// Each open transaction of a session holds a clone.
+        open_transactions: Arc<()>,
         journals: OnceLock<std::collections::BTreeSet<String>>,
         pub(super) tasks: TaskTracker,
         pub(super) own_tasks: OwnTasks,

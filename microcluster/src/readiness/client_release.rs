@@ -44,6 +44,11 @@ impl ClientRelease {
         }
     }
 
+    /// Asks the clients to reconnect. Running requests and streams continue.
+    pub fn release_connections(&self) {
+        self.connections.send_replace(());
+    }
+
     fn has_clients(&self) -> bool {
         self.connections.receiver_count() + self.streams.receiver_count() > 0
     }
@@ -68,7 +73,7 @@ pub(crate) async fn release_clients_while_unready(state: State) {
             if !std::mem::replace(&mut is_logged, true) {
                 tracing::warn!(?failed, "asking clients to reconnect, because this daemon is not ready");
             }
-            release.connections.send_replace(());
+            release.release_connections();
             if state.node().is_ok() && failed.iter().any(|name| REPLICA_CHECKS.contains(&name.as_str())) {
                 sleep(STREAM_DELAY).await;
                 release.streams.send_replace(());

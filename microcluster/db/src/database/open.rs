@@ -152,6 +152,7 @@ impl Database {
             internal_schema,
             reads: ReadScheduler::default(),
             schema_check: OnceLock::new(),
+            open_transactions: Arc::default(),
             journals: OnceLock::new(),
             tasks,
             own_tasks,

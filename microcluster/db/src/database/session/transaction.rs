@@ -36,6 +36,8 @@ pub(super) struct Open {
     is_savepoint: bool,
     is_read_only: bool,
     is_in_batch: bool,
+    /// See [`Database::open_transactions`].
+    _counted: Arc<()>,
 }
 
 enum Access {
@@ -49,6 +51,14 @@ struct Snapshot {
     reads: Arc<ReadTransaction>,
     shared: Arc<Replica>,
     is_started: bool,
+}
+
+impl Database {
+    /// How many sessions are in a transaction.
+    #[doc(hidden)]
+    pub fn open_transactions(&self) -> usize {
+        Arc::strong_count(&self.inner.open_transactions) - 1
+    }
 }
 
 impl Default for TransactionState {
@@ -293,6 +303,7 @@ impl Session {
             is_savepoint,
             is_read_only,
             is_in_batch: false,
+            _counted: Arc::clone(&self.database.inner.open_transactions),
         }));
         Ok(())
     }

@@ -1,0 +1,53 @@
+//! The optional delay before a graceful shutdown, in which a load balancer moves the clients to other members.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::systemd;
+use crate::readiness::Health;
+use crate::state::State;
+
+/// How often clients are released again, and the open transactions are counted.
+const INTERVAL: Duration = Duration::from_millis(100);
+
+/// Completes when the daemon was `asked` to stop, and may do so.
+pub(super) async fn run(state: State, asked: CancellationToken) {
+    asked.cancelled().await;
+    let (delay, drain_timeout) = (state.settings().shutdown_delay, state.settings().drain_timeout);
+    let (Some(health), Ok(node)) = (state.shared::<Health>(), state.node()) else { return };
+    if delay.is_zero() || !state.is_started() {
+        return;
+    }
+    tracing::info!(?delay, "draining: /readyz fails, and requests are still served");
+    systemd::stopping();
+    health.is_draining.store(true, Ordering::Relaxed);
+    // Until the load balancer has noticed, a client that reconnects could come back.
+    sleep(delay / 2).await;
+    let release = async {
+        loop {
+            health.release.release_connections();
+            sleep(INTERVAL).await;
+        }
+    };
+    let finish = async {
+        sleep(delay / 2).await;
+        let ended = timeout(drain_timeout, async {
+            while node.system_db.open_transactions() > 0 {
+                sleep(INTERVAL).await;
+            }
+        });
+        if ended.await.is_err() {
+            tracing::warn!(
+                count = node.system_db.open_transactions(),
+                "rolling back the transactions that are still open"
+            );
+        }
+    };
+    tokio::select! {
+        () = release => {}
+        () = finish => {}
+    }
+}
