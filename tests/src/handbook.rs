@@ -7,6 +7,9 @@ struct Tutorial;
 struct Porting;
 #[doc = include_str!("../../doc/sqlx.md")]
 struct Sqlx;
+
+#[doc = include_str!("../../doc/rusqlite.md")]
+struct Rusqlite;
 #[doc = include_str!("../../doc/database.md")]
 struct Database;
 #[doc = include_str!("../../doc/transactions.md")]

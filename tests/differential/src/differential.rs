@@ -21,6 +21,7 @@ mod plain_sqlite;
 mod pragmas;
 mod programs;
 mod through_hrana;
+mod through_rusqlite;
 mod through_session;
 mod through_sqlx;
 
@@ -65,6 +66,15 @@ async fn hrana_equals_sqlite() {
 }
 
 #[tokio::test]
+async fn the_adapter_equals_rusqlite() {
+    let (cluster, database) = start(1).await;
+    for (name, program) in programs(300..303) {
+        compare(&name, &program, through_rusqlite::open(&name, cluster.member(0).state()), plain_sqlite::open()).await;
+        clear(&database).await;
+    }
+}
+
+#[tokio::test]
 #[ignore = "needs sqlx-reference"]
 async fn sqlx_equals_its_own_driver() {
     let ((_cluster, database), mut recording) = (start(1).await, String::new());
@@ -95,6 +105,7 @@ async fn sqlx_equals_the_recording() {
 async fn each_pragma_has_its_listed_effect() {
     let (cluster, database) = start(1).await;
     pragmas::check(database.session()).await;
+    pragmas::check(through_rusqlite::open("pragmas", cluster.member(0).state())).await;
     pragmas::check(through_hrana::Stream::new(cluster.member(0).client())).await;
 }
 
