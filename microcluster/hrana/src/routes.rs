@@ -3,8 +3,9 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use microcluster::authentication::ClientAddress;
 use microcluster::axum::body::Body;
-use microcluster::axum::extract::{FromRequest, Request};
+use microcluster::axum::extract::{FromRequest, FromRequestParts, Request};
 use microcluster::axum::http::StatusCode;
 use microcluster::axum::response::Response;
 use microcluster::client::Timestamp;
@@ -88,7 +89,8 @@ async fn serve(
     request: Request,
 ) -> Result<Response, Failure> {
     let (owner, database) = (Owner::of(&caller), caller.database(&state).await?);
-    let (head, body) = request.into_parts();
+    let (mut head, body) = request.into_parts();
+    let client = ClientAddress::from_request_parts(&mut head, &()).await?;
     let Json(body) = Json::<Box<RawValue>>::from_request(Request::from_parts(head.clone(), body), &()).await?;
     let pipeline = (route.parse)(body.get())?;
     let baton = pipeline.baton.as_deref().map(|text| Baton::decode(text, &owner)).transpose()?;
@@ -108,6 +110,7 @@ async fn serve(
 
     let (call, is_new) = (Call { state, streams, owner, database, revocation }, baton.is_none());
     let mut open = call.open(baton, pipeline.closes())?;
+    open.stream.set_client(client);
     if !route.has_foreign_keys && (is_new || open.stream.is_lost) {
         open.stream.disable_foreign_keys().await?;
     }

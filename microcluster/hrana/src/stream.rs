@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use microcluster::MemoryReservation;
+use microcluster::authentication::ClientAddress;
 use microcluster::db::{Database, PooledSession, SessionError, SessionPool, Statement};
 use tokio::task::coop::consume_budget;
 
@@ -71,6 +72,11 @@ impl Stream {
             _request: MemoryReservation::new(),
             denied: None,
         }
+    }
+
+    /// Names the network connection of the current request.
+    pub fn set_client(&mut self, ClientAddress(address): ClientAddress) {
+        self.session.set_client(address);
     }
 
     /// Switches to the caller's current permissions, unless a transaction is open. Returns whether it did.

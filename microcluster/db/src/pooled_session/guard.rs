@@ -91,7 +91,7 @@ impl PooledSession {
             true => format!("removing rows of {table} could"),
             false => format!("DROP TABLE {table} would"),
         };
-        let on_purpose = match self.pool.as_ref().is_some_and(|pool| pool.is_remote) {
+        let on_purpose = match self.pool.as_ref().is_some_and(|pool| pool.is_remote && !keeps_table) {
             true => format!("DELETE FROM {table}"),
             false => "PRAGMA foreign_keys=ON".to_owned(),
         };

@@ -4,7 +4,7 @@
 //! transaction or pragma were in force, and a write that it rolls back would already be committed.
 //!
 //! Schema tools send `PRAGMA foreign_keys` in this way, often without needing it. So that pragma is accepted, and the
-//! session rejects a later `DROP TABLE` that would cascade.
+//! session rejects a later statement that would cascade.
 
 use microcluster::client::sql::statements;
 use microcluster::db::{Pragma, TransactionControl, Verb};

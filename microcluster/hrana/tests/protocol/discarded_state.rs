@@ -10,6 +10,29 @@ async fn state_takes_effect_or_its_statement_fails() {
     let driver = Driver::owner(&cluster).await;
     a_statement_that_its_pipeline_discards_fails(&driver).await;
     a_rename_after_a_later_close_fails(&driver, &Driver::new(&cluster, 0, &token(&cluster, "bob").await)).await;
+    a_cascade_after_a_forgotten_pragma_fails(&driver, &Driver::new(&cluster, 0, &token(&cluster, "ann").await)).await;
+}
+
+/// `other` is an unrelated program of the same user.
+async fn a_cascade_after_a_forgotten_pragma_fails(driver: &Driver, other: &Driver) {
+    let alone = async |driver: &Driver, sql: &str| {
+        codes(&driver.send(&Value::Null, json!([execute(sql), {"type": "close"}])).await).remove(0)
+    };
+    let setup = [
+        "CREATE TABLE teams (id INTEGER PRIMARY KEY)",
+        "CREATE TABLE players (team REFERENCES teams ON DELETE CASCADE)",
+        "INSERT INTO teams VALUES (1), (2)",
+        "INSERT INTO players VALUES (1), (2)",
+    ];
+    assert_eq!(codes(&driver.run(&Value::Null, &setup).await), ["ok"; 4]);
+    assert_eq!(alone(driver, "PRAGMA foreign_keys=OFF").await, "ok");
+    for sql in ["INSERT OR REPLACE INTO teams VALUES (1)", "DELETE FROM teams"] {
+        assert_eq!(alone(driver, sql).await, "SQLITE_CONSTRAINT", "{sql}");
+    }
+    assert_eq!(alone(driver, "INSERT INTO teams VALUES (3)").await, "ok");
+    assert_eq!(alone(other, "DELETE FROM teams WHERE id = 1").await, "ok");
+    assert_eq!(alone(driver, "PRAGMA foreign_keys=ON").await, "ok");
+    assert_eq!(alone(driver, "DELETE FROM teams").await, "ok");
 }
 
 async fn a_statement_that_its_pipeline_discards_fails(driver: &Driver) {
