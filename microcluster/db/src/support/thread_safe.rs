@@ -5,6 +5,7 @@
 //! applications too. An explicit implementation ends the walk.
 
 /// Defines a struct that implements `Send` and `Sync` explicitly. It does not compile unless all its fields do.
+/// The struct can have no attributes: `cfg` could remove it, and leave the implementations to another of its name.
 ///
 /// ```
 /// microcluster_db::thread_safe!(
@@ -25,12 +26,12 @@
 #[macro_export]
 macro_rules! thread_safe {
     (
-        $(#[$attribute:meta])*
+        $(#[doc = $summary:literal])*
         $visibility:vis struct $name:ident {
             $($(#[doc = $doc:literal])* $(#[cfg($only:meta)])? $field_visibility:vis $field:ident: $type:ty,)*
         }
     ) => {
-        $(#[$attribute])*
+        $(#[doc = $summary])*
         $visibility struct $name {
             $($(#[doc = $doc])* $(#[cfg($only)])? $field_visibility $field: $type,)*
         }
