@@ -24,7 +24,22 @@ tests:
         values: 0x20 1x20
       - series: microcluster_apply_blocked{job="db", instance="a"}
         values: 0x20 1x20
+      - series: microcluster_write_lock_wait_seconds_bucket{job="db", instance="a", le="1.0"}
+        values: 0+10x10 100x30
+      - series: microcluster_write_lock_wait_seconds_bucket{job="db", instance="a", le="5.0"}
+        values: 0+10x40
+      - series: microcluster_write_lock_wait_seconds_bucket{job="db", instance="a", le="+Inf"}
+        values: 0+10x40
     alert_rule_test:
+      - eval_time: 12m
+        alertname: MicroclusterWritesWait
+      - eval_time: 20m
+        alertname: MicroclusterWritesWait
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db }
+            exp_annotations:
+              summary: Writes in the cluster db wait for the write lock
+              description: One in ten waits for more than a second. `microctl sql --running` shows the holder.
       - eval_time: 10m
         alertname: MicroclusterApplyBlocked
       - eval_time: 15m

@@ -71,6 +71,15 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} is slow
           description: The p99 disk sync latency is {{ $value | humanizeDuration }}, which delays writes.
+      - alert: MicroclusterWritesWait
+        expr: >-
+          histogram_quantile(0.9, sum by (job, le) (rate(microcluster_write_lock_wait_seconds_bucket[5m]))) > 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Writes in the cluster {{ $labels.job }} wait for the write lock
+          description: One in ten waits for more than a second. `microctl sql --running` shows the holder.
       - alert: MicroclusterDiskFull
         expr: microcluster_disk_free_bytes < clamp(microcluster_disk_size_bytes * 0.05, 1e9, 5e9)
         for: 1m

@@ -91,5 +91,5 @@ pub mod internal {
     pub use crate::support::disk_health::DiskHealth;
     pub use crate::support::progress;
     pub use crate::timeouts::Timings;
-    pub use crate::write::{Fence, RevocableWrites, periodic, with_client};
+    pub use crate::write::{Fence, LockMetrics, RevocableWrites, periodic, with_client};
 }

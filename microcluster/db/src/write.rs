@@ -2,9 +2,11 @@
 
 mod caller;
 mod disk_reserve;
+mod durations;
 mod fairness;
 mod fencing;
 mod forwarder;
+mod lock_metrics;
 mod order;
 mod revocation;
 mod sequencer;
@@ -14,6 +16,7 @@ pub(crate) use caller::{Caller, client};
 pub use caller::{periodic, with_client};
 pub use fencing::Fence;
 pub(crate) use forwarder::{Forwarder, IN_FLIGHT_MAX};
+pub use lock_metrics::LockMetrics;
 pub use revocation::RevocableWrites;
 pub(crate) use sequencer::Sequencer;
 pub use transaction::{

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use microcluster_client::Timestamp;
+use microcluster_db::internal::LockMetrics;
 
 use crate::cluster::certificates::Validity;
 use crate::cluster::join::tokens;
@@ -52,6 +53,9 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     into.counter("microcluster_result_mismatches_total", help).add(number(system_db.result_mismatches()));
     let help = "Connections that returned to their pool with an open transaction or a changed pragma";
     into.counter("microcluster_connection_resets_total", help).add(number(system_db.session_resets()));
+    measure_write_lock(&stats.write_lock, into);
+    let help = "Transactions that wait for the write lock on this member, and on the leader also all plain writes";
+    gauge("microcluster_write_lock_queue_length", help, stats.waiting_writes as u64);
     let help = "Time to sync log entries to stable storage";
     into.show_histogram("microcluster_log_sync_seconds", help, &stats.sync_times);
     gauge("microcluster_log_bytes", "Size of the Raft log", stats.log_bytes);
@@ -71,6 +75,23 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     let help = "1 if the disk is too full for client writes, 2 if it is also too full for log entries";
     gauge("microcluster_disk_full", help, full);
     gauge("microcluster_disk_size_bytes", "Size of the file system that holds the database", stats.disk.size_bytes);
+}
+
+fn measure_write_lock(lock: &LockMetrics, into: &Metrics) {
+    let help = "Time that this member's transactions, and on the leader all plain writes, waited for the write lock";
+    into.show_histogram("microcluster_write_lock_wait_seconds", help, &lock.waits);
+    let help = "Time for which this leader granted the write lock, including the commit";
+    into.show_histogram("microcluster_write_lock_hold_seconds", help, &lock.turns);
+    let help = "Transactions or plain writes that shared a commit of this leader";
+    into.show_histogram("microcluster_transactions_per_commit", help, &lock.requests_per_commit);
+    let help = "Times that an open transaction had to wait for the commit of its predecessors";
+    for (cause, count) in lock.flushes() {
+        into.counter("microcluster_transaction_flushes_total", help).with("cause", cause).add(number(count));
+    }
+    let help = "Transactions of this member that were rolled back while they held the write lock";
+    for (cause, count) in lock.rollbacks() {
+        into.counter("microcluster_transaction_rollbacks_total", help).with("cause", cause).add(number(count));
+    }
 }
 
 async fn measure_tables(node: &Node, status: &Status, into: &Metrics) -> Result<(), db::Error> {

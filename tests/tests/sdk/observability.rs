@@ -53,6 +53,11 @@ async fn metrics_are_those_of_the_daemon_and_of_its_product() {
     let leader = cluster.member(cluster.leader().await);
     let database = leader.state().database().unwrap();
     database.execute("INSERT INTO hosts VALUES ('h1', 'up'), ('h2', 'up'), ('h3', 'down')", ()).await.unwrap();
+    let abandoned = database.try_transaction(|transaction| -> Result<()> {
+        transaction.execute("DELETE FROM hosts", ())?;
+        Err(Error::unavailable("on purpose"))
+    });
+    abandoned.await.unwrap_err();
     for kind in ["a", "b"] {
         let _: u8 = leader.client().query(Method::GET, &format!("/rack/count/{kind}"), ()).await.unwrap();
     }
@@ -68,6 +73,12 @@ async fn metrics_are_those_of_the_daemon_and_of_its_product() {
     assert_eq!(value("microcluster_raft_is_leader") + value("microcluster_raft_has_quorum"), 2.0);
     assert!(value("microcluster_raft_commit_index") >= value("microcluster_raft_term"));
     assert!(value("microcluster_log_sync_seconds_count") > 0.0);
+    for name in ["write_lock_wait_seconds", "write_lock_hold_seconds", "transactions_per_commit"] {
+        assert!(value(&format!("microcluster_{name}_count")) > 0.0, "{name}");
+    }
+    assert!(value("microcluster_transaction_rollbacks_total{cause=\"application\"}") >= 1.0);
+    assert_eq!(value("microcluster_transaction_rollbacks_total{cause=\"idle\"}"), 0.0);
+    assert_eq!(value("microcluster_transaction_flushes_total{cause=\"dependency\"}"), 0.0);
     for name in ["log", "state", "disk_free", "disk_size"] {
         assert!(value(&format!("microcluster_{name}_bytes")) > 0.0, "{name}");
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use crate::state::{free_bytes, state_file};
 use crate::support::latencies::RawHistogram;
 use crate::support::progress::{Progress, Steps};
 use crate::support::tasks::blocking;
+use crate::write::LockMetrics;
 
 /// How long Raft's task may take to tell its commit index. It is late when it waits for the disk.
 const COMMIT_TIMEOUT: Duration = Duration::from_millis(100);
@@ -29,6 +31,9 @@ pub struct Stats {
     /// How long the syncs of the log took.
     pub sync_times: RawHistogram,
     pub disk: Disk,
+    /// How many transactions and plain writes wait here for the write lock.
+    pub waiting_writes: usize,
+    pub write_lock: Arc<LockMetrics>,
 }
 
 /// The state and the disk below it.
@@ -83,6 +88,8 @@ impl Database {
             candidacies: inner.consensus.leadership.candidacies.load(Ordering::Relaxed),
             log_bytes: inner.log.stats().bytes,
             sync_times: inner.log.sync_times().clone(),
+            waiting_writes: inner.transactions.waiting() + inner.service.sequencer.waiting(),
+            write_lock: Arc::clone(&inner.service.sequencer.metrics),
             disk: blocking("disk space", move || Disk::of(&dir)).await.unwrap_or_default(),
         }
     }

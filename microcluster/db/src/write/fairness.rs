@@ -10,13 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::entry::Claimant;
-
-/// The longest time for which a client yields. It is far below the queue timeout.
-const YIELD_MAX: Duration = Duration::from_secs(10);
-/// A client that yields for longer than this has made a long write, and shares no entry with other clients.
-pub(super) const LONG_TURN: Duration = Duration::from_millis(200);
-/// How long a client is remembered after it has yielded.
-const REMEMBERED: Duration = Duration::from_secs(30);
+use crate::write::durations::{LONG_TURN, REMEMBERED, YIELD_MAX};
 
 /// Until when each client yields.
 #[derive(Default)]

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::disk_reserve::{NO_SPACE, may_use_reserve};
+use super::lock_metrics::LockMetrics;
 use super::sequencer::Sequencer;
 use crate::entry::{
     Body, Claimant, Error, Grant, LockCall, LockReply, Outcome, REQUEST_BYTES_MAX, Request, RequestId, Scope, Shares,
@@ -173,6 +174,10 @@ impl Forwarder {
             true => Error::Busy { detail: "other members are applying a long write" },
             false => BUSY,
         }
+    }
+
+    pub(super) fn metrics(&self) -> &LockMetrics {
+        &self.sequencer.metrics
     }
 
     pub fn consensus(&self) -> &Consensus {

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::disk_reserve::may_use_reserve;
+use super::lock_metrics::LockMetrics;
 use crate::entry::{Body, Claimant, LockCall, LockReply, Scope, Submission, SubmitError, Terms, WriteResponse};
 use crate::raft::Consensus;
 use crate::state::operation::TIMEOUT_MAX;
@@ -37,6 +38,7 @@ pub(crate) struct Sequencer {
     shared: Arc<Replica>,
     /// How many more bytes of plain writes may wait or be in flight.
     bytes: Arc<Semaphore>,
+    pub metrics: Arc<LockMetrics>,
 }
 
 impl Sequencer {
@@ -47,8 +49,8 @@ impl Sequencer {
         writer: Arc<Writer>,
         cancelled: CancellationToken,
     ) -> (Sequencer, impl Future<Output = ()> + Send) {
-        let sequencer =
-            Sequencer { queue: Arc::default(), consensus, shared, bytes: Arc::new(Semaphore::new(BYTES_MAX)) };
+        let bytes = Arc::new(Semaphore::new(BYTES_MAX));
+        let sequencer = Sequencer { queue: Arc::default(), consensus, shared, bytes, metrics: Arc::default() };
         let handle = sequencer.clone();
         let task = async move {
             cancelled.run_until_cancelled(SequencerTask::new(handle.clone(), writer).run()).await;
@@ -96,6 +98,11 @@ impl Sequencer {
             LockCall::Commit(group) => self.commit(group, false).await.map(LockReply::Committed),
             LockCall::Flush(group) => self.commit(group, true).await.map(LockReply::Committed),
         }
+    }
+
+    /// How many plain writes wait for the lock.
+    pub fn waiting(&self) -> usize {
+        self.queue.waiting_writes()
     }
 
     /// Rejects the waiting plain writes with this tag.

@@ -44,6 +44,7 @@ use crate::support::client_key::ClientKey;
 use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{Erased, unerase};
 use crate::write::client;
+use crate::write::durations::{OWN_WRITES_TIMEOUT, START_TIMEOUT};
 use connection::{ConnectionSlot, Connections};
 use queue::{Queue, Work};
 use run::{Access, Run};
@@ -58,10 +59,6 @@ pub use savepoint::Savepoint;
 /// How many closures run without the lock at the same time, for the application and for the cluster itself. They do not
 /// share slots, because a closure that never returns keeps its slot.
 const CLOSURES_MAX: usize = 16;
-/// How long a closure waits until this member has applied the writes that it has already acknowledged.
-const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a closure waits for a slot, and for this member to catch up with the leader.
-const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How a closure starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

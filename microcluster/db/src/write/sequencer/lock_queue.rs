@@ -13,7 +13,8 @@ use crate::entry::{Claimant, LockReply, Request, RequestId, Submission, SubmitEr
 use crate::state::ResponseSender;
 use crate::state::activity::has_tag;
 use crate::write::IN_FLIGHT_MAX;
-use crate::write::fairness::{LONG_TURN, Ledger, Rank};
+use crate::write::durations::{ANTICIPATION, LONG_TURN};
+use crate::write::fairness::{Ledger, Rank};
 
 /// How many plain writes may wait, and how many members.
 const WAITING_MAX: usize = 4_096;
@@ -21,9 +22,6 @@ const WAITING_MAX: usize = 4_096;
 pub(super) const BATCH_REQUESTS_MAX: usize = 512;
 /// How many bytes of plain writes one log entry holds at most, plus the last one.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// How long the lock stays free if only clients wait that have just made a long write. Another client that writes
-/// sequentially would otherwise get just one short turn for each of their long ones.
-const ANTICIPATION: Duration = Duration::from_millis(10);
 /// How far the ids of a member may advance past that of a waiting write.
 const OVERTAKEN_MAX: u64 = IN_FLIGHT_MAX as u64 / 4;
 
@@ -57,7 +55,7 @@ pub(super) struct Write {
     pub terms: Terms,
     /// `None` once the writer thread has it.
     answer: Option<ResponseSender>,
-    queued_at: Instant,
+    pub queued_at: Instant,
     /// Its share of the bytes that may wait.
     _permit: OwnedSemaphorePermit,
 }

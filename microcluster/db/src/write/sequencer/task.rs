@@ -17,13 +17,8 @@ use crate::entry::{
 use crate::raft::{GroupCommit, Status};
 use crate::state::{BATCH_TIME_MAX, Candidate, ResponseSender, Writer};
 use crate::support::errors::chain;
-use crate::write::fairness::{LONG_TURN, add_usage};
-
-/// How often the deadlines of the queue and the lease are checked during a turn.
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// A follower may apply a write of up to this length under the lock. Otherwise its transactions would starve next to a
-/// series of such writes, because it starts each when the leader has finished it.
-const CATCH_UP_MAX: Duration = Duration::from_secs(10);
+use crate::write::durations::{CATCH_UP_MAX, LONG_TURN, QUEUE_CHECK_INTERVAL};
+use crate::write::fairness::add_usage;
 
 pub(super) struct SequencerTask {
     sequencer: Sequencer,
@@ -48,7 +43,7 @@ enum Awaiting {
 
 impl SequencerTask {
     pub fn new(sequencer: Sequencer, writer: Arc<Writer>) -> SequencerTask {
-        let mut checks = tokio::time::interval(CHECK_INTERVAL);
+        let mut checks = tokio::time::interval(QUEUE_CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let status = sequencer.consensus.status_watch.clone();
         let group_commit = GroupCommit::new();
@@ -83,6 +78,7 @@ impl SequencerTask {
                 (Some(term), Some(Turn::Member(member))) => {
                     let (started, is_cluster) = (Instant::now(), member.claimants.contains(&Claimant::Cluster));
                     let served = self.serve_member(term, member).await;
+                    self.sequencer.metrics.turns.observe(started.elapsed().as_secs_f64());
                     // Members report only long turns, but the cluster has to give up its priority after each.
                     if is_cluster {
                         queue.charge(&[(Claimant::Cluster, started.elapsed().min(BATCH_TIME_MAX))]);
@@ -155,6 +151,7 @@ impl SequencerTask {
                 "a group directly follows the state that it ran on"
             );
             queue.return_overtaken(requests.iter().map(|request| request.id));
+            self.sequencer.metrics.requests_per_commit.observe(requests.len() as f64);
             let callers = ids(&requests).into_iter().zip(answers);
             let command = Batch { requests }.encode_executed(Execution { is_group: true, is_isolated });
             self.replicate(encoded(command)?, callers).await?;
@@ -174,11 +171,13 @@ impl SequencerTask {
                 (self.sequencer.shared.clock.now_ms(), rand::random());
         }
         self.group_commit.sent();
+        let started = Instant::now();
         if is_sql {
             self.execute_and_log(term, writes).await?;
         } else {
             self.log_alone(writes).await?;
         }
+        self.sequencer.metrics.turns.observe(started.elapsed().as_secs_f64());
         // After a full batch, more requests are ready, so the next one need not wait.
         let expected = if count < BATCH_REQUESTS_MAX { count + queue.waiting_writes() } else { 0 };
         self.group_commit.done(expected.min(BATCH_REQUESTS_MAX), Instant::now());
@@ -208,7 +207,9 @@ impl SequencerTask {
             (write.submission.request, write.terms.client) = (request, client);
         }
         self.sequencer.queue.put_back(later);
-        let time = started.elapsed();
+        let (time, metrics) = (started.elapsed(), &self.sequencer.metrics);
+        metrics.requests_per_commit.observe(writes.len() as f64);
+        writes.iter().for_each(|write| metrics.waits.observe((started - write.queued_at).as_secs_f64()));
         // The permits stay in `writes` until the entry is applied.
         self.replicate(command, writes.iter_mut().filter_map(Write::take_caller)).await?;
         self.sequencer.queue.return_overtaken(writes.iter().map(|write| write.submission.request.id));

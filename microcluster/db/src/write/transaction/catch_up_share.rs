@@ -7,32 +7,30 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+use crate::write::durations::{CATCH_UP_FREE, CATCH_UP_SAVED_MAX};
+
 /// A member may spend one part in so many catching up under the lock.
 const PARTS: u32 = 5;
-/// How much unused time a member can save, so that a hiccup causes no pause.
-const SAVED_MAX: Duration = Duration::from_millis(250);
-/// The time that a healthy member needs.
-const FREE: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 pub(super) struct CatchUpShare {
-    /// When the member will have saved [`SAVED_MAX`] again.
+    /// When the member will have saved [`CATCH_UP_SAVED_MAX`] again.
     full_at: Option<Instant>,
     last: Duration,
 }
 
 impl CatchUpShare {
     pub fn charge(&mut self, started_at: Instant, time: Duration) {
-        self.last = time.saturating_sub(FREE);
+        self.last = time.saturating_sub(CATCH_UP_FREE);
         self.full_at = Some(self.full_at.map_or(started_at, |at| at.max(started_at)) + self.last * PARTS);
     }
 
     /// Waits until the member may ask for the lock again, or until the other members have stopped writing.
     pub async fn wait(&mut self, mut applied: watch::Receiver<u64>) {
-        while let Some(left) = self.full_at.and_then(|at| (at - Instant::now()).checked_sub(SAVED_MAX)) {
-            let quiet = self.last * 2 + FREE * PARTS;
+        while let Some(left) = self.full_at.and_then(|at| (at - Instant::now()).checked_sub(CATCH_UP_SAVED_MAX)) {
+            let quiet = self.last * 2 + CATCH_UP_FREE * PARTS;
             if !matches!(timeout_at(Instant::now() + left.min(quiet), applied.changed()).await, Ok(Ok(()))) {
-                self.full_at = self.full_at.min(Some(Instant::now() + SAVED_MAX));
+                self.full_at = self.full_at.min(Some(Instant::now() + CATCH_UP_SAVED_MAX));
                 return;
             }
         }

@@ -31,17 +31,13 @@ use crate::state::operation::{Operation, Stopped};
 use crate::state::{Entered, Preemptible};
 use crate::support::tasks;
 use crate::write::Caller;
+use crate::write::durations::{FILE_TIMEOUT, GROUP_TIME_MAX, JOB_CHECK_INTERVAL};
 use crate::write::fairness::add_usage;
 use crate::write::forwarder::Recorded;
+use crate::write::lock_metrics::{LockMetrics, Rollback};
 
-/// No further transaction joins a group that has run for this long, so that other members get their turn.
-const TIME_MAX: Duration = Duration::from_millis(50);
 const TRANSACTIONS_MAX: usize = 512;
 const BYTES_MAX: usize = 1 << 20;
-/// How long a group waits for the writer thread to release the state file.
-const FILE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How often the deadline and the cancellation of the running transaction are checked.
-const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 thread_local! {
     /// The address of the [`Transactions`] whose group runs on this thread, or 0.
@@ -125,14 +121,14 @@ impl Group {
         // The first round starts the thread, which must get to dispose of a resumed transaction.
         while std::mem::take(&mut is_first) || !self.has_to_stop(&mut busy_at) {
             let Some(serving) = &mut driver else {
-                match timeout(CHECK_INTERVAL, &mut started).await {
+                match timeout(JOB_CHECK_INTERVAL, &mut started).await {
                     Ok(Ok(Some(serving))) => driver = Some(serving),
                     Ok(_) => break,
                     Err(_) => {}
                 }
                 continue;
             };
-            match timeout(CHECK_INTERVAL, &mut *serving).await {
+            match timeout(JOB_CHECK_INTERVAL, &mut *serving).await {
                 Ok(Some(Some(suspended))) if suspended.operation.stopped().is_none() => {
                     std::mem::forget(close);
                     return (std::mem::take(&mut self.state.lock().finished), Some(suspended));
@@ -146,9 +142,9 @@ impl Group {
         if let Some((job, listing)) = state.take_current() {
             // Without a reason to stop, the thread has panicked outside the closure.
             listing.operation.stop(Stopped::Cancelled);
-            state.stop(job, &listing.operation);
+            state.stop(job, &listing.operation, self.metrics());
         }
-        self.transactions.queue.repeat(state.interrupted.take().into_iter().collect());
+        self.transactions.queue.repeat(state.interrupted.take().into_iter().collect(), self.metrics());
         (std::mem::take(&mut state.finished), None)
     }
 
@@ -202,6 +198,10 @@ impl Group {
         }
     }
 
+    fn metrics(&self) -> &LockMetrics {
+        self.transactions.forwarder.metrics()
+    }
+
     /// Begins the SQLite transaction. `None` if the writer thread keeps the file. Blocks.
     fn open(self: &Arc<Self>) -> Option<Result<Open, Error>> {
         let Transactions { shared, connections, .. } = &*self.transactions;
@@ -236,10 +236,11 @@ impl Group {
         let Transactions { shared, queue, .. } = &*self.transactions;
         let mut state = self.state.lock();
         let is_full = state.finished.len() >= TRANSACTIONS_MAX || state.bytes >= BYTES_MAX;
-        if state.is_closed || is_full || state.started_at.get_or_insert_with(Instant::now).elapsed() > TIME_MAX {
+        if state.is_closed || is_full || state.started_at.get_or_insert_with(Instant::now).elapsed() > GROUP_TIME_MAX {
             return None;
         }
         let mut job = queue.pop(state.first)?;
+        self.metrics().waits.observe(job.queued_at.elapsed().as_secs_f64());
         state.first.get_or_insert((job.claimant, job.is_interactive()));
         self.contention.reset();
         let work = match &mut job.work {
@@ -261,11 +262,15 @@ impl Group {
         // The job is gone if this thread was abandoned.
         let Some((job, listing)) = state.take_current() else { return false };
         if listing.operation.stopped().is_some() {
-            state.stop(job, &listing.operation);
+            state.stop(job, &listing.operation, self.metrics());
             return false;
         }
         state.bytes += ran.writes.as_ref().map_or(0, |writes| writes.body.size());
-        match ran.result.as_ref().is_ok_and(|returned| returned.is_ok) {
+        let commits = ran.result.as_ref().is_ok_and(|returned| returned.is_ok);
+        if !commits {
+            self.metrics().count_rollback(Rollback::Application);
+        }
+        match commits {
             // A rollback of `begin()` waits for nothing.
             false if job.is_interactive() => job.finish(ran.result),
             _ => state.finished.push(Finished { job, ran }),
@@ -288,10 +293,13 @@ impl GroupJobs {
     }
 
     /// Settles a job whose operation was stopped, whatever its closure has returned.
-    fn stop(&mut self, job: Job, operation: &Operation) {
+    fn stop(&mut self, job: Job, operation: &Operation, metrics: &LockMetrics) {
         match operation.stopped() {
             Some(Stopped::LockLost) | None => self.interrupted = Some(job),
-            Some(reason) => job.finish(Err(run::error(operation, reason))),
+            Some(reason) => {
+                metrics.count_rollback(reason.into());
+                job.finish(Err(run::error(operation, reason)));
+            }
         }
     }
 }

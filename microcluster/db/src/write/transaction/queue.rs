@@ -17,8 +17,10 @@ use crate::raft::Lag;
 use crate::state::activity::has_tag;
 use crate::support::client_key::ClientKey;
 use crate::write::Caller;
-use crate::write::fairness::{LONG_TURN, Ledger};
+use crate::write::durations::LONG_TURN;
+use crate::write::fairness::Ledger;
 use crate::write::forwarder::BUSY;
+use crate::write::lock_metrics::{LockMetrics, Rollback};
 use crate::write::order::{Unsettled, WriteOrder};
 
 /// How many transactions may wait.
@@ -107,7 +109,7 @@ impl Transactions {
         Ok(queued)
     }
 
-    #[cfg(test)]
+    /// How many transactions wait for the lock.
     pub fn waiting(&self) -> usize {
         self.queue.jobs.lock().waiting.len()
     }
@@ -230,9 +232,10 @@ impl Queue {
     }
 
     /// Queues jobs again whose run was definitely not committed, at the front.
-    pub fn repeat(&self, repeated: Vec<Job>) {
+    pub fn repeat(&self, repeated: Vec<Job>, metrics: &LockMetrics) {
         let mut jobs = self.jobs.lock();
         for job in repeated.into_iter().rev() {
+            metrics.count_rollback(Rollback::LockLost);
             match job {
                 job if job.is_interactive() => job.finish(Err(lock_lost())),
                 job if job.deadline() <= Instant::now() => job.finish(Err(BUSY)),

@@ -15,20 +15,11 @@ use crate::entry::{Error, Failure, Outcome, Scope};
 use crate::state::DiskSpace;
 use crate::state::operation::Stopped;
 use crate::write::disk_reserve::may_use_reserve;
+use crate::write::durations::{AMEND_INTERVAL, CATCH_UP_TIMEOUT, CHARGED_MIN, FLUSH_TIMEOUT, RETRY_DELAY};
 use crate::write::forwarder::Lock;
 
-/// How long a member may hold the lock while it applies the log. After that it catches up without the lock.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long it may take to apply its own flush. That is longer, because giving up fails an open transaction.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many renewals fit into the time of a lease.
 const RENEWALS_PER_LEASE: u32 = 5;
-/// How long to wait before the next attempt if the leader's queue was full, or no leader has granted the lock.
-const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// How often a member that waits for the lock tells the leader of new claimants.
-const AMEND_INTERVAL: Duration = Duration::from_millis(50);
-/// A shorter use of the lock is not worth a message to the leader.
-const CHARGED_MIN: Duration = Duration::from_millis(20);
 
 impl Transactions {
     pub(super) async fn take_turns(self: &Arc<Self>) {
@@ -221,7 +212,7 @@ impl Transactions {
                 Err(if matches!(error, Error::NoRoom { .. }) { Stopped::NoSpace } else { Stopped::LockLost })
             }
         };
-        self.queue.repeat(repeated);
+        self.queue.repeat(repeated, self.forwarder.metrics());
         held_at
     }
 }

@@ -7,7 +7,6 @@
 //! `overlap` finds the statements that no predecessor can have affected.
 
 use std::cell::Cell;
-use std::time::Duration;
 
 use super::overlap::Test;
 use super::run::{Run, affected, lock_lost};
@@ -15,9 +14,7 @@ use crate::entry::{Error, QueryResult, Statement, Value};
 use crate::state::Analysis;
 use crate::state::local_queries::{Limits, select};
 use crate::state::operation::{Operation, Stopped};
-
-/// How long a call may block the runtime's thread.
-const TIME_MAX: Duration = Duration::from_millis(2);
+use crate::write::durations::TRIAL_TIME_MAX;
 
 /// One call on trial.
 pub(super) struct Trial {
@@ -41,7 +38,7 @@ pub(super) enum Verdict {
 impl Run {
     /// Runs `call`, which returns whether it has succeeded. Unless the verdict is valid, this run must be dropped.
     pub fn on_trial(&mut self, is_speculative: bool, call: impl FnOnce(&Run) -> bool) -> Verdict {
-        let operation = Operation::new(TIME_MAX).charged_to(&self.shared.quotas, self.operation.client());
+        let operation = Operation::new(TRIAL_TIME_MAX).charged_to(&self.shared.quotas, self.operation.client());
         self.trial = Some(Trial { operation, is_speculative, verdict: Cell::new(Verdict::Valid) });
         let is_ok = call(self);
         let Some(trial) = self.trial.take() else { return Verdict::NeedsThread };

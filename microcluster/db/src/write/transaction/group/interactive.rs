@@ -4,7 +4,6 @@
 //! *suspended*: the group rolls back and commits them without releasing the lock (a *flush*), and then replays it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep_until};
@@ -14,14 +13,14 @@ use crate::entry::{Error, Seed};
 use crate::state::operation::{Operation, Stopped};
 use crate::support::tasks;
 use crate::write::Caller;
+use crate::write::durations::DELAY_MAX;
+use crate::write::lock_metrics::Flush;
 use crate::write::transaction::Returned;
 use crate::write::transaction::interactive::{Call, Command, Commands};
 use crate::write::transaction::queue::Work;
 use crate::write::transaction::run::{Run, lock_lost};
 use crate::write::transaction::trial::Verdict;
 
-/// How long an open transaction may delay the commit of its predecessors.
-const DELAY_MAX: Duration = Duration::from_millis(10);
 /// A transaction stays on trial for at most so many calls and bytes, which keeps its replay cheap.
 const CALLS_MAX: usize = 64;
 const BYTES_MAX: usize = 64 << 10;
@@ -139,13 +138,19 @@ impl Interactive {
             (!finished.is_empty(), finished.iter().any(|earlier| earlier.ran.writes.is_some()))
         };
         let flush_at = has_predecessors.then(|| Instant::now() + DELAY_MAX);
+        let suspend = |cause| {
+            if has_predecessors {
+                group.metrics().count_flush(cause);
+            }
+            Some(Pause::Suspended)
+        };
         while self.operation.stopped().is_none() {
             let command = match self.pending.take() {
                 Some(command) => Some(command),
                 None => tokio::select! {
                     biased;
                     command = self.commands.next() => command,
-                    Some(()) = OptionFuture::from(flush_at.map(sleep_until)) => return Some(Pause::Suspended),
+                    Some(()) = OptionFuture::from(flush_at.map(sleep_until)) => return suspend(Flush::Delay),
                     reason = group.contention.idle(&self.caller.timeouts), if !has_predecessors => {
                         self.operation.stop(reason);
                         None
@@ -161,7 +166,7 @@ impl Interactive {
                     let verdict = run.on_trial(is_speculative, |run| call.run(run));
                     if verdict != Verdict::Valid {
                         (self.is_on_trial, self.pending) = (verdict == Verdict::NeedsCommit, Some(Command::Run(call)));
-                        return Some(Pause::Suspended);
+                        return suspend(if self.is_on_trial { Flush::Dependency } else { Flush::Statement });
                     }
                     call.respond();
                     self.history.push(call);
@@ -169,7 +174,8 @@ impl Interactive {
                 }
                 command if has_predecessors => {
                     self.pending = command;
-                    return Some(Pause::Suspended);
+                    let is_late = flush_at.is_some_and(|at| Instant::now() >= at);
+                    return suspend(if is_late { Flush::Delay } else { Flush::Statement });
                 }
                 Some(Command::Wait { started, done }) => {
                     drop(started);

@@ -1,0 +1,54 @@
+//! The durations that govern the write lock. The time of a lease depends on the network, and is in `timeouts`.
+
+use std::time::Duration;
+
+// Fair turns
+
+/// The longest time for which a client yields. It is far below the queue timeout.
+pub(super) const YIELD_MAX: Duration = Duration::from_secs(10);
+/// A client that yields for longer than this has made a long write, and shares no entry with other clients.
+pub(super) const LONG_TURN: Duration = Duration::from_millis(200);
+/// How long a client is remembered after it has yielded.
+pub(super) const REMEMBERED: Duration = Duration::from_secs(30);
+/// How long the lock stays free if only clients wait that have just made a long write. Another client that writes
+/// sequentially would otherwise get just one short turn for each of their long ones.
+pub(super) const ANTICIPATION: Duration = Duration::from_millis(10);
+/// How often a member that waits for the lock tells the leader of new claimants.
+pub(super) const AMEND_INTERVAL: Duration = Duration::from_millis(50);
+/// A shorter use of the lock is not worth a message to the leader.
+pub(super) const CHARGED_MIN: Duration = Duration::from_millis(20);
+/// How long to wait before the next attempt if the leader's queue was full, or no leader has granted the lock.
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// How often the deadlines of the queue and the lease are checked during a turn.
+pub(super) const QUEUE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+// Catching up
+
+/// How long a closure waits until this member has applied the writes that it has already acknowledged.
+pub(super) const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a closure waits for a slot, and for this member to catch up with the leader.
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a member may hold the lock while it applies the log. After that it catches up without the lock.
+pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
+/// A follower may apply a write of up to this length under the lock. Otherwise its transactions would starve next to a
+/// series of such writes, because it starts each when the leader has finished it.
+pub(super) const CATCH_UP_MAX: Duration = Duration::from_secs(10);
+/// How much unused time for catching up a member can save, so that a hiccup causes no pause.
+pub(super) const CATCH_UP_SAVED_MAX: Duration = Duration::from_millis(250);
+/// The time that a healthy member needs to catch up. It does not count against its share.
+pub(super) const CATCH_UP_FREE: Duration = Duration::from_millis(1);
+/// How long a member may take to apply its own flush. It is long, because giving up fails an open transaction.
+pub(super) const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+
+// Groups
+
+/// No further transaction joins a group that has run for this long, so that other members get their turn.
+pub(super) const GROUP_TIME_MAX: Duration = Duration::from_millis(50);
+/// How long a group waits for the writer thread to release the state file. After that it gives the lock back.
+pub(super) const FILE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How often the deadline and the cancellation of the running transaction are checked.
+pub(super) const JOB_CHECK_INTERVAL: Duration = Duration::from_millis(25);
+/// How long an open transaction may delay the commit of its predecessors, which wait for its client meanwhile.
+pub(super) const DELAY_MAX: Duration = Duration::from_millis(10);
+/// How long a call on trial may block the runtime's thread. A slower one starts again on a thread of its own.
+pub(super) const TRIAL_TIME_MAX: Duration = Duration::from_millis(2);
