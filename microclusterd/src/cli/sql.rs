@@ -23,7 +23,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use microcluster::axum::http::{HeaderName, HeaderValue};
 use microcluster_client::text::Reader;
-use microcluster_client::{Client, SqlRequest, SqlResultType, SqlResults};
+use microcluster_client::{Client, Consistency, SqlRequest, SqlResultType, SqlResults};
 
 use super::exit_code::Usage;
 use super::output::{Format, Listing, Look, Output, Rendered, note, print, print_bytes};
@@ -88,6 +88,9 @@ pub struct Arguments {
     /// 1m for `-` and `--import`]
     #[arg(long, value_name = "DURATION", value_parser = crate::daemon::positive)]
     timeout: Option<Duration>,
+    /// Read this member's own replica, which works without a quorum but may be stale; writes still need the leader
+    #[arg(long, requires = "query", conflicts_with = "import")]
+    local: bool,
     /// List the running statements and transactions, and the holder of the write lock
     #[arg(long, conflicts_with_all = ["query", "import", "cancel"])]
     running: bool,
@@ -136,12 +139,16 @@ impl Arguments {
                 "--pieces and --from-line apply only to --import and to a script on standard input: `microctl sql -`"
             ));
         }
+        if self.local && matches!(query.map(str::trim), Some("-" | ".dump")) {
+            bail!(Usage::new("--local does not apply to `-` or .dump; pass the query as an argument"));
+        }
+        let consistency = if self.local { Consistency::Local } else { Consistency::Linearizable };
         match query {
             Some("-") => load::load(client, form, in_chunks, from_line).await,
-            Some(command) if command.starts_with('.') => run(client, command, form).await,
+            Some(command) if command.starts_with('.') => run_with(client, command, form, consistency).await,
             Some(query) => {
                 let query = io::read_to_string(Reader::sql(query.as_bytes()))?;
-                match unless_interrupted(run(client, &query, form)).await {
+                match unless_interrupted(run_with(client, &query, form, consistency)).await {
                     Some(outcome) => outcome,
                     // The signal ends the process, because only that stops a loop of the shell.
                     None => Ok(signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGINT)?),
@@ -177,8 +184,12 @@ async fn unless_interrupted(running: impl Future<Output = anyhow::Result<()>>) -
 
 /// Runs a dot command or statements, and prints the result.
 async fn run(client: &Client, query: &str, form: Form) -> anyhow::Result<()> {
+    run_with(client, query, form, Consistency::Linearizable).await
+}
+
+async fn run_with(client: &Client, query: &str, form: Form, consistency: Consistency) -> anyhow::Result<()> {
     if let Some(lookup) = Lookup::parse(query)? {
-        return lookup.print(client.sql(&SqlRequest::new(lookup.query())).await?, form);
+        return lookup.print(client.sql(&SqlRequest::new(lookup.query()).with_consistency(consistency)).await?, form);
     }
     match query.trim() {
         "" => Err(Usage::new("the query is empty").into()),
@@ -190,7 +201,7 @@ async fn run(client: &Client, query: &str, form: Form) -> anyhow::Result<()> {
         }
         // Blank lines before the first statement stay, because errors name the line.
         _ => {
-            let results = client.sql(&SqlRequest::new(query.trim_end())).await;
+            let results = client.sql(&SqlRequest::new(query.trim_end()).with_consistency(consistency)).await;
             let results = results.map_err(|error| hints::explain(error, query))?;
             print_results(&results, form)
         }

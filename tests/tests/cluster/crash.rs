@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_tests::{Daemon, TestCluster, Writers, eventually};
+use cluster_tests::{Daemon, TestCluster, Writers, eventually, microctl};
 use microcluster_client::Role;
 use serde_json::json;
 
@@ -106,6 +106,10 @@ async fn without_a_quorum_writes_fail_and_local_reads_work() {
     assert_eq!(error.code(), Some(503), "{error}");
     assert!(error.retry_after().is_some() && error.to_string().contains("quorum"), "{error:?}");
     assert_eq!(cluster.members[last].sql_local("SELECT a FROM t").await.unwrap().len(), 1);
+    for (query, expected) in [("SELECT a FROM t", "1\n"), (".schema t", "CREATE TABLE t (a)")] {
+        let printed = microctl(&cluster.members[last], &["sql", "--local", "-f", "csv", query]).await.done();
+        assert!(printed.contains(expected), "{printed}");
+    }
     for index in (0..3).filter(|index| *index != last) {
         cluster.members[index].start_again().await;
     }
