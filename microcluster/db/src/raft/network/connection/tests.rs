@@ -151,11 +151,7 @@ async fn asked_again(callers: u64) -> Vec<u8> {
     tokio::join!(read_write(&mut far), asking).0
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn few_callers_that_were_answered_together_are_sent_together() {
-    // On a busy machine a pause can be longer than the wait.
-    let begun = Instant::now();
-    while asked_again(3).await != [kind::WRITE; 3] {
-        assert!(begun.elapsed() < Duration::from_secs(60), "it did not wait");
-    }
+    assert_eq!(asked_again(3).await, [kind::WRITE; 3]);
 }
