@@ -350,7 +350,8 @@ impl Executor {
         self.schema_changed.take()
     }
 
-    /// Whether the schema was changed since [`Executor::take_schema_changed`], or the last request had temporary objects.
+    /// Whether the schema was changed since [`Executor::take_schema_changed`], or the last request had temporary
+    /// objects.
     pub fn has_changed_schema(&self) -> bool {
         self.begin_compiling();
         self.schema_changed.get() || self.request_state.borrow().has_temporary

@@ -23,7 +23,7 @@ pub(super) struct Rowids {
     pub has_any: AtomicBool,
     /// The tables that got a rowid that may be random.
     tables_with_large: Mutex<Vec<String>>,
-    /// The rows that the current statement wrote. `None` if nobody has asked, or if there are too many.
+    /// The rows that the current statement wrote. `None` outside a closure, or if there are too many.
     pub listed: Mutex<Option<Vec<i64>>>,
 }
 

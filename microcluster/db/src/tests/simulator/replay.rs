@@ -75,8 +75,8 @@ fn uncommitted<'a>(calls: &'a [Call], journal: &[i64], order: &[&Call]) -> BTree
     found
 }
 
-/// A client may learn from a predecessor that never commits that its write has succeeded so far, and the rowid. Its later
-/// steps then follow from that write.
+/// A client may learn from a predecessor that never commits that its write has succeeded so far, and the rowid. Its
+/// later steps then follow from that write.
 fn is_excused(step: &Step, expected: &Observed) -> bool {
     let listed = step.sql.matches("), (").count() as u64 + 1;
     matches!(step.seen, Observed::Changed(count, _) if count == listed)
