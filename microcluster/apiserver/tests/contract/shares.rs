@@ -1,15 +1,16 @@
 //! Requesters that connect from one address have separate shares, and so has the background work for them.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use microcluster::axum::body::Bytes;
 use microcluster::axum::http::Request;
 use microcluster::client::ServerTrust;
-use microcluster::db::{Consistency, Statement};
+use microcluster::db::{Consistency, Statement, WriteTimeouts};
 use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster::{Builder, Endpoint, MemoryReservation, Resources};
 use microcluster_apiserver::ApiServer;
+use microcluster_db::internal::methods::*;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -18,7 +19,8 @@ use crate::workloads::patch;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
-const BULK_WRITES: u64 = 60;
+const BULK_WRITES: usize = 20;
+const LONG: Duration = Duration::from_secs(120);
 
 /// Creates a service account that may do everything, and returns its token.
 pub async fn account(admin: &Api, name: &str) -> String {
@@ -85,39 +87,33 @@ async fn memory_counts_against_the_authenticated_or_impersonated_user() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_does_not_wait_behind_the_bulk_writes_of_another_account() {
-    let site = start(ApiServer::new(), |builder| builder).await;
-    site.admin.create(LEASES, json!({"metadata": {"name": "l"}})).await;
-    // The count includes the writes during which a busy machine does not run the renewal at all.
-    let mut waits = Vec::new();
-    for round in 0..4 {
-        waits.push(most_writes_per_renewal(&site, round).await);
-        if waits[round] <= BULK_WRITES / 2 {
-            return;
-        }
-    }
-    panic!("renewals waited for {waits:?} writes");
-}
-
-async fn most_writes_per_renewal(site: &Site, round: usize) -> u64 {
-    let renew = async || -> u64 {
-        let renewal = json!({"spec": {"holderIdentity": rand::random::<u64>().to_string()}});
-        let (_, lease) = patch(&site.quiet, &format!("{LEASES}/l"), "application/merge-patch+json", renewal).await;
-        lease["metadata"]["resourceVersion"].as_str().and_then(|version| version.parse().ok()).expect("a version")
+    let patient =
+        |builder: Builder| builder.write_timeouts(WriteTimeouts::default().queue(LONG).execution(LONG).idle(LONG));
+    let site = start(ApiServer::new(), patient).await;
+    let version =
+        |lease: Value| lease["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse::<usize>().ok());
+    let before = version(site.admin.create(LEASES, json!({"metadata": {"name": "l"}})).await).expect("a version");
+    let database = site.cluster.member(0).state().database().expect("a database");
+    let has_queued = async |count: usize| {
+        let is_reached = async || if database.stats().await.waiting_writes >= count { Ok(()) } else { Err("fewer") };
+        eventually("the writes wait for the lock", is_reached).await;
     };
-    let (mut last, mut longest, is_done) = (renew().await, 0_u64, AtomicBool::new(false));
-    let bulk = async {
-        let map = |name: String| json!({"metadata": {"name": name}, "data": {"a": "x".repeat(400_000)}});
-        join_all((0..BULK_WRITES).map(|number| site.busy.create(MAPS, map(format!("m{round}-{number}"))))).await;
-        is_done.store(true, Ordering::Relaxed);
+    // The lock is held until the renewal has queued up last, so the order does not depend on the machine's speed.
+    let holder = database.begin().await.expect("the lock");
+    let map = |number: usize| json!({"metadata": {"name": format!("m{number}")}, "data": {"a": "x".repeat(400_000)}});
+    let bulk = join_all((0..BULK_WRITES).map(|number| site.busy.create(MAPS, map(number))));
+    let renewal = async {
+        has_queued(BULK_WRITES).await;
+        let renewal = json!({"spec": {"holderIdentity": "a"}});
+        patch(&site.quiet, &format!("{LEASES}/l"), "application/merge-patch+json", renewal).await.1
     };
-    let renewals = async {
-        while !is_done.load(Ordering::Relaxed) {
-            let previous = std::mem::replace(&mut last, renew().await);
-            longest = longest.max(last - previous - 1);
-        }
+    let release = async {
+        has_queued(BULK_WRITES + 1).await;
+        drop(holder);
     };
-    tokio::join!(bulk, renewals);
-    longest
+    let (_, renewed, ()) = tokio::join!(bulk, renewal, release);
+    let waited = version(renewed).expect("a version") - before - 1;
+    assert!(waited <= BULK_WRITES / 2, "the renewal waited for {waited} writes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
