@@ -170,13 +170,14 @@ async def run(
         await asyncio.sleep(options.seconds / 2)
         await asyncio.to_thread(halfway)
 
-    await asyncio.gather(
+    clients = asyncio.gather(
         fault(),
         fleet_clients.write_in_bulk(fleet, tokens["bulk"]),
         fleet_clients.delete_tenant(fleet, token, after=options.seconds / 3),
         *(fleet_clients.agent(fleet, it, number, options.agents) for number, it in enumerate(tokens["agents"])),
         *(fleet_clients.candidate(fleet, it, number, CONTROLLERS) for number, it in enumerate(tokens["candidates"])),
     )
+    await asyncio.wait_for(clients, options.seconds + 2 * fleet_clients.PATIENCE)
     print(f"CPU time of the fleet: {cpu_since(before)}")
 
 

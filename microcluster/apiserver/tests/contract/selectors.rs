@@ -174,12 +174,12 @@ async fn agents_share_the_conversions_of_their_lists_and_watches() {
     let converted = || -> usize {
         server.requests("/").iter().map(|request| request["objects"].as_array().expect("objects").len()).sum()
     };
-    let mut watches = Vec::new();
-    for agent in &agents {
+    let follow = async |agent: &String| {
         let mut events = Events::new(api.follow(&format!("{NEW}?watch=1&fieldSelector=spec.machine={agent}")).await);
         events.expect("ADDED", agent, agent).await;
-        watches.push(events);
-    }
+        events
+    };
+    let mut watches = futures_util::future::join_all(agents.iter().map(follow)).await;
     let initial = converted();
     assert!(initial < 2 * AGENTS, "{initial}");
     for (agent, events) in agents.iter().zip(&mut watches) {

@@ -52,7 +52,10 @@ impl Served {
 
     async fn select(&self, mut objects: Vec<Stored>, selector: &Selector) -> Result<Vec<Stored>> {
         let cache = self.kind.webhook.as_ref().map(|webhook| &webhook.attributes);
+        let mut _claim = None;
         if let Some(cache) = cache {
+            let keys: Vec<_> = objects.iter().map(|stored| (self.index, stored.version)).collect();
+            _claim = cache.claim(&keys).await;
             objects.retain(|stored| !cache.rules_out((self.index, stored.version), selector));
         }
         self.convert_stored(&mut objects).await?;
