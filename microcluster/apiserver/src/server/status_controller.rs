@@ -1,7 +1,6 @@
 //! Status controller for quota usage, policy type checks and the certificates of approved signing requests. It also
 //! releases deleted claims, volumes and pods. Runs on one member and never blocks a write.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use microcluster::State;
@@ -41,14 +40,14 @@ pub(crate) async fn write(service: &Service, state: &State) -> Result<()> {
 /// `changed` has the kinds and namespaces with changes, or is `None` if all may have changed.
 async fn look(service: &Service, store: &Store, changed: Option<&[(String, String)]>) -> Result<()> {
     let has_changed = |kind: &str| changed.is_none_or(|changed| changed.iter().any(|(resource, _)| resource == kind));
-    let namespaces: HashSet<&str> = changed.into_iter().flatten().map(|(_, namespace)| namespace.as_str()).collect();
-    let mut due = vec![QUOTAS];
+    let mut due = Vec::from_iter(changed.is_none().then_some(QUOTAS));
     due.extend(has_changed(REQUESTS).then_some(REQUESTS));
     due.extend((has_changed(VALIDATING_POLICIES) || has_changed(DEFINITIONS)).then_some(VALIDATING_POLICIES));
-    for (resource, stored) in store.all_of(&due).await? {
-        if resource == QUOTAS && changed.is_some() && !namespaces.contains(stored.namespace.as_str()) {
-            continue;
-        }
+    let mut objects = if due.is_empty() { Vec::new() } else { store.all_of(&due).await? };
+    if let Some(changed) = changed {
+        objects.extend(store.all_in(QUOTAS, changed.iter().map(|(_, namespace)| namespace.as_str()).collect()).await?);
+    }
+    for (resource, stored) in objects {
         let target = Target::built_in(store.clone(), &resource, &stored.namespace)?;
         let object = target.served.show(&stored)?;
         let wanted = match resource.as_str() {

@@ -27,6 +27,14 @@ impl Store {
         Ok(self.database.query(consistency, &sql, (list,), read).await?)
     }
 
+    /// The objects of a kind in these namespaces, each with its kind.
+    pub async fn all_in(&self, resource: &str, namespaces: Vec<&str>) -> Result<Vec<(String, Stored)>> {
+        let (consistency, list) = (self.reach(Freshness::Own).await?, serde_json::json!(namespaces).to_string());
+        let sql = "SELECT version, namespace, name, body, resource FROM apiserver_objects \
+                   WHERE resource = ?1 AND namespace IN (SELECT value FROM json_each(?2))";
+        Ok(self.database.query(consistency, sql, [resource, &list], |row| Ok((row.get(4)?, stored(row)?))).await?)
+    }
+
     /// The objects of a kind that contain a string, as of all acknowledged writes.
     pub async fn mentioning(&self, resource: &str, string: &str) -> Result<Vec<Stored>> {
         let sql = "SELECT version, namespace, name, body FROM apiserver_objects \
@@ -50,7 +58,8 @@ impl Store {
             if version == 0 || lost.is_some_and(|lost| lost > version) {
                 return Ok((newest, None));
             }
-            let sql = "SELECT DISTINCT resource, namespace FROM apiserver_changes WHERE version > ?1 AND at NOT NULL";
+            let sql = "SELECT DISTINCT resource, iif(resource = 'namespaces', name, namespace) FROM apiserver_changes \
+                       WHERE version > ?1 AND at NOT NULL";
             let mut statement = connection.prepare_cached(sql)?;
             let changed = statement.query_map([version], |row| row.try_into())?.collect::<rusqlite::Result<_>>()?;
             Ok((newest, Some(changed)))

@@ -1,7 +1,7 @@
 //! Queries for service account tokens: the signing key, and whether a token's bound objects still exist.
 
 use microcluster::db::rusqlite::Row;
-use microcluster::db::{Consistency, Statement, Watch};
+use microcluster::db::{Statement, Watch};
 
 use super::{Freshness, NAMESPACES, Store};
 use crate::wire::api_error::Result;
@@ -59,33 +59,21 @@ impl Store {
         self.database.watch(["apiserver_objects"])
     }
 
-    /// The version of the last change of what each namespace gets, or of a namespace.
-    pub async fn newest_account(&self) -> Result<i64> {
-        let sql = "SELECT version FROM apiserver_newest WHERE kinds = 'accounts'";
-        let version = self.database.query_row(Consistency::Local, sql, (), |row| row.get(0)).await?;
-        Ok(version.unwrap_or_default())
-    }
-
-    /// The namespaces in which an object is missing or does not have this text. `resource` is its kind.
-    pub async fn namespaces_without_text(&self, (resource, name): (&str, &str), text: &str) -> Result<Vec<String>> {
+    /// Of these namespaces, or of all, those in which an object is missing or does not have this text.
+    pub async fn namespaces_without(
+        &self,
+        among: Option<&[String]>,
+        (resource, name): (&str, &str),
+        text: &str,
+    ) -> Result<Vec<String>> {
+        let selected = if among.is_some() { "n.name IN (SELECT value FROM json_each(?4))" } else { "?4 = 'null'" };
         let sql = format!(
             "SELECT n.name FROM apiserver_objects AS n LEFT JOIN apiserver_objects AS o \
              ON o.resource = ?1 AND o.namespace = n.name AND o.name = ?2 \
-             WHERE n.resource = '{NAMESPACES}' AND n.namespace = '' AND n.deleting = 0 \
+             WHERE n.resource = '{NAMESPACES}' AND n.namespace = '' AND {selected} AND n.deleting = 0 \
              AND (o.body IS NULL OR instr(o.body, ?3) = 0)"
         );
-        let consistency = self.reach(Freshness::Own).await?;
-        Ok(self.database.query(consistency, &sql, [resource, name, text], |row| row.get(0)).await?)
-    }
-
-    /// The namespaces without this service account.
-    pub async fn namespaces_without(&self, account: &str) -> Result<Vec<String>> {
-        let sql = format!(
-            "SELECT name FROM apiserver_objects AS n WHERE resource = '{NAMESPACES}' AND namespace = '' AND deleting = 0 \
-             AND NOT EXISTS (SELECT 1 FROM apiserver_objects \
-             WHERE resource = '{ACCOUNTS}' AND namespace = n.name AND name = ?1)"
-        );
-        let consistency = self.reach(Freshness::Own).await?;
-        Ok(self.database.query(consistency, &sql, [account], |row| row.get(0)).await?)
+        let (consistency, among) = (self.reach(Freshness::Own).await?, serde_json::json!(among).to_string());
+        Ok(self.database.query(consistency, &sql, [resource, name, text, &among], |row| row.get(0)).await?)
     }
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::root_ca;
-use crate::store::objects::{ACCOUNTS, Condition, Place, Store};
+use crate::store::objects::{ACCOUNTS, Condition, NAMESPACES, Place, Store};
 use crate::wire::api_error::Result;
 use crate::wire::object::{timestamp, uid};
 
@@ -22,24 +22,31 @@ pub(crate) async fn provide_defaults<F>(store: &Store, certificates: impl Fn() -
 where
     F: Future<Output = Option<String>>,
 {
-    let (mut changed, mut seen) = (store.watch_objects(), None);
+    let (mut changed, mut seen, mut provided) = (store.watch_objects(), 0, None);
     loop {
-        let newest = Some((store.newest_account().await?, certificates().await));
-        if seen != newest {
-            create_missing(store).await?;
-            if let Some((_, Some(certificate))) = &newest {
-                root_ca::provide(store, certificate).await?;
+        let ((newest, changes), certificate) = (store.changed_after(seen).await?, certificates().await);
+        let among: Option<Vec<String>> = changes.filter(|_| certificate == provided).map(|changes| {
+            let is_relevant = |resource: &String| [NAMESPACES, ACCOUNTS, "configmaps"].contains(&resource.as_str());
+            changes
+                .into_iter()
+                .filter_map(|(resource, namespace)| is_relevant(&resource).then_some(namespace))
+                .collect()
+        });
+        if among.as_ref().is_none_or(|among| !among.is_empty()) {
+            create_missing(store, among.as_deref()).await?;
+            if let Some(certificate) = &certificate {
+                root_ca::provide(store, among.as_deref(), certificate).await?;
             }
-            seen = newest;
         }
+        (seen, provided) = (newest, certificate);
         timeout(CERTIFICATE_INTERVAL, changed.changed()).await.ok().transpose()?;
         // One read then covers many changes.
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-async fn create_missing(store: &Store) -> Result<()> {
-    for namespace in store.namespaces_without(DEFAULT).await? {
+async fn create_missing(store: &Store, among: Option<&[String]>) -> Result<()> {
+    for namespace in store.namespaces_without(among, (ACCOUNTS, DEFAULT), "").await? {
         let (uid, now) = (uid(), timestamp(store.now()));
         let account = json!({
             "apiVersion": "v1", "kind": "ServiceAccount",

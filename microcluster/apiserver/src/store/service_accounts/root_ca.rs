@@ -10,9 +10,9 @@ const MAP: &str = "kube-root-ca.crt";
 const FIELD: &str = "ca.crt";
 
 /// Adds missing config maps, and corrects others. `certificate` is in PEM.
-pub(super) async fn provide(store: &Store, certificate: &str) -> Result<()> {
+pub(super) async fn provide(store: &Store, among: Option<&[String]>, certificate: &str) -> Result<()> {
     let quoted = json!(certificate).to_string();
-    for namespace in store.namespaces_without_text(("configmaps", MAP), &quoted).await? {
+    for namespace in store.namespaces_without(among, ("configmaps", MAP), &quoted).await? {
         let place = Place { resource: "configmaps", namespace: &namespace, name: MAP };
         let data = json!({FIELD: certificate});
         // A client or the end of the namespace can be quicker.
