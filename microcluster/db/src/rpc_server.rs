@@ -13,13 +13,12 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 use tokio_util::codec::FramedRead;
 use tokio_util::sync::CancellationToken;
 
 use super::entry::{NodeId, Submission, Terms, Vote, now_ms};
 use super::log::LogStore;
-use super::raft::network::connection::{batch_delay, next_frame};
+use super::raft::network::connection::next_frame;
 use super::raft::network::message::{self, Call, Frame, Hello, Pong, Reply, VERSION, Welcome, kind};
 use super::raft::{Consensus, PeerStream, Route};
 use super::state::{Replica, corruption};
@@ -98,26 +97,23 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
     let _closes = caller.closed.drop_guard_ref();
     let mut running = FuturesUnordered::new();
     let mut bytes = 0;
-    // Whether the buffer has an urgent reply. If not, since when replies have been waiting in it.
-    let (mut is_urgent, mut since) = (false, None);
     loop {
         tokio::select! {
             biased;
             Some(answered) = running.next(), if !running.is_empty() => {
-                is_urgent |= put_reply(&mut buffer, &answered)?;
+                put_reply(&mut buffer, &answered)?;
                 bytes -= answered.bytes;
             }
-            () = batch_delay(since), if since.is_some() => is_urgent = true,
             frame = next_frame(&mut frames), if running.len() < CALLS_MAX && bytes < CALL_BYTES_MAX => {
                 let frame = frame?;
                 if frame.kind == kind::SNAPSHOT {
                     let number = frame.number;
                     let reply = receive_snapshot::receive(service, frame, &mut frames).await?;
-                    is_urgent |= put_reply(&mut buffer, &CompletedCall { number, reply, is_urgent: true, bytes: 0 })?;
+                    put_reply(&mut buffer, &CompletedCall { number, reply, bytes: 0 })?;
                 } else if frame.kind == kind::RESTORE_FILE {
                     let number = frame.number;
                     let reply = restore::receive_file(service, frame, &mut frames).await?;
-                    is_urgent |= put_reply(&mut buffer, &CompletedCall { number, reply, is_urgent: true, bytes: 0 })?;
+                    put_reply(&mut buffer, &CompletedCall { number, reply, bytes: 0 })?;
                 } else if frame.kind == kind::STATE {
                     restore::send_state(service, &frame, &mut writer).await?;
                 } else {
@@ -131,13 +127,10 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
         while buffer.len() < WRITE_BYTES
             && let Some(Some(answered)) = futures_util::FutureExt::now_or_never(running.next())
         {
-            is_urgent |= put_reply(&mut buffer, &answered)?;
+            put_reply(&mut buffer, &answered)?;
             bytes -= answered.bytes;
         }
-        if !buffer.is_empty() && !is_urgent && !running.is_empty() {
-            since.get_or_insert_with(Instant::now);
-        } else if !buffer.is_empty() {
-            (is_urgent, since) = (false, None);
+        if !buffer.is_empty() {
             writer.write_all(&buffer).await?;
             writer.flush().await?;
             buffer.clear();
@@ -157,16 +150,12 @@ struct Caller {
 struct CompletedCall {
     number: u64,
     reply: Reply,
-    /// Whether the caller waits for the reply.
-    is_urgent: bool,
     /// The bytes of the call.
     bytes: usize,
 }
 
-/// Adds a reply to the buffer, and returns whether it is urgent.
-fn put_reply(buffer: &mut Vec<u8>, answered: &CompletedCall) -> io::Result<bool> {
-    message::put_frame(buffer, kind::REPLY, answered.number, &answered.reply).map_err(io::Error::other)?;
-    Ok(answered.is_urgent)
+fn put_reply(buffer: &mut Vec<u8>, answered: &CompletedCall) -> io::Result<()> {
+    message::put_frame(buffer, kind::REPLY, answered.number, &answered.reply).map_err(io::Error::other)
 }
 
 /// `has_next` says that an AppendEntries call has arrived behind this call.
@@ -177,14 +166,14 @@ async fn answer(
     frame: Frame,
     has_next: bool,
 ) -> CompletedCall {
-    let (number, is_urgent, bytes) = (frame.number, frame.kind != kind::COMMIT_INDEX, frame.body.len());
+    let (number, bytes) = (frame.number, frame.body.len());
     // The connection for large calls also ends when it is idle, so its end says nothing about the leader.
     let followed = Some(followed).filter(|_| Route::of(frame.body.len()) == Route::Prompt);
     let reply = match frame.call() {
         Ok(call) => run(service, caller, followed, call, has_next).await,
         Err(error) => Reply::Failed(error.to_string()),
     };
-    CompletedCall { number, reply, is_urgent, bytes }
+    CompletedCall { number, reply, bytes }
 }
 
 async fn run(
@@ -195,7 +184,7 @@ async fn run(
     has_next: bool,
 ) -> Reply {
     match call {
-        Call::Append(request) | Call::CommitIndex(request) => {
+        Call::Append(request) => {
             let vote = request.vote;
             service.consensus.note_leader(vote);
             if let Err(differs) = service.agree_on_entries(&request).await {

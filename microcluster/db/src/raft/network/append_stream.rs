@@ -4,10 +4,13 @@
 //! and nothing overtakes a large call, which takes the other connection.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
 use openraft::raft::{AppendError, AppendResult};
+use tokio::time::{Instant, sleep_until};
 
 use super::client::{ReplyReceiver, Route};
 use super::message::Call;
@@ -17,6 +20,8 @@ use crate::raft::{AppendRequest, SYNC_MAX};
 
 /// How many calls may be in flight. Later entries wait in the log, and then share a call.
 const CALLS_MAX: usize = 16;
+/// How long a commit index waits for the next entries, which carry it too. Feeds and watches on followers wait as long.
+const COMMIT_DELAY: Duration = Duration::from_millis(1);
 
 type Response = Result<AppendResult<TypeConfig>, RpcError>;
 
@@ -27,6 +32,8 @@ struct Pipeline<'a, S> {
     /// The call that waits for room.
     next: Option<(Call, Sent)>,
     in_flight: VecDeque<(ReplyReceiver, Sent)>,
+    /// A request with only the commit index, and when it is sent unless the next request replaces it.
+    held: Option<(AppendRequest, Instant)>,
 }
 
 #[derive(Clone, Copy)]
@@ -43,7 +50,7 @@ pub(super) fn pipeline<'a, S>(network: &'a Network, requests: S) -> BoxStream<'a
 where
     S: Stream<Item = AppendRequest> + Send + Unpin + 'a,
 {
-    let pipeline = Pipeline { network, requests: Some(requests), next: None, in_flight: VecDeque::new() };
+    let pipeline = Pipeline { network, requests: Some(requests), next: None, in_flight: VecDeque::new(), held: None };
     Box::pin(stream::unfold(Some(pipeline), async |pipeline| {
         let mut pipeline = pipeline?;
         let (response, continues) = pipeline.next_response().await?;
@@ -59,11 +66,12 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
                 return Some((Err(error), false));
             }
             let has_room = self.next.is_none() && self.in_flight.len() < CALLS_MAX;
+            let due = self.held.as_ref().map(|(_, due)| *due).filter(|_| has_room);
             let (requests, oldest) = (self.requests.as_mut().filter(|_| has_room), self.in_flight.front_mut());
             tokio::select! {
                 biased;
                 Some(request) = async { Some(requests?.next().await) } => match request {
-                    Some(request) => self.next = Some(self.call_for(request)),
+                    Some(request) => self.accept(request),
                     None => self.requests = None,
                 },
                 Some(response) = async { Some(response(self.network, oldest?).await) } => {
@@ -74,16 +82,27 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Pipeline<'_, S> {
                         return Some((response, is_complete));
                     }
                 }
+                Some(()) = OptionFuture::from(due.map(sleep_until)) => {
+                    self.next = self.held.take().map(|(request, _)| self.call_for(request));
+                }
                 else => return None,
             }
+        }
+    }
+
+    fn accept(&mut self, request: AppendRequest) {
+        let due = self.held.take().map(|(_, due)| due);
+        if request.entries.is_empty() && !self.network.is_commit_urgent() {
+            self.held = Some((request, due.unwrap_or_else(|| Instant::now() + COMMIT_DELAY)));
+        } else {
+            self.next = Some(self.call_for(request));
         }
     }
 
     fn call_for(&self, request: AppendRequest) -> (Call, Sent) {
         self.network.note_commit(&request);
         let (previous, last) = (request.prev_log_id, request.last_log_id());
-        let can_wait = request.entries.is_empty() && !self.network.is_commit_urgent();
-        let call = if can_wait { Call::CommitIndex(request) } else { Call::Append(request) };
+        let call = Call::Append(request);
         let sent = Sent { previous, last, bytes: call.size(), is_pipelined: false };
         (call, sent)
     }

@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::client::{AtAddress, CallError, OtherNode, OtherRecovery, ROUND_TRIPS};
 use super::link::Link;
-use super::message::{self, BATCH_DELAY, Call, Frame, Hello, MessageError, Reply, VERSION, Welcome, kind};
+use super::message::{self, Call, Frame, Hello, MessageError, Reply, VERSION, Welcome, kind};
 use super::peer_timeout::PeerTimeout;
 use super::recovery_generation::RecoveryGeneration;
 use super::{PeerConnector, PeerStream};
@@ -142,19 +142,16 @@ impl Connection {
         let mut reading = AbortOnDropHandle::new(tokio::spawn(reading));
         let mut number = 0;
         let mut buffer = Vec::new();
-        // Since when the buffer has held only calls that are not urgent.
-        let mut since = None;
         let mut next = Some(first);
         let mut group_commit = GroupCommit::new();
         let reason: Arc<str> = 'connection: loop {
-            let mut pending = match next.take() {
-                Some(pending) => Some(pending),
+            let first = match next.take() {
+                Some(pending) => pending,
                 None => tokio::select! {
                     received = calls.recv() => match received {
-                        Some(pending) => Some(pending),
+                        Some(pending) => pending,
                         None => break "no longer needed".into(),
                     },
-                    () = batch_delay(since), if since.is_some() => None,
                     reason = &mut reading => break reason.unwrap_or_else(|error| error.to_string().into()),
                     reason = &mut stalled => break reason,
                     () = tokio::time::sleep(IDLE_MAX), if self.is_bulk => match is_waiting(&in_flight) {
@@ -167,8 +164,7 @@ impl Connection {
                 // Without open calls, the connection was idle, not stalled.
                 note_progress(progress);
             }
-            let mut is_urgent = pending.is_none();
-            if pending.as_ref().is_some_and(|pending| matches!(pending.call, Call::Write(..))) {
+            if matches!(first.call, Call::Write(..)) {
                 if let Some((count, at)) = answers.lock().take() {
                     group_commit.done(if count <= GROUP_MAX { count } else { 0 }, at);
                 }
@@ -177,16 +173,11 @@ impl Connection {
                 // Of many requests, some are ready now, and go with the first.
                 tokio::task::yield_now().await;
             }
+            let mut pending = Some(first);
             while let Some(call) = pending {
-                is_urgent |= !matches!(call.call, Call::CommitIndex(_));
                 enqueue(&mut buffer, &mut number, call, &in_flight);
                 pending = if buffer.len() < WRITE_BYTES { calls.try_recv().ok() } else { None };
             }
-            if !is_urgent {
-                since.get_or_insert_with(Instant::now);
-                continue;
-            }
-            since = None;
             tokio::select! {
                 written = async { writer.write_all(&buffer).await?; writer.flush().await } => {
                     if let Err(error) = written {
@@ -262,12 +253,6 @@ fn connect_timeout(round_trip: Option<Duration>, timeouts: u32) -> Duration {
 
 fn note_progress(progress: &Mutex<Instant>) {
     *progress.lock() = Instant::now();
-}
-
-/// Returns when calls that are not urgent have waited long enough since `since`.
-pub(crate) async fn batch_delay(since: Option<Instant>) {
-    let since = since.unwrap_or_else(Instant::now);
-    tokio::time::sleep_until(since + BATCH_DELAY).await;
 }
 
 fn enqueue(buffer: &mut Vec<u8>, number: &mut u64, pending: Pending, in_flight: &InFlight) {

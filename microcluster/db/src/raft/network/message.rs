@@ -23,8 +23,6 @@ use crate::support::progress::Progress;
 pub(crate) const VERSION: u16 = 2;
 /// The largest frame: a log entry of the largest size, and some room.
 const FRAME_BYTES_MAX: usize = 40 << 20;
-/// How long a message that is not urgent waits to share a write with others.
-pub(crate) const BATCH_DELAY: Duration = Duration::from_millis(1);
 /// Kind and call number.
 const HEADER_BYTES: usize = 9;
 /// A shorter entry is copied out of its frame. The log's cache counts only the entry's own size, but a slice would keep
@@ -54,9 +52,6 @@ pub(crate) enum Welcome {
 #[derive(Debug)]
 pub(crate) enum Call {
     Append(AppendEntriesRequest<TypeConfig>),
-    /// An append without entries that only brings the commit index. It is not urgent: it waits up to [`BATCH_DELAY`] to
-    /// share a write with another call, and so does its reply.
-    CommitIndex(AppendEntriesRequest<TypeConfig>),
     Vote(VoteRequest<TypeConfig>),
     /// Would you vote for a candidate whose log ends with this entry?
     PreVote(Option<LogId>),
@@ -103,9 +98,7 @@ impl Call {
     /// About how many bytes the call has.
     pub fn size(&self) -> usize {
         match self {
-            Call::Append(request) | Call::CommitIndex(request) => {
-                request.entries.iter().map(codec::payload_bytes).sum()
-            }
+            Call::Append(request) => request.entries.iter().map(codec::payload_bytes).sum(),
             Call::Submit(submission) | Call::Write(submission, _) => submission.request.size(),
             Call::Lock(call) => call.size(),
             Call::Condemn(reason) => reason.len(),
@@ -221,7 +214,7 @@ pub(crate) enum Reply {
     Done,
 }
 
-/// The answer to [`Call::Append`] and [`Call::CommitIndex`].
+/// The answer to [`Call::Append`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AppendResponse {
     Success,
@@ -262,6 +255,7 @@ pub(crate) mod kind {
     pub const CHUNK: u8 = 8;
     pub const DIGEST: u8 = 9;
     pub const CONDEMN: u8 = 10;
+    /// An append without entries, as 0.1.12 and earlier send it.
     pub const COMMIT_INDEX: u8 = 11;
     pub const CONFIRM: u8 = 12;
     pub const PRE_VOTE: u8 = 13;
@@ -335,8 +329,7 @@ impl Frame {
     /// The call in the frame.
     pub fn call(self) -> Result<Call, MessageError> {
         Ok(match self.kind {
-            kind::APPEND => Call::Append(decode_append(self.body)?),
-            kind::COMMIT_INDEX => Call::CommitIndex(decode_append(self.body)?),
+            kind::APPEND | kind::COMMIT_INDEX => Call::Append(decode_append(self.body)?),
             kind::VOTE => self.decode().map(|(vote, last)| Call::Vote(VoteRequest::new(vote, last)))?,
             kind::PRE_VOTE => Call::PreVote(self.decode()?),
             kind::CONFIRM => Call::Confirm(self.decode()?),
@@ -392,7 +385,6 @@ pub(crate) fn put_raw_frame(buffer: &mut Vec<u8>, kind: u8, number: u64, body: &
 pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result<(), MessageError> {
     match call {
         Call::Append(request) => put_append(buffer, kind::APPEND, number, request),
-        Call::CommitIndex(request) => put_append(buffer, kind::COMMIT_INDEX, number, request),
         Call::Confirm(vote) => put_frame(buffer, kind::CONFIRM, number, vote),
         Call::Vote(request) => put_frame(buffer, kind::VOTE, number, &(request.vote, request.last_log_id)),
         Call::PreVote(last) => put_frame(buffer, kind::PRE_VOTE, number, last),

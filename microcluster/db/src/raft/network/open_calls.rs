@@ -1,6 +1,6 @@
 //! Tracks whether another member waits for this leader.
 //!
-//! The commit index normally waits briefly to share a write with the next entries, which saves one message per write.
+//! The commit index normally waits briefly for the next entries to carry it, which saves one call per write.
 //! It is sent immediately if another member is waiting for a response from the leader, or has just received one,
 //! because that member may want to read its own write.
 

@@ -13,14 +13,14 @@ use tokio::time::{Instant, timeout};
 use super::*;
 use crate::entry::{Command, Entry, Peer, Vote};
 use crate::log::tests::{Disk, log_id, open, tiny};
-use crate::raft::network::message::{AppendResponse, Frame, Reply, kind};
+use crate::raft::network::message::{AppendResponse, Frame, Reply};
 use crate::raft::network::{NetworkFactory, PeerConnector, PeerStream, Peers, testing};
 use crate::tests::virtual_time;
 
 /// The response to the call that continues the log after this index; `None` while the disk is busy.
 type Respond = fn(u64) -> Option<AppendResponse>;
-/// The kind of each call, and the index after which it continues the log.
-type Calls = Arc<Mutex<Vec<(u8, u64)>>>;
+/// For each call, the index after which it continues the log.
+type Calls = Arc<Mutex<Vec<u64>>>;
 
 struct Follower(Calls, Respond);
 
@@ -29,12 +29,11 @@ impl PeerConnector for Follower {
         let (calls, respond) = (Arc::clone(&self.0), self.1);
         let stream = testing::member(move |frame| {
             let frame = Frame::parse(frame.clone()).unwrap();
-            let kind = frame.kind;
-            let (Call::Append(request) | Call::CommitIndex(request)) = frame.call().unwrap() else {
+            let Call::Append(request) = frame.call().unwrap() else {
                 return Some(Reply::Done);
             };
             let previous = request.prev_log_id.unwrap().index;
-            calls.lock().push((kind, previous));
+            calls.lock().push(previous);
             respond(previous).map(Reply::Append)
         });
         Box::pin(async move { Ok(stream) })
@@ -124,20 +123,20 @@ fn a_follower_whose_disk_hangs_fails() {
 }
 
 #[test]
-fn the_commit_index_can_wait_unless_another_member_waits() {
+fn the_next_entries_replace_a_commit_index_unless_another_member_waits() {
     virtual_time::run(async || {
         let (factory, network, calls) = follower(|_| Some(AppendResponse::Success)).await;
-        let commit_kind = async || {
-            assert_eq!(responses(&network, &[Some(1), None]).await, ["1", "1"]);
-            calls.lock().pop().unwrap().0
+        let sent = async || {
+            assert_eq!(responses(&network, &[Some(1), None, Some(1), None]).await.last().unwrap(), "2");
+            std::mem::take(&mut *calls.lock())
         };
-        assert_eq!(commit_kind().await, kind::COMMIT_INDEX);
-        assert_eq!(factory.visible.load(Ordering::Acquire), 1);
+        assert_eq!(sent().await, [0, 1, 2], "the last commit index travels alone");
+        assert_eq!(factory.visible.load(Ordering::Acquire), 2);
         let open_call = factory.open_calls.begin();
-        assert_eq!(commit_kind().await, kind::APPEND);
+        assert_eq!(sent().await, [0, 1, 1, 2]);
         drop(open_call);
-        assert_eq!(commit_kind().await, kind::APPEND, "the member may read what it wrote");
+        assert_eq!(sent().await, [0, 1, 1, 2], "the member may read what it wrote");
         tokio::time::sleep(Duration::from_millis(50)).await;
-        assert_eq!(commit_kind().await, kind::COMMIT_INDEX);
+        assert_eq!(sent().await, [0, 1, 2]);
     });
 }

@@ -4,12 +4,11 @@
 use std::future::Future;
 use std::pin::Pin;
 
-use openraft::raft::AppendEntriesRequest;
 use tokio::io::{AsyncReadExt, DuplexStream};
 
 use super::super::{Peers, Pong, testing};
 use super::*;
-use crate::entry::{Body, Request, RequestId, Scope, Submission, SubmitError, Vote};
+use crate::entry::{Body, Request, RequestId, Scope, Submission, SubmitError};
 use crate::tests::virtual_time;
 
 /// Accepts each connection, and passes on its other end.
@@ -40,23 +39,12 @@ async fn read_write(stream: &mut DuplexStream) -> Vec<u8> {
     kinds
 }
 
-fn news() -> Call {
-    let vote = Vote::new_committed(1, 1);
-    Call::CommitIndex(AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None })
-}
-
 #[tokio::test]
-async fn calls_that_are_not_urgent_share_a_write_with_the_next_call_or_wait_a_moment() {
+async fn waiting_calls_share_a_write() {
     let (sender, mut far) = mpsc::unbounded_channel();
     let peers = Peers::new(Arc::new(Far(sender)), Arc::default());
-    let start = |call| peers.start(2, "127.0.0.1:2", call).unwrap();
-    let _first = start(news());
-    let mut far = far.recv().await.unwrap();
-    assert_eq!(read_write(&mut far).await, [kind::COMMIT_INDEX], "alone, after a moment");
-    let _calls = [start(news()), start(news()), start(Call::Ping)];
-    assert_eq!(read_write(&mut far).await, [kind::COMMIT_INDEX, kind::COMMIT_INDEX, kind::PING]);
-    let _more = [start(Call::Ping), start(news())];
-    assert_eq!(read_write(&mut far).await, [kind::PING, kind::COMMIT_INDEX]);
+    let _calls = [Call::Ping, Call::Probe].map(|call| peers.start(2, "127.0.0.1:2", call).unwrap());
+    assert_eq!(read_write(&mut far.recv().await.unwrap()).await, [kind::PING, kind::PROBE]);
 }
 
 /// The call is larger than the pipe, and the other end does not read it yet.
