@@ -282,6 +282,9 @@ impl Executor {
         if let Ok(Err(failure)) = &ran {
             self.note_failure(failure);
         }
+        if request.scope == Scope::Core && self.schema_changed.get() {
+            self.notes.note_everything();
+        }
         self.end_request()?;
         self.limit_cache(allocated);
         // SQLite may have turned the interruption into another error, or ignored it.

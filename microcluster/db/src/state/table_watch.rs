@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::authorizer::{SEQUENCES, is_cluster_table};
 use super::written_tables::Written;
-use crate::entry::Error;
+use crate::entry::{Error, Scope};
 
 /// The limit of remembered tables. Above it every table counts as written.
 const TABLES_MAX: usize = 4096;
@@ -23,6 +23,8 @@ pub struct TableClock(Mutex<Times>);
 struct Times {
     tables: HashMap<Arc<str>, u64>,
     everything: u64,
+    /// The last change of the schema.
+    schema: u64,
     /// The last write to any table.
     any: u64,
     /// The last write to anything but the cluster's own tables.
@@ -40,11 +42,12 @@ impl TableClock {
     /// Notes what the entries up to `index` have written. By now, `applied` must have this index.
     pub fn advance(&self, index: u64, written: Written) {
         let mut times = self.0.lock();
-        let writes = written.everything || !written.tables.is_empty();
+        let is_general = written.everything || written.schema;
+        let writes = is_general || !written.tables.is_empty();
         if writes {
             times.any = index;
         }
-        if written.everything || written.tables.iter().any(|table| !is_cluster_table(table)) {
+        if is_general || written.tables.iter().any(|table| !is_cluster_table(table)) {
             times.application = index;
         }
         times.noted = index;
@@ -54,6 +57,10 @@ impl TableClock {
             times.tables.clear();
             times.waiting.values().for_each(wake);
             return;
+        }
+        if written.schema {
+            times.schema = index;
+            times.waiting.values().for_each(wake);
         }
         // SQLite does not report when AUTOINCREMENT writes to this table.
         let sequences = writes.then_some(SEQUENCES);
@@ -71,13 +78,13 @@ impl TableClock {
         (times.noted >= until).then_some(times.application <= since)
     }
 
-    fn last(&self, tables: &[String]) -> u64 {
+    fn last(&self, tables: &[String], follows_schema: bool) -> u64 {
         let times = self.0.lock();
         let last = tables.iter().filter_map(|table| match table.as_str() {
             SEQUENCES => Some(times.any),
             table => times.tables.get(table).copied(),
         });
-        last.max().unwrap_or(0).max(times.everything)
+        last.max().unwrap_or(0).max(times.everything).max(if follows_schema { times.schema } else { 0 })
     }
 
     fn add(&self, tables: &[String], one: &Arc<Notify>) {
@@ -104,6 +111,7 @@ impl TableClock {
 #[derive(Debug)]
 pub struct Watch {
     tables: Vec<String>,
+    follows_schema: bool,
     clock: Arc<TableClock>,
     applied: watch::Receiver<u64>,
     closed: CancellationToken,
@@ -114,6 +122,7 @@ pub struct Watch {
 impl Watch {
     pub(crate) fn new(
         mut tables: Vec<String>,
+        scope: Scope,
         clock: Arc<TableClock>,
         applied: watch::Receiver<u64>,
         closed: CancellationToken,
@@ -123,9 +132,11 @@ impl Watch {
             // No table has this name, so only a change of the schema wakes the watch.
             tables.push(String::new());
         }
+        // A user's definitions cannot change the cluster's tables. Their watchers would each load the new schema.
+        let follows_schema = scope == Scope::User || !tables.iter().all(|table| is_cluster_table(table));
         clock.add(&tables, &written);
         let seen = *applied.borrow();
-        Watch { tables, clock, applied, closed, written, seen }
+        Watch { tables, follows_schema, clock, applied, closed, written, seen }
     }
 
     /// Waits until a write to one of the tables has been committed since the last call, or since the watch was created.
@@ -140,7 +151,7 @@ impl Watch {
         loop {
             // Reads the applied index first, so that later writes count for the next call.
             let applied = *self.applied.borrow();
-            if self.clock.last(&self.tables) > self.seen {
+            if self.clock.last(&self.tables, self.follows_schema) > self.seen {
                 self.seen = applied;
                 return Ok(applied);
             }
@@ -171,13 +182,14 @@ mod tests {
             let written = Written {
                 tables: tables.iter().map(|table| Arc::from(*table)).collect(),
                 everything: tables.is_empty(),
+                schema: false,
             };
             applied.send_replace(index);
             clock.advance(index, written);
         };
         write(6, &["t"]);
         let closed = CancellationToken::new();
-        let mut watch = Watch::new(vec!["t".into()], clock.clone(), applied.subscribe(), closed.clone());
+        let mut watch = Watch::new(vec!["t".into()], Scope::User, clock.clone(), applied.subscribe(), closed.clone());
         let is_quiet = |watch: &mut Watch| futures_util::FutureExt::now_or_never(watch.changed()).is_none();
         assert!(is_quiet(&mut watch), "the write came before the watch");
         write(7, &["u"]);
@@ -190,5 +202,18 @@ mod tests {
         assert_eq!(watch.changed().await.unwrap(), 10);
         closed.cancel();
         assert!(matches!(watch.changed().await, Err(Error::ShuttingDown)));
+    }
+
+    #[test]
+    fn a_definition_wakes_all_watches_but_those_of_the_cluster_for_its_own_tables() {
+        let (clock, applied) = (Arc::new(TableClock::default()), watch::Sender::new(5));
+        let mut watches =
+            [(Scope::User, "core_schema"), (Scope::Core, "t"), (Scope::Core, "core_schema")].map(|(scope, table)| {
+                Watch::new(vec![table.into()], scope, clock.clone(), applied.subscribe(), Default::default())
+            });
+        applied.send_replace(6);
+        clock.advance(6, Written { schema: true, ..Written::default() });
+        let woken = watches.each_mut().map(|watch| futures_util::FutureExt::now_or_never(watch.changed()).is_some());
+        assert_eq!(woken, [true, true, false]);
     }
 }

@@ -16,7 +16,9 @@ const STATEMENTS_MAX: usize = 4096;
 pub struct Written {
     /// The names in lower case.
     pub tables: BTreeSet<Arc<str>>,
-    /// The tables are unknown, or the schema was changed.
+    /// The schema was changed, so any table of the application may be different.
+    pub schema: bool,
+    /// The tables are unknown.
     pub everything: bool,
 }
 
@@ -32,15 +34,13 @@ pub(crate) struct WriteNotes {
 impl WriteNotes {
     /// Notes a statement that ran and writes. `touched` is empty if the statement came from the cache.
     pub fn note(&self, sql: &str, touched: AccessedTables) {
-        let mut written = self.written.borrow_mut();
         let mut statements = self.statements.borrow_mut();
-        let hash = statements.hasher().hash_one(sql);
         if touched.schema {
             // Statements may have other triggers and foreign keys from now on.
             statements.clear();
-            written.everything = true;
-            return;
+            return self.note_once(touched);
         }
+        let (mut written, hash) = (self.written.borrow_mut(), statements.hasher().hash_one(sql));
         if !touched.writes.is_empty() {
             if statements.len() >= STATEMENTS_MAX {
                 statements.clear();
@@ -61,7 +61,7 @@ impl WriteNotes {
     /// Notes a statement that does not go into the cache.
     pub fn note_once(&self, touched: AccessedTables) {
         let mut written = self.written.borrow_mut();
-        written.everything |= touched.schema;
+        written.schema |= touched.schema;
         written.tables.extend(touched.writes.iter().map(|table| Arc::from(table.to_lowercase())));
     }
 
@@ -105,7 +105,7 @@ mod tests {
         notes.note("never seen", AccessedTables::default());
         assert!(notes.take().everything);
         notes.note("b", touched(&["sqlite_master"], true));
-        assert!(notes.take().everything);
+        assert!(matches!(notes.take(), Written { schema: true, everything: false, .. }));
         notes.note("a", AccessedTables::default());
         assert!(notes.take().everything, "after a change of the schema, the tables are unknown");
         notes.note_once(touched(&["T"], false));

@@ -67,11 +67,7 @@ fn a_definition_without_a_lasting_effect_reloads_no_schema() {
         assert!(
             applier.apply(&[entry_of(index, Scope::User, Body::Script(text.to_owned()))]).unwrap()[0].2.is_applied()
         );
-        assert_eq!(
-            (version(&applier).unwrap() != before, applier.take_written().everything),
-            (reloads, reloads),
-            "{text}"
-        );
+        assert_eq!((version(&applier).unwrap() != before, applier.take_written().schema), (reloads, reloads), "{text}");
     }
 }
 

@@ -42,8 +42,8 @@ pub(crate) struct UnlistedUse {
     inventory: Inventory,
     /// For each name whose known answers were checked, whether it is replaced.
     replaced: RefCell<BTreeMap<String, bool>>,
-    /// The tables with a CHECK constraint that writes may not evaluate; `None` if the schema must be read again.
-    checked_tables: RefCell<Option<BTreeSet<String>>>,
+    /// The tables whose CHECK constraints writes may evaluate, as far as they were checked.
+    checked_tables: RefCell<BTreeSet<String>>,
 }
 
 impl UnlistedUse {
@@ -54,7 +54,7 @@ impl UnlistedUse {
     }
 
     pub fn forget_schema(&self) {
-        self.checked_tables.replace(None);
+        self.checked_tables.take();
     }
 
     /// Why the statement `sql`, which SQLite has just compiled, must not be logged.
@@ -147,28 +147,17 @@ impl UnlistedUse {
     /// SQLite asks the authorizer about a CHECK constraint only when it is created, and a restore does not ask at all.
     fn in_stored_checks(&self, connection: &Connection, tables: &AccessedTables) -> Result<Option<String>> {
         let mut checked_tables = self.checked_tables.borrow_mut();
-        let checked_tables = match &mut *checked_tables {
-            Some(known) => known,
-            unknown => unknown.insert(self.find_checked_tables(connection)?),
-        };
-        for table in checked_tables.intersection(&tables.writes) {
-            // The request may have dropped or changed the table.
-            if let Some(name) = stored(connection, table)?.and_then(|(_, sql)| self.unusable_in_checks(&sql)) {
+        for table in &tables.writes {
+            if checked_tables.contains(table) {
+                continue;
+            }
+            let Some((_, definition)) = stored(connection, table)? else { continue };
+            if let Some(name) = self.unusable_in_checks(&definition) {
                 return Ok(Some(format!("a CHECK constraint of table {table}: {}", rejected_function(name))));
             }
+            checked_tables.insert(table.clone());
         }
         Ok(None)
-    }
-
-    fn find_checked_tables(&self, connection: &Connection) -> Result<BTreeSet<String>> {
-        let mut definitions = connection.prepare("SELECT name, sql FROM sqlite_schema WHERE type = 'table'")?;
-        let (mut rows, mut found) = (definitions.query([])?, BTreeSet::new());
-        while let Some(row) = rows.next()? {
-            if self.unusable_in_checks(&String::from_utf8_lossy(row.get_ref(1)?.as_bytes()?)).is_some() {
-                found.insert(String::from_utf8_lossy(row.get_ref(0)?.as_bytes()?).into_owned());
-            }
-        }
-        Ok(found)
     }
 
     fn unusable_in_checks(&self, definition: &str) -> Option<&str> {

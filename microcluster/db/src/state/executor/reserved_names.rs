@@ -33,9 +33,13 @@ impl Executor {
 
 /// Why a foreign key of the schema is rejected: it refers to a table of the cluster.
 pub(crate) fn rejected_key(connection: &Connection, rules: Rules) -> rusqlite::Result<Option<String>> {
+    // The text of a definition names its parents, and is much quicker to search than the pragma.
+    let mentions =
+        [CORE_PREFIX, BOOKKEEPING_PREFIX, PRAGMA_PREFIX].map(|prefix| format!("instr(lower(s.sql), '{prefix}')"));
     let sql = format!(
         "SELECT s.name, f.\"table\" FROM sqlite_schema s JOIN pragma_foreign_key_list(s.name) f
-         WHERE s.type = 'table' AND NOT {} AND {}",
+         WHERE s.type = 'table' AND ({}) AND NOT {} AND {}",
+        mentions.join(" OR "),
         is_reserved("s.name", rules),
         is_reserved("f.\"table\"", rules),
     );

@@ -22,10 +22,11 @@ impl Executor {
             "SELECT type, name, CASE
                  WHEN name LIKE 'sqlite!_%' ESCAPE '!' THEN 'temporary tables support neither AUTOINCREMENT nor ANALYZE'
                  WHEN {} OR {} THEN 'its name or its table belongs to the cluster'
-                 WHEN lower(name) IN (SELECT lower(name) FROM main.sqlite_schema) THEN 'the name is in permanent use'
+                 WHEN EXISTS (SELECT 1 FROM main.sqlite_schema AS m WHERE m.name = t.name COLLATE NOCASE)
+                     THEN 'the name is in permanent use'
                  WHEN type = 'table' AND rootpage = 0 THEN 'it is a virtual table'
                  WHEN ?1 AND type IN ('view', 'trigger') THEN 'SQL permissions allow only temporary tables'
-             END AS reason FROM temp.sqlite_schema WHERE sql NOT NULL ORDER BY reason IS NULL, name",
+             END AS reason FROM temp.sqlite_schema AS t WHERE sql NOT NULL ORDER BY reason IS NULL, name",
             is_reserved("name", rules),
             is_reserved("tbl_name", rules),
         );

@@ -245,7 +245,7 @@ impl WriterThread {
 
     /// Tells readers and table watches of the entries up to `index`.
     fn publish(&self, index: u64, written: Written) {
-        if written.everything {
+        if written.everything || written.schema {
             self.shared.readers.forget_schema();
         }
         self.shared.applied.send_replace(index);

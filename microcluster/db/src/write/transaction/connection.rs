@@ -140,8 +140,6 @@ impl Connection {
             analysis.footprint = self.executor.footprint(sql, &analysis, &mut self.tables)?;
         }
         let analysis = Arc::new(analysis);
-        // After a change of the schema, the connection may plan with statistics that were rolled back.
-        self.is_spent |= analysis.touched.schema;
         if analysis.touched.schema || self.analyses.len() >= ANALYSES_MAX {
             self.analyses.clear();
         }

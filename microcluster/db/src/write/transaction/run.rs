@@ -207,6 +207,8 @@ impl Run {
             Seed::Secret(_) => self.attempts.replace(self.attempts.get() + 1),
         };
         let result = self.with(|connection| {
+            // After a change of the schema, the connection may plan with statistics that were rolled back.
+            connection.is_spent |= analysis.touched.schema;
             let result =
                 connection.executor.run_in_closure((index, stream), &statement, analysis, |hazard| match hazard {
                     Hazard::ConnectionState => {
