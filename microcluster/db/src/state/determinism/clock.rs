@@ -54,7 +54,7 @@ pub(in crate::state) fn open(path: &Path, flags: OpenFlags) -> Result<Connection
     static LOCAL_TIME: Once = Once::new();
     let connection = vfs::open(path, flags, Some(time))?;
     LOCAL_TIME.call_once(|| {
-        // The value 2 stands for a function of the program in place of that of the C library.
+        // SAFETY: with the value 2, this control takes a function of this type, which replaces that of the C library.
         unsafe { ffi::sqlite3_test_control(ffi::SQLITE_TESTCTRL_LOCALTIME_FAULT, 2 as c_int, local_time as LocalTime) };
     });
     Ok(connection)
@@ -62,6 +62,7 @@ pub(in crate::state) fn open(path: &Path, flags: OpenFlags) -> Result<Connection
 
 unsafe extern "C" fn time(_: *mut ffi::sqlite3_vfs, out: *mut i64) -> c_int {
     IS_TIME_READ.set(true);
+    // SAFETY: SQLite passes a writable integer.
     unsafe { *out = TIME_MS.get().saturating_add(YEAR_1970_MS) };
     ffi::SQLITE_OK
 }
@@ -71,5 +72,6 @@ type LocalTime = unsafe extern "C" fn(*const c_void, *mut c_void) -> c_int;
 /// Does what SQLite does by itself. Connections that only read need it, too.
 unsafe extern "C" fn local_time(time: *const c_void, parts: *mut c_void) -> c_int {
     IS_ZONE_READ.set(true);
+    // SAFETY: SQLite passes a `time_t` and a `tm`.
     c_int::from(unsafe { libc::localtime_r(time.cast(), parts.cast()) }.is_null())
 }

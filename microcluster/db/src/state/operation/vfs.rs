@@ -8,6 +8,7 @@
 mod growth;
 mod main_file;
 mod member_files;
+mod wrapper;
 
 use std::ffi::{CStr, CString, OsStr, c_int, c_void};
 use std::os::unix::ffi::OsStrExt;
@@ -29,12 +30,6 @@ pub(crate) type Clock = unsafe extern "C" fn(*mut ffi::sqlite3_vfs, *mut i64) ->
 /// The lock that a connection holds while it writes to the write-ahead log.
 const WAL_WRITE_LOCK: c_int = 0;
 
-#[repr(C)]
-struct Vfs {
-    base: ffi::sqlite3_vfs,
-    inner: *mut ffi::sqlite3_vfs,
-}
-
 /// A file as SQLite sees it. The file of the inner VFS follows it, in memory that SQLite owns.
 #[repr(C, align(8))]
 struct File {
@@ -46,14 +41,14 @@ struct File {
     partner: *mut File,
 }
 
-/// An open file, usually of the inner VFS.
+/// An open file, usually of the inner VFS. It is not kept beyond the call or the borrow that it comes from.
 #[derive(Clone, Copy)]
 struct Inner(*mut ffi::sqlite3_file);
 
-/// Calls a method of an [`Inner`] file.
+/// Calls a method of an [`Inner`] file. It is unsafe: the file must be open, and the arguments valid for the method.
 macro_rules! call {
     ($inner:expr, $method:ident ( $($argument:expr),* )) => {
-        unsafe { (*(*$inner.0).pMethods).$method.map_or(ffi::SQLITE_IOERR, |method| method($inner.0 $(, $argument)*)) }
+        (*(*$inner.0).pMethods).$method.map_or(ffi::SQLITE_IOERR, |method| method($inner.0 $(, $argument)*))
     };
 }
 use call;
@@ -68,22 +63,22 @@ fn register(clock: Option<Clock>) -> rusqlite::Result<CString> {
     static REGISTRATION: Mutex<()> = Mutex::new(());
     let failed = |code| rusqlite::Error::SqliteFailure(ffi::Error::new(code), Some("SQLite has no VFS".to_owned()));
     let _registration = REGISTRATION.lock();
+    // SAFETY: null asks for the default VFS.
     let inner = unsafe { ffi::sqlite3_vfs_find(std::ptr::null()) };
-    let mut base = *unsafe { inner.as_ref() }.ok_or_else(|| failed(ffi::SQLITE_ERROR))?;
-    let suffix = if clock.is_some() { "-with-request-time" } else { "-with-limits" };
-    let name = CString::new([unsafe { CStr::from_ptr(base.zName) }.to_bytes(), suffix.as_bytes()].concat())?;
-    if unsafe { ffi::sqlite3_vfs_find(name.as_ptr()) }.is_null() {
-        base.pNext = std::ptr::null_mut();
-        base.zName = name.clone().into_raw();
-        base.szOsFile += size_of::<File>() as c_int;
-        base.xOpen = Some(open_file);
-        base.xCurrentTimeInt64 = clock.or(base.xCurrentTimeInt64);
-        match unsafe { ffi::sqlite3_vfs_register(Box::into_raw(Box::new(Vfs { base, inner })).cast(), 0) } {
-            ffi::SQLITE_OK => {}
-            code => return Err(failed(code)),
-        }
+    if inner.is_null() {
+        return Err(failed(ffi::SQLITE_ERROR));
     }
-    Ok(name)
+    let suffix = if clock.is_some() { "-with-request-time" } else { "-with-limits" };
+    // SAFETY: a registered VFS has a name.
+    let name = CString::new([unsafe { CStr::from_ptr((*inner).zName) }.to_bytes(), suffix.as_bytes()].concat())?;
+    // SAFETY: the name is a C string, `inner` is registered, and the wrapper is never freed.
+    let code = unsafe {
+        match ffi::sqlite3_vfs_find(name.as_ptr()).is_null() {
+            true => ffi::sqlite3_vfs_register(Box::into_raw(wrapper::of(inner, name.clone(), clock)).cast(), 0),
+            false => ffi::SQLITE_OK,
+        }
+    };
+    if code == ffi::SQLITE_OK { Ok(name) } else { Err(failed(code)) }
 }
 
 fn inner(file: *mut ffi::sqlite3_file) -> Inner {
@@ -140,86 +135,115 @@ unsafe extern "C" fn open_file(
     flags: c_int,
     out: *mut c_int,
 ) -> c_int {
-    let (vfs, inner) = (unsafe { (*vfs.cast::<Vfs>()).inner }, inner(file));
-    unsafe { ((*file).pMethods, (*inner.0).pMethods) = (std::ptr::null(), std::ptr::null()) };
+    let inner = inner(file);
+    // SAFETY: SQLite passes the wrapper, and `szOsFile` bytes, which hold both files.
+    let vfs = unsafe {
+        ((*file).pMethods, (*inner.0).pMethods) = (std::ptr::null(), std::ptr::null());
+        wrapper::inner(vfs)
+    };
     // SAFETY: the name is a C string, or null for a temporary file.
     let path = (!name.is_null()).then(|| Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(name) }.to_bytes())));
     let member = path.and_then(MemberFile::at);
     let flags = member.as_ref().map_or(flags, |member| member.restrict(flags));
     let code = access(ffi::SQLITE_CANTOPEN, || {
         let mut granted = flags;
+        // SAFETY: SQLite's own call, with the inner VFS and its part of the memory.
         let code = unsafe {
             (*vfs).xOpen.map_or(ffi::SQLITE_CANTOPEN, |open| open(vfs, name, inner.0, flags, &raw mut granted))
         };
+        // SAFETY: `out` is null or writable.
         if let Some(out) = unsafe { out.as_mut() } {
             *out = granted;
         }
         member.as_ref().map_or(code, |member| member.opened(code, flags, granted))
     });
-    // SQLite closes a file with methods also if it failed to open.
+    // SAFETY: the field was initialised above. SQLite closes a file with methods also if it failed to open.
     if unsafe { (*inner.0).pMethods }.is_null() {
         return code;
     }
     let (file, base) = (file.cast::<File>(), ffi::sqlite3_file { pMethods: &raw const METHODS });
+    // SAFETY: SQLite aligns the memory to 8 bytes, and `close` drops the value.
     unsafe { file.write(File { base, growth: Growth::new(flags), member, partner: std::ptr::null_mut() }) };
     if flags & ffi::SQLITE_OPEN_WAL != 0 {
-        let database = unsafe { ffi::sqlite3_database_file_object(name) }.cast::<File>();
-        unsafe { ((*file).partner, (*database).partner) = (database, file) };
+        // SAFETY: the name is that of a write-ahead log, whose database the same connection has opened through this VFS.
+        unsafe {
+            let database = ffi::sqlite3_database_file_object(name).cast::<File>();
+            ((*file).partner, (*database).partner) = (database, file);
+        }
     }
     code
 }
 
 unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
-    let own = unsafe { file.cast::<File>().read() };
-    if !own.partner.is_null() {
-        unsafe { (*own.partner).partner = std::ptr::null_mut() };
+    // SAFETY: SQLite closes a file once. A partner is open, because closing it would have cleared the pointer.
+    unsafe {
+        let own = file.cast::<File>().read();
+        if !own.partner.is_null() {
+            (*own.partner).partner = std::ptr::null_mut();
+        }
+        let code = call!(inner(file), xClose());
+        (*file).pMethods = std::ptr::null();
+        code
     }
-    let code = call!(inner(file), xClose());
-    unsafe { (*file).pMethods = std::ptr::null() };
-    code
 }
 
 unsafe extern "C" fn read(file: *mut ffi::sqlite3_file, bytes: *mut c_void, count: c_int, offset: i64) -> c_int {
-    let member = unsafe { member(file) };
-    access_file(member, ffi::SQLITE_IOERR_READ, || match call!(inner(file), xRead(bytes, count, offset)) {
-        // SQLite takes `EIO` for corruption. It may pass, and if it hits all members, none could be rebuilt.
-        ffi::SQLITE_IOERR_CORRUPTFS if member.is_some() => ffi::SQLITE_IOERR_READ,
-        code => code,
-    })
+    // SAFETY: SQLite's own call for an open file, passed on unchanged.
+    unsafe {
+        let member = member(file);
+        access_file(member, ffi::SQLITE_IOERR_READ, || match call!(inner(file), xRead(bytes, count, offset)) {
+            // SQLite takes `EIO` for corruption. It may pass, and if it hits all members, none could be rebuilt.
+            ffi::SQLITE_IOERR_CORRUPTFS if member.is_some() => ffi::SQLITE_IOERR_READ,
+            code => code,
+        })
+    }
 }
 
 unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, bytes: *const c_void, count: c_int, offset: i64) -> c_int {
-    let written = unsafe { std::slice::from_raw_parts(bytes.cast::<u8>(), count.unsigned_abs() as usize) };
-    let write = || call!(inner(file), xWrite(bytes, count, offset));
-    match noted(unsafe { &mut (*file.cast::<File>()).growth }.before_write(inner(file), written, offset)) {
-        ffi::SQLITE_OK => change_file(unsafe { member(file) }, ffi::SQLITE_IOERR_WRITE, write),
-        code => code,
+    // SAFETY: SQLite passes `count` readable bytes, and uses an open file on one thread at a time.
+    unsafe {
+        let written = std::slice::from_raw_parts(bytes.cast::<u8>(), count.unsigned_abs() as usize);
+        let write = || call!(inner(file), xWrite(bytes, count, offset));
+        match noted((*file.cast::<File>()).growth.before_write(inner(file), written, offset)) {
+            ffi::SQLITE_OK => change_file(member(file), ffi::SQLITE_IOERR_WRITE, write),
+            code => code,
+        }
     }
 }
 
 unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, size: i64) -> c_int {
-    change_file(unsafe { member(file) }, ffi::SQLITE_IOERR_TRUNCATE, || call!(inner(file), xTruncate(size)))
+    // SAFETY: SQLite's own call for an open file, passed on unchanged.
+    unsafe { change_file(member(file), ffi::SQLITE_IOERR_TRUNCATE, || call!(inner(file), xTruncate(size))) }
 }
 
 unsafe extern "C" fn sync(file: *mut ffi::sqlite3_file, flags: c_int) -> c_int {
-    let sync = || call!(inner(file), xSync(flags));
-    access(ffi::SQLITE_IOERR_FSYNC, || unsafe { member(file) }.map_or_else(sync, |member| member.sync(sync)))
+    // SAFETY: SQLite's own call for an open file, passed on unchanged.
+    unsafe {
+        let sync = || call!(inner(file), xSync(flags));
+        access(ffi::SQLITE_IOERR_FSYNC, || member(file).map_or_else(sync, |member| member.sync(sync)))
+    }
 }
 
 /// The last connection takes an exclusive lock when it closes, to checkpoint and delete the write-ahead log.
 unsafe extern "C" fn lock(file: *mut ffi::sqlite3_file, level: c_int) -> c_int {
-    if level == ffi::SQLITE_LOCK_EXCLUSIVE && unsafe { member(file) }.is_some_and(MemberFile::is_frozen) {
-        return ffi::SQLITE_IOERR_LOCK;
+    // SAFETY: SQLite's own call for an open file, passed on unchanged.
+    unsafe {
+        if level == ffi::SQLITE_LOCK_EXCLUSIVE && member(file).is_some_and(MemberFile::is_frozen) {
+            return ffi::SQLITE_IOERR_LOCK;
+        }
+        call!(inner(file), xLock(level))
     }
-    call!(inner(file), xLock(level))
 }
 
 unsafe extern "C" fn shm_lock(file: *mut ffi::sqlite3_file, offset: c_int, count: c_int, flags: c_int) -> c_int {
-    let wal = unsafe { (*file.cast::<File>()).partner };
-    if offset == WAL_WRITE_LOCK && flags == ffi::SQLITE_SHM_UNLOCK | ffi::SQLITE_SHM_EXCLUSIVE && !wal.is_null() {
-        unsafe { &mut (*wal).growth }.end_transaction(inner(wal.cast()));
+    // SAFETY: the file and its partner are open, and their connection runs on one thread at a time.
+    unsafe {
+        let wal = (*file.cast::<File>()).partner;
+        if offset == WAL_WRITE_LOCK && flags == ffi::SQLITE_SHM_UNLOCK | ffi::SQLITE_SHM_EXCLUSIVE && !wal.is_null() {
+            (*wal).growth.end_transaction(inner(wal.cast()));
+        }
+        call!(inner(file), xShmLock(offset, count, flags))
     }
-    call!(inner(file), xShmLock(offset, count, flags))
 }
 
 unsafe extern "C" fn shm_map(
@@ -229,18 +253,24 @@ unsafe extern "C" fn shm_map(
     extend: c_int,
     out: *mut *mut c_void,
 ) -> c_int {
-    let member = unsafe { member(file) };
-    access_file(member, ffi::SQLITE_IOERR_SHMMAP, || match call!(inner(file), xShmMap(page, bytes, extend, out)) {
-        // See `MemberFile::opened`.
-        code if code & 0xff == ffi::SQLITE_READONLY && member.is_some() => ffi::SQLITE_IOERR_SHMOPEN,
-        code => code,
-    })
+    // SAFETY: SQLite's own call for an open file, passed on unchanged.
+    unsafe {
+        let member = member(file);
+        access_file(member, ffi::SQLITE_IOERR_SHMMAP, || match call!(inner(file), xShmMap(page, bytes, extend, out)) {
+            // See `MemberFile::opened`.
+            code if code & 0xff == ffi::SQLITE_READONLY && member.is_some() => ffi::SQLITE_IOERR_SHMOPEN,
+            code => code,
+        })
+    }
 }
 
 unsafe extern "C" fn shm_barrier(file: *mut ffi::sqlite3_file) {
-    let inner = inner(file).0;
-    if let Some(barrier) = unsafe { (*(*inner).pMethods).xShmBarrier } {
-        unsafe { barrier(inner) };
+    // SAFETY: SQLite's own call for an open file, passed on unchanged.
+    unsafe {
+        let inner = inner(file).0;
+        if let Some(barrier) = (*(*inner).pMethods).xShmBarrier {
+            barrier(inner);
+        }
     }
 }
 
@@ -248,9 +278,12 @@ unsafe extern "C" fn shm_barrier(file: *mut ffi::sqlite3_file) {
 macro_rules! forward {
     ($name:ident, $method:ident ( $($argument:ident: $kind:ty),* ) $(, $error:ident)?) => {
         unsafe extern "C" fn $name(file: *mut ffi::sqlite3_file $(, $argument: $kind)*) -> c_int {
-            let call = || call!(inner(file), $method($($argument),*));
-            $(let call = || access_file(unsafe { member(file) }, ffi::$error, call);)?
-            call()
+            // SAFETY: SQLite's own call for an open file, passed on unchanged.
+            unsafe {
+                let call = || call!(inner(file), $method($($argument),*));
+                $(let call = || access_file(member(file), ffi::$error, call);)?
+                call()
+            }
         }
     };
 }

@@ -64,6 +64,7 @@ struct Record {
 fn underneath() -> *mut ffi::sqlite3_vfs {
     static UNDERNEATH: OnceLock<usize> = OnceLock::new();
     *UNDERNEATH.get_or_init(|| {
+        // SAFETY: null asks for the default VFS.
         let default = unsafe { ffi::sqlite3_vfs_find(std::ptr::null()) };
         assert!(!default.is_null());
         default as usize
@@ -75,6 +76,7 @@ fn install() {
     static INSTALLED: OnceLock<()> = OnceLock::new();
     INSTALLED.get_or_init(|| {
         let default = underneath();
+        // SAFETY: the Unix VFS has all fields.
         let mut vfs = unsafe { *default };
         vfs.szOsFile += size_of::<File>() as c_int;
         vfs.pNext = std::ptr::null_mut();
@@ -82,20 +84,24 @@ fn install() {
         vfs.xOpen = Some(open);
         vfs.xDelete = Some(delete);
         let vfs = Box::leak(Box::new(vfs));
+        // SAFETY: the struct is leaked.
         assert_eq!(unsafe { ffi::sqlite3_vfs_register(vfs, 1) }, ffi::SQLITE_OK);
     });
 }
 
 fn inner(file: *mut ffi::sqlite3_file) -> *mut ffi::sqlite3_file {
+    // SAFETY: `szOsFile` has room for both files.
     unsafe { file.cast::<u8>().add(size_of::<File>()) }.cast()
 }
 
 fn record<'a>(file: *mut ffi::sqlite3_file) -> &'a mut Record {
     let file: *mut File = file.cast();
+    // SAFETY: only the methods of an open file call this, one at a time.
     unsafe { (*file).record.as_deref_mut() }.unwrap()
 }
 
 fn path<'a>(name: *const c_char) -> Option<&'a Path> {
+    // SAFETY: SQLite passes a C string.
     let name = (!name.is_null()).then(|| unsafe { CStr::from_ptr(name) })?;
     Some(Path::new(OsStr::from_bytes(name.to_bytes())))
 }
@@ -108,10 +114,13 @@ unsafe extern "C" fn open(
     out: *mut c_int,
 ) -> c_int {
     let default = underneath();
+    // SAFETY: the default VFS stays registered.
     let open = unsafe { (*default).xOpen }.unwrap();
     let Some((disk, short)) = path(name).and_then(disk_under) else {
+        // SAFETY: SQLite's own call, passed on to the default VFS.
         return unsafe { open(default, name, file, flags, out) };
     };
+    // SAFETY: SQLite passes `szOsFile` writable bytes.
     unsafe { (*file).pMethods = std::ptr::null() };
     let is_new = !path(name).is_some_and(Path::exists);
     if is_new && flags & ffi::SQLITE_OPEN_CREATE == 0 {
@@ -121,11 +130,13 @@ unsafe extern "C" fn open(
         Ok(found) => found,
         Err(error) => return failed(&error, ffi::SQLITE_CANTOPEN),
     };
+    // SAFETY: SQLite's own call, passed on to the default VFS.
     let code = unsafe { open(default, name, inner(file), flags, out) };
     if code == ffi::SQLITE_OK {
         let journals = ffi::SQLITE_OPEN_WAL | ffi::SQLITE_OPEN_MAIN_JOURNAL;
         let record = Record { disk, name: short, file: found, syncs_folder: is_new && flags & journals != 0 };
         let base = ffi::sqlite3_file { pMethods: &raw const METHODS };
+        // SAFETY: as above.
         unsafe { file.cast::<File>().write(File { base, record: Some(Box::new(record)) }) };
     }
     code
@@ -150,20 +161,24 @@ pub(super) fn on_disk(disk: &Disk, name: &str, existing: Option<&Path>) -> std::
 fn failed(error: &std::io::Error, code: c_int) -> c_int {
     let is_full = error.kind() == std::io::ErrorKind::StorageFull;
     let errno = error.raw_os_error().unwrap_or(if is_full { libc::ENOSPC } else { libc::EIO });
+    // SAFETY: each thread has its own `errno`.
     unsafe { *libc::__errno_location() = errno };
     if is_full && code == ffi::SQLITE_IOERR_WRITE { ffi::SQLITE_FULL } else { code }
 }
 
 unsafe extern "C" fn delete(_: *mut ffi::sqlite3_vfs, name: *const c_char, sync_folder: c_int) -> c_int {
     let default = underneath();
+    // SAFETY: the default VFS stays registered.
     let delete = unsafe { (*default).xDelete }.unwrap();
     let Some((disk, short)) = path(name).and_then(disk_under) else {
+        // SAFETY: SQLite's own call, passed on to the default VFS.
         return unsafe { delete(default, name, sync_folder) };
     };
     match disk.remove(&short) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return ffi::SQLITE_IOERR_DELETE,
         _ => {}
     }
+    // SAFETY: SQLite's own call, passed on to the default VFS.
     let code = unsafe { delete(default, name, 0) };
     if code == ffi::SQLITE_OK && sync_folder != 0 && disk.sync_dir().is_err() {
         return ffi::SQLITE_IOERR_DIR_FSYNC;
@@ -173,14 +188,19 @@ unsafe extern "C" fn delete(_: *mut ffi::sqlite3_vfs, name: *const c_char, sync_
 
 unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
     let own: *mut File = file.cast();
+    // SAFETY: `open` has initialised the file.
     drop(unsafe { (*own).record.take() });
+    // SAFETY: SQLite's own call, passed on to the open inner file.
     let code = unsafe { (*(*inner(file)).pMethods).xClose.unwrap()(inner(file)) };
+    // SAFETY: the memory stays valid during the call.
     unsafe { (*file).pMethods = std::ptr::null() };
     code
 }
 
 unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, bytes: *const c_void, count: c_int, offset: i64) -> c_int {
+    // SAFETY: SQLite passes `count` readable bytes.
     let written = unsafe { std::slice::from_raw_parts(bytes.cast::<u8>(), count as usize) };
+    // SAFETY: the inner file is open, and `count` does not grow.
     let write = |count| unsafe { (*(*inner(file)).pMethods).xWrite.unwrap()(inner(file), bytes, count, offset) };
     let Err(error) = record(file).file.write_at(written, offset as u64) else { return write(count) };
     if let part @ [_, ..] = record(file).disk.written_part(written, &error) {
@@ -194,6 +214,7 @@ unsafe extern "C" fn read(file: *mut ffi::sqlite3_file, bytes: *mut c_void, coun
     if let Err(error) = record.disk.inject(Operation::Read, &record.name) {
         return failed(&error, ffi::SQLITE_IOERR_READ);
     }
+    // SAFETY: SQLite's own call, passed on to the open inner file.
     unsafe { (*(*inner(file)).pMethods).xRead.unwrap()(inner(file), bytes, count, offset) }
 }
 
@@ -201,6 +222,7 @@ unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, size: i64) -> c_int 
     if let Err(error) = record(file).file.set_len(size as u64) {
         return failed(&error, ffi::SQLITE_IOERR_TRUNCATE);
     }
+    // SAFETY: SQLite's own call, passed on to the open inner file.
     unsafe { (*(*inner(file)).pMethods).xTruncate.unwrap()(inner(file), size) }
 }
 
@@ -226,6 +248,7 @@ unsafe extern "C" fn sync(file: *mut ffi::sqlite3_file, _: c_int) -> c_int {
 macro_rules! forward {
     ($name:ident, $method:ident ( $($argument:ident: $kind:ty),* )) => {
         unsafe extern "C" fn $name(file: *mut ffi::sqlite3_file $(, $argument: $kind)*) -> c_int {
+            // SAFETY: SQLite's own call, passed on to the open inner file.
             unsafe { (*(*inner(file)).pMethods).$method.unwrap()(inner(file) $(, $argument)*) }
         }
     };
@@ -243,6 +266,7 @@ forward!(shm_lock, xShmLock(offset: c_int, count: c_int, flags: c_int));
 forward!(shm_unmap, xShmUnmap(delete: c_int));
 
 unsafe extern "C" fn shm_barrier(file: *mut ffi::sqlite3_file) {
+    // SAFETY: SQLite's own call, passed on to the open inner file.
     unsafe { (*(*inner(file)).pMethods).xShmBarrier.unwrap()(inner(file)) }
 }
 

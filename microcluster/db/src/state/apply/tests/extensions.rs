@@ -32,9 +32,11 @@ impl Leader {
             message: *mut *mut c_char,
             _: *const ffi::sqlite3_api_routines,
         ) -> c_int {
+            // SAFETY: SQLite passes the pointers of the connection that it opens.
             unsafe { init_auto_extension(connection, message, EXTENSION.get()) }
         }
         EXTENSION.set(extension);
+        // SAFETY: the extension neither opens a connection nor changes the list of extensions.
         unsafe { register_auto_extension(load) }.unwrap();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
@@ -261,16 +263,19 @@ fn module(connection: &Connection, name: &CStr) {
         table: *mut Table,
         _: *mut *mut c_char,
     ) -> c_int {
+        // SAFETY: SQLite passes valid pointers, and a table of zeros is valid.
         unsafe {
             *table = Box::into_raw(Box::new(std::mem::zeroed()));
             ffi::sqlite3_declare_vtab(connection, c"CREATE TABLE x(a)".as_ptr())
         }
     }
     unsafe extern "C" fn open(_: Table, cursor: *mut Cursor) -> c_int {
+        // SAFETY: `cursor` is writable, and a cursor of zeros is valid.
         unsafe { *cursor = Box::into_raw(Box::new(std::mem::zeroed())) };
         ffi::SQLITE_OK
     }
     unsafe extern "C" fn free<T>(pointer: *mut T) -> c_int {
+        // SAFETY: `connect` or `open` has boxed it.
         drop(unsafe { Box::from_raw(pointer) });
         ffi::SQLITE_OK
     }
@@ -293,9 +298,11 @@ fn module(connection: &Connection, name: &CStr) {
         xClose: Some(free),
         xFilter: Some(filter),
         xEof: Some(is_at_end),
+        // SAFETY: all fields are integers or optional functions.
         ..unsafe { std::mem::zeroed() }
     });
     let (module, data) = (&raw const *MODULE, std::ptr::null_mut());
+    // SAFETY: the connection is open, and the module is static.
     unsafe { ffi::sqlite3_create_module_v2(connection.handle(), name.as_ptr(), module, data, None) };
 }
 
@@ -303,6 +310,7 @@ fn module(connection: &Connection, name: &CStr) {
 fn tokenizer(connection: &Connection, name: &CStr, existing: &CStr) {
     use std::ptr::null_mut;
     let (mut api, mut query, mut data): (*mut ffi::fts5_api, _, _) = (null_mut(), null_mut(), null_mut());
+    // SAFETY: the connection is open, and the calls follow FTS5's documentation.
     unsafe {
         ffi::sqlite3_prepare_v2(connection.handle(), c"SELECT fts5(?1)".as_ptr(), -1, &raw mut query, null_mut());
         ffi::sqlite3_bind_pointer(query, 1, (&raw mut api).cast(), c"fts5_api_ptr".as_ptr(), None);

@@ -71,7 +71,8 @@ impl Growth {
             && let Transaction::Large { size_before } = std::mem::replace(transaction, Transaction::Small)
         {
             // After a failure, the file only stays larger.
-            let _ = call!(file, xTruncate(size_before));
+            // SAFETY: the file is open.
+            let _ = unsafe { call!(file, xTruncate(size_before)) };
         }
     }
 
@@ -79,7 +80,8 @@ impl Growth {
     fn check(&mut self, file: Inner, offset: u64) -> c_int {
         self.unchecked_bytes = 0;
         let mut size = 0;
-        let code = call!(file, xFileSize(&raw mut size));
+        // SAFETY: the file is open, and `size` is writable.
+        let code = unsafe { call!(file, xFileSize(&raw mut size)) };
         if code != ffi::SQLITE_OK {
             return code;
         }
@@ -107,12 +109,14 @@ impl Growth {
 /// Whether SQLite's temporary files may share a file system with `dir`.
 fn may_be_on_disk_of(file: Inner, dir: &Path) -> bool {
     let mut name: *mut c_char = std::ptr::null_mut();
-    let _ = call!(file, xFileControl(ffi::SQLITE_FCNTL_TEMPFILENAME, (&raw mut name).cast()));
+    // SAFETY: the file is open, and this operation stores one pointer.
+    let _ = unsafe { call!(file, xFileControl(ffi::SQLITE_FCNTL_TEMPFILENAME, (&raw mut name).cast())) };
     if name.is_null() {
         return true;
     }
     // SAFETY: SQLite has allocated the string for the caller.
     let path = Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(name) }.to_bytes())).to_owned();
+    // SAFETY: `path` is a copy.
     unsafe { ffi::sqlite3_free(name.cast()) };
     match (path.parent().map(Path::metadata), dir.metadata()) {
         (Some(Ok(temporary)), Ok(state)) => temporary.dev() == state.dev(),

@@ -30,13 +30,15 @@ impl<'a> MainFile<'a> {
     }
 
     pub fn sync(&self) -> rusqlite::Result<()> {
-        checked(call!(self.0, xSync(ffi::SQLITE_SYNC_NORMAL)))
+        // SAFETY: the borrowed connection keeps the file open.
+        checked(unsafe { call!(self.0, xSync(ffi::SQLITE_SYNC_NORMAL)) })
     }
 
     /// Fills `page` from `offset` on, with zeros beyond the end of the file.
     pub fn read(&self, page: &mut [u8], offset: u64) -> rusqlite::Result<()> {
         let count = c_int::try_from(page.len()).unwrap_or(c_int::MAX);
-        match call!(self.0, xRead(page.as_mut_ptr().cast(), count, offset.cast_signed())) {
+        // SAFETY: the file is open, and `page` has at least `count` bytes.
+        match unsafe { call!(self.0, xRead(page.as_mut_ptr().cast(), count, offset.cast_signed())) } {
             ffi::SQLITE_IOERR_SHORT_READ => Ok(()),
             code => checked(code),
         }
@@ -47,7 +49,8 @@ impl<'a> MainFile<'a> {
     /// read from the file, and nobody may be writing to it.
     pub fn discard_wal_index(&self) -> rusqlite::Result<()> {
         let mut region: *mut c_void = std::ptr::null_mut();
-        checked(call!(self.0, xShmMap(0, INDEX_REGION_BYTES, 0, &raw mut region)))?;
+        // SAFETY: the file is open, and the method stores one pointer.
+        checked(unsafe { call!(self.0, xShmMap(0, INDEX_REGION_BYTES, 0, &raw mut region)) })?;
         if !region.is_null() {
             // SAFETY: the region is mapped, and writable because the result was not `SQLITE_READONLY`. Readers of this
             // shared memory validate the headers by their checksums.
