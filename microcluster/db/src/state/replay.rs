@@ -17,4 +17,4 @@ pub(super) mod split_mix;
 pub(crate) mod step_limits;
 
 pub(crate) use numbered_writes::NumberedWrite;
-pub(crate) use rules::Rules;
+pub(crate) use rules::{Rejection, Rules};

@@ -1,6 +1,7 @@
 //! The pragmas that SQL may use, apart from [directives](crate::sql::Directive).
 
 use super::{Mode, Rules, is_in};
+use crate::state::replay::Rejection;
 
 /// Reading pragmas that reveal only the schema and the settings, so restricted clients may use them.
 pub(super) const PUBLIC_PRAGMAS: &[&str] = &[
@@ -111,5 +112,6 @@ pub(super) fn rejection(name: &str, value: Option<&str>, mode: Mode, rules: Rule
         _ => is_in(PUBLIC_PRAGMAS, name) || is_in(ADMIN_PRAGMAS, name) || reads_setting(name, value),
     };
     let is_allowed = is_listed && (value.is_none() || is_in(PRAGMAS_WITH_ARGUMENT, name));
-    (!is_allowed).then(|| format!("PRAGMA {name} is not allowed here: it would change, or tell of, this member alone"))
+    let wording = if matches!(mode, Mode::Write(_)) { rules } else { Rules::Exact };
+    (!is_allowed).then(|| format!("PRAGMA {name} {}", wording.worded(Rejection::Pragma)))
 }

@@ -140,9 +140,3 @@ fn bounded(error: Error) -> Error {
         other => other,
     }
 }
-
-pub(super) fn last_rowid() -> Failure {
-    let message =
-        "rowid 9223372036854775807 is not allowed: after it SQLite draws rowids at random, on each member others";
-    Failure::Refused { message: message.to_owned() }
-}

@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 
 use rusqlite::{CachedStatement, StatementStatus};
 
-use super::error_classification::last_rowid;
 use super::rows::{Queried, query};
 use super::virtual_tables::schema_row;
 use super::{Collected, Executor, Stop, time_zones};
@@ -13,6 +12,7 @@ use crate::sql::{Script, begins_with, lacks_statement, names_last_write, prepare
 use crate::state::Rules;
 use crate::state::authorizer::NO_LAST_WRITE;
 use crate::state::operation::{self, interrupted};
+use crate::state::replay::Rejection;
 
 /// The result of a statement that does nothing.
 const NOTHING: QueryResult = QueryResult::Changed { rows_affected: 0 };
@@ -272,10 +272,10 @@ impl Executor {
         self.rowids.has_largest.store(false, Ordering::Relaxed);
         prepared.reset_status(StatementStatus::VmStep);
         if prepared.readonly() && prepared.column_count() == 1 && prepared.column_name(0)? == "data_version" {
-            return Err(Stop::refused("PRAGMA data_version is not allowed here: it tells of this member alone"));
+            return Err(Stop::refused(self.rules.get().worded(Rejection::DataVersion)));
         }
         if prepared.is_explain() != 0 {
-            return Err(Stop::refused("EXPLAIN is not allowed beside writes: what it tells differs between members"));
+            return Err(Stop::refused(self.rules.get().worded(Rejection::Explain)));
         }
         let changes_before = self.connection.total_changes();
         let result = query(prepared, parameters, RESULT_BYTES_MAX.saturating_sub(collected.size), usize::MAX)?;
@@ -295,7 +295,7 @@ impl Executor {
             },
         };
         if self.rowids.has_largest.load(Ordering::Relaxed) {
-            return Err(Stop::Failure(last_rowid()));
+            return Err(Stop::refused(self.rules.get().worded(Rejection::LastRowid)));
         }
         collected.add(result);
         Ok(())

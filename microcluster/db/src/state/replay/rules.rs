@@ -23,6 +23,15 @@ pub(crate) enum Rules {
     Exact,
 }
 
+/// The rejections that earlier versions worded differently.
+#[derive(Clone, Copy)]
+pub(crate) enum Rejection {
+    Pragma,
+    DataVersion,
+    Explain,
+    LastRowid,
+}
+
 impl Rules {
     /// The rules for SQL that is applied to the state behind `connection`.
     pub fn of(connection: &Connection) -> rusqlite::Result<Rules> {
@@ -33,6 +42,29 @@ impl Rules {
             Level::STATEMENTS.. => Rules::Sqlite,
             _ => Rules::First,
         })
+    }
+
+    /// The wording of a rejection. Its message is part of the replicated state, so all members must store the same one.
+    pub fn worded(self, rejection: Rejection) -> &'static str {
+        let (present, earlier) = match rejection {
+            Rejection::Pragma => (
+                "is not allowed here: it would read or change a setting of one member only",
+                "is not allowed here: it would change, or tell of, this member alone",
+            ),
+            Rejection::DataVersion => (
+                "PRAGMA data_version is not allowed here: its value differs between members",
+                "PRAGMA data_version is not allowed here: it tells of this member alone",
+            ),
+            Rejection::Explain => (
+                "EXPLAIN is not allowed beside writes: its output differs between members",
+                "EXPLAIN is not allowed beside writes: what it tells differs between members",
+            ),
+            Rejection::LastRowid => (
+                "rowid 9223372036854775807 is not allowed: later rowids would be random, and differ between members",
+                "rowid 9223372036854775807 is not allowed: after it SQLite draws rowids at random, on each member others",
+            ),
+        };
+        if self < Rules::Exact { earlier } else { present }
     }
 
     /// The rejection of statements that begin or end a transaction.
