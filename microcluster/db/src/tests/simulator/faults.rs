@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::world::World;
 use crate::NodeId;
+use crate::database::methods::*;
 use crate::harness::simulated_network::Blocked;
 use crate::tests::virtual_time::{self, LOG, WRITER};
 

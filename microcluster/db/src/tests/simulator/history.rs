@@ -79,6 +79,10 @@ impl History {
         self.0.lock().0[id as usize].steps.push(step);
     }
 
+    pub fn note_committed(&self, id: i64, writes: usize) {
+        self.0.lock().0[id as usize].steps.last_mut().unwrap().committed = Some(writes);
+    }
+
     pub fn forget_steps(&self, id: i64) {
         self.0.lock().0[id as usize].steps.clear();
     }

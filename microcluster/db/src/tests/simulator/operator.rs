@@ -9,6 +9,7 @@ use rand::seq::SliceRandom;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use crate::database::methods::*;
 use crate::harness::{Running, peer};
 use crate::raft::is_majority;
 use crate::{Database, Error, NodeId};

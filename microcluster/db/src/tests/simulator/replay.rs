@@ -1,7 +1,8 @@
 //! Replays the [steps](super::steps) of all transactions on plain SQLite, in the order of the journal.
 //!
 //! A committed transaction must give the same rows, counts, rowids and errors at its place. Any other must fit one
-//! state between its start and its end.
+//! state between its start and its end. And no result may rest on a predecessor that was not committed at that moment,
+//! even if it is committed later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,13 +29,13 @@ pub(super) fn check(schema: &str, calls: &[Call], journal: &[i64]) -> Result<Vec
     let (mut starting, mut waiting) = (uncommitted(calls, journal, &order), Vec::new());
     for state in 0..=order.len() {
         waiting.extend(starting.remove(&state).unwrap_or_default());
-        waiting.retain(|(_, call)| {
-            let fits = difference(&db, &call.steps).is_none_or(|(step, expected)| is_excused(step, &expected));
+        waiting.retain(|(_, _, steps)| {
+            let fits = difference(&db, steps).is_none_or(|(step, expected)| is_excused(step, &expected));
             db.execute_batch("ROLLBACK").unwrap();
             !fits
         });
-        if let Some((_, call)) = waiting.iter().find(|(last, _)| *last <= state) {
-            return Err(format!("an uncommitted transaction fits no state of its time: {call:?}"));
+        if let Some((_, call, steps)) = waiting.iter().find(|(last, ..)| *last <= state) {
+            return Err(format!("the transaction fits no state of its time after {} steps: {call:?}", steps.len()));
         }
         let Some(call) = order.get(state).filter(|call| !call.steps.is_empty()) else { continue };
         if let Some((Step { sql, .. }, expected)) = difference(&db, &call.steps) {
@@ -60,16 +61,27 @@ fn random_value(step: &Step) -> Option<&str> {
     [STORE_RANDOM, DRAW_RANDOM].contains(&&*step.sql).then(|| &*rows[0][0])
 }
 
-/// The transactions that are not in the journal, by the first state that each may have seen, and with the last.
-fn uncommitted<'a>(calls: &'a [Call], journal: &[i64], order: &[&Call]) -> BTreeMap<usize, Vec<(usize, &'a Call)>> {
-    let (committed, mut found) = (BTreeSet::from_iter(journal), BTreeMap::<_, Vec<_>>::new());
-    for (id, call) in (0..).zip(calls) {
-        if !committed.contains(&id) && !call.steps.is_empty() && !call.are_steps_held_back {
-            let is_before = |other: &&Call| other.effect == Effect::Committed && other.ended < Some(call.began);
-            let has_begun = |other: &&Call| call.ended.is_none_or(|ended| other.began < ended);
-            let after = |position: Option<usize>| position.map_or(0, |position| position + 1);
-            let (first, last) = (order.iter().rposition(is_before), order.iter().rposition(has_begun));
-            found.entry(after(first)).or_default().push((after(last), call));
+/// The last state that steps may have seen, their transaction, and the steps.
+type Unfinished<'a> = (usize, &'a Call, &'a [Step]);
+
+/// The transactions that are not in the journal and the beginnings of all, by the first state that each may have seen.
+fn uncommitted<'a>(calls: &'a [Call], journal: &[i64], order: &[&Call]) -> BTreeMap<usize, Vec<Unfinished<'a>>> {
+    let places: BTreeMap<i64, usize> = journal.iter().copied().zip(0..).collect();
+    let mut found = BTreeMap::<_, Vec<_>>::new();
+    for (id, call) in (0..).zip(calls).filter(|(_, call)| !call.steps.is_empty() && !call.are_steps_held_back) {
+        let is_before = |other: &&Call| other.effect == Effect::Committed && other.ended < Some(call.began);
+        let has_begun = |other: &&Call| call.ended.is_none_or(|ended| other.began < ended);
+        let after = |position: Option<usize>| position.map_or(0, |position| position + 1);
+        let (first, place) = (after(order.iter().rposition(is_before)), places.get(&id).copied());
+        let found = found.entry(first).or_default();
+        if place.is_none() {
+            found.push((after(order.iter().rposition(has_begun)), call, &call.steps[..]));
+        }
+        for (index, Step { committed, .. }) in call.steps.iter().enumerate() {
+            let is_last = call.steps.get(index + 1).is_none_or(|next| next.committed != *committed);
+            if let Some(last) = committed.filter(|_| is_last && *committed != place) {
+                found.push((last.max(first), call, &call.steps[..=index]));
+            }
         }
     }
     found
@@ -117,7 +129,9 @@ fn each_kind_of_difference_is_found() {
         let create = [("CREATE TABLE extra(v)", Observed::Done)];
         for (effect, steps) in [(Effect::Committed, &create[..]), (effect, steps)] {
             let id = history.begin(1, Kind::Mixed);
-            steps.iter().cloned().for_each(|(sql, seen)| history.add_step(id, Step { sql: sql.to_owned(), seen }));
+            for (sql, seen) in steps.iter().cloned() {
+                history.add_step(id, Step { sql: sql.to_owned(), seen, committed: None });
+            }
             history.end(id, None, effect);
         }
         let journal = if effect == Effect::Committed { &[0, 1][..] } else { &[0] };
@@ -132,4 +146,24 @@ fn each_kind_of_difference_is_found() {
     assert!(check(Effect::None, &[(DRAW_RANDOM, drawn.clone()), (STORE_RANDOM, drawn)]).contains("again"));
     let orphan = ("INSERT INTO late(name) VALUES (9)", Observed::Changed(1, 1));
     assert!(check(Effect::Committed, &[orphan]).contains("cannot commit"));
+}
+
+#[test]
+fn a_result_from_a_predecessor_is_found_although_that_commits() {
+    let check = |committed| {
+        let history = super::history::History::default();
+        let stock = Observed::Rows(vec![vec!["Integer(1)".to_owned()]]);
+        let steps = [
+            ("UPDATE item SET stock = 1 WHERE id = 0", Observed::Changed(1, 0)),
+            ("SELECT stock FROM item WHERE id = 0", stock),
+        ];
+        let ids = [(); 2].map(|()| history.begin(1, super::clients::Kind::Mixed));
+        for (id, (sql, seen)) in ids.into_iter().zip(steps) {
+            history.add_step(id, Step { sql: sql.to_owned(), seen, committed: Some(committed * id as usize) });
+            history.end(id, None, Effect::Committed);
+        }
+        check(&super::steps::schema(false), &history.calls(), &ids).err().unwrap_or_default()
+    };
+    assert_eq!(check(1), "");
+    assert!(check(0).contains("fits no state"));
 }

@@ -7,8 +7,9 @@ use rand::{random_range, random_ratio};
 use rusqlite::functions::FunctionFlags;
 use rusqlite::{Connection, Row, TransactionBehavior};
 
-use super::clients::{APPEND, Client, Failed};
+use super::clients::{APPEND, Client, Failed, LOOK, of_row};
 use super::history::{Effect, FACTOR, MODULUS};
+use crate::state::Reader;
 use crate::tests::virtual_time;
 use crate::{AsyncTransaction, Error, Session, SessionError, Transaction, Value};
 
@@ -24,6 +25,8 @@ pub(super) const DRAW_RANDOM: &str = "SELECT hex(randomblob(12))";
 pub(super) struct Step {
     pub sql: String,
     pub seen: Observed,
+    /// How many writes its member had committed when the client got the result, if that is known.
+    pub committed: Option<usize>,
 }
 
 impl std::hash::Hash for Step {
@@ -219,6 +222,7 @@ impl Client {
                 }
             };
             self.note(id, sql, seen)?;
+            self.note_committed(id);
         }
         self.think().await;
         tx.execute(&mix, [id]).await?;
@@ -235,6 +239,7 @@ impl Client {
                 false => Observed::of_write(&sql, result.rows_affected, result.last_insert_rowid),
             });
             self.note(id, sql, seen.map_err(Error::from))?;
+            self.note_committed(id);
         }
         self.think().await;
         session.execute(&mix, [id]).await?;
@@ -242,10 +247,18 @@ impl Client {
         session.execute(if commits { "COMMIT" } else { "ROLLBACK" }, ()).await.map(drop)
     }
 
+    /// Reads the replica without waiting, so that no commit comes between the last step and the read.
+    fn note_committed(&self, id: i64) {
+        let look = |reader: &Reader| Ok(reader.connection().query_row(LOOK, (), of_row)?);
+        if let Ok(seen) = self.db.inner.shared.readers.with(Duration::from_secs(60), look) {
+            self.history.note_committed(id, seen.position as usize);
+        }
+    }
+
     fn note(&self, id: i64, sql: String, seen: Result<Observed, Error>) -> Result<(), Error> {
         let seen = seen
             .or_else(|error| if self.disk.is_dark() { Err(Error::ShuttingDown) } else { Observed::of_error(error) })?;
-        self.history.add_step(id, Step { sql, seen });
+        self.history.add_step(id, Step { sql, seen, committed: None });
         Ok(())
     }
 }

@@ -12,6 +12,7 @@ use super::clients::{Client, SCHEMA};
 use super::history::History;
 use super::operator::Operator;
 use super::steps;
+use crate::database::methods::*;
 use crate::harness::simulated_network::{Blocked, Links};
 use crate::harness::{Cluster, peer, script};
 use crate::support::client_key::ClientKey;
