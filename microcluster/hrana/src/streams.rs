@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use microcluster::axum::http::StatusCode;
-use microcluster::db::SessionPool;
 use microcluster::{FairShare, Revocation, Share, State};
+use microcluster_db::internal::SessionPool;
+use microcluster_db::internal::support::held::Held;
 use parking_lot::Mutex;
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::Hrana;
 use crate::baton::{Baton, Nonce, Owner};
@@ -25,7 +25,7 @@ const ADVICE: &str = "A driver forgets a pragma outside a transaction: to rebuil
 pub(crate) struct Streams {
     pub settings: Hrana,
     slots: FairShare,
-    held: Mutex<HashMap<Nonce, (Open, AbortOnDropHandle<()>)>>,
+    held: Held<Nonce, Open>,
     used: Mutex<UsedBatons>,
     /// Go's driver closes a stream in a later request, when its pragma has already succeeded.
     pools: Mutex<HashMap<Owner, Arc<SessionPool>>>,
@@ -47,14 +47,11 @@ struct UsedBatons {
     started_at: Instant,
 }
 
-/// Removes a held stream when its timer task completes or is dropped with the runtime.
-struct Removal(Arc<Streams>, Nonce);
-
 impl Streams {
     pub fn new(settings: Hrana) -> Streams {
         let used = UsedBatons { current: HashSet::new(), previous: HashSet::new(), started_at: Instant::now() };
         let slots = FairShare::new(settings.streams_max);
-        Streams { slots, held: Mutex::default(), used: used.into(), pools: Mutex::default(), settings }
+        Streams { slots, held: Held::default(), used: used.into(), pools: Mutex::default(), settings }
     }
 
     /// The pool of all streams that `owner` opens on this member.
@@ -77,33 +74,24 @@ impl Streams {
     }
 
     /// Keeps the stream until its next request, its timeout, its revocation or the daemon's shutdown.
-    pub fn hold(self: &Arc<Self>, nonce: Nonce, open: Open, state: &State) {
-        let (removal, timeout) = (Removal(self.clone(), nonce), self.settings.stream_timeout);
-        let (revocation, stopping) = (open.revocation.clone(), state.cancellation());
-        let (inserted, is_inserted) = tokio::sync::oneshot::channel::<()>();
-        let timer = tokio::spawn(async move {
-            let _removal = removal;
-            is_inserted.await.ok();
+    pub fn hold(&self, nonce: Nonce, open: Open, state: &State) {
+        let (timeout, revocation, stopping) =
+            (self.settings.stream_timeout, open.revocation.clone(), state.cancellation());
+        tokio::spawn(self.held.hold(nonce, open, async move {
             tokio::select! {
                 () = tokio::time::sleep(timeout) => {}
                 () = revocation.revoked() => {}
                 () = stopping.cancelled() => {}
             }
-        });
-        self.held.lock().insert(nonce, (open, AbortOnDropHandle::new(timer)));
-        drop(inserted);
+        }));
     }
 
     /// Removes a held stream, so that its baton works only once. `None` if this member does not have it.
     pub fn take(&self, nonce: &Nonce, owner: &Owner) -> Result<Option<Open>, Error> {
-        let entry = {
-            let mut held = self.held.lock();
-            if held.get(nonce).is_some_and(|(open, _)| open.owner != *owner) {
-                return Err(Baton::invalid());
-            }
-            held.remove(nonce)
-        };
-        entry.map(|(open, _timer)| self.accept(*nonce).map(|()| open)).transpose()
+        if self.held.has(nonce, |open| open.owner != *owner) {
+            return Err(Baton::invalid());
+        }
+        self.held.take(nonce).map(|open| self.accept(*nonce).map(|()| open)).transpose()
     }
 
     /// Accepts a baton, unless this member has recently accepted it.
@@ -124,13 +112,6 @@ impl UsedBatons {
             self.started_at = now;
         }
         !self.previous.contains(&nonce) && self.current.insert(nonce)
-    }
-}
-
-impl Drop for Removal {
-    fn drop(&mut self) {
-        // Dropped after the lock is released.
-        let _entry = self.0.held.lock().remove(&self.1);
     }
 }
 

@@ -1,12 +1,9 @@
 //! The SQL sessions that a member holds between two requests, because they have a transaction or changed pragmas.
 
-use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use parking_lot::Mutex;
-use tokio::sync::oneshot;
+use microcluster_db::internal::support::held::Held;
 
 use crate::api::revocation::Revocation;
 use crate::db::Session;
@@ -20,8 +17,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(crate) struct HeldSessions {
     slots: FairShare,
-    /// Dropping the sender stops the session's timer.
-    held: Mutex<HashMap<Key, (OpenSession, oneshot::Sender<()>)>>,
+    held: Held<Key, OpenSession>,
 }
 
 /// The owner and the ID of a session.
@@ -37,7 +33,7 @@ pub(super) struct OpenSession {
 
 impl Default for HeldSessions {
     fn default() -> Self {
-        HeldSessions { slots: FairShare::new(SESSIONS_MAX), held: Mutex::default() }
+        HeldSessions { slots: FairShare::new(SESSIONS_MAX), held: Held::default() }
     }
 }
 
@@ -50,21 +46,17 @@ impl HeldSessions {
     }
 
     /// Keeps a session until its next request, its timeout, its revocation or the shutdown. Returns its new ID.
-    pub(super) fn hold(self: Arc<Self>, open: OpenSession, tasks: &Tasks) -> String {
+    pub(super) fn hold(&self, open: OpenSession, tasks: &Tasks) -> String {
         let id = format!("{:032x}", rand::random::<u128>());
         let (key, revocation, owner) = ((open.slot.client, id.clone()), open.revocation.clone(), tasks.clone());
-        let (sender, taken) = oneshot::channel();
-        self.held.lock().insert(key.clone(), (open, sender));
-        tasks.spawn("SQL session", async move {
+        let expiry = async move {
             tokio::select! {
-                _ = taken => {}
                 () = tokio::time::sleep(IDLE_TIMEOUT) => {}
                 () = revocation.revoked() => {}
                 () = owner.stopping() => {}
             }
-            // Dropped after the lock is released.
-            let _expired = self.held.lock().remove(&key);
-        });
+        };
+        tasks.spawn("SQL session", self.held.hold(key, open, expiry));
         id
     }
 
@@ -72,7 +64,6 @@ impl HeldSessions {
     pub(super) fn take(&self, owner: ClientKey, id: &str) -> Result<OpenSession> {
         let message = "the SQL session has expired: it was idle for 10 minutes, its access was revoked, or its member \
                        restarted";
-        let held = self.held.lock().remove(&(owner, id.to_owned()));
-        held.map(|(open, _timer)| open).ok_or_else(|| Error::new(StatusCode::GONE, message))
+        self.held.take(&(owner, id.to_owned())).ok_or_else(|| Error::new(StatusCode::GONE, message))
     }
 }
