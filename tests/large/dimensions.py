@@ -19,6 +19,7 @@ import time
 
 TOUCHED_MAX, UNTOUCHED_MAX = 12, 1.5
 ROUNDS = 7
+FEEDS = 10
 NAMES = itertools.count()
 
 
@@ -49,9 +50,9 @@ class Client(http.client.HTTPConnection):
 
 
 class Member:
-    def __init__(self, programs, stack):
+    def __init__(self, programs, stack, feeds):
         self.directory = stack.enter_context(tempfile.TemporaryDirectory())
-        command = [f"{programs}/microclusterd", "--state-dir", self.directory, "--hrana"]
+        command = [f"{programs}/transaction-daemon", "--state-dir", self.directory, "--hrana", f"--feeds={feeds}"]
         self.process = stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL))
         stack.callback(self.process.kill)
         self.microctl = [f"{programs}/microctl", "--state-dir", self.directory]
@@ -127,7 +128,7 @@ OPERATIONS = {
     "read": (lambda member: member.client.sql("SELECT n FROM item WHERE id = ?", 1), 100, []),
     "insert": (lambda member: member.client.sql("INSERT INTO item (value) VALUES (?)", member.value), 40, ["bytes"]),
     "transaction": (lambda member: member.client.session(*TRANSACTION), 25, []),
-    "schema": (change_schema, 2, ["tables", "deferred", "indexes"]),
+    "schema": (change_schema, 2, ["tables", "deferred", "indexes", "feeds"]),
     "token": (new_token, 3, []),
     "scrape": (lambda member: member.client.call("GET", "/core/1.0/metrics"), 5, ["users"]),
     "status": (lambda member: member.run("status"), 2, ["users"]),
@@ -137,17 +138,19 @@ DIMENSIONS = {
     "tables": (add_tables, 200),
     "deferred": (add_deferred, 50),
     "indexes": (add_indexes, 100),
+    # The daemon gets them when it starts.
+    "feeds": (lambda member, count: None, FEEDS),
     "users": (add_users, 100),
     "grants": (add_grants, 20),
     "transactions": (add_transactions, 10),
     "bytes": (add_bytes, 10_000),
 }
-PAIRS = [("tables", "transactions"), ("deferred", "bytes"), ("users", "grants"), ("tables", "users")]
+PAIRS = [("tables", "transactions"), ("deferred", "bytes"), ("users", "grants"), ("tables", "feeds")]
 
 
 def ratios(programs, dimensions):
     with contextlib.ExitStack() as stack:
-        members = [Member(programs, stack) for _ in range(2)]
+        members = [Member(programs, stack, FEEDS * factor * ("feeds" in dimensions)) for factor in (1, 10)]
         for member, factor in zip(members, (1, 10)):
             for add, size in (DIMENSIONS[name] for name in dimensions):
                 add(member, size * factor)

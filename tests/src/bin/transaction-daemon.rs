@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use microcluster::db::{Consistency, Transaction, rusqlite::TransactionBehavior};
-use microcluster::{Endpoint, Error, Json, Path, Resources, Response, Result, Server, State};
+use microcluster::{Endpoint, Error, Feed, Json, Path, Resources, Response, Result, Server, State};
 use microcluster_sqlx as sqlx;
 use microclusterd::daemon::Options;
 use serde::Deserialize;
@@ -19,12 +19,15 @@ struct TransactionDaemon {
     /// State directory of this member
     #[arg(long)]
     state_dir: PathBuf,
+    /// Number of tables that each have a change feed
+    #[arg(long, default_value = "0")]
+    feeds: usize,
     #[command(flatten)]
     options: Options,
 }
 
 fn main() -> ExitCode {
-    let TransactionDaemon { state_dir, options } = TransactionDaemon::parse();
+    let TransactionDaemon { state_dir, feeds, options } = TransactionDaemon::parse();
     let routes = Resources::at("1.0")
         .endpoint(Endpoint::new("lists").post(lists))
         .endpoint(Endpoint::new("tasks").post(tasks))
@@ -32,7 +35,15 @@ fn main() -> ExitCode {
         .endpoint(Endpoint::new("increment/{row}").post(increment))
         .endpoint(Endpoint::new("hold/{ms}").post(hold))
         .endpoint(Endpoint::new("import/{rows}").post(import));
-    options.run(state_dir, |builder| builder.server("transactions", Server::core_api().serve_unix().resources(routes)))
+    options.run(state_dir, |mut builder| {
+        let tables: Vec<String> = (0..feeds).map(|number| format!("fed{number}")).collect();
+        if feeds > 0 {
+            let create = |table| format!("CREATE TABLE {table} (id INTEGER PRIMARY KEY, value);");
+            builder = builder.schema([tables.iter().map(create).collect::<String>()]);
+        }
+        let builder = tables.iter().fold(builder, |builder, table| builder.feed(table, Feed::of([table])));
+        builder.server("transactions", Server::core_api().serve_unix().resources(routes))
+    })
 }
 
 #[derive(Deserialize)]
