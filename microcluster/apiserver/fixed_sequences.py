@@ -2,6 +2,8 @@
 """Records the sequences that random edits do not reach: a change of the storage version, and null items in lists.
 
 Prints them in the format of sequences.py. tests/contract/sequences.rs replays them.
+
+Usage: fixed_sequences.py /tmp/kubernetes/bin > tests/contract/fixed_sequences.jsonl
 """
 
 import argparse

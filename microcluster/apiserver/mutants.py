@@ -3,6 +3,16 @@
 
 A recording has one JSON value per line. An object is a manifest, and each array after it is one of its mutants:
 [operation, JSON pointer, new value or null to remove it, kube-apiserver's reason for a rejection or ""].
+
+The checks of built-in kinds are the tables in src/kind/validation/tables/. This needs PyYAML and openssl:
+
+    ./mutants.py record /tmp/kubernetes/bin DIRECTORY_WITH_MANIFESTS > /tmp/all.jsonl
+    microctl envtest -- ./mutants.py replay /tmp/all.jsonl
+
+CI replays one mutant for each of Kubernetes' reasons, and a sample of valid ones. To record them again:
+
+    ./mutants.py record /tmp/kubernetes/bin tests/contract/mutants.yaml --count 20000 > /tmp/all.jsonl
+    ./mutants.py compact /tmp/all.jsonl > tests/contract/mutants.jsonl
 """
 
 import argparse

@@ -3,6 +3,11 @@
 
 Prints one sequence per line, after one that sets the server up. A sequence consists of rounds of requests with their
 responses. The garbage collector and the namespace controller finish their work between two rounds.
+
+Those two controllers can race, so if a deletion differs, record its seed again first. CI replays a fixed set of seeds.
+
+    ./sequences.py /tmp/kubernetes/bin --first 1000 --count 2500 > /tmp/sequences.jsonl
+    SEQUENCES=/tmp/sequences.jsonl cargo test --workspace --test contract sequences:: -- --nocapture
 """
 
 import argparse

@@ -6,6 +6,10 @@
 The arguments are the directories of the Go modules k8s.io/api, k8s.io/apimachinery, k8s.io/apiextensions-apiserver and
 k8s.io/kube-aggregator. The table has the kinds that src/kind/crd/builtin/ lists, the types in OTHERS, and all
 types within these.
+
+src/kind/crd/fields.yaml has their defaults and published limits. To compare the result with Kubernetes' own objects:
+
+    KUBERNETES_API=$API cargo test --workspace --lib the_objects_of_kubernetes -- --ignored
 """
 
 import re

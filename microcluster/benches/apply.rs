@@ -6,7 +6,7 @@ use std::error::Error;
 use std::time::{Duration, Instant};
 
 use criterion::{Criterion, Throughput};
-use microcluster::db::bench::State;
+use microcluster_db::internal::bench::State;
 use tempfile::TempDir;
 
 /// Entries in a transaction and requests in each entry: single requests, many clients, and a member that catches up.

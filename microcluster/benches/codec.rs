@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use criterion::{Criterion, Throughput};
-use microcluster::db::bench::{Append, decode, encode};
+use microcluster_db::internal::bench::{Append, decode, encode};
 
 const COMMAND_BYTES: usize = 256;
 

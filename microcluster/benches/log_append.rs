@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
 use criterion::{Criterion, Throughput};
-use microcluster::db::bench::Log;
+use microcluster_db::internal::bench::Log;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 

@@ -1,4 +1,10 @@
 //! The Core API: routes, access control and handlers.
+//!
+//! - **Routes.** Each core route is a row in `api/route_table`, from which the OpenAPI document is generated.
+//! - **Memory.** `api/memory_metering.rs` charges both bodies of every request to the budget. Code that expands data in
+//!   between takes a `MemoryReservation` first.
+//! - **Revocation.** Handlers, bodies and WebSockets all wait for the request's `Revocation` (`api/revocation.rs`),
+//!   also on a member that it is forwarded to. Its writes carry a tag by which the leader cancels them.
 
 mod access_checks;
 mod admission_control;

@@ -3,6 +3,19 @@
 //! A backup is one file with the database as of one log entry. A restore replaces the application's tables on all
 //! members with one log entry; the members, their certificates and the Raft membership stay. An S3 bucket also
 //! receives the log, which allows point-in-time recovery.
+//!
+//! - **A restore** sends a validated SQLite file to all members. Once the leader and a majority have synced it, one log
+//!   entry names the file, and each member installs it like a snapshot. A member that lacks it fetches a peer's state.
+//! - **Log shipping** (`backup/shipping`) uploads committed entries to S3, off the write path. A new leader continues
+//!   the run if the last uploaded digest matches its own log. Point-in-time recovery replays the entries onto a full
+//!   backup, and restores the result.
+//! - **Corruption** is any inconsistency other than a torn log tail or a database that lags the log. A corrupt member
+//!   rejoins under a new Raft ID. With its old ID, it could vote twice and elect a leader that lacks an acknowledged
+//!   write.
+//! - **A recovery** has a random ID. Members with different IDs reject each other, so the old majority cannot reach the
+//!   recovered cluster.
+//! - **Long steps**, which read or write the whole database, report progress instead of having a deadline
+//!   (`db/support/progress.rs`). They register a `Hold`, so that the limit of the write-ahead log does not stop them.
 
 mod atomic_file;
 #[cfg(feature = "s3")]

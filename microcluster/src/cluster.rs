@@ -1,4 +1,21 @@
 //! A member's view of its cluster and the operations on it: member rows, Raft membership and trust.
+//!
+//! - **Joining.** Once the joiner has written `joining.json`, its next start resumes an interrupted join. Before that,
+//!   the leader drops the pending row after a timeout. `daemon/join/resume_or_undo.rs` explains each step. A machine
+//!   with a ticket gets a join token on approval, and joins the same way.
+//! - **Roles.** `cluster/membership/role_assignment.rs` chooses the voters, and the reconciler changes one at a time.
+//! - **Removal** is reserved in the database before `pre_remove`, and commits when the member's row is marked. Any
+//!   leader can continue from either point. A member that missed its removal learns of it from its peers
+//!   (`cluster/trust/removal_detection.rs`).
+//! - **Late hooks.** A member is identified by its join ID, which survives a rebuild. `hooks/reconciler.rs` compares
+//!   the member table with `known_members.json`; the leader's calls go through the same record.
+//! - **Addresses.** A member is identified by its certificate. Recording a new address needs a quorum, which may depend
+//!   on that address, so members also remember where they have found each other (`cluster/trust/peer_discovery.rs`).
+//! - **Unresponsive members.** Calls reuse the results of the leader's heartbeats instead of waiting for their own
+//!   timeouts (`db/raft/network/peer_timeout.rs`).
+//! - **Certificates.** Members request the TLS server name `member.microcluster`, and receive the peer's own
+//!   certificate. Other clients receive the cluster certificate, which can therefore be rotated while members are down.
+//!   A shared key pair is replaced through one `NAME.pair` file, so a crash cannot leave a mismatched key.
 
 pub(crate) mod certificates;
 pub(crate) mod departures;

@@ -220,25 +220,23 @@ struct Core {
     _threads: ReservedThreads,
 }
 
-microcluster_db::thread_safe!(
-    /// What the main loop shares with the tasks that it starts, such as a join.
-    struct CoreShared {
-        state: State,
-        /// Requests that continue after their clients have disconnected.
-        requests: Tasks,
-        /// A bootstrap, join, reset or rebuild, and tasks that run until the daemon stops.
-        changes: Tasks,
-        /// The running parts of a member. `None` while the daemon is not a member.
-        running: Mutex<Option<Running>>,
-        pre_init: Mutex<PreInit>,
-        servers: Arc<Servers>,
-        /// Set during a rebuild: the database may stop then.
-        is_rebuilding: AtomicBool,
-        previous_cluster: Arc<PreviousCluster>,
-        application: ApplicationParts,
-        control: mpsc::Sender<Internal>,
-    }
-);
+/// What the main loop shares with the tasks that it starts, such as a join.
+struct CoreShared {
+    state: State,
+    /// Requests that continue after their clients have disconnected.
+    requests: Tasks,
+    /// A bootstrap, join, reset or rebuild, and tasks that run until the daemon stops.
+    changes: Tasks,
+    /// The running parts of a member. `None` while the daemon is not a member.
+    running: Mutex<Option<Running>>,
+    pre_init: Mutex<PreInit>,
+    servers: Arc<Servers>,
+    /// Set during a rebuild: the database may stop then.
+    is_rebuilding: AtomicBool,
+    previous_cluster: Arc<PreviousCluster>,
+    application: ApplicationParts,
+    control: mpsc::Sender<Internal>,
+}
 
 impl Core {
     async fn run(mut self, done: oneshot::Sender<Result<(), Fatal>>) {

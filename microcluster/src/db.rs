@@ -4,11 +4,7 @@
 //! majority has synced it to disk. Every member applies it exactly once, with the same result. Reads are served by the
 //! local replica. A linearizable read first asks the leader which log index the replica must have applied.
 
-#[cfg(feature = "bench")]
-#[doc(hidden)]
-pub use microcluster_db::bench;
 pub(crate) use microcluster_db::internal::*;
-pub(crate) use microcluster_db::offline_recovery;
 #[doc(inline)]
 pub use microcluster_db::{
     AsyncPrepared, AsyncSavepoint, AsyncTransaction, Column, Consistency, Counter, Database, Description, Error, Named,
@@ -17,7 +13,14 @@ pub use microcluster_db::{
     TransactionControl, Value, Verdict, Verification, Watch, WriteTimeouts, declare_deterministic, from_row, params,
     register_functions,
 };
-#[doc(hidden)]
-pub use microcluster_db::{Journal, JournalReport, PooledSession, Pragma, SessionPool, Verb, internal::periodic};
 pub use rusqlite;
 pub use rusqlite::{TransactionBehavior, params_from_iter};
+
+/// Applications cannot write the cluster's tables.
+///
+/// ```compile_fail,E0599
+/// use microcluster::{db::*, *};
+/// let escalate = |database: Database| database.core();
+/// ```
+#[cfg(doctest)]
+struct InternalsAreUnreachable;

@@ -1,4 +1,16 @@
 //! Errors for applications: [`Error`] fails one request, and [`Fatal`] stops the daemon.
+//!
+//! Errors are typed. These places compare text, because the sender provides no code:
+//!
+//! | location | message | sender |
+//! |---|---|---|
+//! | `db/write/fencing.rs`, `db/database/migrations.rs` | the marker of a failed guard statement | SQLite |
+//! | `db/state/executor`, `local_queries`, `digest` | reserved names, `VACUUM`, foreign keys, column cycles | SQLite |
+//! | `db/state/determinism/unlisted_use.rs` | an unknown function, collation or table | SQLite |
+//! | `db/database/session` | result codes, and the position of a failed statement | SQLite; the leader |
+//! | `db/database/migrations/errors.rs` | the line of a failed statement | the leader |
+//! | `db/entry/shortage.rs` | a lack of memory or disk space | the leader, in a form that older members decode |
+//! | `microctl`: `exit_code.rs`, `sql/load.rs` | not a member; a statement's position | the REST API |
 
 mod or_not_found;
 mod secret_path;
@@ -7,7 +19,7 @@ use std::error::Error as StdError;
 
 use http::StatusCode;
 
-pub(crate) use microcluster_db::support::errors::{Chain, chain};
+pub(crate) use microcluster_db::internal::support::errors::{Chain, chain};
 pub use or_not_found::OrNotFound;
 pub(crate) use secret_path::printable_path;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::sync::Arc;
 
-pub(crate) use microcluster_db::support::client_key::ClientKey;
+pub(crate) use microcluster_db::internal::support::client_key::ClientKey;
 use parking_lot::Mutex;
 
 /// A client may hold this many times the free slots. A single client therefore gets 8/9 of a pool, and some slots stay

@@ -1,6 +1,6 @@
 //! Inputs for fuzz tests of parsers.
 
-pub(crate) use microcluster_db::support::fuzz::{almost, cases};
+pub(crate) use microcluster_db::internal::support::fuzz::{almost, cases};
 
 /// A certificate for `a.example`, its key and its authority, valid for a hundred years. They are fixed, so that a seed
 /// reproduces its case.

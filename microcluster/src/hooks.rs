@@ -158,6 +158,24 @@ pub trait Hooks: Send + Sync + 'static {
     /// Runs when another member has schema migrations, API extensions or an SQLite version that this daemon lacks, and
     /// then once a minute until that is no longer so. Use it to start the installation of the new release. It also runs
     /// on a member that the cluster was upgraded without, where the database is not available. An error is only logged.
+    ///
+    /// This runs the program in `SCHEMA_UPDATE`, as the Go daemon does:
+    ///
+    /// ```
+    /// use microcluster::{Error, Hooks, Result, State};
+    ///
+    /// struct SelfUpgrade;
+    ///
+    /// impl Hooks for SelfUpgrade {
+    ///     async fn on_upgrade_needed(&self, _state: &State) -> Result<()> {
+    ///         let Some(program) = std::env::var_os("SCHEMA_UPDATE") else { return Ok(()) };
+    ///         match tokio::process::Command::new(program).status().await {
+    ///             Ok(status) if status.success() => Ok(()),
+    ///             failed => Err(Error::internal(format!("the upgrade program failed: {failed:?}"))),
+    ///         }
+    ///     }
+    /// }
+    /// ```
     #[doc(alias = "SCHEMA_UPDATE")]
     fn on_upgrade_needed(&self, state: &State) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }

@@ -101,7 +101,7 @@ mod tar_gz;
 #[doc(hidden)]
 pub mod yaml;
 
-use microcluster_db::support::{aligned_timers, backoff, tasks, test_breakpoints};
+use microcluster_db::internal::support::{aligned_timers, backoff, tasks, test_breakpoints};
 
 // L1
 #[cfg(feature = "web")]

@@ -4,7 +4,7 @@ mod json_scan;
 mod request;
 
 use http::StatusCode;
-pub(crate) use microcluster_db::support::memory_budget::{Charge, MemoryBudget, OverBudget};
+pub(crate) use microcluster_db::internal::support::memory_budget::{Charge, MemoryBudget, OverBudget};
 
 use crate::error::Error;
 use crate::metrics::{Metrics, number};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
-use microcluster_db::support::latencies::{RawHistogram, SECONDS};
+use microcluster_db::internal::support::latencies::{RawHistogram, SECONDS};
 use parking_lot::Mutex;
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::metrics::{counter, gauge};

@@ -10,6 +10,7 @@ mod heartbeats;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::db::methods::*;
 use crate::db::{Consistency, Database};
 use crate::error::{Error, Result};
 use crate::jobs::Job;

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use microcluster_db::support::tasks::run_on;
+pub(crate) use microcluster_db::internal::support::tasks::run_on;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use watchdog::{STUCK_MAX, Watchdog};

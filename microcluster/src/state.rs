@@ -19,6 +19,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use microcluster_client::{Address, CredentialKind, MemberLocal, MemberReport, Name, ServerStatus};
+use microcluster_db::internal::support::opaque::Opaque;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +27,7 @@ use crate::audit::AuditLog;
 use crate::changes::{FeedChange, Feeds, Follower};
 use crate::cluster::{Credential, Departure, Node, User};
 use crate::config::Settings;
+use crate::db::methods::*;
 use crate::db::{Budgets, Database, Fence};
 use crate::error::Error;
 use crate::fair_share::FairShare;
@@ -62,7 +64,7 @@ pub(crate) use user_removal::UserCleanup;
 /// }
 /// ```
 #[derive(Clone)]
-pub struct State(Arc<DaemonParts>, Option<Arc<HookCall>>);
+pub struct State(Arc<Opaque<DaemonParts>>, Option<Arc<HookCall>>);
 
 /// The additional state of a running hook or job.
 struct HookCall {
@@ -78,30 +80,28 @@ struct HookCall {
     fence: Option<Fence>,
 }
 
-microcluster_db::thread_safe!(
-    struct DaemonParts {
-        settings: Settings,
-        values: SharedValues,
-        /// The path prefixes of the APIs.
-        roots: BTreeSet<String>,
-        dir: StateDir,
-        lifecycle: watch::Sender<Lifecycle>,
-        /// The node, while a hook of its bootstrap or join runs.
-        initialising: parking_lot::Mutex<Option<Arc<Node>>>,
-        commands: mpsc::Sender<Command>,
-        server_certificate: CertificateCell,
-        metrics: Metrics,
-        audit: Option<AuditLog>,
-        /// A place for each request to the application and of SQL.
-        request_slots: FairShare,
-        /// Outlives the database, which a reset or a rebuild opens again.
-        budgets: Budgets,
-        /// Cancelled when the hook `on_start` is done.
-        started: CancellationToken,
-        /// Cancelled when the daemon begins to stop.
-        stopping: CancellationToken,
-    }
-);
+struct DaemonParts {
+    settings: Settings,
+    values: SharedValues,
+    /// The path prefixes of the APIs.
+    roots: BTreeSet<String>,
+    dir: StateDir,
+    lifecycle: watch::Sender<Lifecycle>,
+    /// The node, while a hook of its bootstrap or join runs.
+    initialising: parking_lot::Mutex<Option<Arc<Node>>>,
+    commands: mpsc::Sender<Command>,
+    server_certificate: CertificateCell,
+    metrics: Metrics,
+    audit: Option<AuditLog>,
+    /// A place for each request to the application and of SQL.
+    request_slots: FairShare,
+    /// Outlives the database, which a reset or a rebuild opens again.
+    budgets: Budgets,
+    /// Cancelled when the hook `on_start` is done.
+    started: CancellationToken,
+    /// Cancelled when the daemon begins to stop.
+    stopping: CancellationToken,
+}
 
 impl State {
     pub(crate) fn new(
@@ -129,7 +129,7 @@ impl State {
             started: CancellationToken::new(),
             stopping: CancellationToken::new(),
         };
-        State(Arc::new(shared), None)
+        State(Arc::new(Opaque::new(shared)), None)
     }
 
     /// The state of an uninitialised daemon without its main task.

@@ -45,6 +45,8 @@ use super::state::operation::Operation;
 use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level};
 use super::timeouts::{Timings, WriteTimeouts};
 use super::write::{Caller, Fence, Forwarder, Transactions, client};
+use crate::database::methods::*;
+use crate::support::opaque::Opaque;
 use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{self, Erased, unerase};
 
@@ -52,11 +54,7 @@ pub use clock_offset::ClockOffset;
 pub use declared_types::DeclaredTypes;
 pub use deserialize::from_row;
 pub use log_chunk::LogChunk;
-pub use migrations::ModuleSchemas;
-pub use migrations::SchemaUpdate;
-pub use migrations::Upgrade;
-pub use migrations::level_in;
-pub use migrations::{Journal, JournalReport};
+pub use migrations::{Journal, JournalReport, ModuleSchemas, SchemaUpdate, Upgrade, level_in};
 pub use open::OpenError;
 pub use ping::PingError;
 pub use read_consistency::Consistency;
@@ -68,12 +66,39 @@ pub use restore::Restored;
 pub use schema_check::SchemaCheck;
 pub use scripts::written_rows;
 pub use session::{RemainingRows, Session, SessionError};
-pub use submit::SentKey;
-pub use submit::WriteForm;
-pub use submit::WriteOptions;
-pub use temporary_copy::CopyError;
-pub use temporary_copy::DatabaseCopy;
+pub use submit::{SentKey, WriteForm, WriteOptions};
+pub use temporary_copy::{CopyError, DatabaseCopy};
 pub use vacuum::StateSize;
+
+/// The methods that are no public API. They belong to traits, so that only a crate that can import those can call them.
+pub mod methods {
+    pub use super::Internals as _;
+    pub use super::activity::Operations as _;
+    pub use super::clock_offset::Clocks as _;
+    pub use super::debug_state::DebugState as _;
+    pub use super::declared_types::ColumnTypes as _;
+    pub use super::dumps::Dumps as _;
+    pub use super::log_chunk::LogShipping as _;
+    pub use super::membership::Membership as _;
+    pub use super::migrations::MigrationInternals as _;
+    pub use super::migrations::Migrations as _;
+    pub use super::migrations::journal::Journals as _;
+    pub use super::migrations::time_zones::TimeZones as _;
+    pub use super::open::Lifecycle as _;
+    pub use super::ping::Pings as _;
+    pub use super::read_consistency::ReadIndices as _;
+    pub use super::replica_comparison::Comparisons as _;
+    pub use super::replica_comparison::Verdicts as _;
+    pub use super::restore::Restores as _;
+    pub use super::restore_undo::ReplacedState as _;
+    pub use super::restricted_handle::Restrictions as _;
+    pub use super::schema_check::SchemaChecks as _;
+    pub use super::session::transaction::OpenTransactions as _;
+    pub use super::stats::Statistics as _;
+    pub use super::submit::Writes as _;
+    pub use super::temporary_copy::Copies as _;
+    pub use super::vacuum::Vacuum as _;
+}
 
 /// A handle to the replicated SQLite database. Get one from `State::database`; the daemon
 /// opens and closes the database. Cheap to clone.
@@ -109,49 +134,31 @@ pub use vacuum::StateSize;
 /// | write a database driver | [`session`](Self::session) |
 #[derive(Clone)]
 pub struct Database {
-    pub(super) inner: Arc<Inner>,
+    pub(super) inner: Arc<Opaque<Inner>>,
     caller: Caller,
 }
 
-crate::thread_safe!(
-    pub(super) struct Inner {
-        pub(super) consensus: Arc<Consensus>,
-        pub(super) timings: Timings,
-        pub(super) log: LogStore,
-        pub(super) shared: Arc<Replica>,
-        writer: Arc<Writer>,
-        pub(super) forwarder: Arc<Forwarder>,
-        pub(super) transactions: Arc<Transactions>,
-        pub(super) service: Arc<Service>,
-        internal_schema: Vec<&'static str>,
-        reads: ReadScheduler,
-        schema_check: OnceLock<SchemaCheck>,
-        /// Each open transaction of a session holds a clone.
-        open_transactions: Arc<()>,
-        journals: OnceLock<std::collections::BTreeSet<String>>,
-        pub(super) tasks: TaskTracker,
-        pub(super) own_tasks: OwnTasks,
-        pub(super) cancelled: CancellationToken,
-    }
-);
+pub(super) struct Inner {
+    pub(super) consensus: Arc<Consensus>,
+    pub(super) timings: Timings,
+    pub(super) log: LogStore,
+    pub(super) shared: Arc<Replica>,
+    writer: Arc<Writer>,
+    pub(super) forwarder: Arc<Forwarder>,
+    pub(super) transactions: Arc<Transactions>,
+    pub(super) service: Arc<Service>,
+    internal_schema: Vec<&'static str>,
+    reads: ReadScheduler,
+    schema_check: OnceLock<SchemaCheck>,
+    /// Each open transaction of a session holds a clone.
+    open_transactions: Arc<()>,
+    journals: OnceLock<std::collections::BTreeSet<String>>,
+    pub(super) tasks: TaskTracker,
+    pub(super) own_tasks: OwnTasks,
+    pub(super) cancelled: CancellationToken,
+}
 
 impl Database {
-    /// Returns a handle that may write to the cluster's internal tables, and uses the migration timeout.
-    #[doc(hidden)]
-    pub fn core(&self) -> Database {
-        let mut database = self.with_timeout(self.caller.timeouts.migration);
-        database.caller.scope = Scope::Core;
-        database
-    }
-
-    /// Returns a handle whose writes are applied only while the fence is open.
-    #[doc(hidden)]
-    pub fn fenced(&self, fence: Fence) -> Database {
-        let mut database = self.clone();
-        database.caller.fence = Some(fence);
-        database
-    }
-
     /// Returns a handle whose writes and transactions may each run for `timeout`, instead of [the
     /// default](crate::WriteTimeouts::execution). A running write blocks all other writes in the cluster.
     ///
@@ -202,12 +209,6 @@ impl Database {
     /// Same as [`Database::execute`].
     pub async fn batch(&self, statements: Vec<Statement>) -> Result<Vec<QueryResult>, Error> {
         self.write(statements, WriteForm::Statements.into()).await
-    }
-
-    /// Executes an SQL script in one transaction.
-    #[doc(hidden)]
-    pub async fn script(&self, script: String) -> Result<Vec<QueryResult>, Error> {
-        self.write(vec![Statement::new(script)], WriteOptions { is_checked: true, ..WriteForm::Script.into() }).await
     }
 
     /// Runs `read` in a read-only transaction, on a thread where it may block. Functions and collations that it defines
@@ -291,74 +292,7 @@ impl Database {
     pub fn watch<T: AsRef<str>>(&self, tables: impl IntoIterator<Item = T>) -> Watch {
         let tables = tables.into_iter().map(|table| table.as_ref().to_lowercase()).collect();
         let clock = Arc::clone(&self.inner.shared.tables);
-        Watch::new(tables, clock, self.applied_index_watch(), self.inner.cancelled.clone())
-    }
-
-    /// Why Raft has stopped.
-    #[doc(hidden)]
-    pub fn stop_reason(&self) -> String {
-        self.inner.consensus.stop_reason()
-    }
-
-    /// Whether this member has enough free disk space for writes.
-    #[doc(hidden)]
-    pub fn space(&self) -> watch::Receiver<DiskSpace> {
-        self.inner.shared.space.subscribe()
-    }
-
-    /// Set while this member lacks the disk space or memory for a committed entry.
-    #[doc(hidden)]
-    pub fn shortage(&self) -> watch::Receiver<Option<Shortage>> {
-        self.inner.shared.shortage.subscribe()
-    }
-
-    /// The failures of this member's disk.
-    #[doc(hidden)]
-    pub fn disk(&self) -> &crate::support::disk_health::DiskHealth {
-        &self.inner.shared.disk
-    }
-
-    /// The size of the write-ahead log and what holds it, if that needs attention.
-    #[doc(hidden)]
-    pub fn wal_report(&self) -> Option<String> {
-        self.inner.shared.wal.report(&self.inner.shared.activity)
-    }
-
-    /// Set to the reason when this member's files are corrupt and the member must be rebuilt from its peers.
-    #[doc(hidden)]
-    pub fn corruption(&self) -> watch::Receiver<Option<String>> {
-        self.inner.shared.corruption.subscribe()
-    }
-
-    /// Marks this member for a rebuild: persists the reason and disables elections.
-    #[doc(hidden)]
-    pub async fn mark_for_rebuild(&self, reason: String) {
-        let inner = Arc::clone(&self.inner);
-        let _ = tasks::caught(move || inner.service.condemn(&reason)).await;
-    }
-
-    /// Serves the calls of another member until its connection closes or the database shuts down. The caller must have
-    /// authenticated the member.
-    #[doc(hidden)]
-    pub async fn serve_peer(&self, stream: PeerStream) {
-        let served = rpc_server::serve(&self.inner.service, stream);
-        if let Some(Err(error)) = self.inner.cancelled.run_until_cancelled(served).await {
-            tracing::debug!(%error, "a peer connection closed");
-        }
-    }
-
-    /// A live view of this database's recovery generation.
-    #[doc(hidden)]
-    pub fn era(&self) -> Arc<RecoveryGeneration> {
-        Arc::clone(&self.inner.consensus.generation)
-    }
-
-    /// Whether this database belongs to the recovery generation `other` of a request's sender. If not, and the sender
-    /// `is_member`, logs once how to resolve the mismatch.
-    #[doc(hidden)]
-    pub fn is_of_generation(&self, other: RecoveryId, is_member: bool) -> bool {
-        let generation = &self.inner.consensus.generation;
-        if is_member { generation.check(Some(other)).is_ok() } else { generation.is_same(Some(other)) }
+        Watch::new(tables, self.caller.scope, clock, self.applied_index_watch(), self.inner.cancelled.clone())
     }
 
     /// The index of the last entry that log compaction has purged.
@@ -373,7 +307,7 @@ impl Database {
         sql: &str,
         read: impl Fn(&Readers, &Operation) -> Result<T, Error> + Send + Sync + 'static,
     ) -> Result<T, Error> {
-        let Inner { reads, shared, .. } = &*self.inner;
+        let Inner { reads, shared, .. } = &**self.inner;
         if let Some(result) = reads.inline(&shared.quotas, |operation| read(&shared.readers, operation)) {
             return result;
         }
@@ -403,7 +337,7 @@ impl Database {
 
     /// Not generic, so that it is compiled once instead of for each query.
     async fn read_erased(&self, sql: &str, limit: Duration, read: ErasedRead) -> Result<Erased, Error> {
-        let Inner { reads, shared, timings, own_tasks, .. } = &*self.inner;
+        let Inner { reads, shared, timings, own_tasks, .. } = &**self.inner;
         // A client's own SQL gets the tag by which a revocation cancels it.
         let client =
             if self.is_restricted() { self.caller.check_access().map(|()| self.caller.client())? } else { client() };
@@ -425,6 +359,86 @@ impl Database {
             read(&shared.readers, operation)
         };
         reads.blocking(own_tasks, timings.read, start, read).await
+    }
+}
+
+/// The daemon's own handles, and the state of the member.
+#[easy_ext::ext(Internals)]
+pub impl Database {
+    /// Returns a handle that may write to the cluster's internal tables, and uses the migration timeout.
+    fn core(&self) -> Database {
+        let mut database = self.with_timeout(self.caller.timeouts.migration);
+        database.caller.scope = Scope::Core;
+        database
+    }
+
+    /// Returns a handle whose writes are applied only while the fence is open.
+    fn fenced(&self, fence: Fence) -> Database {
+        let mut database = self.clone();
+        database.caller.fence = Some(fence);
+        database
+    }
+
+    /// Executes an SQL script in one transaction.
+    async fn script(&self, script: String) -> Result<Vec<QueryResult>, Error> {
+        self.write(vec![Statement::new(script)], WriteOptions { is_checked: true, ..WriteForm::Script.into() }).await
+    }
+
+    /// Why Raft has stopped.
+    fn stop_reason(&self) -> String {
+        self.inner.consensus.stop_reason()
+    }
+
+    /// Whether this member has enough free disk space for writes.
+    fn space(&self) -> watch::Receiver<DiskSpace> {
+        self.inner.shared.space.subscribe()
+    }
+
+    /// Set while this member lacks the disk space or memory for a committed entry.
+    fn shortage(&self) -> watch::Receiver<Option<Shortage>> {
+        self.inner.shared.shortage.subscribe()
+    }
+
+    /// The failures of this member's disk.
+    fn disk(&self) -> &crate::support::disk_health::DiskHealth {
+        &self.inner.shared.disk
+    }
+
+    /// The size of the write-ahead log and what holds it, if that needs attention.
+    fn wal_report(&self) -> Option<String> {
+        self.inner.shared.wal.report(&self.inner.shared.activity)
+    }
+
+    /// Set to the reason when this member's files are corrupt and the member must be rebuilt from its peers.
+    fn corruption(&self) -> watch::Receiver<Option<String>> {
+        self.inner.shared.corruption.subscribe()
+    }
+
+    /// Marks this member for a rebuild: persists the reason and disables elections.
+    async fn mark_for_rebuild(&self, reason: String) {
+        let inner = Arc::clone(&self.inner);
+        let _ = tasks::caught(move || inner.service.condemn(&reason)).await;
+    }
+
+    /// Serves the calls of another member until its connection closes or the database shuts down. The caller must have
+    /// authenticated the member.
+    async fn serve_peer(&self, stream: PeerStream) {
+        let served = rpc_server::serve(&self.inner.service, stream);
+        if let Some(Err(error)) = self.inner.cancelled.run_until_cancelled(served).await {
+            tracing::debug!(%error, "a peer connection closed");
+        }
+    }
+
+    /// A live view of this database's recovery generation.
+    fn era(&self) -> Arc<RecoveryGeneration> {
+        Arc::clone(&self.inner.consensus.generation)
+    }
+
+    /// Whether this database belongs to the recovery generation `other` of a request's sender. If not, and the sender
+    /// `is_member`, logs once how to resolve the mismatch.
+    fn is_of_generation(&self, other: RecoveryId, is_member: bool) -> bool {
+        let generation = &self.inner.consensus.generation;
+        if is_member { generation.check(Some(other)).is_ok() } else { generation.is_same(Some(other)) }
     }
 }
 

@@ -1,5 +1,5 @@
 //! Clusters in one process, connected by pipes that can be cut.
-#![allow(missing_docs, clippy::unwrap_used, clippy::expect_used)]
+#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 pub mod simulated_network;
 
@@ -17,6 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::time::Instant;
 
 use self::simulated_network::Links;
+use crate::database::methods::*;
 use crate::{
     Budgets, Consistency, Database, Level, NodeId, OpenError, Options, Peer, PeerConnector, PeerStream, Timings,
     Verdict, WriteTimeouts,

@@ -20,6 +20,8 @@
 //! record   = length u32 | crc32c u32 | version u8 | kind u8 | payload
 //! ```
 //!
+//! Record kinds are 1 (summary of the earlier segments), 2 (vote), 3 (entry), 4 (truncation) and 5 (purge).
+//!
 //! Integers are little-endian. The checksums of group headers and records cover the segment's sequence number and their
 //! own offset, so stale or misplaced bytes never look valid. The first record of a segment summarises the log before
 //! it: vote, last purged log id and last log id. This allows older segments to be deleted, and lets recovery detect

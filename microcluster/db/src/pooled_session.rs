@@ -51,10 +51,11 @@ pub struct PooledSession {
     client: Option<SocketAddr>,
 }
 
-impl Database {
+/// Counts the resets of pooled sessions.
+#[easy_ext::ext(SessionResets)]
+pub impl Database {
     /// How many sessions have returned to their pool with a transaction or a changed setting.
-    #[doc(hidden)]
-    pub fn session_resets(&self) -> u64 {
+    fn session_resets(&self) -> u64 {
         self.inner.shared.activity.session_resets()
     }
 }

@@ -3,6 +3,19 @@
 //! openraft decides when an entry is committed, whether logs match, and when a follower needs a snapshot.
 //! `elections`, `check_quorum` and `leadership_transfer` decide who leads. openraft's own versions of them have fixed
 //! timeouts, and need calls that the wire format does not have.
+//!
+//! These mechanisms of openraft are not used either:
+//!
+//! - Its lease has a fixed length, and the leader accepts no writes once it has expired, as it does between the
+//!   responses of distant voters. So that lease never expires here, and `elections` decides when a follower may vote
+//!   for another leader. Its PreVote relies on the lease.
+//! - Its leadership transfer would skip the wait for the lease. But it would also bypass the checks in `elections`, and
+//!   replace neither the choice of a successor nor the pause of writes.
+//! - Changing one voter in one entry is unsafe while a member of 0.1.9 or 0.1.10 can still campaign after its demotion.
+//! - Applying an entry before the local sync would, after a crash, look like a log that has lost entries.
+//!
+//! To become a follower without a new term, a leader without a quorum votes for the reserved node ID 2⁶⁴ − 1. A leader
+//! sends no heartbeats while only its own disk is slow, so that the followers elect another leader.
 
 mod adaptive_timeouts;
 mod check_quorum;

@@ -9,12 +9,13 @@ pub mod errors;
 pub(crate) mod files;
 #[cfg(any(test, feature = "harness"))]
 pub mod fuzz;
+pub mod held;
 pub mod latencies;
 pub mod memory_budget;
+pub mod opaque;
 pub(crate) mod own_tasks;
 pub(crate) mod pace;
 pub mod progress;
 pub mod tasks;
 pub mod test_breakpoints;
-mod thread_safe;
 pub(crate) mod worker;

@@ -43,6 +43,7 @@ mod write_lock;
 
 use std::time::Duration;
 
+use crate::database::methods::*;
 use crate::harness::Cluster;
 
 use rusqlite::named_params;

@@ -11,7 +11,8 @@ use std::time::Instant;
 
 use microcluster::MemoryReservation;
 use microcluster::authentication::ClientAddress;
-use microcluster::db::{Database, PooledSession, SessionError, SessionPool, Statement};
+use microcluster::db::{Database, SessionError, Statement};
+use microcluster_db::internal::{PooledSession, SessionPool};
 use tokio::task::coop::consume_budget;
 
 use crate::baton::Counters;

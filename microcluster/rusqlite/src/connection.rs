@@ -9,7 +9,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster::db::{self, Consistency, Description, Session, SessionError, StatementResult, Value, Verb};
+use microcluster::db::{self, Consistency, Description, Session, SessionError, StatementResult, Value};
+use microcluster_db::internal::Verb;
 use rusqlite::{Error, OpenFlags, Params, Result, Row, TransactionBehavior};
 use tokio::sync::Mutex;
 

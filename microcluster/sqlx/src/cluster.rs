@@ -8,8 +8,8 @@ pub use migrations::{SchemaOptions, file_version, schema, schema_with};
 
 use std::sync::Arc;
 
-use microcluster::db::SessionPool;
 use microcluster::{Builder, Handle, RunError};
+use microcluster_db::internal::SessionPool;
 
 use crate::sqlite::{SqliteConnectOptions, SqlitePool, SqlitePoolOptions};
 

@@ -23,6 +23,7 @@ use super::envelope::EMPTY;
 use super::revocation::name_credential;
 use super::route::Route;
 use crate::cluster::Node;
+use crate::db::methods::*;
 use crate::db::{self, Attempt, LeaderCall, NoResponse, Status, call_leader};
 use crate::error::Error;
 use crate::state::State;

@@ -6,6 +6,7 @@ use super::context::RequestContext;
 use super::route::{Phase, Route, WhileStopping};
 use crate::cluster::schema;
 use crate::db::Level;
+use crate::db::methods::*;
 use crate::error::Error;
 use crate::state::{Lifecycle, LifecycleError, State};
 

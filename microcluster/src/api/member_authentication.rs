@@ -8,6 +8,7 @@ use super::route::{Access, Connection, ListenerKind, Route};
 use super::user_authentication;
 use crate::api::rare_headers;
 use crate::cluster::Peers;
+use crate::db::methods::*;
 use crate::error::Error;
 use crate::state::State;
 use crate::trust_store::TrustedAs;

@@ -21,6 +21,7 @@ use super::user_authentication::invalid;
 use super::websocket_close::End;
 use crate::cluster::Credential;
 use crate::db::RevocableWrites;
+use crate::db::methods::*;
 use crate::error::Error;
 use crate::state::State;
 use crate::tasks::Tasks;

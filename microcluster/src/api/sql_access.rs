@@ -12,6 +12,7 @@ use super::openapi::Describe;
 use super::revocation::{RECHECK_INTERVAL, Revocation};
 use crate::cluster::{ModuleTables, User, includes};
 use crate::db::Database;
+use crate::db::methods::*;
 use crate::error::Error;
 use crate::state::State;
 

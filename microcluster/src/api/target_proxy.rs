@@ -20,6 +20,7 @@ use super::leader_forwarding::{self, Outcome};
 use super::websocket_close::{End, StreamOwner};
 use crate::cluster::Node;
 use crate::db::ResponseTimeout;
+use crate::db::methods::*;
 use crate::error::Error;
 use crate::state::State;
 use crate::tasks::Tasks;

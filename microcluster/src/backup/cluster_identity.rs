@@ -6,6 +6,7 @@
 use std::fmt;
 
 use crate::cluster::Node;
+use crate::db::methods::*;
 use crate::db::{self, Consistency};
 
 /// A row in the settings of the cluster, which a restore does not copy.

@@ -13,6 +13,7 @@ use super::cluster_identity::Identity;
 use super::storage_probe::storage_fault;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
+use crate::db::methods::*;
 use crate::db::progress::Step;
 use crate::db::{self, CopyError, DatabaseCopy, Level, Need, SnapshotError, level};
 use crate::error::{Chain, Error};

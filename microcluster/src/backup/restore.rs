@@ -20,6 +20,7 @@ use super::restore_source::{SourceError, unpack};
 use super::schema_inference::SchemaError;
 use super::storage_probe::storage_fault;
 use crate::cluster::{Node, schema};
+use crate::db::methods::*;
 use crate::db::{
     self, ApplicationFileError, Consistency, Counter, Level, PreparedFile, RestoreParameters, SnapshotError,
     SqlFileError, Statement, Value, keep_application_tables, level,

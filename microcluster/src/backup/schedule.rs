@@ -18,6 +18,7 @@ use super::file_retention::{BackupFiles, FolderError, Lineage};
 use super::schedule_lock::{Phase, ScheduleLock};
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
+use crate::db::methods::*;
 use crate::db::{self, DiskSpace, Need, Shortage, SnapshotError, check_space};
 use crate::error::Chain;
 use crate::metrics::{Metrics, number};

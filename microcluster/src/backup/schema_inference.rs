@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::changes::schema_alone;
+use crate::db::methods::*;
 use crate::db::rusqlite::{self, Connection};
 use crate::db::{SchemaUpdate, created_tables};
 

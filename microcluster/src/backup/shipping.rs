@@ -25,6 +25,7 @@ use super::create::CreateError;
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
 use crate::db;
+use crate::db::methods::*;
 use crate::s3::S3Error;
 use crate::state::State;
 use crate::tasks::TaskLost;

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 
 use crate::cluster::Node;
+use crate::db::methods::*;
 use crate::tasks::blocking;
 
 /// The error that a new file next to the database gets now, if any.

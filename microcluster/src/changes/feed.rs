@@ -21,6 +21,7 @@ use serde_json::value::RawValue;
 
 use super::history::{Columns, History};
 use super::retention::Kept;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Counter, Database, SchemaCheck, SchemaUpdate, Statement};
 use crate::error::Error;
 use trigger_repair::{FeedError, plan};

@@ -1,4 +1,8 @@
 //! Histories: tables of numbered changes, each read by one task per member.
+//!
+//! Feeds, cluster events and Kubernetes watches are each a `History`: a table of consecutively numbered changes,
+//! written by triggers. The leader trims the table but keeps the newest row, which determines the next number. A row
+//! with a NULL time is only a placeholder for that number.
 
 use std::fmt;
 use std::sync::Arc;

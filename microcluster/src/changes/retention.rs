@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::history::Inner;
+use crate::db::methods::*;
 use crate::db::{Consistency, Database, Error};
 
 /// The maximum number of changes in a chunk.

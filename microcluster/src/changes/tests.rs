@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::{Columns, FollowError, Follower, History, Kept};
 use crate::db::{Database, Error};
-use microcluster_db::harness::{Cluster, until};
+use microcluster_db::internal::harness::{Cluster, until};
 
 const TABLE: &str = "CREATE TABLE events (number INTEGER PRIMARY KEY, at INTEGER, text TEXT)";
 

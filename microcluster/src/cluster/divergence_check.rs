@@ -7,6 +7,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::cluster::local::LocalMember;
 use crate::cluster::upgrade::Upgrades;
+use crate::db::methods::*;
 use crate::db::{self, Verdict, Verification};
 use crate::tasks::Tasks;
 

@@ -10,6 +10,7 @@ use microcluster_client::{ClusterEvent, EventKind};
 use crate::changes::{FollowError, Follower, History};
 use crate::cluster::local::LocalMember;
 use crate::cluster::schema;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Database, Level, PingError, ResponseTimeout};
 use crate::error::Error;
 use crate::events::{self, StoredEvent, TABLE};

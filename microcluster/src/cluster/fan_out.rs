@@ -9,6 +9,7 @@ use microcluster_client::{Client, Empty, Error};
 use super::liveness::{ALIVE, NEWS};
 use super::members::{self, MemberRow};
 use crate::cluster::local::LocalMember;
+use crate::db::methods::*;
 use crate::db::{Consistency, NodeId, ResponseTimeout};
 use crate::error::Chain;
 

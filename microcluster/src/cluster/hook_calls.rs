@@ -14,6 +14,7 @@ use crate::cluster::departures::Roster;
 use crate::cluster::liveness::Liveness;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, JoinId, MemberRow};
+use crate::db::methods::*;
 use crate::db::{Consistency, Database, Level, ResponseTimeout};
 use crate::error::Error;
 

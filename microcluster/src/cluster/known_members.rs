@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, JoinId, MemberRow, RowRole};
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Level};
 use crate::state_dir::{FileError, MODE_PUBLIC, failed, read_file, write_file};
 use crate::tasks::{TaskLost, blocking};

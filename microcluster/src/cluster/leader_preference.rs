@@ -7,6 +7,7 @@ use microcluster_client::Name;
 use super::members::{self, MemberRow};
 use super::settings;
 use crate::cluster::local::LocalMember;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, NodeId, Unfit};
 
 /// Why a member was not made the leader.

@@ -23,6 +23,7 @@ pub(crate) use self::probe::HealthProbe;
 use self::stalled_disk::{Progress, StalledDisks};
 use super::members::MemberRow;
 use crate::cluster::local::LocalMember;
+use crate::db::methods::*;
 use crate::db::{Database, NodeId, ResponseTimeout};
 
 /// Timeouts of a ping when the next step depends on the answer.

@@ -10,6 +10,7 @@ use tokio::time::error::Elapsed;
 use super::members::{self, MemberRow};
 use super::trust::Peers;
 use super::upgrade::Versions;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Database, NodeId, Status};
 use crate::state_dir::StateDir;
 use crate::test_breakpoints;
@@ -22,25 +23,23 @@ pub(super) const LINEARIZE_TIMEOUT: Duration = Duration::from_millis(900);
 /// Most members that a client is told of.
 const CONTACTS_MAX: usize = 16;
 
-microcluster_db::thread_safe!(
-    /// This daemon as a member or an admitted joiner.
-    pub(crate) struct LocalMember {
-        pub id: NodeId,
-        pub name: Name,
-        pub address: Address,
-        /// The address to listen on, which differs from `address` behind NAT.
-        pub listens_on: Address,
-        pub versions: Versions,
-        pub dir: StateDir,
-        /// The database handle that may write system tables.
-        pub system_db: Database,
-        pub trust: Trust,
-        pub peers: Peers,
-        pub cluster_certificate: CertificateCell,
-        /// Wakes the membership reconciler.
-        pub reconcile_due: Notify,
-    }
-);
+/// This daemon as a member or an admitted joiner.
+pub(crate) struct LocalMember {
+    pub id: NodeId,
+    pub name: Name,
+    pub address: Address,
+    /// The address to listen on, which differs from `address` behind NAT.
+    pub listens_on: Address,
+    pub versions: Versions,
+    pub dir: StateDir,
+    /// The database handle that may write system tables.
+    pub system_db: Database,
+    pub trust: Trust,
+    pub peers: Peers,
+    pub cluster_certificate: CertificateCell,
+    /// Wakes the membership reconciler.
+    pub reconcile_due: Notify,
+}
 
 impl LocalMember {
     /// Stops here in a test that has a breakpoint after this step.

@@ -29,6 +29,7 @@ use crate::cluster::members::{self, MemberRow, RowRole};
 use crate::cluster::membership::role_assignment::{Candidate, Candidates, FullRole};
 use crate::cluster::settings::SettingsStore;
 use crate::cluster::trust::TrustRefresher;
+use crate::db::methods::*;
 use crate::db::{self, Database, NodeId};
 
 /// Adds, moves and removes members and assigns their roles, on the leader.

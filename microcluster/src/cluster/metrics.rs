@@ -9,6 +9,7 @@ use crate::cluster::certificates::Validity;
 use crate::cluster::join::tokens;
 use crate::cluster::members;
 use crate::cluster::node::Node;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Database, DiskSpace, Status};
 use crate::metrics::{Metrics, number};
 

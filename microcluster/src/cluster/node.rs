@@ -25,33 +25,31 @@ use crate::db::{Database, Level, ModuleSchemas, SchemaUpdate};
 use crate::tasks::Tasks;
 use crate::tls::CertificateCell;
 
-microcluster_db::thread_safe!(
-    /// The components of a member. It dereferences to the context that they share.
-    pub(crate) struct Node {
-        pub local: Arc<LocalMember>,
-        /// The database handle for the application's tables. It cannot write system tables.
-        pub app_db: Database,
-        /// The tasks that serve the Raft connections from other members.
-        pub transports: Tasks,
-        pub config: Arc<CurrentConfig>,
-        pub feeds: Arc<Feeds>,
-        pub liveness: Arc<Liveness>,
-        pub health_probe: HealthProbe,
-        pub hooks: Arc<HookCalls>,
-        pub known_members: KnownMembers,
-        pub events: Arc<Events>,
-        pub trust_refresher: Arc<TrustRefresher>,
-        pub settings: Arc<SettingsStore>,
-        pub membership: Arc<MembershipChanges>,
-        pub announcer: Arc<Announcer>,
-        pub certificates: Arc<Certificates>,
-        pub tokens: Arc<JoinTokens>,
-        pub joins: Joins,
-        pub fleet: Arc<Fleet>,
-        pub users: Arc<Users>,
-        pub upgrades: Arc<Upgrades>,
-    }
-);
+/// The components of a member. It dereferences to the context that they share.
+pub(crate) struct Node {
+    pub local: Arc<LocalMember>,
+    /// The database handle for the application's tables. It cannot write system tables.
+    pub app_db: Database,
+    /// The tasks that serve the Raft connections from other members.
+    pub transports: Tasks,
+    pub config: Arc<CurrentConfig>,
+    pub feeds: Arc<Feeds>,
+    pub liveness: Arc<Liveness>,
+    pub health_probe: HealthProbe,
+    pub hooks: Arc<HookCalls>,
+    pub known_members: KnownMembers,
+    pub events: Arc<Events>,
+    pub trust_refresher: Arc<TrustRefresher>,
+    pub settings: Arc<SettingsStore>,
+    pub membership: Arc<MembershipChanges>,
+    pub announcer: Arc<Announcer>,
+    pub certificates: Arc<Certificates>,
+    pub tokens: Arc<JoinTokens>,
+    pub joins: Joins,
+    pub fleet: Arc<Fleet>,
+    pub users: Arc<Users>,
+    pub upgrades: Arc<Upgrades>,
+}
 
 /// What a `Node` is made of.
 pub(crate) struct NodeParts {

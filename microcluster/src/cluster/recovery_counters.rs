@@ -9,6 +9,7 @@ use rusqlite::Connection;
 
 use crate::cluster::schema;
 use crate::cluster::upgrade::Upgrades;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Counter, Database, Statement, Transaction};
 use crate::error::Chain;
 

@@ -370,8 +370,9 @@ fn version_of(update: &str) -> u64 {
 /// dropped.
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-pub(crate) async fn database() -> (microcluster_db::harness::Cluster, crate::db::Database) {
-    let cluster = microcluster_db::harness::Cluster::new(1).await;
+pub(crate) async fn database() -> (microcluster_db::internal::harness::Cluster, crate::db::Database) {
+    use crate::db::methods::*;
+    let cluster = microcluster_db::internal::harness::Cluster::new(1).await;
     let db = cluster.db(1).core();
     for update in INTERNAL {
         db.sql(update, vec![], crate::db::Consistency::Linearizable).await.unwrap();

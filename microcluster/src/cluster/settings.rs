@@ -17,6 +17,7 @@ use rusqlite::Connection;
 use crate::cluster::local::LocalMember;
 use crate::cluster::{members, schema};
 use crate::config::{RoleCounts, RoleFlags};
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Database, Level, Transaction};
 
 const VOTERS: &str = "voters";

@@ -5,6 +5,14 @@
 //! Each step depends only on the rows and the replicated versions, so members can restart in any order
 //! and the leader can change meanwhile. A waiting leader transfers leadership to a serving member if it
 //! can.
+//!
+//! Recording fails if the cluster is ahead, because the binary is too old. The leader's entry includes the feed
+//! triggers and rechecks the rows, so a stale leader is harmless. A skipped member that returns with an old binary
+//! learns from the log that it is outdated. That is why a member becomes ready only after it has caught up.
+//!
+//! No code serves a cluster below internal schema version 17, so there is only one write path. The leader converts an
+//! older cluster in one entry (`cluster/upgrade/conversion.rs`), once no member runs an earlier version
+//! (`db/raft/version_floor.rs`).
 
 mod absent_members;
 mod conversion;
@@ -32,6 +40,7 @@ use crate::cluster::liveness::Liveness;
 use crate::cluster::local::LocalMember;
 use crate::cluster::membership::{Announcer, MembershipChanges};
 use crate::cluster::schema::INTERNAL;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Database, Level, ModuleSchemas, SchemaUpdate, Upgrade};
 
 pub(crate) use absent_members::LeaveOutError;

@@ -24,6 +24,7 @@ use microcluster_client::{
 use crate::cluster::liveness::Liveness;
 use crate::cluster::local::LocalMember;
 use crate::cluster::schema;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Database, Level, Transaction};
 use crate::error::Chain;
 use crate::join_token;

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use crate::aligned_timers::due;
+use crate::db::methods::*;
 use crate::db::{Database, DiskSpace, NodeId, StateSize};
 use crate::error::Chain;
 use crate::tasks::Tasks;

@@ -1,7 +1,7 @@
 //! The sizes that the application or the operator has set for a member's budgets.
 
 use microcluster_db::internal::Budgets;
-use microcluster_db::support::memory_budget::MemoryBudget;
+use microcluster_db::internal::support::memory_budget::MemoryBudget;
 
 /// In bytes; `None` selects the default.
 #[derive(Clone, Copy, Debug, Default)]

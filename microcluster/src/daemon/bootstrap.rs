@@ -18,6 +18,7 @@ use crate::cluster::members::{self, NewMember, RowRole};
 use crate::cluster::settings;
 use crate::cluster::{Node, Owner};
 use crate::config::MemberConfig;
+use crate::db::methods::*;
 use crate::db::progress::{done_bytes, unless_stalled};
 use crate::db::{self, Consistency, NodeId, Peer};
 use crate::error::Chain;

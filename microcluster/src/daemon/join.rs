@@ -27,6 +27,7 @@ use crate::cluster::members;
 use crate::cluster::{HookError, Node, Versions, serves_since};
 use crate::config::MemberConfig;
 use crate::db::Consistency;
+use crate::db::methods::*;
 use crate::error::Chain;
 use crate::hooks::Event;
 use crate::listener;

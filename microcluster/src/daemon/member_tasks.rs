@@ -21,6 +21,7 @@ use crate::cluster::{
     keep_small, keep_time, keep_trust, keep_upgraded, keep_users, removal_found, schema, serves_since,
 };
 use crate::config::MemberConfig;
+use crate::db::methods::*;
 use crate::db::{Database, Options, RaftState, Timings};
 use crate::jobs::keep_jobs;
 use crate::listener::Listener;

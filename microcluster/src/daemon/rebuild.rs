@@ -18,6 +18,7 @@ use super::{Core, CoreShared};
 use crate::cluster::join::JoinRecord;
 use crate::cluster::join::rebuild_admission::{Readmission, RebuildRequest};
 use crate::cluster::{Node, Peers, was_removed};
+use crate::db::methods::*;
 use crate::db::offline_recovery::RecoveryId;
 use crate::db::{NodeId, RecoveryGeneration};
 use crate::error::{Chain, Fatal};

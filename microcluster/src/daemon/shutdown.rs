@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use super::{Core, CoreShared};
 use crate::backup::Shipping;
 use crate::cluster::Node;
+use crate::db::methods::*;
 use crate::error::Chain;
 use crate::hooks::Event;
 use crate::jobs::Progress;

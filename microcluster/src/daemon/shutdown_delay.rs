@@ -7,6 +7,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::systemd;
+use crate::db::methods::*;
 use crate::readiness::Health;
 use crate::state::State;
 

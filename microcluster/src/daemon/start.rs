@@ -26,6 +26,7 @@ use crate::changes::Feeds;
 use crate::cluster::{ModuleTables, Peers, Standing};
 use crate::config::{MemberConfig, Settings};
 use crate::db;
+use crate::db::methods::*;
 use crate::error::Chain;
 use crate::extension::{self, Described};
 use crate::hooks::Runner;

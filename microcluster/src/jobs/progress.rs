@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::cluster::Node;
+use crate::db::methods::*;
 use crate::db::{Consistency, Database, Error, NodeId, ResponseTimeout};
 
 /// The route at which members ask each other.

@@ -16,6 +16,7 @@ use super::retry_backoff::{PAUSE_MIN, pause};
 use super::runner_election::{fence_of_job, fence_of_part};
 use crate::aligned_timers::due;
 use crate::cluster::Node;
+use crate::db::methods::*;
 use crate::db::{Consistency, Database, Error, with_client};
 use crate::error::Chain;
 use crate::state::State;

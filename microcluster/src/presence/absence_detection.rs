@@ -13,6 +13,7 @@ use http::Method;
 
 use super::heartbeats::{Memory, PresenceQuery, PresenceReport};
 use crate::aligned_timers::due;
+use crate::db::methods::*;
 use crate::db::{Consistency, Database, NodeId, Statement};
 use crate::error::{Error, Result};
 use crate::state::State;

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Weak};
 
+use microcluster_db::internal::support::opaque::Opaque;
 use tokio::sync::watch;
 
 use super::{DaemonParts, HookCall, Lifecycle, LifecycleError, State};
@@ -31,13 +32,13 @@ use crate::error::Error;
 #[derive(Clone)]
 pub struct LazyDatabase {
     /// Weak, because the daemon may own this handle through its routes or shared values.
-    daemon: watch::Receiver<Option<Weak<DaemonParts>>>,
+    daemon: watch::Receiver<Option<Weak<Opaque<DaemonParts>>>>,
     call: Option<Arc<HookCall>>,
 }
 
 /// Connects the [`LazyDatabase`]s of a builder to the daemon that it starts.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DaemonSlot(watch::Sender<Option<Weak<DaemonParts>>>);
+pub(crate) struct DaemonSlot(watch::Sender<Option<Weak<Opaque<DaemonParts>>>>);
 
 impl LazyDatabase {
     /// Returns the member's current database, without waiting. Also works while `post_bootstrap`, `on_joining` or

@@ -1,6 +1,6 @@
 //! Atomic file replacement, and I/O errors that name the file.
 
-pub(crate) use microcluster_db::support::errors::ignore_missing;
+pub(crate) use microcluster_db::internal::support::errors::ignore_missing;
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};

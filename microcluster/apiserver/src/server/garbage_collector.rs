@@ -71,13 +71,13 @@ pub(crate) async fn expire_events(state: State) -> microcluster::Result<()> {
         if events.is_empty() {
             return Ok(());
         }
-        microcluster::db::periodic(store.delete_all("events", events)).await.map_err(failed)?;
+        microcluster_db::internal::periodic(store.delete_all("events", events)).await.map_err(failed)?;
     }
 }
 
 /// Deletes the empty stand-ins for the namespaces of a host cluster.
 pub(crate) async fn delete_unused_namespaces(state: State) -> microcluster::Result<()> {
-    Ok(microcluster::db::periodic(Store::new(state.database()?).delete_unused_namespaces()).await?)
+    Ok(microcluster_db::internal::periodic(Store::new(state.database()?).delete_unused_namespaces()).await?)
 }
 
 impl Collector {

@@ -46,24 +46,25 @@ impl Database {
     pub fn now(&self) -> SystemTime {
         UNIX_EPOCH + Duration::from_millis(self.now_ms().unsigned_abs())
     }
+}
 
+/// Compares and corrects the members' clocks.
+#[easy_ext::ext(Clocks)]
+pub impl Database {
     /// The same in milliseconds since 1970.
-    #[doc(hidden)]
-    pub fn now_ms(&self) -> i64 {
+    fn now_ms(&self) -> i64 {
         self.inner.shared.clock.now_ms()
     }
 
     /// Corrects the time of the cluster, which is `ahead_ms` ahead of this machine's clock. Returns by how much it has
     /// changed.
-    #[doc(hidden)]
-    pub fn correct_time(&self, ahead_ms: i64) -> i64 {
+    fn correct_time(&self, ahead_ms: i64) -> i64 {
         self.inner.shared.clock.correct(ahead_ms)
     }
 
     /// Compares the clock of another member. `None` if it does not answer, and in a cluster with members that do not
     /// know the call.
-    #[doc(hidden)]
-    pub async fn clock_offset(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Option<ClockOffset> {
+    async fn clock_offset(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Option<ClockOffset> {
         if id == self.inner.service.node_id {
             return Some(ClockOffset::default());
         }

@@ -51,14 +51,17 @@ impl Database {
         })
         .await
     }
+}
 
+/// Writes the database as SQL.
+#[easy_ext::ext(Dumps)]
+pub impl Database {
     /// The same in chunks, for databases of any size. All chunks show the same state. An error is the last item, and
     /// follows an SQL comment with its message, because an HTTP response has no other place for it.
     ///
     /// # Errors
     /// As [`Database::linearize`].
-    #[doc(hidden)]
-    pub async fn dump_stream(&self, contents: Contents) -> Result<mpsc::Receiver<Chunk>, Error> {
+    async fn dump_stream(&self, contents: Contents) -> Result<mpsc::Receiver<Chunk>, Error> {
         self.inner.shared.wal.admit_slow_read().await;
         self.linearize().await?;
         let (sender, receiver) = mpsc::channel(CHUNKS_MAX + 1);

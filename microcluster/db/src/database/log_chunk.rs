@@ -21,11 +21,12 @@ pub struct LogChunk {
     pub restore_time_ms: Option<i64>,
 }
 
-impl Database {
+/// Reads the Raft log for point-in-time recovery.
+#[easy_ext::ext(LogShipping)]
+pub impl Database {
     /// The entries after the index `after` up to `until`, as far as they fit into about `bytes_max`, and up to the next
     /// restore. `None` if the log lacks the entry at `after`.
-    #[doc(hidden)]
-    pub async fn log_chunk(&self, after: u64, until: u64, bytes_max: u64) -> Result<Option<LogChunk>, Error> {
+    async fn log_chunk(&self, after: u64, until: u64, bytes_max: u64) -> Result<Option<LogChunk>, Error> {
         let log = &self.inner.log;
         let failed = |error| Error::Fatal(crate::support::errors::chain(&error));
         let previous = log.entries(after..after + 1).await.map_err(failed)?;
@@ -47,14 +48,12 @@ impl Database {
     }
 
     /// Protects unshipped entries from compaction, within the size limit of the log, until the result is dropped.
-    #[doc(hidden)]
-    pub fn hold_log(&self) -> LogHold {
+    fn hold_log(&self) -> LogHold {
         self.inner.consensus.held.hold()
     }
 
     /// The size of the log in bytes.
-    #[doc(hidden)]
-    pub fn log_bytes(&self) -> u64 {
+    fn log_bytes(&self) -> u64 {
         self.inner.log.stats().bytes
     }
 }

@@ -2,9 +2,9 @@
 //! stored in the replicated state, so it changes atomically with the migrations.
 
 mod errors;
-mod journal;
+pub(super) mod journal;
 mod pragmas;
-mod time_zones;
+pub(super) mod time_zones;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,6 +15,7 @@ use rusqlite::Connection;
 
 use super::Consistency;
 use crate::Database;
+use crate::database::methods::*;
 use crate::entry::{Error, Statement};
 use crate::state::feature_level::{SELECT, from_row};
 use crate::state::{Level, ModuleVersions, SchemaCopy};
@@ -75,22 +76,23 @@ impl SchemaUpdate {
     pub fn function(update: impl Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync + 'static) -> Self {
         SchemaUpdate { update: Update::Function(Arc::new(update)), name: None, entry: None }
     }
+}
 
+/// What drivers and the daemon know of a migration.
+#[easy_ext::ext(MigrationInternals)]
+pub impl SchemaUpdate {
     /// Declares that this migration records itself in a journal, which knows it by `index`. Errors use `name`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn recorded_in(self, journal: Arc<dyn Journal>, index: usize, name: String) -> Self {
+    fn recorded_in(self, journal: Arc<dyn Journal>, index: usize, name: String) -> Self {
         SchemaUpdate { name: Some(name), entry: Some((journal, index)), ..self }
     }
 
-    #[doc(hidden)]
-    pub fn has_journal(&self) -> bool {
+    /// Whether a driver records it in a table of its own.
+    fn has_journal(&self) -> bool {
         self.entry.is_some()
     }
 
     /// The SQL of this update; `None` for a function.
-    #[doc(hidden)]
-    pub fn text(&self) -> Option<&str> {
+    fn text(&self) -> Option<&str> {
         match &self.update {
             Update::Sql(text) => Some(text),
             Update::Function(_) => None,
@@ -148,59 +150,6 @@ pub fn level_in(tx: &Transaction<'_>) -> Result<Level, Error> {
 }
 
 impl Database {
-    /// Whether the cluster's own tables have at least this version, such as [`Level::FLOOR`], on this replica.
-    /// Then all members know the calls and log entries that came with it. Cheap: the answer is kept once it is true,
-    /// and until then takes a read of a few rows.
-    ///
-    /// Code that applies log entries uses [`level`](crate::level) instead, because the kept version may come from a
-    /// later entry.
-    #[doc(hidden)]
-    pub fn has_version(&self, version: u64) -> bool {
-        self.inner.shared.has_version(version)
-    }
-
-    /// Runs statements of a user on a copy of the present schema without rows, and then `look` at that. `None` if they
-    /// fail there.
-    #[doc(hidden)]
-    pub async fn try_on_schema<T: Send + 'static>(
-        &self,
-        parts: Vec<Statement>,
-        look: impl FnOnce(&Connection) -> T + Send + 'static,
-    ) -> Result<Option<T>, Error> {
-        let permissions = self.caller.permissions.as_deref().cloned();
-        let try_them = move |connection: &Connection| {
-            let copy = SchemaCopy::of(connection)?;
-            Ok(copy.run_parts(parts, permissions)?.is_ok().then(|| look(copy.connection())))
-        };
-        self.unrestricted().read(Consistency::Local, try_them).await
-    }
-
-    /// Applies updates in one log entry if the cluster is still at their first level. Returns whether it was.
-    #[doc(hidden)]
-    pub async fn upgrade(&self, upgrade: Upgrade<'_>) -> Result<bool, Error> {
-        let updates = upgrade.around(self.pending(&upgrade).await?);
-        // Texts are applied as they are, for as long as that takes. The writes of a function are recorded first.
-        let texts: Option<Vec<&str>> = updates.iter().map(SchemaUpdate::text).collect();
-        match texts {
-            Some(texts) => match self.upgrader(&upgrade).script(script(&upgrade, &texts)).await {
-                Ok(_) => Ok(true),
-                Err(Error::Constraint { message, .. }) if message.ends_with(GUARDED) => Ok(false),
-                Err(e) => Err(errors::in_script(e, &updates, 1 + guard(&upgrade).matches('\n').count())),
-            },
-            None => self.upgrade_by_functions(&upgrade, updates).await,
-        }
-    }
-
-    /// The SQL with which an upgrade migrates the application's tables, excluding function migrations.
-    #[doc(hidden)]
-    pub async fn application_texts(&self, upgrade: Upgrade<'_>) -> Result<Vec<String>, Error> {
-        let pending = self.pending(&upgrade).await?;
-        let updates = Upgrade { internal: &[], finally: "", ..upgrade }.around(pending);
-        // As in the log entry, because SQLite stores the text of an index up to its semicolon.
-        let end = if updates.iter().all(|update| update.text().is_some()) { UPDATE_END } else { "" };
-        Ok(updates.iter().filter_map(SchemaUpdate::text).map(|text| format!("{text}{end}")).collect())
-    }
-
     /// A local read is enough, because the upgrade applies only at the level that the caller has read before.
     async fn pending(&self, upgrade: &Upgrade<'_>) -> Result<Vec<SchemaUpdate>, Error> {
         let lists = upgrade.lists();
@@ -234,6 +183,59 @@ impl Database {
     /// A change of SQLite has no deadline: it rebuilds all indexes, and no operator can make that shorter.
     fn upgrader(&self, upgrade: &Upgrade<'_>) -> Database {
         if upgrade.from.sqlite == upgrade.to.sqlite { self.core() } else { self.core().with_timeout(Duration::MAX) }
+    }
+}
+
+/// Applies and checks migrations.
+#[easy_ext::ext(Migrations)]
+pub impl Database {
+    /// Whether the cluster's own tables have at least this version, such as [`Level::FLOOR`], on this replica.
+    /// Then all members know the calls and log entries that came with it. Cheap: the answer is kept once it is true,
+    /// and until then takes a read of a few rows.
+    ///
+    /// Code that applies log entries uses [`level`](crate::level) instead, because the kept version may come from a
+    /// later entry.
+    fn has_version(&self, version: u64) -> bool {
+        self.inner.shared.has_version(version)
+    }
+
+    /// Runs statements of a user on a copy of the present schema without rows, and then `look` at that. `None` if they
+    /// fail there.
+    async fn try_on_schema<T: Send + 'static>(
+        &self,
+        parts: Vec<Statement>,
+        look: impl FnOnce(&Connection) -> T + Send + 'static,
+    ) -> Result<Option<T>, Error> {
+        let permissions = self.caller.permissions.as_deref().cloned();
+        let try_them = move |connection: &Connection| {
+            let copy = SchemaCopy::of(connection)?;
+            Ok(copy.run_parts(parts, permissions)?.is_ok().then(|| look(copy.connection())))
+        };
+        self.unrestricted().read(Consistency::Local, try_them).await
+    }
+
+    /// Applies updates in one log entry if the cluster is still at their first level. Returns whether it was.
+    async fn upgrade(&self, upgrade: Upgrade<'_>) -> Result<bool, Error> {
+        let updates = upgrade.around(self.pending(&upgrade).await?);
+        // Texts are applied as they are, for as long as that takes. The writes of a function are recorded first.
+        let texts: Option<Vec<&str>> = updates.iter().map(SchemaUpdate::text).collect();
+        match texts {
+            Some(texts) => match self.upgrader(&upgrade).script(script(&upgrade, &texts)).await {
+                Ok(_) => Ok(true),
+                Err(Error::Constraint { message, .. }) if message.ends_with(GUARDED) => Ok(false),
+                Err(e) => Err(errors::in_script(e, &updates, 1 + guard(&upgrade).matches('\n').count())),
+            },
+            None => self.upgrade_by_functions(&upgrade, updates).await,
+        }
+    }
+
+    /// The SQL with which an upgrade migrates the application's tables, excluding function migrations.
+    async fn application_texts(&self, upgrade: Upgrade<'_>) -> Result<Vec<String>, Error> {
+        let pending = self.pending(&upgrade).await?;
+        let updates = Upgrade { internal: &[], finally: "", ..upgrade }.around(pending);
+        // As in the log entry, because SQLite stores the text of an index up to its semicolon.
+        let end = if updates.iter().all(|update| update.text().is_some()) { UPDATE_END } else { "" };
+        Ok(updates.iter().filter_map(SchemaUpdate::text).map(|text| format!("{text}{end}")).collect())
     }
 }
 

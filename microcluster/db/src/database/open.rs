@@ -12,6 +12,7 @@ use tokio_util::task::TaskTracker;
 use super::file_watch::watch_files;
 use super::migrations::{ModuleSchemas, Upgrade};
 use super::{Database, Inner};
+use crate::database::methods::*;
 use crate::entry::{Error, NodeId, Peer, Scope};
 use crate::log::{LogError, LogOptions, LogStore};
 use crate::raft::{Consensus, Options, Start};
@@ -21,6 +22,7 @@ use crate::state::{
     Budgets, Level, ReadScheduler, Standing, StateMachine, corruption, means_corruption, state_file, watch_space,
 };
 use crate::support::errors::chain;
+use crate::support::opaque::Opaque;
 use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{blocking, run_on};
 use crate::write::{Caller, Forwarder, Sequencer, Transactions};
@@ -67,17 +69,6 @@ pub enum OpenError {
 }
 
 impl Database {
-    /// Opens the database of this member and starts Raft. With an empty folder, the node waits for
-    /// [`Database::initialise`], or for the leader of a cluster to add it.
-    ///
-    /// # Errors
-    /// [`OpenError`] names the file and the cause. Then nothing is changed.
-    #[doc(hidden)]
-    pub fn open(options: Options) -> BoxFuture<'static, Result<Database, OpenError>> {
-        // Boxed, so that openraft is instantiated in this crate instead of in every caller's.
-        Box::pin(Database::start(options))
-    }
-
     async fn start(options: Options) -> Result<Database, OpenError> {
         let Options { dir, node_id, is_member, connector, internal_schema, timings, budgets, runtime } = options;
         let folder = dir.clone();
@@ -158,15 +149,28 @@ impl Database {
             own_tasks,
             cancelled,
         };
-        Ok(Database { inner: Arc::new(inner), caller })
+        Ok(Database { inner: Arc::new(Opaque::new(inner)), caller })
+    }
+}
+
+/// Opens and closes the database.
+#[easy_ext::ext(Lifecycle)]
+pub impl Database {
+    /// Opens the database of this member and starts Raft. With an empty folder, the node waits for
+    /// [`Database::initialise`], or for the leader of a cluster to add it.
+    ///
+    /// # Errors
+    /// [`OpenError`] names the file and the cause. Then nothing is changed.
+    fn open(options: Options) -> BoxFuture<'static, Result<Database, OpenError>> {
+        // Boxed, so that openraft is instantiated in this crate instead of in every caller's.
+        Box::pin(Database::start(options))
     }
 
     /// Makes this node a cluster of one. Returns when it leads and has the internal schema.
     ///
     /// # Errors
     /// [`Error::Refused`] if the node is already a member of a cluster.
-    #[doc(hidden)]
-    pub async fn initialise(&self, me: Peer) -> Result<(), Error> {
+    async fn initialise(&self, me: Peer) -> Result<(), Error> {
         self.inner.consensus.initialise(me).await?;
         let internal = &self.inner.internal_schema;
         let to = Level { internal: internal.len() as u64, ..Level::default() };
@@ -177,8 +181,7 @@ impl Database {
     }
 
     /// Stops Raft, ends all tasks and closes the files. Acknowledged writes are safe; open calls fail.
-    #[doc(hidden)]
-    pub async fn shutdown(&self) {
+    async fn shutdown(&self) {
         self.inner.cancelled.cancel();
         self.inner.log.stop_waiting();
         let mut closed = std::pin::pin!(async {

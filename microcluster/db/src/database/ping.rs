@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Database;
+use crate::database::methods::*;
 use crate::entry::NodeId;
 use crate::raft::{AtAddress, Call, CallError, Lag, Pong, Reply, ResponseTimeout};
 use crate::state::Level;
@@ -37,13 +38,14 @@ pub enum PingError {
     },
 }
 
-impl Database {
+/// Asks whether other members respond.
+#[easy_ext::ext(Pings)]
+pub impl Database {
     /// Pings node `id` at `address`, and waits until it responds or is considered unresponsive.
     ///
     /// # Errors
     /// If the member does not respond, or a different server does.
-    #[doc(hidden)]
-    pub async fn is_there(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Result<Pong, PingError> {
+    async fn is_there(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Result<Pong, PingError> {
         if id == self.inner.service.node_id {
             return Ok(Pong { node_id: id, applied_index: *self.inner.shared.applied.borrow() });
         }
@@ -65,14 +67,12 @@ impl Database {
     }
 
     /// Why this member does not keep up with the log.
-    #[doc(hidden)]
-    pub fn lag(&self) -> Option<Lag> {
+    fn lag(&self) -> Option<Lag> {
         self.inner.consensus.speed().lag
     }
 
     /// Whether another member could lead, and its [lag](Database::lag). `None` if it does not say.
-    #[doc(hidden)]
-    pub async fn lag_of(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Option<(bool, Option<Lag>)> {
+    async fn lag_of(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Option<(bool, Option<Lag>)> {
         if id == self.inner.service.node_id || !self.has_version(Level::FAIR_LOCK) {
             return None;
         }
@@ -83,8 +83,7 @@ impl Database {
     }
 
     /// Keeps pinging a member, and returns when it stops responding.
-    #[doc(hidden)]
-    pub async fn gone(&self, id: NodeId, address: &str, patience: ResponseTimeout) {
+    async fn gone(&self, id: NodeId, address: &str, patience: ResponseTimeout) {
         if id == self.inner.service.node_id {
             return std::future::pending().await;
         }
@@ -92,8 +91,7 @@ impl Database {
     }
 
     /// Whether a call to a member has been waiting for a response for at least `limit`.
-    #[doc(hidden)]
-    pub fn is_unresponsive(&self, id: NodeId, address: &str, limit: Duration) -> bool {
+    fn is_unresponsive(&self, id: NodeId, address: &str, limit: Duration) -> bool {
         id != self.inner.service.node_id && self.inner.consensus.peers.is_unresponsive(id, address, limit)
     }
 }

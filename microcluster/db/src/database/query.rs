@@ -40,7 +40,7 @@ impl Database {
     {
         let query = self.new_query(sql, parameters)?;
         self.reach(consistency).await?;
-        let Inner { reads, shared, timings, .. } = &*self.inner;
+        let Inner { reads, shared, timings, .. } = &**self.inner;
         let probe = |operation: &Operation| query.count(&shared.readers, operation, INLINE_ROWS_MAX + 1);
         if reads.inline(&shared.quotas, probe).transpose()?.is_some_and(|rows| rows <= INLINE_ROWS_MAX) {
             let operation = Operation::new(timings.read).charged_to(&shared.quotas, self.caller.account());

@@ -30,12 +30,6 @@ impl Database {
         self.reach_index(None).await
     }
 
-    /// Confirms that the leader has a quorum, and returns the index that a linearizable read would wait for.
-    #[doc(hidden)]
-    pub fn read_index(&self) -> BoxFuture<'_, Result<u64, Error>> {
-        Box::pin(self.inner.forwarder.read_index())
-    }
-
     /// Returns a log index that covers every write and read that this member has served. A later read with
     /// [`Consistency::AtLeast`] and this index, on any member, sees a state that is at least as recent.
     pub fn seen_index(&self) -> u64 {
@@ -71,5 +65,14 @@ impl Database {
 
     pub(super) async fn applied(&self, index: u64, deadline: Instant) -> Result<(), Error> {
         self.inner.consensus.applied(index, deadline, self.inner.timings.writes.migration).await
+    }
+}
+
+/// Prepares linearizable reads.
+#[easy_ext::ext(ReadIndices)]
+pub impl Database {
+    /// Confirms that the leader has a quorum, and returns the index that a linearizable read would wait for.
+    fn read_index(&self) -> BoxFuture<'_, Result<u64, Error>> {
+        Box::pin(self.inner.forwarder.read_index())
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::Database;
+use crate::database::methods::*;
 use crate::entry::{Body, Error, NodeId, Peer};
 use crate::raft::network::progress::steps_of;
 use crate::raft::{Call, Reply, ResponseTimeout};
@@ -46,10 +47,11 @@ pub struct Verification {
     pub members: Vec<(NodeId, Peer, Verdict)>,
 }
 
-impl Verification {
+/// Evaluates a comparison.
+#[easy_ext::ext(Verdicts)]
+pub impl Verification {
     /// Turns `Different` into `Unknown`, for this reason.
-    #[doc(hidden)]
-    pub fn excuse(&mut self, reason: &str) {
+    fn excuse(&mut self, reason: &str) {
         for (_, _, verdict) in &mut self.members {
             if *verdict == Verdict::Different {
                 *verdict = Verdict::Unknown(reason.to_owned());
@@ -58,15 +60,13 @@ impl Verification {
     }
 
     /// The result for a member.
-    #[doc(hidden)]
-    pub fn verdict(&self, id: NodeId) -> Option<&Verdict> {
+    fn verdict(&self, id: NodeId) -> Option<&Verdict> {
         self.members.iter().find(|(member, ..)| *member == id).map(|(_, _, verdict)| verdict)
     }
 
     /// The members to rebuild: those that differ from more than half of all members, and those with a corrupt state, if
     /// they are at most half of all members and at least one other state could be read.
-    #[doc(hidden)]
-    pub fn wrong(&self) -> impl Iterator<Item = &(NodeId, Peer, Verdict)> {
+    fn wrong(&self) -> impl Iterator<Item = &(NodeId, Peer, Verdict)> {
         let count = |is: fn(&Verdict) -> bool| self.members.iter().filter(|(_, _, verdict)| is(verdict)).count();
         let corrupt = count(|verdict| matches!(verdict, Verdict::Damaged(_)));
         let is_readable = count(|verdict| matches!(verdict, Verdict::Same)) > 0;
@@ -133,25 +133,6 @@ impl Database {
         Ok(self.digests().await?.judge(None))
     }
 
-    /// As [`Database::verify`], but the state of one member counts as correct.
-    #[doc(hidden)]
-    pub async fn verify_against(&self, right: NodeId) -> Result<Verification, Error> {
-        Ok(self.digests().await?.judge(Some(right)))
-    }
-
-    /// The results of [`Database::verify`] and [`Database::verify_against`] for the same log index.
-    #[doc(hidden)]
-    pub async fn verify_both_ways(&self, right: NodeId) -> Result<(Verification, Verification), Error> {
-        let digests = self.digests().await?;
-        Ok((digests.judge(None), digests.judge(Some(right))))
-    }
-
-    /// Makes this leader send its state to every member that joins from now on, instead of its whole log.
-    #[doc(hidden)]
-    pub async fn require_snapshot_for_joiners(&self) -> Result<(), Error> {
-        self.inner.consensus.purge_start_of_log().await
-    }
-
     async fn digests(&self) -> Result<Digests, Error> {
         let (index, _) = self.submit(Body::Mark, None).await?;
         let nodes = self.status().nodes;
@@ -161,32 +142,6 @@ impl Database {
             (id, peer, digest.unwrap_or(Ok(Digest::Pending)))
         });
         Ok(Digests { index, digests: futures_util::future::join_all(questions).await })
-    }
-
-    /// Tells the members that this comparison shows to be wrong to rebuild themselves.
-    #[doc(hidden)]
-    pub async fn condemn(&self, verification: &Verification) {
-        let index = verification.index;
-        let wrong = verification.wrong().map(|(id, peer, verdict)| {
-            let reason = match verdict {
-                Verdict::Damaged(reason) => format!("the state cannot be read: {reason}"),
-                _ => format!("its content differed from that of the other members at log entry {index}"),
-            };
-            (*id, peer, reason)
-        });
-        futures_util::future::join_all(wrong.map(|(id, peer, reason)| self.condemn_member(id, peer, reason))).await;
-    }
-
-    /// Tells one member to move its database aside and rebuild it from the others.
-    #[doc(hidden)]
-    pub async fn condemn_member(&self, id: NodeId, peer: &Peer, reason: String) {
-        tracing::error!(member = %peer, reason, "a member's database is wrong; rebuilding it from the others");
-        if id == self.inner.service.node_id {
-            return self.inner.service.condemn(&reason);
-        }
-        if let Err(error) = self.inner.consensus.peers.ask(id, &peer.address, Call::Condemn(reason), PATIENCE).await {
-            tracing::warn!(member = %peer, %error, "cannot tell the member that its database is wrong");
-        }
     }
 
     /// A count that changes while a member applies the log up to `index`, or hashes its state. This member's own steps
@@ -221,6 +176,50 @@ impl Database {
                 return Ok(digest);
             }
             tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Compares replicas, and has wrong ones rebuilt.
+#[easy_ext::ext(Comparisons)]
+pub impl Database {
+    /// As [`Database::verify`], but the state of one member counts as correct.
+    async fn verify_against(&self, right: NodeId) -> Result<Verification, Error> {
+        Ok(self.digests().await?.judge(Some(right)))
+    }
+
+    /// The results of [`Database::verify`] and [`Database::verify_against`] for the same log index.
+    async fn verify_both_ways(&self, right: NodeId) -> Result<(Verification, Verification), Error> {
+        let digests = self.digests().await?;
+        Ok((digests.judge(None), digests.judge(Some(right))))
+    }
+
+    /// Makes this leader send its state to every member that joins from now on, instead of its whole log.
+    async fn require_snapshot_for_joiners(&self) -> Result<(), Error> {
+        self.inner.consensus.purge_start_of_log().await
+    }
+
+    /// Tells the members that this comparison shows to be wrong to rebuild themselves.
+    async fn condemn(&self, verification: &Verification) {
+        let index = verification.index;
+        let wrong = verification.wrong().map(|(id, peer, verdict)| {
+            let reason = match verdict {
+                Verdict::Damaged(reason) => format!("the state cannot be read: {reason}"),
+                _ => format!("its content differed from that of the other members at log entry {index}"),
+            };
+            (*id, peer, reason)
+        });
+        futures_util::future::join_all(wrong.map(|(id, peer, reason)| self.condemn_member(id, peer, reason))).await;
+    }
+
+    /// Tells one member to move its database aside and rebuild it from the others.
+    async fn condemn_member(&self, id: NodeId, peer: &Peer, reason: String) {
+        tracing::error!(member = %peer, reason, "a member's database is wrong; rebuilding it from the others");
+        if id == self.inner.service.node_id {
+            return self.inner.service.condemn(&reason);
+        }
+        if let Err(error) = self.inner.consensus.peers.ask(id, &peer.address, Call::Condemn(reason), PATIENCE).await {
+            tracing::warn!(member = %peer, %error, "cannot tell the member that its database is wrong");
         }
     }
 }

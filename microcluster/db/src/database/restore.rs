@@ -11,6 +11,7 @@ use rand::random;
 use sha2::{Digest, Sha256};
 
 use super::Database;
+use crate::database::methods::*;
 use crate::entry::{Body, Error, RestoreParameters};
 use crate::raft::is_majority;
 use crate::raft::network::message::{Call, RestoreFileStart};
@@ -77,63 +78,6 @@ impl Drop for RestoreFile {
 }
 
 impl Database {
-    /// A place for the file of a restore.
-    #[doc(hidden)]
-    pub fn restore_file(&self) -> RestoreFile {
-        RestoreFile { dir: self.state_dir(), id: random(), is_named: false }
-    }
-
-    /// Runs `work` on a file that is to replace the state, with the budgets and the fault detection of a first run. It
-    /// has no deadline and no depth limit.
-    #[doc(hidden)]
-    pub fn prepare_file<T>(&self, work: impl FnOnce() -> T) -> Result<T, Error> {
-        let operation = Operation::new(TIMEOUT_MAX).charged_to(&self.inner.shared.quotas, None);
-        operation.run(|| without_depth_limit(work)).map_err(|reason| operation.error("the restore", reason))
-    }
-
-    /// Replaces the application's tables on all members by those of the file. First each member gets the file, then one
-    /// log entry names it. `restore_parameters.file` is set here.
-    #[doc(hidden)]
-    pub async fn restore(
-        &self,
-        mut file: RestoreFile,
-        mut restore_parameters: RestoreParameters,
-        reached: impl Fn(&str),
-    ) -> Result<Restored, RestoreError> {
-        let (path, dir, disk) = (file.path(), file.dir.clone(), Arc::clone(&self.inner.shared.disk));
-        let step = self.steps().start("hashing a restore file", state_file::bytes(&path));
-        let measured = move || -> io::Result<(u64, [u8; 32])> {
-            let measured = measure(&path, &step)?;
-            disk.open_and_sync(&dir)?;
-            Ok(measured)
-        };
-        let (size, digest) = blocking("restore file", measured).await??;
-        reached("restore prepared");
-        let start = RestoreFileStart { file: file.id, size, digest };
-        let without_file = self.send_to_all(&start, &file.path()).await?;
-        reached("restore sent");
-        restore_parameters.file = file.id;
-        file.is_named = true;
-        let index = match self.submit(Body::Restore(restore_parameters), None).await {
-            Ok((index, _)) => index,
-            Err(error @ Error::OutcomeUnknown { .. }) => self.outcome_of(&file.path(), error).await?,
-            Err(error) => {
-                use Error::{Busy, NoQuorum, NotLeader, TooLarge};
-                // After these errors, no entry names the file.
-                file.is_named = !matches!(error, Busy { .. } | NoQuorum { .. } | NotLeader { .. } | TooLarge { .. });
-                if !file.is_named {
-                    self.discard_everywhere(file.id).await;
-                }
-                return Err(error.into());
-            }
-        };
-        // The answer comes from the leader, and the caller looks for the replaced state on this member.
-        if let Err(error) = self.applied(index, tokio::time::Instant::now() + OUTCOME_TIMEOUT).await {
-            tracing::warn!(%error, "the restore is committed, but this member has not applied it yet");
-        }
-        Ok(Restored { index, without_file })
-    }
-
     /// Sends the file to all other members. Returns those that do not have it, if a majority of the voters has it, and
     /// the leader.
     async fn send_to_all(
@@ -186,10 +130,67 @@ impl Database {
         }
         Err(error)
     }
+}
+
+/// Restores a backup on all members.
+#[easy_ext::ext(Restores)]
+pub impl Database {
+    /// A place for the file of a restore.
+    fn restore_file(&self) -> RestoreFile {
+        RestoreFile { dir: self.state_dir(), id: random(), is_named: false }
+    }
+
+    /// Runs `work` on a file that is to replace the state, with the budgets and the fault detection of a first run. It
+    /// has no deadline and no depth limit.
+    fn prepare_file<T>(&self, work: impl FnOnce() -> T) -> Result<T, Error> {
+        let operation = Operation::new(TIMEOUT_MAX).charged_to(&self.inner.shared.quotas, None);
+        operation.run(|| without_depth_limit(work)).map_err(|reason| operation.error("the restore", reason))
+    }
+
+    /// Replaces the application's tables on all members by those of the file. First each member gets the file, then one
+    /// log entry names it. `restore_parameters.file` is set here.
+    async fn restore(
+        &self,
+        mut file: RestoreFile,
+        mut restore_parameters: RestoreParameters,
+        reached: impl Fn(&str),
+    ) -> Result<Restored, RestoreError> {
+        let (path, dir, disk) = (file.path(), file.dir.clone(), Arc::clone(&self.inner.shared.disk));
+        let step = self.steps().start("hashing a restore file", state_file::bytes(&path));
+        let measured = move || -> io::Result<(u64, [u8; 32])> {
+            let measured = measure(&path, &step)?;
+            disk.open_and_sync(&dir)?;
+            Ok(measured)
+        };
+        let (size, digest) = blocking("restore file", measured).await??;
+        reached("restore prepared");
+        let start = RestoreFileStart { file: file.id, size, digest };
+        let without_file = self.send_to_all(&start, &file.path()).await?;
+        reached("restore sent");
+        restore_parameters.file = file.id;
+        file.is_named = true;
+        let index = match self.submit(Body::Restore(restore_parameters), None).await {
+            Ok((index, _)) => index,
+            Err(error @ Error::OutcomeUnknown { .. }) => self.outcome_of(&file.path(), error).await?,
+            Err(error) => {
+                use Error::{Busy, NoQuorum, NotLeader, TooLarge};
+                // After these errors, no entry names the file.
+                file.is_named = !matches!(error, Busy { .. } | NoQuorum { .. } | NotLeader { .. } | TooLarge { .. });
+                if !file.is_named {
+                    self.discard_everywhere(file.id).await;
+                }
+                return Err(error.into());
+            }
+        };
+        // The answer comes from the leader, and the caller looks for the replaced state on this member.
+        if let Err(error) = self.applied(index, tokio::time::Instant::now() + OUTCOME_TIMEOUT).await {
+            tracing::warn!(%error, "the restore is committed, but this member has not applied it yet");
+        }
+        Ok(Restored { index, without_file })
+    }
 
     /// Removes the files of restores that were given up.
-    #[doc(hidden)]
-    pub async fn remove_old_restore_files(&self) -> Result<(), RestoreError> {
+    async fn remove_old_restore_files(&self) -> Result<(), RestoreError> {
         let dir = self.state_dir();
         if restore::old_files(&dir)?.is_empty() {
             return Ok(());

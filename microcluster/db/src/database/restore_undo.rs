@@ -20,9 +20,18 @@ const MARK: &str = "replaced.done";
 const LOG: &str = "db-wal";
 
 impl Database {
+    /// Whether a file is the present state by another name: then the restore has failed on all members.
+    fn is_present(&self, held: &Path) -> io::Result<bool> {
+        let state = state_file::existing(&self.state_dir())?.ok_or(io::ErrorKind::NotFound)?;
+        Ok(fs::metadata(state)?.ino() == fs::metadata(held)?.ino())
+    }
+}
+
+/// Keeps the state that a restore has replaced.
+#[easy_ext::ext(ReplacedState)]
+pub impl Database {
     /// Gives the present state a second name. Until a restore removes its first name, both are the same file.
-    #[doc(hidden)]
-    pub fn hold_state(&self) -> io::Result<()> {
+    fn hold_state(&self) -> io::Result<()> {
         let dir = self.state_dir();
         self.forget_replaced()?;
         let held = dir.join(NAME);
@@ -33,8 +42,7 @@ impl Database {
     }
 
     /// Whether the held state is the one that the log entry `restored` has replaced. Otherwise it is given up.
-    #[doc(hidden)]
-    pub fn has_replaced(&self, restored: u64) -> Result<bool, SnapshotError> {
+    fn has_replaced(&self, restored: u64) -> Result<bool, SnapshotError> {
         let held = self.state_dir().join(NAME);
         if self.is_present(&held)? {
             self.forget_replaced()?;
@@ -50,14 +58,12 @@ impl Database {
     }
 
     /// Removes what a restore has left that did not come to its end. Otherwise it would keep its room for ever.
-    #[doc(hidden)]
-    pub fn forget_unreplaced(&self) -> io::Result<()> {
+    fn forget_unreplaced(&self) -> io::Result<()> {
         if self.state_dir().join(MARK).exists() { Ok(()) } else { self.forget_replaced().map(drop) }
     }
 
     /// Copies the replaced state to a new file; returns whether there is one.
-    #[doc(hidden)]
-    pub fn copy_replaced(&self, to: &Path) -> Result<bool, SnapshotError> {
+    fn copy_replaced(&self, to: &Path) -> Result<bool, SnapshotError> {
         let dir = self.state_dir();
         let held = dir.join(NAME);
         if !held.exists() || !dir.join(MARK).exists() {
@@ -72,8 +78,7 @@ impl Database {
     }
 
     /// Removes the replaced state; returns whether there was one.
-    #[doc(hidden)]
-    pub fn forget_replaced(&self) -> io::Result<bool> {
+    fn forget_replaced(&self) -> io::Result<bool> {
         let dir = self.state_dir();
         let is_held = dir.join(MARK).exists();
         if is_held {
@@ -81,11 +86,5 @@ impl Database {
         }
         state_file::remove(&dir.join(NAME))?;
         Ok(is_held)
-    }
-
-    /// Whether a file is the present state by another name: then the restore has failed on all members.
-    fn is_present(&self, held: &Path) -> io::Result<bool> {
-        let state = state_file::existing(&self.state_dir())?.ok_or(io::ErrorKind::NotFound)?;
-        Ok(fs::metadata(state)?.ino() == fs::metadata(held)?.ino())
     }
 }

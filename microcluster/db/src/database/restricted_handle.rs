@@ -7,30 +7,11 @@ use crate::entry::{Error, Permissions, QueryResult, Statement, Value};
 use crate::state::{Read, Reader, local_queries};
 
 impl Database {
-    /// Returns a handle whose SQL is limited to `permissions`. All members must know SQL permissions.
-    #[doc(hidden)]
-    pub fn restricted(&self, permissions: Permissions) -> Database {
-        let mut database = self.clone();
-        database.caller.permissions = Some(Arc::new(permissions.protect(self.journals())));
-        database
-    }
-
     /// Returns a handle for the daemon's own reads.
     pub(crate) fn unrestricted(&self) -> Database {
         let mut database = self.clone();
         database.caller.permissions = None;
         database
-    }
-
-    #[doc(hidden)]
-    pub fn is_restricted(&self) -> bool {
-        self.caller.permissions.is_some()
-    }
-
-    /// Whether the handle may only read. Its SQL never goes to the leader, where it would delay writes.
-    #[doc(hidden)]
-    pub fn is_read_only(&self) -> bool {
-        self.caller.permissions.as_ref().is_some_and(|permissions| permissions.is_read_only())
     }
 
     pub(super) fn check_may_write(&self) -> Result<(), Error> {
@@ -63,5 +44,26 @@ impl Database {
             })
         })
         .await
+    }
+}
+
+/// Limits a handle to a user's permissions.
+#[easy_ext::ext(Restrictions)]
+pub impl Database {
+    /// Returns a handle whose SQL is limited to `permissions`. All members must know SQL permissions.
+    fn restricted(&self, permissions: Permissions) -> Database {
+        let mut database = self.clone();
+        database.caller.permissions = Some(Arc::new(permissions.protect(self.journals())));
+        database
+    }
+
+    /// Whether the handle has SQL permissions.
+    fn is_restricted(&self) -> bool {
+        self.caller.permissions.is_some()
+    }
+
+    /// Whether the handle may only read. Its SQL never goes to the leader, where it would delay writes.
+    fn is_read_only(&self) -> bool {
+        self.caller.permissions.as_ref().is_some_and(|permissions| permissions.is_read_only())
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use rusqlite::Connection;
 
 use super::{Consistency, Database};
+use crate::database::methods::*;
 use crate::entry::{Error, Statement};
 use crate::sql::{contains, tokens};
 
@@ -12,24 +13,6 @@ use crate::sql::{contains, tokens};
 pub type SchemaCheck = Arc<dyn Fn(&Connection) -> Option<String> + Send + Sync>;
 
 impl Database {
-    /// Sets the condition. Only the first call has an effect.
-    #[doc(hidden)]
-    pub fn set_schema_check(&self, check: SchemaCheck) {
-        self.inner.schema_check.get_or_init(|| check);
-    }
-
-    /// Fails if the schema would violate the condition after these statements.
-    #[doc(hidden)]
-    pub async fn check_schema_change(&self, parts: &[Statement]) -> Result<(), Error> {
-        let has = |sql: &str, word| contains(sql, word) && tokens(sql).any(|(_, it)| it.eq_ignore_ascii_case(word));
-        let defines = |part: &Statement| ["CREATE", "DROP", "ALTER"].into_iter().any(|word| has(&part.sql, word));
-        let check = self.inner.schema_check.get().filter(|_| parts.iter().any(defines));
-        let Some(check) = check.cloned() else { return Ok(()) };
-        // Boxed, so that all other requests have a small future and no allocation.
-        let violation = Box::pin(self.try_on_schema(parts.to_vec(), move |connection| check(connection))).await?;
-        Box::pin(self.reject_if_new(violation.flatten())).await
-    }
-
     /// Fails with `violation`, unless the present schema violates the condition too: then the change may be a step of
     /// the repair.
     pub(super) async fn reject_if_new(&self, violation: Option<String>) -> Result<(), Error> {
@@ -38,5 +21,25 @@ impl Database {
             Some(_) => Ok(()),
             None => Err(Error::Refused { message }),
         }
+    }
+}
+
+/// Checks clients' changes of the schema.
+#[easy_ext::ext(SchemaChecks)]
+pub impl Database {
+    /// Sets the condition. Only the first call has an effect.
+    fn set_schema_check(&self, check: SchemaCheck) {
+        self.inner.schema_check.get_or_init(|| check);
+    }
+
+    /// Fails if the schema would violate the condition after these statements.
+    async fn check_schema_change(&self, parts: &[Statement]) -> Result<(), Error> {
+        let has = |sql: &str, word| contains(sql, word) && tokens(sql).any(|(_, it)| it.eq_ignore_ascii_case(word));
+        let defines = |part: &Statement| ["CREATE", "DROP", "ALTER"].into_iter().any(|word| has(&part.sql, word));
+        let check = self.inner.schema_check.get().filter(|_| parts.iter().any(defines));
+        let Some(check) = check.cloned() else { return Ok(()) };
+        // Boxed, so that all other requests have a small future and no allocation.
+        let violation = Box::pin(self.try_on_schema(parts.to_vec(), move |connection| check(connection))).await?;
+        Box::pin(self.reject_if_new(violation.flatten())).await
     }
 }

@@ -4,6 +4,8 @@ use microcluster_client::sql::statements;
 
 use super::submit::check_effect;
 use super::{Consistency, Database, WriteForm};
+use crate::database::methods::*;
+use crate::entry::ValueSize as _;
 use crate::entry::{Error, QueryResult, REQUEST_BYTES_MAX, Statement, Value, places};
 use crate::sql::{Verb, contains, tokens};
 use crate::state::{Read, local_queries};

@@ -1,4 +1,8 @@
 //! [`Session`], which gives a database driver the behaviour of an SQLite connection.
+//!
+//! A session has no connection of its own, and the log knows nothing of it. It repeats its pragmas at the start of each
+//! write, appends `SELECT last_insert_rowid()` to each insert, and replaces calls of that function and of `changes()`
+//! with its own values.
 
 mod autocommit;
 mod counters;
@@ -6,7 +10,7 @@ mod error;
 mod failed_writes;
 mod settings;
 mod streaming;
-mod transaction;
+pub(super) mod transaction;
 
 use std::fmt;
 use std::num::NonZeroUsize;

@@ -47,24 +47,23 @@ pub struct Disk {
     pub size_bytes: u64,
 }
 
-impl Database {
+/// Reports what the member has stored and is doing.
+#[easy_ext::ext(Statistics)]
+pub impl Database {
     /// The last entry that each follower has on stable storage, while this member leads. `None` while a member gets a
     /// snapshot, and so stores no entries.
-    #[doc(hidden)]
-    pub fn stored(&self) -> Option<BTreeMap<NodeId, u64>> {
+    fn stored(&self) -> Option<BTreeMap<NodeId, u64>> {
         let consensus = &self.inner.consensus;
         (!consensus.transfers.is_recent()).then(|| consensus.stored_by_followers())
     }
 
     /// The long steps of this member.
-    #[doc(hidden)]
-    pub fn steps(&self) -> &Steps {
+    fn steps(&self) -> &Steps {
         &self.inner.shared.steps
     }
 
     /// The long steps of the other members that respond, with their names.
-    #[doc(hidden)]
-    pub async fn steps_of_others(&self) -> Vec<(String, Vec<Progress>)> {
+    async fn steps_of_others(&self) -> Vec<(String, Vec<Progress>)> {
         let inner = &self.inner;
         let mut others = self.status().nodes;
         others.remove(&inner.service.node_id);
@@ -75,8 +74,7 @@ impl Database {
     }
 
     /// Reads the figures. Needs no other member.
-    #[doc(hidden)]
-    pub async fn stats(&self) -> Stats {
+    async fn stats(&self) -> Stats {
         let inner = &self.inner;
         let position = tokio::time::timeout(COMMIT_TIMEOUT, inner.consensus.vote_and_committed()).await;
         let (last, stored) = (self.status().last_log_index, inner.consensus.stored_by_followers());

@@ -1,4 +1,7 @@
 //! [`Database::write`], the entry point of every SQL write outside a transaction.
+//!
+//! It validates the SQL, and adds the caller's permissions and idempotency key. `microcluster_client::sql::statements`
+//! splits scripts before they are sent, and SQLite's parser when they run. Property tests check that both agree.
 
 use futures_util::future::BoxFuture;
 use microcluster_client::sql::statements;
@@ -6,6 +9,7 @@ use sha2::{Digest, Sha256};
 
 use super::Database;
 use super::scripts::{parts, without_end};
+use crate::database::methods::*;
 use crate::entry::{Body, ClientWrite, Error, IdempotencyKey, QueryResult, Statement};
 use crate::sql::{contains, unused_setting, unused_temporary};
 use crate::state::NumberedWrite;
@@ -48,38 +52,6 @@ impl From<WriteForm> for WriteOptions<'_> {
 }
 
 impl Database {
-    /// Runs `texts` as one transaction. If their key was sent before, returns the results of the first attempt instead.
-    ///
-    /// # Errors
-    /// As [`Database::sql`]. With a key, also [`KeyReused`](crate::KeyReused) inside an [`Error::Other`], and
-    /// [`Error::Conflict`] if the client has sent a higher number.
-    #[doc(hidden)]
-    pub fn write<'a>(
-        &'a self,
-        texts: Vec<Statement>,
-        options: WriteOptions<'a>,
-    ) -> BoxFuture<'a, Result<Vec<QueryResult>, Error>> {
-        Box::pin(async move {
-            let WriteOptions { form, key, is_checked } = options;
-            if !is_checked {
-                check(&texts, form)?;
-                if self.is_read_only() {
-                    return Box::pin(self.read_parts(texts)).await;
-                }
-            }
-            let is_piece = form == WriteForm::Chunk;
-            if let Some(key) = key {
-                return Box::pin(self.submit_keyed(key, Body::Parts { parts: bound(texts)?, is_piece })).await;
-            }
-            let body = match form {
-                WriteForm::Script => Body::Script(texts.into_iter().map(|text| text.sql).collect()),
-                WriteForm::Parts | WriteForm::Chunk => Body::Parts { parts: texts, is_piece },
-                WriteForm::Statements => Body::Statements(texts),
-            };
-            Ok(self.submit(body, None).await?.1)
-        })
-    }
-
     /// Sends `body` to the leader, with the handle's permissions. Returns its log index and its results.
     pub(super) async fn submit(
         &self,
@@ -108,6 +80,41 @@ impl Database {
             shared_id: shared.filter(|_| !self.is_restricted()).map(NumberedWrite::id),
         };
         Ok(self.submit(body, Some(key)).await?.1)
+    }
+}
+
+/// Submits a write with all its options.
+#[easy_ext::ext(Writes)]
+pub impl Database {
+    /// Runs `texts` as one transaction. If their key was sent before, returns the results of the first attempt instead.
+    ///
+    /// # Errors
+    /// As [`Database::sql`]. With a key, also [`KeyReused`](crate::KeyReused) inside an [`Error::Other`], and
+    /// [`Error::Conflict`] if the client has sent a higher number.
+    fn write<'a>(
+        &'a self,
+        texts: Vec<Statement>,
+        options: WriteOptions<'a>,
+    ) -> BoxFuture<'a, Result<Vec<QueryResult>, Error>> {
+        Box::pin(async move {
+            let WriteOptions { form, key, is_checked } = options;
+            if !is_checked {
+                check(&texts, form)?;
+                if self.is_read_only() {
+                    return Box::pin(self.read_parts(texts)).await;
+                }
+            }
+            let is_piece = form == WriteForm::Chunk;
+            if let Some(key) = key {
+                return Box::pin(self.submit_keyed(key, Body::Parts { parts: bound(texts)?, is_piece })).await;
+            }
+            let body = match form {
+                WriteForm::Script => Body::Script(texts.into_iter().map(|text| text.sql).collect()),
+                WriteForm::Parts | WriteForm::Chunk => Body::Parts { parts: texts, is_piece },
+                WriteForm::Statements => Body::Statements(texts),
+            };
+            Ok(self.submit(body, None).await?.1)
+        })
     }
 }
 

@@ -56,9 +56,17 @@ impl fmt::Debug for DatabaseCopy {
 }
 
 impl Database {
+    /// The folder of the state, on whose disk copies are made.
+    pub(super) fn state_dir(&self) -> PathBuf {
+        self.inner.service.dir.join("state")
+    }
+}
+
+/// Copies the local replica.
+#[easy_ext::ext(Copies)]
+pub impl Database {
     /// Copies this replica as it is now, and reads from the same state. Writes go on meanwhile.
-    #[doc(hidden)]
-    pub async fn copy<T: Send + 'static>(
+    async fn copy<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<(DatabaseCopy, T), CopyError> {
@@ -80,10 +88,5 @@ impl Database {
             Ok((DatabaseCopy { content, bytes, log }, read_value))
         };
         Ok(blocking("copy of the database", copy).await??)
-    }
-
-    /// The folder of the state, on whose disk copies are made.
-    pub(super) fn state_dir(&self) -> PathBuf {
-        self.inner.service.dir.join("state")
     }
 }

@@ -49,9 +49,17 @@ impl ShrinkError {
 }
 
 impl Database {
+    fn entry_reader(&self) -> Box<ReadEntries> {
+        let (log, runtime) = (self.inner.log.clone(), Handle::current());
+        Box::new(move |range| runtime.block_on(log.entries(range)).map_err(std::io::Error::other))
+    }
+}
+
+/// Measures and shrinks the database file.
+#[easy_ext::ext(Vacuum)]
+pub impl Database {
     /// The size of this member's state file.
-    #[doc(hidden)]
-    pub async fn state_size(&self) -> Result<StateSize, Error> {
+    async fn state_size(&self) -> Result<StateSize, Error> {
         let sql = "SELECT page_count * page_size, freelist_count * page_size
             FROM pragma_page_count, pragma_page_size, pragma_freelist_count";
         let size = |row: &rusqlite::Row<'_>| {
@@ -63,8 +71,7 @@ impl Database {
     }
 
     /// Replaces this member's state file by a copy without the space of deleted rows.
-    #[doc(hidden)]
-    pub async fn shrink(&self) -> Result<(), ShrinkError> {
+    async fn shrink(&self) -> Result<(), ShrinkError> {
         let size = self.state_size().await?;
         let (inner, dir) = (&self.inner, self.state_dir());
         // The copy needs the log since its beginning.
@@ -94,10 +101,5 @@ impl Database {
         };
         let file = blocking("smaller copy of the state", copy).await??;
         Ok(inner.writer.exchange(PathBuf::from(file.path()), self.entry_reader()).await?)
-    }
-
-    fn entry_reader(&self) -> Box<ReadEntries> {
-        let (log, runtime) = (self.inner.log.clone(), Handle::current());
-        Box::new(move |range| runtime.block_on(log.entries(range)).map_err(std::io::Error::other))
     }
 }

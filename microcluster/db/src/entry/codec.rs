@@ -6,6 +6,11 @@
 //!
 //! Integers are little-endian. The payload of a normal entry is its command, and the decoded command shares the input
 //! buffer. The payload of a membership entry is postcard.
+//!
+//! Entry kinds are 0 (blank), 1 (normal) and 2 (membership). A command is postcard after a version byte: 1 for an old
+//! batch of requests, 2 for a marker, 3 for a restore, and 4 for a batch with a byte of flags. Flag 1 marks a group of
+//! transactions, and flag 2 applies each request on a new connection. Version 5 is like 4, and its requests may carry a
+//! 256-bit ChaCha20 key and a stream number for each write.
 
 use bytes::Bytes;
 use openraft::{EntryPayload, Membership};

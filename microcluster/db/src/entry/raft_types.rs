@@ -76,7 +76,7 @@ pub struct Applied;
 #[derive(Debug, Clone)]
 pub enum SnapshotData {
     /// The state of the sending member, as it is at the time of the copy.
-    Own(#[doc(hidden)] Arc<dyn SnapshotSource>),
+    Own(Arc<dyn SnapshotSource>),
     /// The file that receives the snapshot.
-    Incoming(#[doc(hidden)] Arc<IncomingSnapshot>),
+    Incoming(Arc<IncomingSnapshot>),
 }

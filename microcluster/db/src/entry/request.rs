@@ -17,6 +17,7 @@ use super::receipt::Receipt;
 use super::restore_parameters::RestoreParameters;
 use super::seed::Seeded;
 use super::value::Value;
+use crate::entry::ValueSize as _;
 
 /// The version of a batch that no member has run. Versions up to 0.1.2 logged all writes so.
 const BATCH_VERSION: u8 = 1;

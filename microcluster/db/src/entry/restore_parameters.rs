@@ -41,11 +41,14 @@ impl Counter {
     pub fn new<S: Into<String>>(newest: impl Into<String>, jump: impl IntoIterator<Item = S>) -> Counter {
         Counter { newest: newest.into(), table: None, jump: jump.into_iter().map(Into::into).collect() }
     }
+}
 
+/// What a restore does with a counter.
+#[easy_ext::ext(CounterInternals)]
+pub impl Counter {
     /// Statements after which the counter is far ahead of all numbers that were given, also of those that are not in
     /// this database any more. None if its table is missing or empty.
-    #[doc(hidden)]
-    pub fn jump_far(&self, tables: &Connection) -> rusqlite::Result<Vec<Statement>> {
+    fn jump_far(&self, tables: &Connection) -> rusqlite::Result<Vec<Statement>> {
         let newest = match tables.query_row(&self.newest, [], |row| row.get::<_, Option<i64>>(0)) {
             Ok(newest) => newest,
             Err(rusqlite::Error::QueryReturnedNoRows | rusqlite::Error::SqlInputError { .. }) => None,
@@ -58,8 +61,7 @@ impl Counter {
     }
 
     /// The same counter, whose table the restore creates if the backup does not have it.
-    #[doc(hidden)]
-    pub fn in_table(mut self, create: String) -> Counter {
+    fn in_table(mut self, create: String) -> Counter {
         self.table = Some(create);
         self
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::request::QueryResult;
 use super::spool::Spool;
 use super::value::Value;
+use crate::entry::ValueSize as _;
 
 /// The result of one statement of a [`Session`](crate::Session).
 #[derive(Debug, Clone, Default, PartialEq)]

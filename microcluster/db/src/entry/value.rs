@@ -18,7 +18,20 @@ pub enum Value {
     /// A UTF-8 string.
     Text(String),
     /// A byte string.
-    Blob(Vec<u8>),
+    Blob(#[serde(with = "blob")] Vec<u8>),
+}
+
+/// postcard encodes bytes like a sequence, but copies them at once. Text formats keep the released form, a sequence.
+mod blob {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub fn serialize<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
+        if to.is_human_readable() { bytes.serialize(to) } else { to.serialize_bytes(bytes) }
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+        if from.is_human_readable() { Vec::deserialize(from) } else { serde_bytes::deserialize(from) }
+    }
 }
 
 impl From<i64> for Value {
@@ -102,15 +115,19 @@ impl Value {
         }
     }
 
-    #[doc(hidden)]
-    pub fn size(&self) -> usize {
-        Value::size_of(self.borrowed())
-    }
-
     pub(crate) fn size_of(value: ValueRef<'_>) -> usize {
         match value {
             ValueRef::Null | ValueRef::Integer(_) | ValueRef::Real(_) => VALUE_BYTES,
             ValueRef::Text(bytes) | ValueRef::Blob(bytes) => VALUE_BYTES + bytes.len(),
         }
+    }
+}
+
+/// Measures a value.
+#[easy_ext::ext(ValueSize)]
+pub impl Value {
+    /// The bytes that it counts for in size limits.
+    fn size(&self) -> usize {
+        Value::size_of(self.borrowed())
     }
 }

@@ -43,38 +43,36 @@ pub(crate) const APPEND_ENTRIES_MAX: u64 = 512;
 /// would do between the responses of distant voters. [`Elections`] decides when voters may elect another leader.
 const ENDLESS_LEASE: Duration = Duration::from_secs(u32::MAX as u64);
 
-crate::thread_safe!(
-    /// This member's Raft node.
-    pub(crate) struct Consensus {
-        pub node_id: NodeId,
-        /// The connections to the other members.
-        pub peers: Arc<Peers>,
-        pub generation: Arc<RecoveryGeneration>,
-        pub transfers: SnapshotTransfers,
-        pub held: log_compaction::HeldEntries,
-        pub leadership: Arc<Leadership>,
-        pub read_index: ReadIndex,
-        pub group_apply: GroupApply,
-        /// Updated when the leader, the membership or the quorum changes.
-        pub status_watch: watch::Receiver<Status>,
-        /// Held while a member has the write lock. Membership changes and leadership transfers queue for it, because
-        /// they would roll that member's transaction back.
-        pub turn: Turn,
-        pub timings: Timings,
-        pub timeouts: Arc<Timeouts>,
-        pub(super) raft: Raft,
-        pub(super) elections: Arc<Elections>,
-        pub(super) connectivity: Connectivity,
-        pub(super) commit_delay: CommitDelay,
-        /// Held during a leadership transfer.
-        pub(super) transfer: tokio::sync::Mutex<()>,
-        pub(super) log: LogStore,
-        pub(super) shared: Arc<Replica>,
-        open_calls: Arc<OpenCalls>,
-        /// Applies backpressure while the state machine cannot keep up with the log.
-        backlog: Backlog,
-    }
-);
+/// This member's Raft node.
+pub(crate) struct Consensus {
+    pub node_id: NodeId,
+    /// The connections to the other members.
+    pub peers: Arc<Peers>,
+    pub generation: Arc<RecoveryGeneration>,
+    pub transfers: SnapshotTransfers,
+    pub held: log_compaction::HeldEntries,
+    pub leadership: Arc<Leadership>,
+    pub read_index: ReadIndex,
+    pub group_apply: GroupApply,
+    /// Updated when the leader, the membership or the quorum changes.
+    pub status_watch: watch::Receiver<Status>,
+    /// Held while a member has the write lock. Membership changes and leadership transfers queue for it, because
+    /// they would roll that member's transaction back.
+    pub turn: Turn,
+    pub timings: Timings,
+    pub timeouts: Arc<Timeouts>,
+    pub(super) raft: Raft,
+    pub(super) elections: Arc<Elections>,
+    pub(super) connectivity: Connectivity,
+    pub(super) commit_delay: CommitDelay,
+    /// Held during a leadership transfer.
+    pub(super) transfer: tokio::sync::Mutex<()>,
+    pub(super) log: LogStore,
+    pub(super) shared: Arc<Replica>,
+    open_calls: Arc<OpenCalls>,
+    /// Applies backpressure while the state machine cannot keep up with the log.
+    backlog: Backlog,
+}
 
 /// The inputs for starting Raft.
 pub(crate) struct Start {

@@ -1,5 +1,15 @@
 //! Makes SQL deterministic, so that every member stores the same bytes: `random()` and the date and time functions use
 //! the seed and the time of the request, and a write may use only what is on the allow-list or declared.
+//!
+//! Only a write's first run checks the allow-list of functions and collations, so old entries replay unchanged, and the
+//! list can change without a cluster level.
+//!
+//! A request has a 256-bit key, and each of its writes reads its own stream of ChaCha20. A transaction numbers the
+//! streams by attempt and logs the numbers, so a write that failed or was undone does not pass its values on. Its
+//! queries do not use the key. Whoever can read the Raft log or its backup can compute the values.
+//!
+//! Temporary objects and settings end with their request, so a member that has just started has the same connection
+//! state as the others.
 
 pub(super) mod allow_list;
 mod check_constraints;

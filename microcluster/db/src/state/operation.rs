@@ -3,6 +3,18 @@
 //! SQLite's callbacks find the operation of their thread. The progress handler interrupts a running statement. The
 //! `allocator` stops the compiler, which calls no handler for most of its work, and enforces the memory budget. The
 //! `vfs` enforces the limits on disk space. Both also report real failures, because SQLite and rusqlite ignore some.
+//!
+//! After a failed allocation, SQLite and rusqlite may skip a statement, return an empty value or panic. So
+//! `Operation::run` discards whatever a stopped operation returns, and the caller closes the connection. Committed
+//! entries run as an `attempt` instead: they count against the budgets without being limited by them, and a fault makes
+//! the member repeat the entry.
+//!
+//! The first MiB of an operation is not charged to the memory budget, so small requests take no lock and succeed while
+//! the budget is exhausted. The number of threads bounds that memory.
+//!
+//! Through views and subqueries, a short statement can expand without bound while it is compiled. The allocator
+//! therefore also stops an operation that uses 2 MiB of stack or 512 MiB of syntax trees. Committed entries are applied
+//! on a 1 GiB stack without these limits.
 
 mod account;
 mod allocator;

@@ -42,44 +42,42 @@ const WAL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the read of the version of the cluster's own tables may take.
 const VERSION_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-crate::thread_safe!(
-    /// What the writer thread shares with the rest of the database.
-    pub struct Replica {
-        pub budgets: Budgets,
-        pub quotas: Arc<Quotas>,
-        pub waiters: Waiters,
-        pub readers: Readers,
-        pub gate: Arc<FileLock>,
-        pub activity: Arc<Activity>,
-        pub digests: Digests,
-        pub steps: Steps,
-        /// When each table was written last.
-        pub tables: Arc<TableClock>,
-        /// The index of the last applied entry, sent after its commit.
-        pub applied: watch::Sender<u64>,
-        /// The highest index that a reader may have seen on any member: this member applies it, or has told other
-        /// members that it is committed. Never lower than `applied`. Once a leader has applied an entry of its own
-        /// term, this includes what earlier leaders have told other members.
-        pub visible: Arc<AtomicU64>,
-        /// The reason why this member's files must not be used any more; `None` if they may be used.
-        pub corruption: watch::Sender<Option<String>>,
-        /// The last recovery from a lost quorum in the history of the state; all zeros if there was none.
-        pub recovery: watch::Sender<RecoveryId>,
-        pub disk: Arc<DiskHealth>,
-        pub live_files: LiveFiles,
-        /// The free space on the disk of the state.
-        pub space: watch::Sender<DiskSpace>,
-        /// What this member lacks in order to apply the next committed entry; `None` while it applies entries.
-        pub shortage: watch::Sender<Option<Shortage>>,
-        pub wal: Wal,
-        /// The jobs of the writer thread.
-        pub pace: Arc<Pace>,
-        /// The time of new entries.
-        pub clock: ClusterClock,
-        /// The highest version of the cluster's own tables that this member has seen in its replica.
-        known_version: AtomicU64,
-    }
-);
+/// What the writer thread shares with the rest of the database.
+pub struct Replica {
+    pub budgets: Budgets,
+    pub quotas: Arc<Quotas>,
+    pub waiters: Waiters,
+    pub readers: Readers,
+    pub gate: Arc<FileLock>,
+    pub activity: Arc<Activity>,
+    pub digests: Digests,
+    pub steps: Steps,
+    /// When each table was written last.
+    pub tables: Arc<TableClock>,
+    /// The index of the last applied entry, sent after its commit.
+    pub applied: watch::Sender<u64>,
+    /// The highest index that a reader may have seen on any member: this member applies it, or has told other
+    /// members that it is committed. Never lower than `applied`. Once a leader has applied an entry of its own
+    /// term, this includes what earlier leaders have told other members.
+    pub visible: Arc<AtomicU64>,
+    /// The reason why this member's files must not be used any more; `None` if they may be used.
+    pub corruption: watch::Sender<Option<String>>,
+    /// The last recovery from a lost quorum in the history of the state; all zeros if there was none.
+    pub recovery: watch::Sender<RecoveryId>,
+    pub disk: Arc<DiskHealth>,
+    pub live_files: LiveFiles,
+    /// The free space on the disk of the state.
+    pub space: watch::Sender<DiskSpace>,
+    /// What this member lacks in order to apply the next committed entry; `None` while it applies entries.
+    pub shortage: watch::Sender<Option<Shortage>>,
+    pub wal: Wal,
+    /// The jobs of the writer thread.
+    pub pace: Arc<Pace>,
+    /// The time of new entries.
+    pub clock: ClusterClock,
+    /// The highest version of the cluster's own tables that this member has seen in its replica.
+    known_version: AtomicU64,
+}
 
 impl Replica {
     /// Whether this member waits for disk space or memory, and applies no entries meanwhile.

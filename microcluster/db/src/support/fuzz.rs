@@ -1,4 +1,7 @@
 //! Mutated, nearly valid inputs for fuzz tests of parsers.
+//!
+//! A parser must not panic, or allocate memory for a length that the input merely claims. `FUZZ=20` runs twenty times
+//! as many cases. Failing inputs are kept in `proptest-regressions/`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use proptest::prelude::*;

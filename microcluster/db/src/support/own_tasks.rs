@@ -2,6 +2,14 @@
 //!
 //! A caller may stop polling its future, or block its runtime. So whatever others wait for, such as a lease, a request
 //! number or a place in a queue, belongs to one of these tasks.
+//!
+//! | resource | owner |
+//! |---|---|
+//! | the lease, and the timeouts of a transaction | the member's transaction task |
+//! | a request number, and a slot in the queue to the leader | a task for each plain write |
+//! | a place in the queue for a closure's or a read's thread | a task, if the caller has to wait |
+//! | the turn of a membership change or a leadership transfer | a task for each change |
+//! | a reader, its memory, and its hold on the write-ahead log | the thread that runs the query |
 
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;

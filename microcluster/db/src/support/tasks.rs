@@ -1,4 +1,15 @@
 //! Task supervision. All tasks are spawned here, so that each has an owner that cancels and joins it.
+//!
+//! The SDK's compile time follows the number of generic instantiations, not its lines. Each new type in a `BTreeMap`, a
+//! `spawn`, a `join_all` or one of tokio's channels compiles that code again. So spawn through this module, which boxes
+//! the future first. To measure, use `-Zself-profile` with `RUSTC_BOOTSTRAP=1`, and `nm -C`.
+//!
+//! An `async fn` is compiled in each crate that polls it. A public one with much code behind it should await a boxed
+//! future from a non-generic function. A generic function should erase the types of its closure and result before it
+//! calls much code, as `caught` does.
+//!
+//! rustc proves `Send` and `Sync` again for each future, through all nested fields of the values that it holds. Wrap
+//! large, widely shared structs in `Opaque`, which ends that search.
 
 use std::any::Any;
 use std::io;

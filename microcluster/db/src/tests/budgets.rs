@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::database::methods::*;
 use crate::harness::{Cluster, DEADLINE, number, script, until};
 use crate::support::client_key::ClientKey;
 use crate::support::memory_budget::MemoryBudget;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use crate::database::methods::*;
 use crate::harness::{Cluster, number};
 use crate::tests::virtual_time;
 use crate::{Consistency, Error, Transaction, TransactionBehavior};

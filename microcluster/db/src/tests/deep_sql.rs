@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::version_floor::{LEVEL_OF_0_1_2, log_unexecuted};
+use crate::database::methods::*;
 use crate::harness::{Cluster, number, script, until};
 use crate::{Consistency, Error};
 

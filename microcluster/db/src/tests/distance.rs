@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::virtual_time;
+use crate::database::methods::*;
 use crate::entry::Membership;
 use crate::harness::simulated_network::{Blocked, Links};
 use crate::harness::{Cluster, number, until};

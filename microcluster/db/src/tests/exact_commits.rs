@@ -8,6 +8,7 @@ use rusqlite::ffi;
 use rusqlite::functions::FunctionFlags;
 
 use super::virtual_time;
+use crate::database::methods::*;
 use crate::harness::{Cluster, number, script};
 use crate::{Consistency, Database, Error, Level, ModuleSchemas, Session, SessionError, Upgrade, Value};
 

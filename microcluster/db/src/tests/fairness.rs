@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::virtual_time::{self, WRITER};
+use crate::database::methods::*;
 use crate::harness::{Cluster, number, script};
 use crate::support::client_key::ClientKey;
 use crate::write::IN_FLIGHT_MAX;

@@ -12,6 +12,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::seeds::seeds;
+use crate::database::methods::*;
 use crate::harness::{Cluster, DEADLINE, script};
 use crate::state::operation::faults::Fault;
 use crate::{Database, Error, NodeId};

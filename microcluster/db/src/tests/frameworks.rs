@@ -1,6 +1,7 @@
 //! The SQL that frameworks and their migrations send.
 
 use super::session::compare_with_sqlite;
+use crate::database::methods::*;
 use crate::harness::{Cluster, number, script};
 use crate::{Consistency, Database, Level, Permissions, QueryResult, Statement, Value};
 

@@ -7,6 +7,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::virtual_time;
+use crate::database::methods::*;
 use crate::harness::{Cluster, number, script, until};
 use crate::{AsyncTransaction, Database, Error, Fence, Level};
 

@@ -8,6 +8,7 @@ use futures_util::{FutureExt, StreamExt};
 use super::count;
 use super::version_floor::{LEVEL_OF_0_1_2, log_unexecuted};
 use super::virtual_time;
+use crate::database::methods::*;
 use crate::entry::{Batch, Body, Outcome, Request, RequestId, Scope, Submission, SubmitError, Terms};
 use crate::harness::{Cluster, address, until};
 use crate::raft::{APPEND_ENTRIES_MAX, BACKLOG_ENTRIES_MAX, Call, CallError, Reply};

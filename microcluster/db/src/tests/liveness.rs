@@ -1,6 +1,10 @@
 //! The liveness property: if a majority of the voters can connect to each other, a majority accepts writes within a few
 //! election timeouts, whatever the other links do. On every graph, no acknowledged write is lost, no read is stale, and
 //! all members accept writes again once the network is repaired.
+//!
+//! A fault blocks either new connections or all packets from one member to another. The full run covers all 128 fault
+//! graphs of three voters, and 300 random graphs of five voters with packet loss. Each runs at round trips of 1, 120
+//! and 300 ms, both idle and busy. CI runs six cases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

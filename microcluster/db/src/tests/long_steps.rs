@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::restore::{restore_parameters, taken};
 use super::virtual_time::{self, WRITER, set_latency};
+use crate::database::methods::*;
 use crate::entry::SnapshotSource;
 use crate::harness::{Cluster, peer, script, until};
 use crate::state::OwnState;

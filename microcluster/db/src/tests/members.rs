@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::count;
+use crate::database::methods::*;
 use crate::harness::{self, Cluster, until};
 
 use crate::support::errors::chain;

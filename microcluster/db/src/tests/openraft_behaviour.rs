@@ -9,6 +9,7 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use tokio::time::{Instant, sleep};
 
 use super::virtual_time;
+use crate::database::methods::*;
 use crate::entry::{Batch, Entry, LogId};
 use crate::harness::simulated_network::Links;
 use crate::harness::{Cluster, number};

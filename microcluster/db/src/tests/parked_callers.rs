@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::grouped::queue;
 use super::simulator::define_spend;
 use super::virtual_time;
+use crate::database::methods::*;
 use crate::harness::{Cluster, DEADLINE, number};
 use crate::support::client_key::ClientKey;
 use crate::write::IN_FLIGHT_MAX;

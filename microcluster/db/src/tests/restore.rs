@@ -3,6 +3,7 @@
 mod round_trip;
 
 use crate::database::RestoreFile;
+use crate::database::methods::*;
 use crate::harness::{Cluster, until};
 use crate::tests::virtual_time;
 use crate::{Consistency, Counter, Database, Error, RestoreError, RestoreParameters, Verdict, keep_application_tables};

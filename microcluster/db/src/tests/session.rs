@@ -7,6 +7,7 @@ use std::time::Duration;
 use microcluster_client::SqlPermissions;
 use rusqlite::{Connection, ffi};
 
+use crate::database::methods::*;
 use crate::harness::{Cluster, number};
 use crate::{Error, Permissions, Session, SessionError, Statement, Value};
 

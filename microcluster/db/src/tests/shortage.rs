@@ -3,6 +3,7 @@
 use rusqlite::Connection;
 
 use super::restore::{restore_parameters, taken};
+use crate::database::methods::*;
 use crate::harness::{Cluster, number, until};
 use crate::state::state_file;
 use crate::{Consistency, Database, Error, Need, NodeId};

@@ -3,6 +3,30 @@
 //!
 //! Each seed runs in a process of its own, because tokio mixes a counter of the process into its random numbers. There,
 //! a panic in any task fails the run.
+//!
+//! The disks keep only what POSIX guarantees.
+//!
+//! - **Faults**, several at once: crashes and power loss during a write, shutdowns, blocked and lossy links, slow or
+//!   hanging syncs and applying, full disks, clock jumps, pauses of one or all members, leadership transfers,
+//!   compaction and snapshots, and changes of voters and learners.
+//! - **Clients** on all members: plain writes, closures, interactive transactions, sessions, and linearizable and local
+//!   reads. Some share a commit, roll back, leave a transaction idle, or park or drop their futures. Random
+//!   transactions use savepoints, failing and slow statements, triggers, foreign keys, schema changes and random
+//!   values.
+//! - **Replay:** plain SQLite repeats those transactions in commit order, and must give the same rows, counts, rowids,
+//!   errors and tables. An aborted one must fit a state of its time. No random value appears twice.
+//! - **Safety:** the history is strictly serializable, a rejected write has no effect, and the replicas are equal. No
+//!   task panics, and no daemon would exit. No commit differs from what its client saw. The database itself asserts the
+//!   order of log writes, leases and applied entries.
+//! - **Progress:** after each storm of faults, only a majority is healed. A client on each of its members must complete
+//!   every kind of call, each within 32 s including its retries.
+//!
+//! A member that cannot reach the leader is exempt from the progress check, unless another healthy voter would reach
+//! more voters as leader.
+//!
+//! Each job of the database's threads runs in one step, so the simulator finds no race inside one. A slow statement
+//! advances the clock by up to 15 ms, and stalls its task for the rest. In a paused member, openraft's own tasks
+//! continue without disk and network.
 
 mod clients;
 mod faults;

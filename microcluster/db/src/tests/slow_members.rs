@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::fairness::write;
 use super::virtual_time::{self, LOG, WRITER};
+use crate::database::methods::*;
 use crate::harness::simulated_network::{Blocked, Links};
 use crate::harness::{Cluster, number, script, until};
 use crate::raft::{BACKLOG_ENTRIES_MAX, Lag};

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::count;
+use crate::database::methods::*;
 use crate::harness::Cluster;
 use crate::tests::virtual_time;
 use crate::{Consistency, Contents, Database, Error, QueryResult, Statement, Value, Verdict, WriteForm};

@@ -1,5 +1,6 @@
 //! The statistics of the query planner decide the order of rows, so they are part of the replicated state.
 
+use crate::database::methods::*;
 use crate::harness::Cluster;
 use crate::{Consistency, Verdict};
 

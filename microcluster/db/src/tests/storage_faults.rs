@@ -3,6 +3,9 @@
 //! a member, a member must name a lasting fault, and the cluster must recover once the fault has ended.
 //!
 //! `STORAGE_FAULTS=all` tries every opportunity with every fault. `TEST_SEED` decides the rest of each case.
+//!
+//! A fault is an error or a short write, once or for a while, on one member or on all. A failed sync drops its pages,
+//! as on Linux. Two of three cases end with a power loss. A run of the same operation on one file counts twice at most.
 
 mod activities;
 mod site;

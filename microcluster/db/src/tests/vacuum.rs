@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use crate::database::methods::*;
 use crate::harness::{Cluster, number, script, until};
 use crate::{Consistency, DiskSpace, Error};
 

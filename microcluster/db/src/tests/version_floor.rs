@@ -11,6 +11,7 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::database::methods::*;
 use crate::entry::{AccessedTables, Batch, Body, Failure, Outcome, Request, RequestId, Scope, Submission, Vote};
 use crate::harness::{Cluster, address, number, script, until};
 use crate::raft::network::message::{Frame, kind};

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::database::methods::*;
 use crate::harness::{Cluster, number, until};
 use crate::state::PinnedSnapshot;
 use crate::{Budgets, Consistency, Contents, Database, Error};

@@ -8,6 +8,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
+use crate::database::methods::*;
 use crate::entry::{Body, Failure, LockCall, LockReply, Outcome, Request, RequestId, Scope, TransactionGroup};
 use crate::entry::{Statement, SubmitError};
 use crate::harness::{Cluster, number, script, until};

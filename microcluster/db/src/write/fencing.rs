@@ -63,6 +63,7 @@ impl Fence {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::database::methods::*;
     use crate::harness::Cluster;
     use crate::{Consistency, Database};
 

@@ -32,25 +32,23 @@ use read_index_batch::ReadIndexBatch;
 /// How many requests of this member may be in flight. The sessions of the replicated state remember as many.
 pub(crate) const IN_FLIGHT_MAX: usize = 4_096;
 
-crate::thread_safe!(
-    /// Brings requests to the leader.
-    pub(crate) struct Forwarder {
-        origin: u64,
-        sequence: AtomicU64,
-        in_flight: Mutex<BTreeSet<u64>>,
-        /// The highest log index of a request that this member has answered.
-        answered: AtomicU64,
-        sequencer: Sequencer,
-        read_index: ReadIndex,
-        peers: Arc<Peers>,
-        read_index_batch: ReadIndexBatch,
-        status: watch::Receiver<Status>,
-        shared: Arc<Replica>,
-        timeout: Duration,
-        tasks: OwnTasks,
-        cancelled: CancellationToken,
-    }
-);
+/// Brings requests to the leader.
+pub(crate) struct Forwarder {
+    origin: u64,
+    sequence: AtomicU64,
+    in_flight: Mutex<BTreeSet<u64>>,
+    /// The highest log index of a request that this member has answered.
+    answered: AtomicU64,
+    sequencer: Sequencer,
+    read_index: ReadIndex,
+    peers: Arc<Peers>,
+    read_index_batch: ReadIndexBatch,
+    status: watch::Receiver<Status>,
+    shared: Arc<Replica>,
+    timeout: Duration,
+    tasks: OwnTasks,
+    cancelled: CancellationToken,
+}
 
 /// The number of a request in flight, until it is dropped.
 struct Ticket<'a> {

@@ -93,26 +93,24 @@ struct Attempt {
     runtime: Handle,
 }
 
-crate::thread_safe!(
-    /// The transactions of one member.
-    pub(crate) struct Transactions {
-        shared: Arc<Replica>,
-        forwarder: Arc<Forwarder>,
-        tasks: OwnTasks,
-        /// The runtime that has opened the database. Closures run on its blocking threads.
-        application: Handle,
-        connections: Connections,
-        attempts: Arc<Attempts>,
-        queue: Queue,
-        running: Arc<Semaphore>,
-        running_core: Arc<Semaphore>,
-        /// The threads of groups, including those that are stuck in a closure past its deadline.
-        group_threads: AtomicUsize,
-        /// The applied index at which a wait for this member's own writes has timed out.
-        stuck_at: AtomicU64,
-        mismatches: AtomicU64,
-    }
-);
+/// The transactions of one member.
+pub(crate) struct Transactions {
+    shared: Arc<Replica>,
+    forwarder: Arc<Forwarder>,
+    tasks: OwnTasks,
+    /// The runtime that has opened the database. Closures run on its blocking threads.
+    application: Handle,
+    connections: Connections,
+    attempts: Arc<Attempts>,
+    queue: Queue,
+    running: Arc<Semaphore>,
+    running_core: Arc<Semaphore>,
+    /// The threads of groups, including those that are stuck in a closure past its deadline.
+    group_threads: AtomicUsize,
+    /// The applied index at which a wait for this member's own writes has timed out.
+    stuck_at: AtomicU64,
+    mismatches: AtomicU64,
+}
 
 impl Transactions {
     /// Starts the task that takes this member's turns.

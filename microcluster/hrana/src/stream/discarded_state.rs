@@ -7,7 +7,8 @@
 //! session rejects a later statement that would cascade.
 
 use microcluster::client::sql::statements;
-use microcluster::db::{Pragma, TransactionControl, Verb};
+use microcluster::db::TransactionControl;
+use microcluster_db::internal::{Pragma, Verb};
 
 use super::Stream;
 use crate::error::{Code, Error};

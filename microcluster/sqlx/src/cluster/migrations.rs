@@ -5,6 +5,7 @@ mod journal;
 use std::sync::Arc;
 
 use microcluster::{FileVersion, SchemaUpdate};
+use microcluster_db::internal::methods::*;
 use sqlx_core::migrate::Migrator;
 
 use crate::sqlite::migration_sql;

@@ -6,7 +6,8 @@ mod migrate;
 mod transaction;
 
 use futures_util as futures_core;
-use microcluster::db::{PooledSession, Session};
+use microcluster::db::Session;
+use microcluster_db::internal::PooledSession;
 use sqlx_core::Error;
 use sqlx_core::connection::Connection;
 use sqlx_core::transaction::Transaction;

@@ -2,7 +2,7 @@
 //! errors have the line numbers of its file.
 
 use microcluster::client::sql::statements;
-use microcluster::db::Pragma;
+use microcluster_db::internal::Pragma;
 use sqlx_core::migrate::Migration;
 
 /// The name of a migrator's table as the schema has it.

@@ -10,7 +10,8 @@ use std::{fmt, io};
 
 use log::LevelFilter;
 use microcluster::LazyDatabase;
-use microcluster::db::{Consistency, Database, SessionPool};
+use microcluster::db::{Consistency, Database};
+use microcluster_db::internal::SessionPool;
 use sqlx_core::connection::{ConnectOptions, LogSettings};
 use sqlx_core::{Error, Url};
 

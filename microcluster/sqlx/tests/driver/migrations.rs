@@ -6,6 +6,7 @@ use std::path::Path;
 use microcluster::db::rusqlite::Connection;
 use microcluster::testing::{Cluster, address_free};
 use microcluster::{Daemon, Feed, Handle, Module};
+use microcluster_db::internal::methods::*;
 use sqlx::SqlitePool;
 use sqlx::migrate::{Migration, MigrationType, Migrator};
 

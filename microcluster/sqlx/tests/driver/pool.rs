@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 use microcluster::testing::eventually;
+use microcluster_db::internal::methods::*;
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{Executor, SqlitePool};
 

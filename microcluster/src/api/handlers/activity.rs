@@ -6,6 +6,7 @@ use microcluster_client::{Empty, RunningStatement, StatementKind};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::db::Database;
 use crate::db::activity::{Kind, Running, SLOW};
+use crate::db::methods::*;
 use crate::error::{Error, Result};
 use crate::state::State;
 

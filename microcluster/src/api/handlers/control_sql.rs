@@ -9,6 +9,7 @@ use microcluster_client::{SqlRequest, SqlResult, SqlResultType, SqlResults};
 use super::sql;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, Flags};
+use crate::db::methods::*;
 use crate::db::{DeclaredTypes, QueryResult, Value, written_rows};
 use crate::error::Result;
 use crate::state::State;

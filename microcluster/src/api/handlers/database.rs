@@ -13,6 +13,7 @@ use crate::api::envelope::ApiResponse;
 use crate::api::extract::PathName;
 use crate::cluster::join::divergence_repair;
 use crate::cluster::{Node, divergence_check};
+use crate::db::methods::*;
 use crate::db::{self, PROTOCOL};
 use crate::error::{Error, Result};
 use crate::state::State;

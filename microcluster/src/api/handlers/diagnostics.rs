@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
+use crate::db::methods::*;
 use crate::error::{Error, Result};
 use crate::oidc::Issuers;
 use crate::state::{CpuProfiler, State};

@@ -20,6 +20,7 @@ use crate::api::extract::{Body, Flags};
 use crate::api::internal_error_mapping::of_given_sql;
 use crate::api::sql_access::CallerDatabase;
 use crate::backup::Restores;
+use crate::db::methods::*;
 use crate::db::{self, Contents, DUMP_BYTES_MAX, Database, QueryResult, Statement, WriteForm, written_rows};
 use crate::error::{Error, Result};
 use crate::memory_budget::MemoryReservation;

@@ -1,4 +1,15 @@
 //! The object `cluster.json`, which records the owner of a prefix and the key of its backups.
+//!
+//! | field of `cluster.json` | content |
+//! |---|---|
+//! | `cluster` | a random ID of the cluster; the only field in 0.1.2 |
+//! | `incarnation` | the cluster's last recovery from quorum loss |
+//! | `writer` | a random value that the last leader first committed to its database, so that a clone lacks it |
+//! | `claim` | a random value that changes with each takeover |
+//! | `key` | the key ID, in hexadecimal |
+//! | `first_run` | runs with a lower number are never continued |
+//!
+//! The row `backup_ledger ADDRESS` of `core_cluster_settings` records the recent writers and the expected full backups.
 
 use serde::{Deserialize, Serialize};
 

@@ -140,8 +140,9 @@ pub(super) fn replace_rows(file: &Path, current: &[Rows]) -> rusqlite::Result<Re
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::db::methods::*;
     use crate::db::{Consistency, RestoreParameters};
-    use microcluster_db::harness::Cluster;
+    use microcluster_db::internal::harness::Cluster;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_credential_that_is_revoked_during_a_restore_stays_revoked() {

@@ -10,6 +10,7 @@ use super::status::Work;
 use super::{RETRY_DELAY, ShipError, Shipper, sleep_unless_requested};
 use crate::backup::bucket::{Full, timestamp};
 use crate::backup::create::{CreateError, take};
+use crate::db::methods::*;
 use crate::db::{self, Consistency, level};
 
 /// The longest time between two listings of the log.
@@ -107,7 +108,7 @@ impl Shipper<'_> {
         Ok(Full::level_of(&self.node.system_db.read(Consistency::Local, level).await?.all_kinds().collect()))
     }
 
-    /// Returns when the level of the cluster changes. The watch also fires for other schema changes.
+    /// Returns when the level of the cluster changes.
     async fn other_level(&self, known: Option<u64>) {
         let mut changes = self.node.system_db.watch(["core_schema"]);
         while self.level().await.ok() == known {

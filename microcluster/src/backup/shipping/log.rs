@@ -13,6 +13,7 @@ use super::status::Work;
 use super::{BACKOFF, IDLE_INTERVAL, ShipError, Shipper, Shipping, sleep_unless_requested};
 use crate::backup::bucket::{Part, Run};
 use crate::cluster::Node;
+use crate::db::methods::*;
 use crate::db::{LogChunk, LogHold};
 use crate::tasks::blocking;
 

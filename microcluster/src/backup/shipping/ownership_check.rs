@@ -7,6 +7,7 @@ use super::retention::expired;
 use super::{ShipError, Shipper, Shipping, sleep_unless_requested};
 use crate::backup::bucket::{Coverage, Full, Owner, timestamp};
 use crate::backup::cluster_identity::{Identity, random_id};
+use crate::db::methods::*;
 use crate::s3::Object;
 
 /// The leader lists the full backups once per this many checks of the owner.

@@ -10,6 +10,7 @@ use super::{ShipError, Shipper, Shipping};
 use crate::backup::bucket::{Encryption, Full, Owner, Part, Run, timestamp};
 use crate::backup::cluster_identity::{Identity, first_term, random_id};
 use crate::cluster::Node;
+use crate::db::methods::*;
 use crate::state::State;
 
 /// Each restore leaves a gap until its full backup. A longer one is reported: S3 was unavailable, or the copy is slow.

@@ -70,26 +70,28 @@ impl Shipping {
 
     pub fn measure(&self, now: Timestamp, into: &Metrics) {
         let status = self.status(now);
-        let flags = [
-            ("failed", "backups to the bucket fail, or the log in the bucket is late", status.error.is_some()),
-            ("encrypted", "this member encrypts backups to the bucket", self.bucket.key_label().is_some()),
-            ("settings_differ", "a member has other backup settings, or no access", !status.mismatches.is_empty()),
-        ];
-        for (name, help, is_set) in flags {
-            into.gauge(&format!("microcluster_bucket_{name}"), &format!("1 if {help}")).set(number(is_set.into()));
-        }
-        let times = [
-            ("restorable", "The latest point in time that can be restored from the bucket", status.restorable_until),
-            ("full", "When the newest full backup in the bucket was made", status.newest_full),
-            ("gap", "When the last gap in the log of the bucket ended", status.gap.map(|gap| gap.until)),
-            ("loss", "When objects were last found missing from the bucket", status.loss.map(|loss| loss.at)),
-            ("foreign_writer", "When another writer was last found", status.foreign_writer.map(|found| found.at)),
-        ];
-        for (name, help, time) in times {
-            let help = format!("{help}, in seconds since 1970; 0 if there is none");
-            let seconds = time.map_or(0, Timestamp::unix_seconds).unsigned_abs();
-            into.gauge(&format!("microcluster_bucket_{name}_timestamp_seconds"), &help).set(number(seconds));
-        }
+        let gauge = |name: &str, help: &str, value: u64| into.gauge(name, help).set(number(value));
+        let help = "1 if backups to the bucket fail, or the log in the bucket is late";
+        gauge("microcluster_bucket_failed", help, status.error.is_some().into());
+        let help = "1 if this member encrypts backups to the bucket";
+        gauge("microcluster_bucket_encrypted", help, self.bucket.key_label().is_some().into());
+        let help = "1 if a member has other backup settings, or no access";
+        gauge("microcluster_bucket_settings_differ", help, (!status.mismatches.is_empty()).into());
+        let unix = |time: Option<Timestamp>| time.map_or(0, Timestamp::unix_seconds).unsigned_abs();
+        let help = "The latest Unix time that can be restored from the bucket, or 0";
+        gauge("microcluster_bucket_restorable_timestamp_seconds", help, unix(status.restorable_until));
+        let help = "Unix time of the newest full backup in the bucket, or 0";
+        gauge("microcluster_bucket_full_timestamp_seconds", help, unix(status.newest_full));
+        let help = "Unix time at which the last gap in the bucket's log ended, or 0";
+        gauge("microcluster_bucket_gap_timestamp_seconds", help, unix(status.gap.map(|gap| gap.until)));
+        let help = "Unix time at which objects were last found missing from the bucket, or 0";
+        gauge("microcluster_bucket_loss_timestamp_seconds", help, unix(status.loss.map(|loss| loss.at)));
+        let help = "Unix time at which another writer was last found, or 0";
+        gauge(
+            "microcluster_bucket_foreign_writer_timestamp_seconds",
+            help,
+            unix(status.foreign_writer.map(|it| it.at)),
+        );
     }
 
     pub(super) fn settings(&self) -> BucketSettings {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Certificates;
 use super::expiry_warnings::{DATES_INTERVAL, warn};
+use crate::db::methods::*;
 
 /// Pause after a change, so that a busy database does not cause a read for every write.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -17,6 +17,7 @@ use microcluster_client::{MemberLocal, Name, Secret, Timestamp, TlsError};
 use crate::cluster::certificates::Certificates;
 use crate::cluster::upgrade::Upgrades;
 use crate::cluster::{fan_out, members, schema};
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Level};
 use crate::error::Chain;
 use crate::state_dir::{FileError, SERVER_TRUSTED, StateDir, read_file, remove_file, sync_directory};

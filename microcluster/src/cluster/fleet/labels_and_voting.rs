@@ -6,6 +6,7 @@ use rusqlite::Row;
 use crate::cluster::departures::Roster;
 use crate::cluster::fleet::Fleet;
 use crate::cluster::members::{self, MemberRow, new_column, new_parsed};
+use crate::db::methods::*;
 use crate::db::{self, Level, NodeId, Transaction};
 
 /// Most labels of a member.

@@ -18,6 +18,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow, NewMember, RowRole};
 use crate::cluster::membership::MembershipChanges;
 use crate::cluster::trust::TrustRefresher;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Database, Level, NodeId};
 use crate::tls::{Certificate, CertificateError};
 

@@ -11,6 +11,7 @@ use microcluster_client::{Name, RepairProgress};
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::RowRole;
 use crate::cluster::upgrade::Upgrades;
+use crate::db::methods::*;
 use crate::db::{self, Verdict};
 use crate::error::Error;
 

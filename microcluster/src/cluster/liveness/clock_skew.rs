@@ -12,6 +12,7 @@ use crate::aligned_timers::due;
 use crate::cluster::fan_out;
 use crate::cluster::liveness::{ALIVE, Liveness};
 use crate::cluster::members::{self, MemberRow};
+use crate::db::methods::*;
 use crate::db::{self, ClockOffset, Consistency, NodeId, ResponseTimeout};
 use crate::error::Chain;
 use crate::tasks::Tasks;

@@ -13,6 +13,7 @@ use crate::cluster::hook_calls::{HookCalls, HookError, RoleChanges, RoleStatus};
 use crate::cluster::liveness::stalled_disk::Progress;
 use crate::cluster::liveness::{ALIVE, Liveness};
 use crate::cluster::members::{self, MemberRow};
+use crate::db::methods::*;
 use crate::db::{self, Consistency, DiskSpace, Lag, Level, NodeId, Statement};
 use crate::tasks::Tasks;
 

@@ -11,6 +11,7 @@ use crate::cluster::liveness::Liveness;
 use crate::cluster::local::LINEARIZE_TIMEOUT;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::upgrade;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, NodeId, PingError, ResponseTimeout};
 
 /// Timeouts of a probe for the list of members. A silent member delays the first list by this.

@@ -15,6 +15,7 @@ use crate::cluster::fan_out;
 use crate::cluster::local::LocalMember;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::upgrade::Upgrades;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Database, ResponseTimeout, Statement};
 
 /// How long a confirmed write counts as evidence.

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::membership::MembershipChanges;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, NodeId, Peer};
 use crate::trust_store::TrustedMember;
 

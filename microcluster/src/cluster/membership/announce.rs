@@ -16,6 +16,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::member_config::CurrentConfig;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::membership::MembershipChanges;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Database, Level};
 use crate::error::{Chain, Fatal};
 use crate::tasks::Tasks;

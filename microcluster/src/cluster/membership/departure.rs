@@ -11,6 +11,7 @@ use crate::cluster::hook_calls::Departed;
 use crate::cluster::liveness::NEWS;
 use crate::cluster::members::{self, MemberRow, RowRole};
 use crate::cluster::membership::{MembershipChanges, data_deletion};
+use crate::db::methods::*;
 use crate::db::{self, Consistency, PingError};
 
 /// Timeout for telling a removed member. A member that was not told finds out by asking (`removal_detection.rs`).

@@ -11,6 +11,7 @@ use crate::cluster::fan_out;
 use crate::cluster::members::{MemberRow, RowRole};
 use crate::cluster::membership::MembershipChanges;
 use crate::cluster::membership::role_assignment::{self, Candidate, Candidates, FullRole};
+use crate::db::methods::*;
 use crate::db::{self, Consistency, NodeId};
 
 impl MembershipChanges {

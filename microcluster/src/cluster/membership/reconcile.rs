@@ -15,6 +15,7 @@ use crate::cluster::membership::MembershipChanges;
 use crate::cluster::membership::role_assignment::{self, Candidates};
 use crate::cluster::settings::{self, Remarks};
 use crate::config::RoleCounts;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, NodeId};
 use crate::tasks::Tasks;
 

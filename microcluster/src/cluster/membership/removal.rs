@@ -19,6 +19,7 @@ use crate::cluster::hook_calls::{Departed, HookCall, HookError};
 use crate::cluster::join::tokens;
 use crate::cluster::members::{self, JoinId, MemberRow, RowRole};
 use crate::cluster::membership::{MembershipChanges, data_deletion};
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Level, NodeId};
 use crate::error::Chain;
 use crate::tasks::Tasks;

@@ -10,6 +10,7 @@ use microcluster_client::{Address, Client, Error, Fingerprint, Member, MemberLoc
 
 use crate::cluster::trust::TrustRefresher;
 use crate::db;
+use crate::db::methods::*;
 use crate::tasks::blocking;
 use crate::trust_store::{TrustSet, TrustedAs, TrustedMember};
 

@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::liveness::NEWS;
 use crate::cluster::members;
 use crate::cluster::trust::{Peers, TrustRefresher};
+use crate::db::methods::*;
 use crate::db::offline_recovery::RecoveryId;
 use crate::db::{self, Consistency, PingError};
 use crate::error::Chain;

@@ -11,6 +11,7 @@ use rusqlite::Connection;
 use super::{Upgrades, View, highest};
 use crate::cluster::members::MemberRow;
 use crate::cluster::settings;
+use crate::db::methods::*;
 use crate::db::{self, Level, NodeId, Statement};
 
 /// Why a member is rebuilt whose former version has applied log entries from after the upgrade.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::Upgrades;
 use crate::cluster::members::{self, MemberRow, RowRole};
+use crate::db::methods::*;
 use crate::db::{self, Level, Upgrade};
 
 /// How long the leader waits for stopped members. One that starts later may have to be rebuilt.

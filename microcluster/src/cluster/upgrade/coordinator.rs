@@ -11,6 +11,7 @@ use super::sqlite_row_reconciliation::LEFT_OUT;
 use super::{Standing, TooOld, Upgrades, Versions, View};
 use crate::cluster::fan_out;
 use crate::cluster::members::{self, MemberRow};
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Level, NodeId, Upgrade, Watch, level, level_in};
 use crate::tasks::Tasks;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::{Standing, Upgrades, WaitsForUpgrade};
 use crate::changes::removal_of_triggers;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, Level, Upgrade, level};
 
 /// Reads the feeds for this member's subscribers. On the leader, also trims the feeds and recreates

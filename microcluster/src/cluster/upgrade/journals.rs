@@ -1,6 +1,7 @@
 //! Checks the application's migrations against the tables in which they record themselves.
 
 use super::Upgrades;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, JournalReport, SchemaUpdate};
 
 impl Upgrades {

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use super::{Upgrades, View};
 use crate::cluster::members::MemberRow;
+use crate::db::methods::*;
 use crate::db::{self, Level, NodeId, Verdict};
 
 /// Applied with the change of the version, because the order and the expressions of an index depend on SQLite too.

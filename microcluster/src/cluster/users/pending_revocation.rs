@@ -9,6 +9,7 @@ use tokio::sync::broadcast::error::RecvError;
 
 use super::{Credential, TELL_TIMEOUT, Users};
 use crate::db::Level;
+use crate::db::methods::*;
 
 /// A revocation goes first, so this spares the short write that happens to be running.
 const INTERVAL: Duration = Duration::from_millis(250);

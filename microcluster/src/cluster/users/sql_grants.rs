@@ -9,6 +9,7 @@ use rusqlite::Connection;
 use super::{ADMINS, Revoked, User, Users};
 use crate::cluster::members::bad_text;
 use crate::cluster::schema;
+use crate::db::methods::*;
 use crate::db::{self, Consistency, ModuleSchemas, Permissions, Transaction, created_tables, is_reserved};
 
 const GRANTS_MAX: i64 = 1_000;

@@ -12,6 +12,7 @@ use super::contacts;
 use crate::cluster::join::{Claim, JoinRecord};
 use crate::cluster::{Confirmation, HookRejection, Node};
 use crate::daemon::hedged_calls::NEXT_CALL_AFTER;
+use crate::db::methods::*;
 use crate::db::progress::Progress;
 use crate::error::Chain;
 use crate::state::InitError;

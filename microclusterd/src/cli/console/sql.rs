@@ -6,10 +6,10 @@ use std::time::Instant;
 use anyhow::{anyhow, bail};
 use microcluster::axum::Json;
 use microcluster::axum::extract::State;
-use microcluster::db::{Pragma, Verb};
 use microcluster_client::sql::statements;
 use microcluster_client::sql::tokens::begins_with;
 use microcluster_client::{Client, SqlRequest, SqlResult, SqlResultType};
+use microcluster_db::internal::{Pragma, Verb};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

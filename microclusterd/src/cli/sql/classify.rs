@@ -3,9 +3,9 @@
 use std::fmt;
 
 use anyhow::bail;
-use microcluster::db::Pragma;
 use microcluster_client::sql::statements;
 use microcluster_client::sql::tokens::{begins_with, tokens, unquoted};
+use microcluster_db::internal::Pragma;
 
 /// The kind of a statement in a long text.
 #[derive(Debug, PartialEq, Eq)]

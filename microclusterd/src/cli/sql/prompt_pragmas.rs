@@ -1,8 +1,8 @@
 //! Pragmas that hold at the prompt. A new session repeats them, and so does each request to a daemon without sessions.
 
-use microcluster::db::Pragma;
 use microcluster_client::sql::statements;
 use microcluster_client::{Client, SqlRequest, SqlResults};
+use microcluster_db::internal::Pragma;
 
 use super::classify::{Kind, Setting, kind};
 use super::hints;

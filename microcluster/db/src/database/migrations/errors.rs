@@ -1,6 +1,7 @@
 //! Names the migration in an error.
 
 use super::{SchemaUpdate, UPDATE_END};
+use crate::database::methods::*;
 use crate::entry::Error;
 
 /// Names the step of a script that has failed, and the line within it. The first step starts on line `first_line`.

@@ -31,22 +31,24 @@ pub struct JournalReport {
 }
 
 impl Database {
+    /// The names of those tables, in lower case.
+    pub(crate) fn journals(&self) -> impl Iterator<Item = &String> {
+        self.inner.journals.get().into_iter().flatten()
+    }
+}
+
+/// Knows the tables in which drivers record migrations.
+#[easy_ext::ext(Journals)]
+pub impl Database {
     /// Declares the migrations of the application and its modules. Only the first call has an effect.
-    #[doc(hidden)]
-    pub fn set_journals<'a>(&self, migrations: impl Iterator<Item = &'a SchemaUpdate>) {
+    fn set_journals<'a>(&self, migrations: impl Iterator<Item = &'a SchemaUpdate>) {
         let journals = migrations.filter_map(|update| update.entry.as_ref());
         self.inner.journals.get_or_init(|| journals.map(|(journal, _)| journal.table().to_ascii_lowercase()).collect());
     }
 
     /// Whether the members compare this table with their migrations.
-    #[doc(hidden)]
-    pub fn is_journal(&self, table: &str) -> bool {
+    fn is_journal(&self, table: &str) -> bool {
         self.journals().any(|journal| journal.eq_ignore_ascii_case(table))
-    }
-
-    /// The names of those tables, in lower case.
-    pub(crate) fn journals(&self) -> impl Iterator<Item = &String> {
-        self.inner.journals.get().into_iter().flatten()
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use microcluster_client::sql::statements;
 
 use super::SchemaUpdate;
+use crate::database::methods::*;
 use crate::sql::{Pragma, begins_with, contains, left_unused};
 
 /// A setting that a migration has changed and not restored.

@@ -9,14 +9,16 @@ use microcluster_client::sql::statements;
 use microcluster_client::sql::tokens::{statement_tokens, unquoted};
 
 use super::{SchemaUpdate, Update};
+use crate::database::methods::*;
 use crate::sql::{Removal, after, begins_with, contains, object_name, tokens};
 
 const DATE_FUNCTIONS: [&str; 6] = ["date", "datetime", "julianday", "strftime", "time", "unixepoch"];
 
-impl SchemaUpdate {
+/// Prepares the SQL of a migration.
+#[easy_ext::ext(TimeZones)]
+pub impl SchemaUpdate {
     /// The SQL of a migration whose successors are unknown, with all its definitions admitted.
-    #[doc(hidden)]
-    pub fn admit_time_zones(sql: &str) -> String {
+    fn admit_time_zones(sql: &str) -> String {
         admit(sql, |_, _| true)
     }
 }

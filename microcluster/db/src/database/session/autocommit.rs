@@ -7,6 +7,7 @@ use microcluster_client::sql::statements;
 use super::counters::{Counters, Substitutions};
 use super::settings::{Setting, Settings};
 use super::{Session, SessionError, Step};
+use crate::database::methods::*;
 use crate::database::{Consistency, WriteForm, WriteOptions};
 use crate::entry::{Description, Error, QueryResult, Statement, StatementResult, Value};
 use crate::sql::{Verb, contains, names_last_write, unused_temporary};

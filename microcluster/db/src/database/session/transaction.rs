@@ -53,10 +53,11 @@ struct Snapshot {
     is_started: bool,
 }
 
-impl Database {
+/// Counts the sessions' transactions.
+#[easy_ext::ext(OpenTransactions)]
+pub impl Database {
     /// How many sessions are in a transaction.
-    #[doc(hidden)]
-    pub fn open_transactions(&self) -> usize {
+    fn open_transactions(&self) -> usize {
         Arc::strong_count(&self.inner.open_transactions) - 1
     }
 }

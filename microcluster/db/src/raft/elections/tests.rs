@@ -1,5 +1,6 @@
 //! Tests elections among in-process members under network partitions.
 
+use crate::database::methods::*;
 use crate::entry::LeaderId;
 use tokio::time::sleep;
 

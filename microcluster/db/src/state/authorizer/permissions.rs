@@ -2,6 +2,20 @@
 //!
 //! A statement needs permission for every table that it uses, also through views, triggers and foreign keys. Only the
 //! triggers of change feeds are exempt.
+//!
+//! Permissions are enforced where SQL first runs: on the leader for a plain write, and on the member for a read or a
+//! transaction. They are never logged. A restricted request enters the log only if all of it has run without an error,
+//! and otherwise as a rejection. Members therefore cannot disagree about a permission, and the rules can be tightened
+//! without a new cluster level.
+//!
+//! The authorizer has gaps, each with its own remedy:
+//!
+//! | SQLite does not ask the authorizer about | remedy |
+//! |---|---|
+//! | a cached statement | the cache key includes a digest of the permissions |
+//! | the columns that `USING` and `NATURAL` compare | the table names are taken from the text |
+//! | the statements that a full-text table has cached | a snapshot of the schema knows its content table |
+//! | new views, triggers, foreign keys and table names | the schema is compared and compiled before the commit |
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
 //! Collects the rows of a prepared statement, up to a limit.
 
 use crate::entry::Value;
+use crate::entry::ValueSize as _;
 use crate::state::operation;
 
 /// The memory of a row without its values, with the spare capacity of the list of rows.

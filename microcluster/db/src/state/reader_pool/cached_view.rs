@@ -84,6 +84,7 @@ impl CachedView {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use crate::Consistency;
+    use crate::database::methods::*;
     use crate::harness::{Cluster, until};
 
     #[tokio::test]

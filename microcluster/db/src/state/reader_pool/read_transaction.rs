@@ -3,6 +3,9 @@
 //! Such a transaction pins one state with a connection, and so keeps the write-ahead log from starting again. It can
 //! therefore lose its connection at any time. It then moves to the latest state, provided that its earlier reads return
 //! the same rows or errors there. The same check lets it continue as a transaction that writes.
+//!
+//! It records each query with a hash of its rows or error. If only the cluster's own tables were written meanwhile, it
+//! repeats only the queries that name one of them.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

@@ -3,6 +3,7 @@
 use microcluster_client::SqlPermissions;
 
 use super::check;
+use crate::database::methods::*;
 use crate::entry::Permissions;
 use crate::{
     Consistency, Contents, Database, Error, Level, ModuleSchemas, RestoreError, RestoreParameters, SchemaUpdate,

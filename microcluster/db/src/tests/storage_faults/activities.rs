@@ -7,6 +7,7 @@ use tokio::time::{sleep, timeout};
 use super::site::Site;
 use crate::NodeId;
 use crate::database::RestoreFile;
+use crate::database::methods::*;
 use crate::harness::script;
 use crate::state::PinnedSnapshot;
 use crate::tests::restore::{restore_parameters, taken};

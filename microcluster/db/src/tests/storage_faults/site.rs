@@ -8,6 +8,7 @@ use rand::rngs::StdRng;
 use rusqlite::Connection;
 use tokio::time::{sleep, timeout};
 
+use crate::database::methods::*;
 use crate::harness::simulated_network::Links;
 use crate::harness::{Cluster, peer, script, until};
 use crate::log::{Injection, LogOptions, StorageFault};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use microcluster::db::rusqlite::{self, Connection};
-use microcluster::db::{Journal, JournalReport};
+use microcluster_db::internal::{Journal, JournalReport};
 use sqlx_core::error::BoxDynError;
 use sqlx_core::migrate::{Migration, Migrator};
 

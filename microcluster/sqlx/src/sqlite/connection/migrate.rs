@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, ok};
 use microcluster::client::sql::statements;
-use microcluster::db::{Consistency, Pragma, SchemaUpdate, TransactionControl};
+use microcluster::db::{Consistency, SchemaUpdate, TransactionControl};
+use microcluster_db::internal::Pragma;
+use microcluster_db::internal::methods::*;
 use sqlx_core::Error;
 use sqlx_core::connection::Connection;
 use sqlx_core::executor::Executor;

@@ -9,6 +9,7 @@ use crate::api::context::RequestContext;
 use crate::api::internal_error_mapping::of_given_sql;
 use crate::api::openapi::Describe;
 use crate::api::rare_headers;
+use crate::db::methods::*;
 use crate::db::{self, Database, KeyReused, QueryResult, SentKey, Statement, WriteForm, WriteOptions};
 use crate::error::Error;
 

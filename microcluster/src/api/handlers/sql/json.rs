@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::io::Write;
 
+use crate::db::methods::*;
 use crate::db::{QueryResult, Value};
 
 const HEAD: &[u8] =

@@ -1,0 +1,53 @@
+//! For the other crates of this project. Nothing here is public API, and `microcluster` exports none of it.
+
+pub use crate::database::{
+    ClockOffset, CopyError, DatabaseCopy, DeclaredTypes, Journal, JournalReport, LogChunk, ModuleSchemas, PingError,
+    RestoreError, Restored, SchemaCheck, SentKey, StateSize, Upgrade, WriteForm, WriteOptions, level_in, written_rows,
+};
+pub use crate::entry::{KeyReused, Permissions, RestoreParameters};
+pub use crate::point_in_time_replay::{Replay, ReplayError};
+pub use crate::pooled_session::{PooledSession, SessionPool};
+pub use crate::raft::{
+    Attempt, Lag, LeaderCall, LogHold, NoResponse, NotTrusted, Options, PROTOCOL, PeerConnector, PeerStream,
+    RecoveryGeneration, ResponseTimeout, Unfit, call_leader,
+};
+pub use crate::sql::{Pragma, Verb, created_tables, identifier, tokens};
+pub use crate::state::activity;
+pub use crate::state::authorizer::is_reserved;
+pub use crate::state::corruption::DIVERGENCE_NOTE;
+pub use crate::state::dump::DUMP_BYTES_MAX;
+pub use crate::state::operation::{check_hooks, without_depth_limit};
+pub use crate::state::restore::{ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, load_sql};
+pub use crate::state::{
+    Budgets, Contents, DiskSpace, KEY_PROBE_TABLE, Level, ModuleVersions, Need, Shortage, SnapshotError, check_space,
+    level,
+};
+pub use crate::support::disk_health::DiskHealth;
+pub use crate::support::progress;
+pub use crate::timeouts::Timings;
+pub use crate::write::{Fence, LockMetrics, RevocableWrites, periodic, with_client};
+
+/// The internal methods of the public types.
+pub mod methods {
+    pub use crate::database::methods::*;
+    pub use crate::entry::{CounterInternals as _, ValueSize as _};
+    pub use crate::pooled_session::SessionResets as _;
+}
+
+#[cfg(feature = "bench")]
+pub mod bench {
+    pub use crate::bench::*;
+}
+
+#[cfg(any(test, feature = "harness"))]
+pub mod harness {
+    pub use crate::harness::*;
+}
+
+pub mod offline_recovery {
+    pub use crate::offline_recovery::*;
+}
+
+pub mod support {
+    pub use crate::support::*;
+}
