@@ -3,6 +3,8 @@
 
 Fails if a member exits, a modest client is not served, a request gets no response, or the replicas differ at the end.
 Needs root.
+
+It also needs loop devices, and the memory controller of cgroup v1 or v2.
 """
 
 import argparse

@@ -4,6 +4,8 @@
 The member c1 never restarts. OUTPUT gets its samples (`samples.csv`), its memory map and metrics every ten minutes,
 the failed operations and the members' logs. A failed operation is counted, and the run continues. The run fails if c1
 exits, if the replicas differ, or if c1's memory, descriptors or threads still grow in the last third of the run.
+
+It needs glibc and nm.
 """
 
 import argparse

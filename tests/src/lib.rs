@@ -2,6 +2,14 @@
 //!
 //! A test creates a [`TestCluster`] or individual [`Daemon`]s, acts, and waits for conditions with [`eventually`].
 //! Dropping them kills the processes and removes the directories. A failing test prints the tail of each daemon's log.
+//!
+//! `TestCluster`'s joins, `Daemon::token` and `Daemon::sql` retry after a 429 or 503, and after a 504 or a timeout
+//! where that cannot repeat a write. To see the first error, call `Daemon::join` or `Daemon::try_sql`.
+//!
+//! Once a test kills, suspends or partitions a member of a `TestCluster`, the harness writes through every member each
+//! second. The test fails if `microctl status` says "healthy" although a member's writes have failed for ten seconds.
+//! For other kinds of fault, call `Daemon::expect_faults`. To test the CPU profiler, build with `--features
+//! microclusterd/profiler` and run the `debug::` tests with the same flag.
 
 // The harness panics, because that is how a test fails.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::missing_panics_doc)]

@@ -18,8 +18,7 @@ const DEADLINE: Duration = Duration::from_secs(300);
 #[tokio::test]
 async fn python() {
     if succeeds(&["python3", "--version"]).await {
-        let last_example = PAGE.rsplit_once("```python\n").unwrap().1.split_once("```").unwrap().0;
-        let (_dir, source) = source(last_example, "main.py");
+        let (_dir, source) = source(include_str!("../../../doc/rest-clients/main.py"), "main.py");
         writes_once_and_follows(&["python3", &source], "CLUSTER_CRT").await;
     }
 }

@@ -2,6 +2,8 @@
 //! doctests in `tests/src/handbook.rs`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod metrics;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,16 @@
 //! Backups to S3, and point-in-time recovery.
+//!
+//! The `bucket::` and `oidc::` tests use small mock servers. After changing `s3`, `oidc` or `http_client`, also follow
+//! the S3 and SSO guides with SeaweedFS, Keycloak and kubelogin. `kill -STOP` simulates a hung server.
+//!
+//! ```text
+//! $ echo '{"identities":[{"name":"a","credentials":[{"accessKey":"id","secretKey":"secret"}],
+//!     "actions":["Admin"]}]}' > s3.json
+//! $ weed server -dir="$(mktemp -d)" -ip=127.0.0.1 -master.telemetry=false -s3 -s3.config=s3.json &
+//! $ echo 's3.bucket.create -name backups' | weed shell -master=127.0.0.1:9333
+//! $ export AWS_ENDPOINT_URL=http://127.0.0.1:8333 AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret
+//! $ kc.sh start-dev --http-host=127.0.0.1 --http-port=8180 &    # the issuer is http://127.0.0.1:8180/realms/NAME
+//! ```
 
 mod client;
 mod clock_steps;

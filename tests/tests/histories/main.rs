@@ -6,6 +6,20 @@
 //!
 //! Each workload has a check, and shows on its own history that the check finds planted faults. `doc/verification.md`
 //! has the commands for long runs.
+//!
+//! A clock jumps by up to 400 days, or runs at half to twice its speed. Some faults target the leader or the holder of
+//! the write lock. Long runs, and runs with `HISTORY_VOTERS=5`, add one-way faults: a firewall in front of a member,
+//! packet loss in one direction, and a member that reaches only one other.
+//!
+//! | workload | operations | check |
+//! |---|---|---|
+//! | `sql` | list appends as scripts, closures and `begin()`; transfers; backups | no cycle, as in [Elle](https://github.com/jepsen-io/elle) |
+//! | `keys` | reads, lists, compare-and-set and watches | every response fits the version order |
+//! | `leases` | client-go's leader election | never two leaders |
+//! | `jobs` | a job that ignores cancellation; agent heartbeats | runs do not interleave; no false absence |
+//!
+//! With `HISTORY_PORCUPINE=1` and Go installed, [Porcupine](https://github.com/anishathalye/porcupine) must reach the
+//! same verdicts for `sql` and `keys`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 // The test bed.

@@ -2,6 +2,9 @@
 //! the faults end, and the cluster has to settle in a state that agrees with the hooks and the commands' results.
 //!
 //! `LIFECYCLE_OPERATIONS` sets the number of commands, and `TEST_SEED` the choices. The timing is not reproducible.
+//!
+//! Three to twelve in-process daemons keep a file of their peers only from hooks. Afterwards every file must equal the
+//! member list, no member that ran `pre_remove` may stay without cause, and no daemon may be stuck.
 
 mod application;
 mod checks;

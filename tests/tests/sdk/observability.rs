@@ -88,20 +88,15 @@ async fn metrics_are_those_of_the_daemon_and_of_its_product() {
     assert!(value("microcluster_certificate_expiry_timestamp_seconds{certificate=\"cluster\"}") > 1e9);
     assert_eq!(value("microcluster_connections{listener=\"control_socket\"}").signum(), 1.0);
 
-    // These need S3 or an issuer: the tests `bucket` and `issuers` of whole clusters look for them.
-    let of_others = [
-        "microcluster_bucket_failed",
-        "microcluster_bucket_gap_timestamp_seconds",
-        "microcluster_bucket_loss_timestamp_seconds",
-        "microcluster_bucket_foreign_writer_timestamp_seconds",
-        "microcluster_bucket_settings_differ",
-        "microcluster_issuer_failed",
-    ];
+    let listed = include_str!("../../../doc/metrics.md");
+    for name in text.lines().filter_map(|line| line.strip_prefix("# TYPE microcluster_")?.split(' ').next()) {
+        assert!(listed.contains(&format!("`microcluster_{name}`")), "the handbook lacks microcluster_{name}");
+    }
     for page in ["alerts.yml", "alerts-test.yml", "dashboard.json"] {
         let page = std::fs::read_to_string(format!("{}/../doc/{page}", env!("CARGO_MANIFEST_DIR"))).unwrap();
         let words = page.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         for name in words.filter(|word| word.starts_with("microcluster_") || word.starts_with("process_")) {
-            assert!(text.contains(name) || of_others.contains(&name), "{name} is no metric");
+            assert!(text.contains(name) || listed.contains(name), "{name} is no metric");
         }
     }
 
