@@ -171,3 +171,21 @@ async fn a_session_runs_what_frameworks_send() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn a_transaction_leaves_no_temporary_objects_on_its_connection() {
+    let cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
+    let db = cluster.db(1);
+    for (columns, count) in [("a", 1), ("a, b", 2)] {
+        let tx = db.begin().await.unwrap();
+        assert!(tx.query("SELECT * FROM x", (), |_| Ok(())).await.is_err());
+        let script = format!(
+            "CREATE TEMP TABLE x({columns}); CREATE TEMP TRIGGER r AFTER INSERT ON t BEGIN INSERT INTO x(a) VALUES (1); END;
+             INSERT INTO t VALUES (1)"
+        );
+        tx.execute_batch(&script).await.unwrap();
+        assert_eq!(tx.query("SELECT * FROM x", (), |row| Ok(row.as_ref().column_count())).await.unwrap(), [count]);
+        tx.commit().await.unwrap();
+        assert_eq!(db.try_transaction(|tx| tx.execute("INSERT INTO t VALUES (1)", ())).await.unwrap(), 1);
+    }
+}

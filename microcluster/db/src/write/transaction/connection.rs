@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::overlap::Changes;
 use crate::entry::{Error, Key, Permissions, Scope, Seed};
+use crate::sql::Verb;
 use crate::state::operation::{Operation, attempt, explain};
 use crate::state::{Analysis, Executor, KnownTables, Replica, Rules, read_applied_index};
 
@@ -42,6 +43,8 @@ pub(super) struct Connection {
     pub changes: Changes,
     /// The connection has changed the schema, or was interrupted beyond recovery. No other transaction may use it.
     pub is_spent: bool,
+    /// The transaction has run a definition that left the permanent schema as it was. The rollback undoes it.
+    has_definitions: bool,
 }
 
 impl ConnectionSlot {
@@ -87,8 +90,19 @@ impl Connections {
         drop(idle);
         let executor = Executor::open_for_transactions(path)?;
         executor.limit_steps(false);
-        let (path, (analyses, schema, tables, changes)) = (path.to_owned(), Default::default());
-        Ok(Connection { executor, path, scope: Scope::User, analyses, schema, tables, changes, is_spent: false })
+        let (path, (analyses, schema, tables, changes, is_spent, has_definitions)) =
+            (path.to_owned(), Default::default());
+        Ok(Connection {
+            executor,
+            path,
+            scope: Scope::User,
+            analyses,
+            schema,
+            tables,
+            changes,
+            is_spent,
+            has_definitions,
+        })
     }
 }
 
@@ -98,7 +112,11 @@ impl Connection {
         let engine = self.executor.engine();
         let index = read_applied_index(engine)?;
         let schema = self.executor.engine_query_row("PRAGMA schema_version", (), |row| row.get(0))?;
-        if self.schema.replace(schema) != Some(schema) {
+        let had_definitions = std::mem::take(&mut self.has_definitions);
+        if had_definitions {
+            engine.flush_prepared_statement_cache();
+        }
+        if self.schema.replace(schema) != Some(schema) || had_definitions {
             // The rules change only with the schema.
             self.executor.set_rules(Rules::of(engine)?)?;
             self.analyses.clear();
@@ -136,7 +154,7 @@ impl Connection {
             return Ok(Arc::clone(analysis));
         }
         let mut analysis = self.executor.analyze(sql)?;
-        if analysis.is_ordinary && !self.is_spent && sql.len() <= ANALYSED_BYTES_MAX {
+        if analysis.is_ordinary && !self.has_other_schema() && sql.len() <= ANALYSED_BYTES_MAX {
             analysis.footprint = self.executor.footprint(sql, &analysis, &mut self.tables)?;
         }
         let analysis = Arc::new(analysis);
@@ -149,9 +167,26 @@ impl Connection {
         Ok(analysis)
     }
 
+    /// Runs a statement that may change the schema. If it does, the connection may later plan with statistics that were
+    /// rolled back.
+    pub fn define<T>(&mut self, sql: &str, run: impl FnOnce(&Executor) -> Result<T, Error>) -> Result<T, Error> {
+        let was_spent = std::mem::replace(&mut self.is_spent, true);
+        let result = run(&self.executor)?;
+        let version = self.executor.engine_query_row("PRAGMA main.schema_version", (), |row| row.get(0));
+        if Verb::of(sql) == Verb::Define && version.ok() == self.schema {
+            (self.is_spent, self.has_definitions) = (was_spent, true);
+        }
+        Ok(result)
+    }
+
+    /// Whether the transaction may have changed the schema, including its temporary objects.
+    pub fn has_other_schema(&self) -> bool {
+        self.is_spent || self.has_definitions
+    }
+
     /// Forgets what statements do, because a rollback may have changed the schema.
     pub fn forget_changed_schema(&mut self) {
-        if self.is_spent {
+        if self.has_other_schema() {
             self.analyses.clear();
         }
     }

@@ -13,7 +13,7 @@ use crate::sql::{Script, TransactionControl, Verb, tokens};
 use crate::state::determinism::Hazard;
 use crate::state::local_queries::Limits;
 use crate::state::operation::{Operation, Stopped, allocated_bytes};
-use crate::state::{Analysis, Effects, Queried, Replica, run_query};
+use crate::state::{Analysis, Effects, Executor, Queried, Replica, run_query};
 use crate::write::forwarder::Recorded;
 
 /// The size limit of the rows of one query under the write lock.
@@ -207,17 +207,17 @@ impl Run {
             Seed::Secret(_) => self.attempts.replace(self.attempts.get() + 1),
         };
         let result = self.with(|connection| {
-            // After a change of the schema, the connection may plan with statistics that were rolled back.
-            connection.is_spent |= analysis.touched.schema;
-            let result =
-                connection.executor.run_in_closure((index, stream), &statement, analysis, |hazard| match hazard {
+            let run = |executor: &Executor| {
+                executor.run_in_closure((index, stream), &statement, analysis, |hazard| match hazard {
                     Hazard::ConnectionState => {
                         self.is_isolated.set(true);
                         Ok(())
                     }
                     Hazard::Random(message) => Err(Error::Refused { message }),
                     Hazard::Unknown(message) => Err(Error::Sql { message }),
-                });
+                })
+            };
+            let result = if analysis.touched.schema { connection.define(sql, run) } else { run(&connection.executor) };
             self.effects.set(connection.executor.take_effects());
             let rows = connection.executor.take_written_rows();
             // Otherwise the transaction neither runs on trial nor gets a successor that does.

@@ -41,7 +41,7 @@ impl Group {
         };
         ran.is_isolated = ran.writes.is_some() && run.is_isolated.get();
         let is_reusable = run.with(|connection| {
-            if connection.is_spent || connection.executor.has_deferred_effects() {
+            if connection.has_other_schema() || connection.executor.has_deferred_effects() {
                 return Ok(false);
             }
             if ran.writes.is_none() {

@@ -90,7 +90,7 @@ impl AsyncTransaction {
                     let message = "FOREIGN KEY constraint failed".to_owned();
                     return Err(Error::Constraint { unique: false, message });
                 }
-                Ok(connection.is_spent.then(|| inspect(connection.executor.engine())).flatten())
+                Ok(connection.has_other_schema().then(|| inspect(connection.executor.engine())).flatten())
             })
         })
         .await
