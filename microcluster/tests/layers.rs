@@ -42,6 +42,7 @@ const DATABASE_MODULES: &[&[&str]] = &[
     &["database", "offline_recovery", "point_in_time_replay"],
     &["pooled_session"],
     &["bench", "harness", "tests"],
+    &["internal"],
     &["lib"],
 ];
 

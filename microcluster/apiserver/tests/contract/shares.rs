@@ -1,5 +1,6 @@
 //! Requesters that connect from one address have separate shares, and so has the background work for them.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -89,19 +90,33 @@ async fn memory_counts_against_the_authenticated_or_impersonated_user() {
 async fn a_lease_does_not_wait_behind_the_bulk_writes_of_another_account() {
     let patient =
         |builder: Builder| builder.write_timeouts(WriteTimeouts::default().queue(LONG).execution(LONG).idle(LONG));
-    let site = start(ApiServer::new(), patient).await;
-    let version =
-        |lease: Value| lease["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse::<usize>().ok());
-    let before = version(site.admin.create(LEASES, json!({"metadata": {"name": "l"}})).await).expect("a version");
-    let database = site.cluster.member(0).state().database().expect("a database");
+    // Admission is the last step before a write, and the server's own writes skip it.
+    static ADMITTED: AtomicUsize = AtomicUsize::new(0);
+    let server = ApiServer::new().admit_all(async |change| {
+        ADMITTED.fetch_add(1, Ordering::SeqCst);
+        Ok(change)
+    });
+    let site = start(server, patient).await;
+    let version = |object: &Value| -> u64 {
+        object["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse().ok()).expect("a version")
+    };
+    site.admin.create(LEASES, json!({"metadata": {"name": "l"}})).await;
+    let member = site.cluster.member(0);
+    let database = member.state().database().expect("a database");
+    ADMITTED.store(0, Ordering::SeqCst);
     let has_queued = async |count: usize| {
-        let is_reached = async || if database.stats().await.waiting_writes >= count { Ok(()) } else { Err("fewer") };
+        let is_reached = async || match (ADMITTED.load(Ordering::SeqCst), database.stats().await.waiting_writes) {
+            (admitted, waiting) if admitted.min(waiting) < count => Err(format!("{admitted} and {waiting} of {count}")),
+            _ => Ok(()),
+        };
         eventually("the writes wait for the lock", is_reached).await;
     };
     // The lock is held until the renewal has queued up last, so the order does not depend on the machine's speed.
     let holder = database.begin().await.expect("the lock");
     let map = |number: usize| json!({"metadata": {"name": format!("m{number}")}, "data": {"a": "x".repeat(400_000)}});
-    let bulk = join_all((0..BULK_WRITES).map(|number| site.busy.create(MAPS, map(number))));
+    // A connection each, which limits its concurrent requests.
+    let connect = || Api::with_token(member, member.server_address("apiserver"), &site.busy_token);
+    let bulk = join_all((0..BULK_WRITES).map(async |number| connect().create(MAPS, map(number)).await));
     let renewal = async {
         has_queued(BULK_WRITES).await;
         let renewal = json!({"spec": {"holderIdentity": "a"}});
@@ -111,8 +126,8 @@ async fn a_lease_does_not_wait_behind_the_bulk_writes_of_another_account() {
         has_queued(BULK_WRITES + 1).await;
         drop(holder);
     };
-    let (_, renewed, ()) = tokio::join!(bulk, renewal, release);
-    let waited = version(renewed).expect("a version") - before - 1;
+    let (maps, renewed, ()) = tokio::join!(bulk, renewal, release);
+    let waited = maps.iter().filter(|map| version(map) < version(&renewed)).count();
     assert!(waited <= BULK_WRITES / 2, "the renewal waited for {waited} writes");
 }
 
