@@ -30,6 +30,8 @@ pub(super) enum Kind {
     Session,
     /// A transaction of random [steps](super::steps).
     Mixed,
+    /// The same, with only the statements of an ORM. These come in bursts, so that they run on top of each other.
+    Orm,
     Read,
     LocalRead,
 }
@@ -77,7 +79,11 @@ impl Client {
             // Concurrent interactive transactions of one member form a group.
             let others = [Kind::Blind, Kind::Mixed, Kind::Session, Kind::Mixed, Kind::Interactive].into_iter();
             let others = others.filter(|_| kind == Kind::Blind && random_ratio(1, 2));
-            futures_util::future::join_all(std::iter::once(kind).chain(others).map(|kind| self.call(kind))).await;
+            let burst = [Kind::Orm; 4].into_iter().take(if kind == Kind::Mixed && random_ratio(1, 4) { 4 } else { 0 });
+            futures_util::future::join_all(
+                std::iter::once(kind).chain(others).chain(burst).map(|kind| self.call(kind)),
+            )
+            .await;
             let pause_max = if random_ratio(1, 2) { Duration::from_millis(5) } else { pause_max };
             sleep(rand::random_range(Duration::ZERO..pause_max)).await;
         }
@@ -93,7 +99,7 @@ impl Client {
                 Kind::Interactive => self.interactive(id, &mut seen, commits).await,
                 Kind::Blind => self.blind(id, &mut seen, commits).await,
                 Kind::Session => self.session(id, &mut seen, commits).await,
-                Kind::Mixed => self.mixed(id, commits).await,
+                Kind::Mixed | Kind::Orm => self.mixed(id, kind == Kind::Orm, commits).await,
                 Kind::Read => self.read(Consistency::Linearizable, &mut seen).await,
                 Kind::LocalRead => self.read(Consistency::Local, &mut seen).await,
             }

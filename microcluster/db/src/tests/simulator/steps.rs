@@ -77,8 +77,7 @@ pub(in crate::tests) fn define_spend(connection: &Connection) -> rusqlite::Resul
 }
 
 /// The statements of a transaction. Schema changes are rare, because they make all connections reopen.
-fn plan(is_erratic: bool) -> Vec<String> {
-    let is_orm = random_ratio(2, 5);
+fn plan(is_orm: bool, is_erratic: bool) -> Vec<String> {
     let next = |_| if is_orm { orm_statement() } else { statement(is_erratic) };
     let mut plan: Vec<String> = (0..random_range(1..5)).map(next).collect();
     if random_ratio(1, 3) {
@@ -170,10 +169,10 @@ pub(super) fn values(row: &Row<'_>) -> rusqlite::Result<Vec<Value>> {
 impl Client {
     /// Runs random statements as a closure, an explicit transaction or a session. The transaction enters the journal
     /// without reading it, so it can share a commit.
-    pub(super) async fn mixed(&self, id: i64, commits: bool) -> Result<Effect, Error> {
-        let plan = plan(self.is_erratic);
+    pub(super) async fn mixed(&self, id: i64, is_orm: bool, commits: bool) -> Result<Effect, Error> {
+        let plan = plan(is_orm || random_ratio(1, 5), self.is_erratic);
         let mix = format!("UPDATE register SET value = (value * {FACTOR} + ?1 + 1) % {MODULUS}");
-        let ended = match random_range(0..4) {
+        let ended = match if is_orm { random_range(1..3) } else { random_range(0..4) } {
             0 => self.mixed_closure(id, plan, mix, commits).await,
             1 => self.mixed_explicit(id, plan, mix, commits).await,
             _ => self.mixed_session(id, plan, mix, commits).await.map_err(Error::from),
