@@ -187,7 +187,7 @@ def main() -> None:
     parser.add_argument("--members", type=int, choices=(1, 3), default=1)
     parser.add_argument("--agents", type=int, default=500)
     parser.add_argument("--tenants", type=int, default=2_000)
-    parser.add_argument("--seconds", type=int, default=60)
+    parser.add_argument("--seconds", type=int, default=80)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as name, contextlib.ExitStack() as stack:
         root, programs = Path(name), options.programs.resolve()

@@ -1,8 +1,8 @@
 """The clients and the conversion webhook of fleet-benchmark.py."""
 
 import asyncio
-import http.server
 import json
+import random
 import secrets
 import ssl
 import time
@@ -74,7 +74,7 @@ class Client:
         self.stream = None
 
     async def call(self, method: str, path: str, body: Any = None) -> tuple[int, Any]:
-        """Repeats a request after a lost connection, a 429 or a server error."""
+        """Repeats a request after a lost connection, a 429 or a server error. Like client-go, it waits a second."""
         async with asyncio.timeout(PATIENCE):
             while True:
                 try:
@@ -85,8 +85,8 @@ class Client:
                     self.fleet.events[f"retries after {status}"] += 1
                 except LOST:
                     self.fleet.events["reconnections"] += 1
-                self.close()
-                await asyncio.sleep(0.1)
+                    self.close()
+                await asyncio.sleep(1)
 
     async def create(self, path: str, body: Any) -> Any:
         status, created = await self.call("POST", path, body)
@@ -121,13 +121,14 @@ async def watch(client: Client, name: str, version: str, beats: list[int]) -> No
             pass
         client.fleet.events["resumed watches"] += 1
         client.close()
-        await asyncio.sleep(0.5)
+        await asyncio.sleep(random.uniform(0.8, 1.6))
 
 
 async def agent(fleet: Fleet, token: str, number: int, count: int) -> None:
     client, name, sent = Client(fleet, token), f"m{number}", []
     beats: list[int] = []
-    await asyncio.sleep(HEARTBEAT * number / count)
+    # They start over three heartbeats, because their TLS handshakes alone would take two cores in one.
+    await asyncio.sleep(HEARTBEAT * (number / count + number % 3))
     _, listed = await client.call("GET", f"{HOSTS.format('v2')}?fieldSelector=spec.machine%3D{name}")
     if [host["metadata"]["name"] for host in listed["items"]] != [name]:
         fleet.faults.append("a list had other objects")
@@ -191,40 +192,30 @@ async def delete_tenant(fleet: Fleet, token: str, after: float) -> None:
     fleet.latencies["deleted tenants"] = [time.monotonic() - started]
 
 
-class Webhook(http.server.BaseHTTPRequestHandler):
-    """`spec.node` of v1 is `spec.machine` in v2."""
+class Webhook(asyncio.Protocol):
+    """`spec.node` of v1 is `spec.machine` in v2. Python's own HTTP server would be the bottleneck of the benchmark."""
 
-    protocol_version = "HTTP/1.1"
-    disable_nagle_algorithm = True
-    wbufsize = -1
+    def connection_made(self, transport: Any) -> None:
+        self.transport, self.unread = transport, b""
 
-    def do_POST(self) -> None:
-        review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+    def data_received(self, data: bytes) -> None:
+        self.unread += data
+        head, has_head, body = self.unread.partition(b"\r\n\r\n")
+        if not has_head or len(body) < int(head.lower().split(b"content-length:")[1].split()[0]):
+            return
+        review, self.unread = json.loads(body), b""
         request = review.pop("request")
         field = "machine" if request["desiredAPIVersion"].endswith("v2") else "node"
         for host in request["objects"]:
             host["apiVersion"], host["spec"] = request["desiredAPIVersion"], {field: next(iter(host["spec"].values()))}
         response = {"uid": request["uid"], "result": {"status": "Success"}, "convertedObjects": request["objects"]}
         body = json.dumps(review | {"response": response}).encode()
-        self.send_response(200)
-        self.send_header("Content-Type", "application/json")
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, *_: Any) -> None:
-        pass
-
-
-class WebhookServer(http.server.ThreadingHTTPServer):
-    request_queue_size = 1_024
-
-    def handle_error(self, *_: Any) -> None:
-        """A killed member resets its connections."""
+        head = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n" % len(body)
+        self.transport.write(head + body)
 
 
 def serve_webhook(port: int, certificate: Path, key: Path) -> None:
-    server, tls = WebhookServer(("127.0.0.1", port), Webhook), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls, loop = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), asyncio.new_event_loop()
     tls.load_cert_chain(certificate, key)
-    server.socket = tls.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
-    server.serve_forever()
+    loop.run_until_complete(loop.create_server(Webhook, "127.0.0.1", port, ssl=tls, backlog=1_024))
+    loop.run_forever()

@@ -3,6 +3,7 @@
 
 mod changed_object;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -12,7 +13,7 @@ use microcluster::axum::http::StatusCode;
 use microcluster::axum::response::IntoResponse as _;
 use microcluster::changes::History;
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::kind::selector::Selector;
 use crate::kind::table_output;
@@ -23,13 +24,17 @@ use crate::wire::api_error::{ApiError, Result};
 use crate::wire::request::{Accept, Encoding, Form, IncludeObject, Parameters};
 use crate::wire::response::{ApiResponse, Content};
 use crate::wire::{memory, offload, protobuf};
-use changed_object::ChangedObject;
+use changed_object::{ChangedObject, convert_together};
 
 /// The longest time that a client can ask for.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
-/// Changes that are there already are sent together, up to about so many bytes.
-const CHUNK_BYTES: usize = 32 << 10;
+/// Changes that are there already are sent together, up to about so many bytes with their previous objects.
+const BATCH_BYTES: u64 = 64 << 10;
+/// Only a webhook can tell which watch a change is for, so each call wakes them all. A watch that got nothing pauses this
+/// long for each watch of the kind: about ten times what its turn costs. Later changes then share a turn and a call.
+const BYSTANDER_PAUSE: Duration = Duration::from_micros(600);
+const BYSTANDER_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The state of a watch between two chunks of its answer.
 struct Watching {
@@ -48,6 +53,8 @@ struct Watching {
     has_header: bool,
     ends_at: Instant,
     bookmark_at: Instant,
+    /// Counts the watches of a kind that a webhook converts.
+    watches: Option<Arc<()>>,
 }
 
 enum Phase {
@@ -107,6 +114,7 @@ pub(crate) async fn watch(
         has_header: false,
         ends_at: Instant::now() + timeout,
         bookmark_at: Instant::now() + BOOKMARK_INTERVAL,
+        watches: served.kind.webhook.as_ref().map(|webhook| webhook.watches.clone()),
     };
     let lines = futures_util::stream::unfold(watching, |mut watching| async move {
         let text = offload::spare(watching.next()).await?;
@@ -193,36 +201,61 @@ impl Watching {
             return Ok(text);
         }
         let until = if self.has_bookmarks { self.ends_at.min(self.bookmark_at) } else { self.ends_at };
-        let mut text = match timeout_at(until, changes.next()).await {
-            Ok(Some(change)) => {
-                let change = change?;
-                offload::announce(change.bytes() as usize).await;
-                self.change(&change).await?
-            }
+        let mut batch = match timeout_at(until, changes.next()).await {
+            Ok(Some(change)) => vec![change?],
             Ok(None) => return Ok(Bytes::new()),
-            Err(_) => Bytes::new(),
+            Err(_) => Vec::new(),
         };
-        while text.len() < CHUNK_BYTES {
+        let (mut bytes, mut is_over) = (batch.iter().map(|change| change.bytes()).sum::<u64>(), false);
+        while bytes < BATCH_BYTES && !is_over {
             match changes.next().now_or_never() {
                 Some(Some(Ok(change))) => {
-                    let next = self.change(&change).await?;
-                    text = if text.is_empty() { next } else { [text, next].concat().into() };
+                    bytes += change.bytes();
+                    batch.push(change);
                 }
-                Some(None) => return Ok(text),
+                Some(None) => is_over = true,
                 // An error comes again.
                 Some(Some(Err(_))) | None => break,
             }
         }
-        self.phase = Phase::Changes(changes);
+        offload::announce(batch.iter().map(|change| change.bytes() as usize).max().unwrap_or(0)).await;
+        batch.retain(|change| {
+            let is_elsewhere = self.namespace.as_ref().is_some_and(|namespace| *namespace != change.namespace);
+            !is_elsewhere && self.selector.accepts_key(&change.namespace, &change.name)
+        });
+        let (_conversions, mut text) = (self.served.kind.webhook.is_some().then(|| self.convert(&batch)), Bytes::new());
+        for change in &batch {
+            let next = self.change(change).await?;
+            text = if text.is_empty() { next } else { [text, next].concat().into() };
+        }
+        if let Some(watches) =
+            self.watches.as_ref().filter(|_| text.is_empty() && !batch.is_empty() && bytes < BATCH_BYTES)
+        {
+            let count = u32::try_from(Arc::strong_count(watches)).unwrap_or(u32::MAX);
+            sleep(BYSTANDER_PAUSE.saturating_mul(count).min(BYSTANDER_PAUSE_MAX)).await;
+        }
+        if !is_over {
+            self.phase = Phase::Changes(changes);
+        }
         Ok(text)
+    }
+
+    /// Prepares the conversions that [`Watching::change`] will need.
+    fn convert(&self, batch: &[Arc<ObjectEvent>]) -> impl Send + use<> {
+        let views: Vec<_> = batch.iter().map(|change| change.view(&self.view_key)).collect();
+        let (mut objects, is_selective) =
+            (Vec::new(), self.selector.has_labels() || self.selector.has_declared_fields());
+        for (change, view) in batch.iter().zip(&views) {
+            objects.push(ChangedObject { change, body: change.body.as_deref(), view: &view.current });
+            if is_selective || change.body.is_none() {
+                objects.push(ChangedObject { change, body: change.previous.as_deref(), view: &view.previous });
+            }
+        }
+        convert_together(&self.served, objects)
     }
 
     /// The line of a change. An object that the selectors accept from now on is a new one for the client.
     async fn change(&mut self, change: &ObjectEvent) -> Result<Bytes> {
-        let is_elsewhere = self.namespace.as_ref().is_some_and(|namespace| *namespace != change.namespace);
-        if is_elsewhere || !self.selector.accepts_key(&change.namespace, &change.name) {
-            return Ok(Bytes::new());
-        }
         let view = change.view(&self.view_key);
         let previous = ChangedObject { change, body: change.previous.as_deref(), view: &view.previous };
         let current = ChangedObject { change, body: change.body.as_deref(), view: &view.current };

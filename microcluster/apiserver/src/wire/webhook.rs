@@ -34,6 +34,7 @@ pub(crate) struct Endpoint {
     bundle: String,
     client: OnceLock<Result<Web, String>>,
     calls: Semaphore,
+    connections: Semaphore,
 }
 
 /// Why a call has no result.
@@ -55,7 +56,13 @@ enum Repetition {
 impl Endpoint {
     pub fn new(config: &Value) -> Endpoint {
         let bundle = text(config, "/caBundle").to_owned();
-        Endpoint { url: url(config), bundle, client: OnceLock::new(), calls: Semaphore::new(CALLS_MAX) }
+        let [calls, connections] = [CALLS_MAX; 2].map(Semaphore::new);
+        Endpoint { url: url(config), bundle, client: OnceLock::new(), calls, connections }
+    }
+
+    /// Sends at most `count` calls at a time.
+    pub fn with_connections(self, count: usize) -> Endpoint {
+        Endpoint { connections: Semaphore::new(count), ..self }
     }
 
     /// What is wrong with the `clientConfig`. Other programs often fill in the certificates later, so any will do.
@@ -81,6 +88,7 @@ impl Endpoint {
     async fn post(&self, url: &Uri, review: &Value, timeout: Duration) -> Result<Value, String> {
         let client =
             self.client.get_or_init(|| Web::trusting(certificates(&self.bundle)?)).as_ref().map_err(Clone::clone)?;
+        let _connection = self.connections.acquire().await;
         let (mut url, review) = (format!("{url}?timeout={}s", timeout.as_secs()), Bytes::from(review.to_string()));
         let mut repetitions = 0;
         let body = loop {

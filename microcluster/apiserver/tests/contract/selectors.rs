@@ -180,7 +180,7 @@ async fn agents_share_the_conversions_of_their_lists_and_watches() {
         events
     };
     let mut watches = futures_util::future::join_all(agents.iter().map(follow)).await;
-    let initial = converted();
+    let (initial, initial_calls) = (converted(), server.requests("/").len());
     assert!(initial < 2 * AGENTS, "{initial}");
     for (agent, events) in agents.iter().zip(&mut watches) {
         assert_eq!(patch(&api, &format!("{OLD}/{agent}/status"), MERGE, json!({"status": {"beat": 1}})).await.0, 200);
@@ -188,4 +188,5 @@ async fn agents_share_the_conversions_of_their_lists_and_watches() {
     }
     // The object before each change, and the one after it.
     assert_eq!(converted() - initial, 2 * AGENTS);
+    assert_eq!(server.requests("/").len() - initial_calls, AGENTS, "the two share a call");
 }

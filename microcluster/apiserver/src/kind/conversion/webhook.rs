@@ -1,7 +1,9 @@
 //! Calls the conversion webhook of a CRD.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::attribute_cache::AttributeCache;
@@ -12,6 +14,8 @@ use crate::wire::webhook::{CallError, Endpoint};
 use crate::{Cause, FieldError};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// As many as the HTTP client keeps open. Further calls wait, because a TLS handshake costs more than a conversion.
+const CONNECTIONS_MAX: usize = 16;
 
 #[derive(Debug)]
 pub(crate) struct ConversionWebhook {
@@ -19,6 +23,10 @@ pub(crate) struct ConversionWebhook {
     /// The first version of `ConversionReview` that both sides know.
     review_version: Option<&'static str>,
     pub attributes: AttributeCache,
+    /// Held while a watch chooses the objects for a call.
+    pub batching: Mutex<()>,
+    /// Each watch of the kind holds a clone.
+    pub watches: Arc<()>,
 }
 
 impl ConversionWebhook {
@@ -27,9 +35,11 @@ impl ConversionWebhook {
         let conversion = Some(&definition["spec"]["conversion"]).filter(|given| given["strategy"] == "Webhook")?;
         let mut versions = items(&conversion["webhook"]["conversionReviewVersions"]).iter();
         Some(ConversionWebhook {
-            endpoint: Endpoint::new(&conversion["webhook"]["clientConfig"]),
+            endpoint: Endpoint::new(&conversion["webhook"]["clientConfig"]).with_connections(CONNECTIONS_MAX),
             review_version: versions.find_map(|given| ["v1", "v1beta1"].into_iter().find(|known| given == known)),
             attributes: AttributeCache::default(),
+            batching: Mutex::default(),
+            watches: Arc::default(),
         })
     }
 

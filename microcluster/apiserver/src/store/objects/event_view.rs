@@ -4,7 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use futures_util::FutureExt as _;
-use futures_util::future::{BoxFuture, WeakShared};
+use futures_util::future::{BoxFuture, Shared, WeakShared};
 use microcluster::axum::body::Bytes;
 use parking_lot::Mutex;
 
@@ -72,20 +72,28 @@ impl Views {
 }
 
 impl ObjectView {
+    /// Whether the object is converted, or about to be.
+    pub fn has_conversion(&self) -> bool {
+        self.converted.get().is_some() || self.converting.lock().as_ref().and_then(WeakShared::upgrade).is_some()
+    }
+
     /// Joins the running conversion, or starts one. Any waiting watch drives it, so a stalled client delays no other.
     /// A failure is not kept.
+    pub fn join(&self, start: impl FnOnce() -> Conversion) -> Shared<Conversion> {
+        let mut converting = self.converting.lock();
+        if let Some(converted) = self.converted.get() {
+            return std::future::ready(Ok(converted.clone())).boxed().shared();
+        }
+        let running = converting.as_ref().and_then(WeakShared::upgrade);
+        let running = running.filter(|running| !matches!(running.peek(), Some(Err(_))));
+        let conversion = running.unwrap_or_else(|| start().shared());
+        *converting = conversion.downgrade();
+        conversion
+    }
+
+    /// Waits for the conversion that [`ObjectView::join`] gives.
     pub async fn convert(&self, start: impl FnOnce() -> Conversion) -> Result<Arc<Stored>> {
-        let conversion = {
-            let mut converting = self.converting.lock();
-            if let Some(converted) = self.converted.get() {
-                return Ok(converted.clone());
-            }
-            let running = converting.as_ref().and_then(WeakShared::upgrade);
-            let running = running.filter(|running| !matches!(running.peek(), Some(Err(_))));
-            let conversion = running.unwrap_or_else(|| start().shared());
-            *converting = conversion.downgrade();
-            conversion
-        };
+        let conversion = self.join(start);
         // The original keeps the result available until it is stored.
         let converted = conversion.clone().await?;
         Ok(self.converted.get_or_init(|| converted).clone())
