@@ -37,6 +37,3 @@
 pub mod cli;
 pub mod daemon;
 mod escape;
-
-#[cfg(feature = "mimalloc")]
-use libmimalloc_sys as _;
