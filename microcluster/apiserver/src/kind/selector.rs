@@ -65,7 +65,7 @@ impl Selectable {
 }
 
 /// The labels and the selectable fields of an object, so that many selectors can test it without parsing it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Attributes {
     labels: Value,
     /// The JSON pointer and the value of each field that the object has.

@@ -13,6 +13,7 @@ mod quota_enforcement;
 mod service_account_queries;
 mod service_allocations;
 mod storage_versions;
+mod watch_backlog;
 mod watch_history;
 mod watch_source;
 
@@ -34,7 +35,7 @@ use crate::wire::offload;
 
 pub(crate) use certificates::SignedCertificate;
 pub(crate) use computed::{Computed, Writer};
-pub(crate) use event_view::{ObjectView, TextKey, ViewKey};
+pub(crate) use event_view::{EventView, ObjectView, TextKey, ViewKey};
 pub(crate) use list::{BYTES_MAX as PAGE_BYTES_MAX, Key, Page, Query};
 pub(crate) use owner_references::{Collectable, Dependent, Found, Left};
 pub(crate) use quota_enforcement::{Charge, QUOTAS, Snapshot};

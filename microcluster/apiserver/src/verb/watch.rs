@@ -246,19 +246,17 @@ impl Watching {
         let (mut objects, is_selective) =
             (Vec::new(), self.selector.has_labels() || self.selector.has_declared_fields());
         for (change, view) in batch.iter().zip(&views) {
-            objects.push(ChangedObject { change, body: change.body.as_deref(), view: &view.current });
-            if is_selective || change.body.is_none() {
-                objects.push(ChangedObject { change, body: change.previous.as_deref(), view: &view.previous });
-            }
+            let [previous, current] = ChangedObject::of(change, view);
+            objects.extend((is_selective || change.body.is_none()).then_some(previous).into_iter().chain([current]));
         }
+        objects.retain(|object| !object.view.has_conversion() && !object.is_ruled_out(&self.served, &self.selector));
         convert_together(&self.served, objects)
     }
 
     /// The line of a change. An object that the selectors accept from now on is a new one for the client.
     async fn change(&mut self, change: &ObjectEvent) -> Result<Bytes> {
         let view = change.view(&self.view_key);
-        let previous = ChangedObject { change, body: change.previous.as_deref(), view: &view.previous };
-        let current = ChangedObject { change, body: change.body.as_deref(), view: &view.current };
+        let [previous, current] = ChangedObject::of(change, &view);
         let was_selected = previous.is_selected(&self.served, &self.selector).await?;
         let (event, object) = match (was_selected, current.is_selected(&self.served, &self.selector).await?) {
             (false, true) => ("ADDED", current),

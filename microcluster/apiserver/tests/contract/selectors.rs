@@ -180,13 +180,28 @@ async fn agents_share_the_conversions_of_their_lists_and_watches() {
         events
     };
     let mut watches = futures_util::future::join_all(agents.iter().map(follow)).await;
-    let (initial, initial_calls) = (converted(), server.requests("/").len());
+    let initial = converted();
     assert!(initial < 2 * AGENTS, "{initial}");
     for (agent, events) in agents.iter().zip(&mut watches) {
         assert_eq!(patch(&api, &format!("{OLD}/{agent}/status"), MERGE, json!({"status": {"beat": 1}})).await.0, 200);
         events.expect("MODIFIED", agent, agent).await;
     }
-    // The object before each change, and the one after it.
-    assert_eq!(converted() - initial, 2 * AGENTS);
-    assert_eq!(server.requests("/").len() - initial_calls, AGENTS, "the two share a call");
+    // The object after each change, and at most once the one before it.
+    assert!(converted() - initial <= 2 * AGENTS, "{}", converted() - initial);
+
+    // Bulk writes push these changes out of the member's memory.
+    let start = api.call("GET", OLD, Value::Null).await.1["metadata"]["resourceVersion"].clone();
+    for (agent, events) in agents.iter().zip(&mut watches) {
+        assert_eq!(patch(&api, &format!("{OLD}/{agent}/status"), MERGE, json!({"status": {"beat": 2}})).await.0, 200);
+        events.expect("MODIFIED", agent, agent).await;
+        let map = json!({"metadata": {"name": agent}, "data": {"a": "x".repeat(800_000)}});
+        api.create("/api/v1/namespaces/default/configmaps", map).await;
+    }
+    let (before, agent) = (converted(), &agents[0]);
+    let query = format!("watch=1&fieldSelector=spec.machine={agent}&resourceVersion={}", start.as_str().expect("text"));
+    let mut resumed = Events::new(api.follow(&format!("{NEW}?{query}")).await);
+    resumed.expect("MODIFIED", agent, agent).await;
+    assert_eq!(patch(&api, &format!("{OLD}/{agent}/status"), MERGE, json!({"status": {"beat": 3}})).await.0, 200);
+    resumed.expect("MODIFIED", agent, agent).await;
+    assert!(converted() - before <= 4, "only its own objects are converted again");
 }

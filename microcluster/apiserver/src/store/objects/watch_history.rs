@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use microcluster::axum::http::StatusCode;
 use microcluster::changes::{Columns, FollowError, Follower, History, Kept};
 use microcluster::db::rusqlite::{self, Row};
 
 use super::Store;
 use super::event_view::{EventView, ViewKey, Views};
+use super::watch_backlog::Backlog;
 use crate::kind::crd::{DEFINITIONS, Kind};
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::nesting_limit::readable;
@@ -22,6 +24,8 @@ pub(crate) struct ObjectEvent {
     pub body: Option<String>,
     /// `None` for a new object.
     pub previous: Option<String>,
+    /// The resource version of a stored previous object.
+    pub previous_version: Option<u64>,
     /// The changed object is a definition, and describes its kind in another way than before.
     redefines: bool,
     views: Views,
@@ -29,7 +33,7 @@ pub(crate) struct ObjectEvent {
 
 /// The history of all kinds. The daemon runs it; see [`microcluster::Module::history`].
 pub(crate) fn history(kept: Kept) -> History<ObjectEvent> {
-    let carried = &["resource", "namespace", "name", "body", "previous"];
+    let carried = &["resource", "namespace", "name", "body", "previous_version", "previous"];
     let columns = Columns { table: "apiserver_changes", number: "version", time: "at", carried };
     History::new(columns, kept, ObjectEvent::read).with_topics(|ObjectEvent { resource, namespace, name, .. }| {
         vec![
@@ -60,7 +64,7 @@ pub(crate) async fn follow_topics(
 }
 
 impl ObjectEvent {
-    fn read(row: &Row<'_>) -> rusqlite::Result<ObjectEvent> {
+    pub(super) fn read(row: &Row<'_>) -> rusqlite::Result<ObjectEvent> {
         let version: i64 = row.get("version")?;
         let resource: String = row.get("resource")?;
         let text = |column: &str| -> rusqlite::Result<Option<String>> {
@@ -75,6 +79,7 @@ impl ObjectEvent {
             name: row.get("name")?,
             body,
             previous,
+            previous_version: row.get::<_, Option<i64>>("previous_version")?.map(|version| version as u64),
             redefines,
             views: Views::default(),
         })
@@ -89,7 +94,17 @@ impl ObjectEvent {
         previous: Option<String>,
     ) -> ObjectEvent {
         let (resource, namespace, name) = (resource.to_owned(), namespace.clone(), name.clone());
-        ObjectEvent { version, resource, namespace, name, body, previous, redefines: false, views: Views::default() }
+        ObjectEvent {
+            version,
+            resource,
+            namespace,
+            name,
+            body,
+            previous,
+            previous_version: None,
+            redefines: false,
+            views: Views::default(),
+        }
     }
 
     /// About how much memory the change takes, without its views.
@@ -114,6 +129,8 @@ pub(crate) struct StoredChanges {
     history: History<ObjectEvent>,
     kind: Arc<Kind>,
     topics: [String; 2],
+    /// What comes before the changes of the follower.
+    backlog: Option<Backlog>,
     follower: Follower<ObjectEvent>,
 }
 
@@ -129,15 +146,28 @@ impl StoredChanges {
     ) -> Result<StoredChanges> {
         let definition = topic(DEFINITIONS, Some(""), Some(&kind.resource));
         let topics = [topic(&kind.resource, namespace, name), definition];
-        let follower = follow(&store, &history, &kind.resource, &topics, version as i64).await?;
-        Ok(StoredChanges { store, history, kind, topics, follower })
+        let backlog = Backlog::after(&store, &kind.resource, (namespace, name), version).await?;
+        let start = backlog.as_ref().map_or(version as i64, |backlog| backlog.end);
+        let follower = follow(&store, &history, &kind.resource, &topics, start).await?;
+        Ok(StoredChanges { store, history, kind, topics, backlog, follower })
     }
 
     /// The next change. `None` if the kind is described in another way from now on, or is gone, or if this member
     /// cannot go on: the client can, from its last version. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Option<Result<Arc<ObjectEvent>>> {
         loop {
-            let change = match self.follower.next().await {
+            let next = match &mut self.backlog {
+                Some(backlog) => match backlog.next(&self.store).await {
+                    Ok(Some(change)) => Ok(change),
+                    Ok(None) => {
+                        self.backlog = None;
+                        continue;
+                    }
+                    Err(failure) => return (failure.code == StatusCode::GONE).then_some(Err(failure)),
+                },
+                None => self.follower.next().await,
+            };
+            let change = match next {
                 Ok(change) => change,
                 Err(FollowError::Database(_)) => return None,
                 // The history has lost changes, but maybe none of this kind.
@@ -161,7 +191,7 @@ impl StoredChanges {
 
     /// The version up to which the caller has all changes.
     pub fn version(&self) -> u64 {
-        self.follower.number() as u64
+        self.backlog.as_ref().map_or_else(|| self.follower.number(), |backlog| backlog.position) as u64
     }
 }
 

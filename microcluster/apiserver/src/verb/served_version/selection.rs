@@ -26,6 +26,18 @@ impl Served {
         Ok(Attributes::of(&object, &self.version().selectable))
     }
 
+    /// Whether the selector is known to reject the converted object with this resource version.
+    pub fn rules_out(&self, version: u64, selector: &Selector) -> bool {
+        self.kind.webhook.as_ref().is_some_and(|webhook| webhook.attributes.rules_out((self.index, version), selector))
+    }
+
+    /// Keeps the attributes of a converted object for later lists and watches.
+    pub fn remember(&self, version: u64, attributes: &Attributes) {
+        if let Some(webhook) = &self.kind.webhook {
+            webhook.attributes.insert((self.index, version), attributes.clone());
+        }
+    }
+
     /// Whether the stored text may differ from the shown object in something that the selector tests.
     fn needs_shown_object(&self, selector: &Selector) -> bool {
         let has_converted_labels = selector.has_labels() && self.kind.is_converted();

@@ -8,7 +8,7 @@ use microcluster::axum::http::StatusCode;
 use tokio::time::{Instant, sleep};
 
 use crate::kind::selector::Selector;
-use crate::store::objects::{ObjectEvent, ObjectView, Stored};
+use crate::store::objects::{EventView, ObjectEvent, ObjectView, Stored};
 use crate::verb::served_version::Served;
 use crate::wire::api_error::Result;
 
@@ -20,9 +20,25 @@ pub(super) struct ChangedObject<'a> {
     /// `None` before a creation and after a deletion.
     pub body: Option<&'a str>,
     pub view: &'a ObjectView,
+    /// The resource version that the object had.
+    version: Option<u64>,
 }
 
-impl ChangedObject<'_> {
+impl<'a> ChangedObject<'a> {
+    /// The object before the change, and the one after it.
+    pub fn of(change: &'a ObjectEvent, view: &'a EventView) -> [ChangedObject<'a>; 2] {
+        let sides = [
+            (&change.previous, &view.previous, change.previous_version),
+            (&change.body, &view.current, Some(change.version)),
+        ];
+        sides.map(|(body, view, version)| ChangedObject { change, body: body.as_deref(), view, version })
+    }
+
+    /// Whether an earlier conversion shows that the selector rejects the object.
+    pub fn is_ruled_out(&self, served: &Served, selector: &Selector) -> bool {
+        self.version.is_some_and(|version| served.rules_out(version, selector))
+    }
+
     /// Whether the object exists, and has the labels and the declared fields that the selector asks for.
     pub async fn is_selected(&self, served: &Served, selector: &Selector) -> Result<bool> {
         if self.body.is_none() || !(selector.has_labels() || selector.has_declared_fields()) {
@@ -31,12 +47,18 @@ impl ChangedObject<'_> {
         if let Some(attributes) = self.view.attributes.get() {
             return Ok(selector.accepts_attributes(attributes));
         }
+        if self.is_ruled_out(served, selector) {
+            return Ok(false);
+        }
         let stored = self.converted(served).await?;
         // Another watch may have waited for the same conversion.
         let attributes = match self.view.attributes.get() {
             Some(attributes) => attributes,
             None => {
                 let attributes = served.attributes(&stored)?;
+                if let Some(version) = self.version {
+                    served.remember(version, &attributes);
+                }
                 self.view.attributes.get_or_init(|| attributes)
             }
         };
