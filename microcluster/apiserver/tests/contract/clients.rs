@@ -250,7 +250,10 @@ async fn selectors_find_a_few_objects_among_many() {
     let secret = |name: &str, labels: Value| json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "labels": labels}});
     assert_eq!(api.call("POST", secrets, secret("m", Value::Null)).await.0, 201);
     let database = cluster.member(0).state().database().expect("the database");
-    database.execute(ADD_SECRETS, [25_000]).await.expect("the objects");
+    // One write of all 25,000 can exceed the time limit on a busy machine. The counts differ to keep the names unique.
+    for count in 4_998..=5_002 {
+        database.execute(ADD_SECRETS, [count]).await.expect("the objects");
+    }
     for name in ["a", "n2", "z"] {
         assert_eq!(api.call("POST", secrets, secret(name, json!({"size": "large"}))).await.0, 201);
     }
