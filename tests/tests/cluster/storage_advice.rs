@@ -133,18 +133,19 @@ async fn members_return_from_errors_of_all_disks() {
     eventually("the member catches up", async || cluster.members[follower].try_sql(COUNT).await).await;
 
     disks.iter().for_each(|disk| disk.inject(plan(Fault::FAILED_SYNC)));
-    for member in &mut cluster.members {
-        // A member syncs for this write, or when it votes for a successor of the leader.
-        drop(
-            member
-                .client()
-                .timeout(Duration::from_millis(200))
-                .sql(&SqlRequest::new("DELETE FROM t WHERE a = 0"))
-                .await,
-        );
-        eventually("the daemon exits", async || member.take_exit().ok_or("it runs")).await;
-        assert!(member.log().contains("repair the disk or free space on it, and start the daemon again"));
-    }
+    let writer = cluster.members[leader].client().timeout(Duration::from_millis(200));
+    // A member syncs for this write, or to succeed the leader. The last one may do neither, as it has no majority.
+    eventually("a majority exits", async || {
+        drop(writer.sql(&SqlRequest::new("DELETE FROM t WHERE a = 0")).await);
+        for member in &mut cluster.members {
+            if member.take_exit().is_some() {
+                assert!(member.log().contains("repair the disk or free space on it, and start the daemon again"));
+            }
+        }
+        (cluster.running().count() < 2).then_some(()).ok_or("two members run")
+    })
+    .await;
+    cluster.members.iter_mut().filter(|member| member.is_running()).for_each(Daemon::kill);
     disks.iter().for_each(FaultyDisk::repair);
     cluster.start_all().await;
     status_says(cluster.any(), HEALTHY).await;
