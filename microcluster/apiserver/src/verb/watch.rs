@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::kind::selector::Selector;
 use crate::kind::table_output;
-use crate::store::objects::{Changes, Freshness, Key, ObjectEvent, Query, Store, Stored, TextKey, ViewKey};
+use crate::store::objects::{Changes, EventView, Freshness, Key, ObjectEvent, Query, Store, Stored, TextKey, ViewKey};
 use crate::verb::list::columns;
 use crate::verb::served_version::Served;
 use crate::wire::api_error::{ApiError, Result};
@@ -223,9 +223,13 @@ impl Watching {
             let is_elsewhere = self.namespace.as_ref().is_some_and(|namespace| *namespace != change.namespace);
             !is_elsewhere && self.selector.accepts_key(&change.namespace, &change.name)
         });
-        let (_conversions, mut text) = (self.served.kind.webhook.is_some().then(|| self.convert(&batch)), Bytes::new());
-        for change in &batch {
-            let next = self.change(change).await?;
+        let views: Vec<_> = batch.iter().map(|change| change.view(&self.view_key)).collect();
+        let (_conversions, mut text) = (self.watches.is_some().then(|| self.convert(&batch, &views)), Bytes::new());
+        for (change, view) in batch.iter().zip(&views) {
+            let next = self.change(change, view).await?;
+            if next.is_empty() {
+                continue;
+            }
             text = if text.is_empty() { next } else { [text, next].concat().into() };
         }
         if let Some(watches) =
@@ -241,22 +245,22 @@ impl Watching {
     }
 
     /// Prepares the conversions that [`Watching::change`] will need.
-    fn convert(&self, batch: &[Arc<ObjectEvent>]) -> impl Send + use<> {
-        let views: Vec<_> = batch.iter().map(|change| change.view(&self.view_key)).collect();
-        let (mut objects, is_selective) =
-            (Vec::new(), self.selector.has_labels() || self.selector.has_declared_fields());
-        for (change, view) in batch.iter().zip(&views) {
+    fn convert(&self, batch: &[Arc<ObjectEvent>], views: &[Arc<EventView>]) -> impl Send + use<> {
+        let is_selective = self.selector.has_labels() || self.selector.has_declared_fields();
+        let objects = batch.iter().zip(views).flat_map(|(change, view)| {
             let [previous, current] = ChangedObject::of(change, view);
-            objects.extend((is_selective || change.body.is_none()).then_some(previous).into_iter().chain([current]));
-        }
-        objects.retain(|object| !object.view.has_conversion() && !object.is_ruled_out(&self.served, &self.selector));
+            (is_selective || change.body.is_none()).then_some(previous).into_iter().chain([current])
+        });
+        let is_needed = |object: &ChangedObject<'_>| {
+            !object.view.has_conversion() && (!is_selective || object.known_attributes(&self.served).is_none())
+        };
+        let objects = objects.filter(is_needed).collect();
         convert_together(&self.served, objects)
     }
 
     /// The line of a change. An object that the selectors accept from now on is a new one for the client.
-    async fn change(&mut self, change: &ObjectEvent) -> Result<Bytes> {
-        let view = change.view(&self.view_key);
-        let [previous, current] = ChangedObject::of(change, &view);
+    async fn change(&mut self, change: &ObjectEvent, view: &EventView) -> Result<Bytes> {
+        let [previous, current] = ChangedObject::of(change, view);
         let was_selected = previous.is_selected(&self.served, &self.selector).await?;
         let (event, object) = match (was_selected, current.is_selected(&self.served, &self.selector).await?) {
             (false, true) => ("ADDED", current),

@@ -73,6 +73,10 @@ impl AttributeCache {
         self.0.lock().attributes.get(&key).is_some_and(|attributes| !selector.accepts_attributes(attributes))
     }
 
+    pub fn get(&self, key: Key) -> Option<Attributes> {
+        self.0.lock().attributes.get(&key).cloned()
+    }
+
     pub fn insert(&self, key: Key, attributes: Attributes) {
         let (mut entries, bytes) = (self.0.lock(), attributes.bytes());
         if entries.bytes + bytes > BYTES_MAX {

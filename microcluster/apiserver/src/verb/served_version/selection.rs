@@ -26,9 +26,9 @@ impl Served {
         Ok(Attributes::of(&object, &self.version().selectable))
     }
 
-    /// Whether the selector is known to reject the converted object with this resource version.
-    pub fn rules_out(&self, version: u64, selector: &Selector) -> bool {
-        self.kind.webhook.as_ref().is_some_and(|webhook| webhook.attributes.rules_out((self.index, version), selector))
+    /// The attributes from an earlier conversion of the object with this resource version.
+    pub fn recall(&self, version: u64) -> Option<Attributes> {
+        self.kind.webhook.as_ref()?.attributes.get((self.index, version))
     }
 
     /// Keeps the attributes of a converted object for later lists and watches.

@@ -7,7 +7,7 @@ use futures_util::FutureExt as _;
 use microcluster::axum::http::StatusCode;
 use tokio::time::{Instant, sleep};
 
-use crate::kind::selector::Selector;
+use crate::kind::selector::{Attributes, Selector};
 use crate::store::objects::{EventView, ObjectEvent, ObjectView, Stored};
 use crate::verb::served_version::Served;
 use crate::wire::api_error::Result;
@@ -34,9 +34,12 @@ impl<'a> ChangedObject<'a> {
         sides.map(|(body, view, version)| ChangedObject { change, body: body.as_deref(), view, version })
     }
 
-    /// Whether an earlier conversion shows that the selector rejects the object.
-    pub fn is_ruled_out(&self, served: &Served, selector: &Selector) -> bool {
-        self.version.is_some_and(|version| served.rules_out(version, selector))
+    /// What selectors test, if another watch or an earlier conversion has computed it.
+    pub fn known_attributes(&self, served: &Served) -> Option<&Attributes> {
+        self.view.attributes.get().or_else(|| {
+            let recalled = served.recall(self.version?)?;
+            Some(self.view.attributes.get_or_init(|| recalled))
+        })
     }
 
     /// Whether the object exists, and has the labels and the declared fields that the selector asks for.
@@ -44,11 +47,8 @@ impl<'a> ChangedObject<'a> {
         if self.body.is_none() || !(selector.has_labels() || selector.has_declared_fields()) {
             return Ok(self.body.is_some());
         }
-        if let Some(attributes) = self.view.attributes.get() {
+        if let Some(attributes) = self.known_attributes(served) {
             return Ok(selector.accepts_attributes(attributes));
-        }
-        if self.is_ruled_out(served, selector) {
-            return Ok(false);
         }
         let stored = self.converted(served).await?;
         // Another watch may have waited for the same conversion.
@@ -85,7 +85,7 @@ impl<'a> ChangedObject<'a> {
 /// Lets the conversions of these objects share one call of the webhook, as long as the result is kept. Each call wakes
 /// all watches, and with a call for each object they could not catch up with a burst.
 pub(super) fn convert_together(served: &Served, mut objects: Vec<ChangedObject<'_>>) -> Vec<impl Send + use<>> {
-    let Some(webhook) = &served.kind.webhook else { return Vec::new() };
+    let Some(webhook) = served.kind.webhook.as_ref().filter(|_| objects.len() > 1) else { return Vec::new() };
     let _batching = webhook.batching.lock();
     objects
         .retain(|object| !object.view.has_conversion() && object.body.is_some_and(|body| served.needs_webhook(body)));
