@@ -50,6 +50,8 @@ struct Content<T> {
 pub(super) enum Place<T> {
     /// The next change, with its number.
     Next(i64, Arc<T>),
+    /// The next change has this number, and none of the follower's topics.
+    Other(i64),
     /// There is no newer change for the follower up to this number.
     End(i64),
     /// The next change is not in memory any more.
@@ -73,8 +75,12 @@ impl<T> Ring<T> {
     }
 
     /// The topics of a change.
-    pub fn topics(&self, change: &T) -> Vec<String> {
+    fn topics(&self, change: &T) -> Vec<String> {
         self.topics_of.get().map(|topics_of| topics_of(change)).unwrap_or_default()
+    }
+
+    pub fn has_topic(&self, change: &T, topics: &[String]) -> bool {
+        self.topics(change).iter().any(|topic| topics.contains(topic))
     }
 
     /// Makes subscribers wait for the reader, even if an earlier reader has stopped.
@@ -164,14 +170,15 @@ impl<T> Ring<T> {
         if number > content.end {
             return Place::Ahead;
         }
-        let next = match topics.map(|topics| content.topics.next(topics, number)) {
-            Some(Ok(next)) => next,
-            Some(Err(_)) | None => Some(number + 1).filter(|next| *next <= content.end),
+        let (next, unchecked) = match topics.map(|topics| content.topics.next(topics, number)) {
+            Some(Ok(next)) => (next, None),
+            Some(Err(_)) | None => (Some(number + 1).filter(|next| *next <= content.end), topics),
         };
         let Some(next) = next else { return Place::End(content.end) };
         let behind = usize::try_from(content.end - next).map_or(usize::MAX, |behind| behind.saturating_add(1));
         let place = content.changes.len().checked_sub(behind);
         match place.and_then(|place| content.changes.get(place)) {
+            Some((change, _)) if unchecked.is_some_and(|topics| !self.has_topic(change, topics)) => Place::Other(next),
             Some((change, _)) => Place::Next(next, Arc::clone(change)),
             None => Place::Behind,
         }

@@ -25,8 +25,8 @@ pub struct Follower<T> {
     /// The number of the last change that the caller has.
     after: i64,
     alarm: Alarm<T>,
-    /// The next changes with their numbers, if they are known.
-    next: VecDeque<(i64, Arc<T>)>,
+    /// The changes that follow `after`, if they were read from the table.
+    page: VecDeque<Arc<T>>,
     /// The leader has confirmed that the cluster gave the number `after`, and this member will have it soon.
     is_given: bool,
     _place: OwnedSemaphorePermit,
@@ -59,9 +59,11 @@ impl<T: Send + Sync + 'static> Follower<T> {
             None => Alarm::All(history.inner().ring.subscribe()),
             Some(topics) => Alarm::Topics(Subscription::new(history.clone(), topics)),
         };
-        let next = VecDeque::new();
-        let mut subscriber = Follower { history, database, after, alarm, next, is_given: false, _place: place };
-        subscriber.find().await?;
+        let page = VecDeque::new();
+        let mut subscriber = Follower { history, database, after, alarm, page, is_given: false, _place: place };
+        while subscriber.page.is_empty() && matches!(subscriber.find().await?, Place::Behind) {
+            subscriber.read_page().await?;
+        }
         Ok(subscriber)
     }
 
@@ -72,18 +74,37 @@ impl<T: Send + Sync + 'static> Follower<T> {
     /// [`FollowError::Database`], the next call resumes.
     pub async fn next(&mut self) -> Result<Arc<T>, FollowError> {
         loop {
-            if let Some((number, change)) = self.next.pop_front() {
-                self.after = number;
+            if let Some(change) = self.page.pop_front() {
+                self.after += 1;
                 if self.wants(&change) {
                     return Ok(change);
                 }
-                continue;
-            }
-            self.find().await?;
-            if self.next.is_empty() {
-                self.changed().await?;
+            } else if let Some(change) = self.next_in_memory().await? {
+                return Ok(change);
+            } else {
+                self.read_page().await?;
             }
         }
+    }
+
+    /// Like [`Follower::next`], but returns `None` where that would read the changes of all topics from the table. A
+    /// caller that can query its own changes does so from [`Follower::number`] on, and then subscribes again.
+    ///
+    /// # Errors
+    /// Same as [`Follower::next`].
+    pub async fn next_in_memory(&mut self) -> Result<Option<Arc<T>>, FollowError> {
+        while self.page.is_empty() {
+            match self.find().await? {
+                Place::Next(number, change) => {
+                    self.after = number;
+                    return Ok(Some(change));
+                }
+                Place::Other(number) => self.after = number,
+                Place::End(_) | Place::Ahead => self.changed().await?,
+                Place::Behind => break,
+            }
+        }
+        Ok(None)
     }
 
     /// Returns the number of the last change that [`Follower::next`] returned or, before the first one, the starting
@@ -104,9 +125,9 @@ impl<T: Send + Sync + 'static> Follower<T> {
         })
     }
 
-    /// Finds the next changes, if there are any already.
-    async fn find(&mut self) -> Result<(), FollowError> {
-        while self.next.is_empty() {
+    /// Finds the next change in memory. Fails if the cluster never gave the subscriber's number.
+    async fn find(&mut self) -> Result<Place<T>, FollowError> {
+        loop {
             let ring = &self.history.inner().ring;
             let (head, topics) = match &mut self.alarm {
                 Alarm::All(head) => (*head.borrow_and_update(), None),
@@ -123,17 +144,15 @@ impl<T: Send + Sync + 'static> Follower<T> {
             let place = ring.after(self.after, topics);
             self.is_given &= matches!(place, Place::Ahead);
             match place {
-                Place::Next(number, change) => self.next.push_back((number, change)),
-                Place::End(end) => {
-                    self.after = end;
-                    break;
+                Place::End(end) => self.after = end,
+                Place::Ahead if !self.is_given => {
+                    self.confirm().await?;
+                    continue;
                 }
-                Place::Behind => self.read_page().await?,
-                Place::Ahead if self.is_given => break,
-                Place::Ahead => self.confirm().await?,
+                _ => {}
             }
+            return Ok(place);
         }
-        Ok(())
     }
 
     async fn changed(&mut self) -> Result<(), Error> {
@@ -149,6 +168,6 @@ impl<T: Send + Sync + 'static> Follower<T> {
 
     fn wants(&self, change: &T) -> bool {
         let Alarm::Topics(Subscription { topics, .. }) = &self.alarm else { return true };
-        self.history.inner().ring.topics(change).iter().any(|topic| topics.contains(topic))
+        self.history.inner().ring.has_topic(change, topics)
     }
 }

@@ -130,6 +130,12 @@ async fn followers_of_a_topic_sleep_while_other_changes_come() {
     while all.number() < 6010 {
         all.next().await.unwrap();
     }
+    let mut late = events.history.follow_topics(&database, Some(0), ["9"]).await.unwrap();
+    let read = events.history.changes_read();
+    assert_eq!((late.next_in_memory().await.unwrap(), late.number()), (None, 0));
+    assert_eq!(events.history.changes_read(), read);
+    assert_eq!((late.next().await.unwrap().as_str(), late.number()), ("9", 9));
+
     database.execute("DELETE FROM events WHERE number < 6000", ()).await.unwrap();
     assert_eq!((nine.next().await.unwrap().as_str(), nine.number()), ("9", 6010));
 }

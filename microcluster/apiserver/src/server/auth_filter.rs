@@ -74,7 +74,7 @@ impl AuthFilter {
         authenticate: Option<Authenticate>,
         authorize: Option<Authorize>,
     ) -> AuthFilter {
-        let (builtin, history) = (service.registry.builtin, service.history.clone());
+        let (builtin, history) = (service.registry.builtin, service.history.recent.clone());
         let host = service.settings.host.clone().map(Host::new).map(Arc::new);
         let client_ca = service.settings.client_ca.clone().map(ClientCaFile::new).map(Arc::new);
         let rbac = Arc::new(Rbac::new(builtin, authorize, host));

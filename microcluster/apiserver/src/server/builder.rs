@@ -337,7 +337,7 @@ impl From<ApiServer> for Module {
             .access_query(objects::ACCESS)
             .access_query(objects::CERTIFICATE_ACCESS)
             .on_user_removal(user_removal::withdraw)
-            .history(&auth_filter.service.history)
+            .history(&auth_filter.service.history.recent)
             .shared(auth_filter.clone())
             .part(Arc::new(api.kinds))
             .take_parts::<Kinds>(move |kinds| {

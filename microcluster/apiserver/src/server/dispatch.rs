@@ -10,7 +10,6 @@ use microcluster::axum::body::Body;
 use microcluster::axum::http::request::Parts;
 use microcluster::axum::http::{self, Method, StatusCode};
 use microcluster::axum::response::Response;
-use microcluster::changes::History;
 use serde_json::Value;
 
 use crate::ApiServer;
@@ -23,7 +22,7 @@ use crate::kind::table_output;
 use crate::server::settings::Settings;
 use crate::store::kinds::pods::PODS;
 use crate::store::kinds::{services, signing_requests};
-use crate::store::objects::{ACCOUNTS, ADMISSION_SINCE, Freshness, NAMESPACES, ObjectEvent, Store, history};
+use crate::store::objects::{ACCOUNTS, ADMISSION_SINCE, Freshness, NAMESPACES, ObjectHistory, Store, history};
 use crate::store::service_accounts::create_token;
 use crate::verb::kind_registry::Registry;
 use crate::verb::kind_visibility::Exposure;
@@ -54,7 +53,7 @@ pub(crate) struct Service {
     pub places: Slots,
     write_queues: Arc<WriteQueues>,
     /// The history that the daemon has to run for the watches.
-    pub history: History<ObjectEvent>,
+    pub history: ObjectHistory,
     requests: Requests,
     paths: Vec<String>,
     pub settings: Settings,

@@ -11,13 +11,14 @@ use microcluster::Response;
 use microcluster::axum::body::Bytes;
 use microcluster::axum::http::StatusCode;
 use microcluster::axum::response::IntoResponse as _;
-use microcluster::changes::History;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::kind::selector::Selector;
 use crate::kind::table_output;
-use crate::store::objects::{Changes, EventView, Freshness, Key, ObjectEvent, Query, Store, Stored, TextKey, ViewKey};
+use crate::store::objects::{
+    Changes, EventView, Freshness, Key, ObjectEvent, ObjectHistory, Query, Store, Stored, TextKey, ViewKey,
+};
 use crate::verb::list::columns;
 use crate::verb::served_version::Served;
 use crate::wire::api_error::{ApiError, Result};
@@ -39,7 +40,7 @@ const BYSTANDER_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The state of a watch between two chunks of its answer.
 struct Watching {
     store: Store,
-    history: History<ObjectEvent>,
+    history: ObjectHistory,
     served: Served,
     view_key: ViewKey,
     namespace: Option<String>,
@@ -74,7 +75,7 @@ enum Phase {
 /// Answers a watch. Without a time from the client, it ends after `timeout`, and up to as much again.
 pub(crate) async fn watch(
     store: &Store,
-    history: &History<ObjectEvent>,
+    history: &ObjectHistory,
     served: &Served,
     namespace: Option<String>,
     parameters: &Parameters,

@@ -171,37 +171,63 @@ async fn agents_share_the_conversions_of_their_lists_and_watches() {
     for agent in &agents {
         api.create(OLD, host(agent, agent)).await;
     }
-    let converted = || -> usize {
-        server.requests("/").iter().map(|request| request["objects"].as_array().expect("objects").len()).sum()
-    };
     let follow = async |agent: &String| {
         let mut events = Events::new(api.follow(&format!("{NEW}?watch=1&fieldSelector=spec.machine={agent}")).await);
         events.expect("ADDED", agent, agent).await;
         events
     };
     let mut watches = futures_util::future::join_all(agents.iter().map(follow)).await;
-    let initial = converted();
+    let initial = converted(&server);
     assert!(initial < 2 * AGENTS, "{initial}");
     for (agent, events) in agents.iter().zip(&mut watches) {
         assert_eq!(patch(&api, &format!("{OLD}/{agent}/status"), MERGE, json!({"status": {"beat": 1}})).await.0, 200);
         events.expect("MODIFIED", agent, agent).await;
     }
     // The object after each change, and at most once the one before it.
-    assert!(converted() - initial <= 2 * AGENTS, "{}", converted() - initial);
+    assert!(converted(&server) - initial <= 2 * AGENTS, "{}", converted(&server) - initial);
+}
 
-    // Bulk writes push these changes out of the member's memory.
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_that_lag_behind_bulk_writes_share_their_conversions() {
+    const AGENTS: usize = 12;
+    let ((_cluster, api), server) = (start(Limits::default()).await, WebhookServer::start(convert).await);
+    api.create(DEFINITIONS, definition(&server)).await;
+    let agents: Vec<String> = (0..AGENTS).map(|number| format!("m{number}")).collect();
+    for agent in &agents {
+        api.create(OLD, host(agent, agent)).await;
+    }
     let start = api.call("GET", OLD, Value::Null).await.1["metadata"]["resourceVersion"].clone();
-    for (agent, events) in agents.iter().zip(&mut watches) {
-        assert_eq!(patch(&api, &format!("{OLD}/{agent}/status"), MERGE, json!({"status": {"beat": 2}})).await.0, 200);
-        events.expect("MODIFIED", agent, agent).await;
+    let beat = async |agent: &String, beat: u32| {
+        let status = json!({"status": {"beat": beat}});
+        assert_eq!(patch(&api, &format!("{OLD}/{agent}/status"), MERGE, status).await.0, 200);
+    };
+    for agent in &agents {
+        beat(agent, 1).await;
+    }
+    // These push the changes above out of the member's memory.
+    for agent in &agents {
         let map = json!({"metadata": {"name": agent}, "data": {"a": "x".repeat(800_000)}});
         api.create("/api/v1/namespaces/default/configmaps", map).await;
     }
-    let (before, agent) = (converted(), &agents[0]);
-    let query = format!("watch=1&fieldSelector=spec.machine={agent}&resourceVersion={}", start.as_str().expect("text"));
-    let mut resumed = Events::new(api.follow(&format!("{NEW}?{query}")).await);
-    resumed.expect("MODIFIED", agent, agent).await;
-    assert_eq!(patch(&api, &format!("{OLD}/{agent}/status"), MERGE, json!({"status": {"beat": 3}})).await.0, 200);
-    resumed.expect("MODIFIED", agent, agent).await;
-    assert!(converted() - before <= 4, "only its own objects are converted again");
+    let resume = async |agent: &String| {
+        let version = start.as_str().expect("text");
+        let path = format!("{NEW}?watch=1&fieldSelector=spec.machine={agent}&resourceVersion={version}");
+        let mut events = Events::new(api.follow(&path).await);
+        events.expect("MODIFIED", agent, agent).await;
+        events
+    };
+    let before = converted(&server);
+    let mut watches = futures_util::future::join_all(agents.iter().map(resume)).await;
+    let shared = converted(&server) - before;
+    assert!(shared <= 3 * AGENTS, "both sides of each change, and at most once more for its own watch: {shared}");
+
+    for (agent, events) in agents.iter().zip(&mut watches) {
+        beat(agent, 2).await;
+        events.expect("MODIFIED", agent, agent).await;
+    }
+}
+
+/// The number of objects that the webhook has received.
+fn converted(server: &WebhookServer) -> usize {
+    server.requests("/").iter().map(|request| request["objects"].as_array().expect("objects").len()).sum()
 }

@@ -41,8 +41,8 @@ impl<T: Send + Sync + 'static> Follower<T> {
         if page.after > self.after {
             return Err(FollowError::TooLate { after: self.after, oldest: page.after + 1 });
         }
-        self.next.extend((self.after + 1..).zip(page.changes.into_iter().map(|(change, _)| change)));
-        if self.next.is_empty() {
+        self.page.extend(page.changes.into_iter().map(|(change, _)| change));
+        if self.page.is_empty() {
             // The history was replaced a moment ago, and the reader is about to find out.
             self.changed().await?;
         }

@@ -8,7 +8,7 @@ use microcluster::db::rusqlite::{self, Row};
 
 use super::Store;
 use super::event_view::{EventView, ViewKey, Views};
-use super::watch_backlog::Backlog;
+use super::watch_backlog::{Backlog, Loaded, Scope};
 use crate::kind::crd::{DEFINITIONS, Kind};
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::nesting_limit::readable;
@@ -31,17 +31,28 @@ pub(crate) struct ObjectEvent {
     views: Views,
 }
 
-/// The history of all kinds. The daemon runs it; see [`microcluster::Module::history`].
-pub(crate) fn history(kept: Kept) -> History<ObjectEvent> {
+/// The history of all kinds.
+#[derive(Clone, Debug)]
+pub(crate) struct ObjectHistory {
+    /// The daemon runs it; see [`microcluster::Module::history`].
+    pub recent: History<ObjectEvent>,
+    loaded: Loaded,
+}
+
+pub(crate) fn history(kept: Kept) -> ObjectHistory {
     let carried = &["resource", "namespace", "name", "body", "previous_version", "previous"];
     let columns = Columns { table: "apiserver_changes", number: "version", time: "at", carried };
-    History::new(columns, kept, ObjectEvent::read).with_topics(|ObjectEvent { resource, namespace, name, .. }| {
+    let topics = |ObjectEvent { resource, namespace, name, .. }: &ObjectEvent| {
         vec![
             topic(resource, None, None),
             topic(resource, Some(namespace), None),
             topic(resource, Some(namespace), Some(name)),
         ]
-    })
+    };
+    ObjectHistory {
+        recent: History::new(columns, kept, ObjectEvent::read).with_topics(topics),
+        loaded: Loaded::default(),
+    }
 }
 
 /// The topic of the changes of a kind, of a kind in a namespace, or of one object. Watches sleep through all others.
@@ -126,10 +137,10 @@ fn spec(definition: &Option<String>) -> Option<serde_json::Value> {
 /// Follows the changes of one kind, as long as its definition stays the same.
 pub(crate) struct StoredChanges {
     store: Store,
-    history: History<ObjectEvent>,
+    history: ObjectHistory,
     kind: Arc<Kind>,
-    topics: [String; 2],
-    /// What comes before the changes of the follower.
+    scope: Scope,
+    /// Replaces the follower while its changes are not in memory.
     backlog: Option<Backlog>,
     follower: Follower<ObjectEvent>,
 }
@@ -139,46 +150,24 @@ impl StoredChanges {
     /// the history has lost some of them.
     pub async fn after(
         store: Store,
-        history: History<ObjectEvent>,
+        history: ObjectHistory,
         kind: Arc<Kind>,
         (namespace, name): (Option<&str>, Option<&str>),
         version: u64,
     ) -> Result<StoredChanges> {
-        let definition = topic(DEFINITIONS, Some(""), Some(&kind.resource));
-        let topics = [topic(&kind.resource, namespace, name), definition];
-        let backlog = Backlog::after(&store, &kind.resource, (namespace, name), version).await?;
-        let start = backlog.as_ref().map_or(version as i64, |backlog| backlog.end);
-        let follower = follow(&store, &history, &kind.resource, &topics, start).await?;
-        Ok(StoredChanges { store, history, kind, topics, backlog, follower })
+        let scope = (kind.resource.clone(), namespace.map(Into::into), name.map(Into::into));
+        let follower = follow(&store, &history.recent, &scope, version as i64).await?;
+        Ok(StoredChanges { store, history, kind, scope, backlog: None, follower })
     }
 
     /// The next change. `None` if the kind is described in another way from now on, or is gone, or if this member
     /// cannot go on: the client can, from its last version. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Option<Result<Arc<ObjectEvent>>> {
         loop {
-            let next = match &mut self.backlog {
-                Some(backlog) => match backlog.next(&self.store).await {
-                    Ok(Some(change)) => Ok(change),
-                    Ok(None) => {
-                        self.backlog = None;
-                        continue;
-                    }
-                    Err(failure) => return (failure.code == StatusCode::GONE).then_some(Err(failure)),
-                },
-                None => self.follower.next().await,
-            };
-            let change = match next {
-                Ok(change) => change,
-                Err(FollowError::Database(_)) => return None,
-                // The history has lost changes, but maybe none of this kind.
-                Err(_) => {
-                    let after = self.follower.number();
-                    match follow(&self.store, &self.history, &self.kind.resource, &self.topics, after).await {
-                        Ok(follower) => self.follower = follower,
-                        Err(failure) => return Some(Err(failure)),
-                    }
-                    continue;
-                }
+            let change = match self.step().await {
+                Ok(Some(change)) => change,
+                Ok(None) => continue,
+                Err(failure) => return (failure.code == StatusCode::GONE).then_some(Err(failure)),
             };
             if change.resource == self.kind.resource {
                 return Some(Ok(change));
@@ -187,6 +176,22 @@ impl StoredChanges {
                 return None;
             }
         }
+    }
+
+    /// The next change of the kind or of its definition. `None` after a switch between the follower and a backlog.
+    async fn step(&mut self) -> Result<Option<Arc<ObjectEvent>>> {
+        let Some(backlog) = &mut self.backlog else {
+            let change = self.follower.next_in_memory().await.map_err(rejected)?;
+            let backlog = || Backlog::after(self.follower.number(), self.scope.clone(), self.history.loaded.clone());
+            self.backlog = change.is_none().then(backlog);
+            return Ok(change);
+        };
+        let change = backlog.next(&self.store).await?;
+        if change.is_none() {
+            self.follower = Box::pin(follow(&self.store, &self.history.recent, &self.scope, backlog.position)).await?;
+            self.backlog = None;
+        }
+        Ok(change)
     }
 
     /// The version up to which the caller has all changes.
@@ -198,17 +203,18 @@ impl StoredChanges {
 async fn follow(
     store: &Store,
     history: &History<ObjectEvent>,
-    resource: &str,
-    topics: &[String],
+    (resource, namespace, name): &Scope,
     version: i64,
 ) -> Result<Follower<ObjectEvent>> {
+    let definition = topic(DEFINITIONS, Some(""), Some(resource));
+    let topics = [topic(resource, namespace.as_deref(), name.as_deref()), definition];
     let mut after = version;
     loop {
         // No list has version 1, because the definition of its kind was a later write.
         if version <= 1 || version < store.lost(resource).await? {
             return Err(ApiError::expired(None));
         }
-        match history.follow_topics(&store.database, Some(after), topics).await {
+        match history.follow_topics(&store.database, Some(after), &topics).await {
             // Only changes of other kinds are gone, unless the history was shortened since the line above.
             Err(FollowError::TooLate { oldest, .. }) => after = oldest - 1,
             followed => return followed.map_err(rejected),

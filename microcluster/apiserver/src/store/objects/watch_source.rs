@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
-use microcluster::changes::History;
-
 use super::Store;
 use super::computed::ComputedChanges;
-use super::watch_history::{ObjectEvent, StoredChanges};
+use super::watch_history::{ObjectEvent, ObjectHistory, StoredChanges};
 use crate::kind::crd::Kind;
 use crate::wire::api_error::Result;
 
@@ -21,7 +19,7 @@ impl Changes {
     /// changes can be among them. Fails if some of the changes are lost.
     pub async fn after(
         store: Store,
-        history: History<ObjectEvent>,
+        history: ObjectHistory,
         kind: Arc<Kind>,
         place: (Option<&str>, Option<&str>),
         version: u64,
