@@ -1,10 +1,14 @@
 //! Concurrent and repeated joins and removals: their results, and when their hooks run.
 
+use std::pin::pin;
+use std::time::Duration;
+
 use cluster_tests::{Daemon, TestCluster, microctl};
 use futures_util::future::join_all;
 use microcluster::testing::{Cluster, eventually};
 
-use crate::journal::{Journal, is_uninitialised, join, names, token};
+use crate::journal::{Journal, join, names, remove, token, wait_for_reset};
+use crate::stalls::repeat_after_stall;
 
 /// Joins `count` daemons concurrently, and checks that each pair of members has had an `on_new_member`.
 async fn join_concurrently(cluster: &mut Cluster, journal: &Journal, count: usize) {
@@ -26,20 +30,23 @@ async fn join_concurrently(cluster: &mut Cluster, journal: &Journal, count: usiz
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_that_join_and_leave_together_succeed() {
-    let (mut cluster, journal) = Journal::cluster(1, false).await;
-    join_concurrently(&mut cluster, &journal, 4).await;
-    let leader = cluster.leader().await;
-    let survivor = cluster.member((leader + 4) % 5);
-    let leavers = (0..3).map(|offset| cluster.member((leader + offset) % 5));
-    let app = survivor.app();
-    for removed in join_all(leavers.clone().map(|leaver| app.remove_member(leaver.name(), true))).await {
-        removed.unwrap();
-    }
-    assert_eq!(names(survivor).await.len(), 2);
-    assert_eq!(journal.lines(&format!("{} post_remove force=true", survivor.name())).len(), 3);
-    for leaver in leavers {
-        assert_eq!(journal.lines(&format!("{} pre_remove", leaver.name())).len(), 1);
-    }
+    repeat_after_stall(|| async {
+        let (mut cluster, journal) = Journal::cluster(1, false).await;
+        join_concurrently(&mut cluster, &journal, 4).await;
+        let leader = cluster.leader().await;
+        let survivor = cluster.member((leader + 4) % 5);
+        let leavers = (0..3).map(|offset| cluster.member((leader + offset) % 5));
+        let app = survivor.app();
+        for removed in join_all(leavers.clone().map(|leaver| app.remove_member(leaver.name(), true))).await {
+            removed.unwrap();
+        }
+        assert_eq!(names(survivor).await.len(), 2);
+        assert_eq!(journal.lines(&format!("{} post_remove force=true", survivor.name())).len(), 3);
+        for leaver in leavers {
+            assert_eq!(journal.lines(&format!("{} pre_remove", leaver.name())).len(), 1);
+        }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -62,70 +69,90 @@ async fn a_rejected_removal_does_not_run_pre_remove() {
     let leader = cluster.leader().await;
     cluster.member_mut((leader + 1) % 3).kill();
     let needed = cluster.member((leader + 2) % 3).name();
-    let rejected = cluster.member(leader).client().remove_cluster_member(needed, false).await.unwrap_err();
-    assert_eq!(rejected.code(), Some(409), "{rejected}");
+    let client = cluster.member(leader).client();
+    // A slow member or an election causes another error first.
+    eventually("the removal is rejected with 409", async || {
+        let rejected = client.remove_cluster_member(needed, false).await.unwrap_err();
+        if rejected.code() == Some(409) { Ok(()) } else { Err(rejected) }
+    })
+    .await;
     assert_eq!(journal.lines(""), [""; 0]);
 }
 
 /// The reservation of n2 follows the leadership, so n1 is the last member and keeps its data.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removal_in_progress_counts_across_a_leadership_transfer() {
-    let (cluster, journal) = Journal::cluster(2, false).await;
-    let (first, second) = (cluster.member(0), cluster.member(1));
-    let client = first.client();
-    journal.hold("n2 pre_remove");
-    let meanwhile = async {
-        journal.wait_for("n2 pre_remove").await;
-        eventually("n2 leads", async || client.transfer_leadership(second.name()).await).await;
-        let rejected = client.remove_cluster_member(first.name(), false).await.unwrap_err();
-        assert_eq!(rejected.code(), Some(409), "{rejected}");
-        journal.heal();
-    };
-    tokio::join!(client.remove_cluster_member(second.name(), false), meanwhile).0.unwrap();
-    assert_eq!(names(first).await, ["n1"]);
-    assert_eq!(journal.lines("n1 pre_remove"), [""; 0]);
+    repeat_after_stall(|| async {
+        let (cluster, journal) = Journal::cluster(2, false).await;
+        let (first, second) = (cluster.member(0), cluster.member(1));
+        let client = first.client();
+        journal.hold("n2 pre_remove");
+        let meanwhile = async {
+            journal.wait_for("n2 pre_remove").await;
+            eventually("n2 leads", async || client.transfer_leadership(second.name()).await).await;
+            // n2 soon transfers leadership back in order to leave. From then on, n1 waits for the removal of n2.
+            let mut removal = pin!(client.remove_cluster_member(first.name(), false));
+            let early = tokio::time::timeout(Duration::from_secs(5), &mut removal).await;
+            journal.heal();
+            let rejected = match early {
+                Ok(result) => result.unwrap_err(),
+                Err(_) => removal.await.unwrap_err(),
+            };
+            assert_eq!(rejected.code(), Some(409), "{rejected}");
+        };
+        tokio::join!(client.remove_cluster_member(second.name(), false), meanwhile).0.unwrap();
+        assert_eq!(names(first).await, ["n1"]);
+        assert_eq!(journal.lines("n1 pre_remove"), [""; 0]);
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_leader_completes_a_removal_that_has_run_pre_remove() {
-    let (mut cluster, journal) = Journal::cluster(3, false).await;
-    let leader = cluster.leader().await;
-    let (leaver, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    let (app, name) = (cluster.member(leader).app(), cluster.member(leaver).name().clone());
-    let hook = format!("{name} pre_remove");
-    journal.hold(&hook);
-    let removal = tokio::spawn(async move { app.remove_member(&name, true).await });
-    journal.wait_for(&hook).await;
-    cluster.member_mut(leader).kill();
-    removal.await.unwrap().unwrap_err();
-    cluster.member_mut(leader).start().await;
-    journal.heal();
-    journal.wait_for(&format!("{} post_remove force=true", cluster.member(other).name())).await;
-    assert_eq!(names(cluster.member(other)).await.len(), 2);
+    repeat_after_stall(|| async {
+        let (mut cluster, journal) = Journal::cluster(3, false).await;
+        let leader = cluster.leader().await;
+        let (leaver, other) = ((leader + 1) % 3, (leader + 2) % 3);
+        let (app, name) = (cluster.member(leader).app(), cluster.member(leaver).name().clone());
+        let hook = format!("{name} pre_remove");
+        journal.hold(&hook);
+        let removal = tokio::spawn(async move { app.remove_member(&name, true).await });
+        journal.wait_for(&hook).await;
+        cluster.member_mut(leader).kill();
+        removal.await.unwrap().unwrap_err();
+        cluster.member_mut(leader).start().await;
+        journal.heal();
+        journal.wait_for(&format!("{} post_remove force=true", cluster.member(other).name())).await;
+        assert_eq!(names(cluster.member(other)).await.len(), 2);
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_machine_can_join_as_soon_as_its_removal_returns() {
-    let (mut cluster, journal) = Journal::cluster(2, false).await;
-    cluster.add().await;
-    // It is still resetting when the join arrives.
-    journal.hold("n3 post_remove");
-    let (app, name) = (cluster.member(0).app(), cluster.member(2).name().clone());
-    let (one, same) = tokio::join!(app.remove_member(&name, false), app.remove_member(&name, false));
-    one.and(same).unwrap();
-    assert_eq!(journal.lines("n3 pre_remove").len(), 1);
-    let again = token(cluster.member(0), cluster.member(2)).await;
-    let heal = async {
-        journal.wait_for("n3 post_remove").await;
-        journal.heal();
-    };
-    tokio::join!(join(cluster.member(2), &again), heal).0.unwrap();
-    // It has missed its removal.
-    cluster.member_mut(2).stop().await;
-    app.remove_member(&name, true).await.unwrap();
-    cluster.member_mut(2).start().await;
-    join(cluster.member(2), &token(cluster.member(0), cluster.member(2)).await).await.unwrap();
-    assert_eq!(names(cluster.member(0)).await, ["n1", "n2", "n3"]);
+    repeat_after_stall(|| async {
+        let (mut cluster, journal) = Journal::cluster(2, false).await;
+        cluster.add().await;
+        // It is still resetting when the join arrives.
+        journal.hold("n3 post_remove");
+        let (app, name) = (cluster.member(0).app(), cluster.member(2).name().clone());
+        let (one, same) = tokio::join!(app.remove_member(&name, false), app.remove_member(&name, false));
+        one.and(same).unwrap();
+        assert_eq!(journal.lines("n3 pre_remove").len(), 1);
+        let again = token(cluster.member(0), cluster.member(2)).await;
+        let heal = async {
+            journal.wait_for("n3 post_remove").await;
+            journal.heal();
+        };
+        tokio::join!(join(cluster.member(2), &again), heal).0.unwrap();
+        // It has missed its removal.
+        cluster.member_mut(2).stop().await;
+        app.remove_member(&name, true).await.unwrap();
+        cluster.member_mut(2).start().await;
+        join(cluster.member(2), &token(cluster.member(0), cluster.member(2)).await).await.unwrap();
+        assert_eq!(names(cluster.member(0)).await, ["n1", "n2", "n3"]);
+    })
+    .await;
 }
 
 /// The joiner is down while its only contact is replaced. A token from the present member tells it whom to ask.
@@ -142,14 +169,14 @@ async fn an_interrupted_join_ends_after_all_its_members_have_left() {
     cluster.member_mut(1).kill();
     journal.heal();
     let app = cluster.add().await.app();
-    app.remove_member(cluster.member(0).name(), false).await.unwrap();
-    app.remove_member(cluster.member(1).name(), true).await.unwrap();
+    remove(cluster.member(2), cluster.member(0), false).await;
+    remove(cluster.member(2), cluster.member(1), true).await;
     app.revoke_join_token(cluster.member(1).name()).await.unwrap();
     cluster.member_mut(1).start().await;
     let second = token(cluster.member(2), cluster.member(1)).await;
     eventually("n2 joins", async || join(cluster.member(1), &second).await).await;
     assert_eq!(names(cluster.member(2)).await, ["n2", "n3"]);
-    assert!(is_uninitialised(cluster.member(0)).await);
+    wait_for_reset(cluster.member(0)).await;
 }
 
 #[tokio::test]

@@ -88,8 +88,10 @@ async fn hooks_of_a_bootstrap_and_a_join_use_the_core_api_and_the_pool() {
     })
     .await;
     let pool = sqlx::cluster::pool(cluster.member(1).state().lazy_database());
-    let calls: Vec<String> =
+    let mut calls: Vec<String> =
         sqlx::query_scalar("SELECT call FROM calls ORDER BY rowid").fetch_all(&pool).await.unwrap();
+    // The leader repeats `on_new_member` if the joiner is slow to respond.
+    calls.dedup_by(|call, previous| *call == *previous && call.as_str() == "on_new_member");
     assert_eq!(calls, ["n1 post_bootstrap", "n2 on_joining", "on_new_member", "n2 post_join"]);
     cluster.member(1).client().query::<Empty>(Method::GET, "/1.0/route", ()).await.unwrap();
 }

@@ -130,10 +130,29 @@ pub async fn join_as(
     client.bootstrap(&request, &Default::default()).await
 }
 
+/// Removes a member in the setup of a test. Retries, because a slow member can look unreachable.
+pub async fn remove(through: &Member, leaver: &Member, force: bool) {
+    eventually("the member is removed", async || {
+        match through.client().remove_cluster_member(leaver.name(), force).await {
+            Err(e) if e.code() != Some(404) => Err(e),
+            _ => Ok(()),
+        }
+    })
+    .await;
+}
+
 pub async fn names(member: &Member) -> Vec<String> {
+    // The list comes from the local replica if a majority is slow to respond, so a linearizable read comes first.
+    let catch_up = async || member.app().sql("SELECT count(*) FROM core_cluster_members").await.map(drop);
+    eventually("the member catches up", catch_up).await;
     member.app().members().await.unwrap().into_iter().map(|member| member.name.to_string()).collect()
 }
 
 pub async fn is_uninitialised(member: &Member) -> bool {
     member.client().daemon_config().await.is_err_and(|e| e.to_string() == NOT_INITIALIZED)
+}
+
+/// Waits for the reset of a removed member, which may end after the removal has returned.
+pub async fn wait_for_reset(member: &Member) {
+    eventually("the member resets", async || is_uninitialised(member).await.then_some(()).ok_or("not yet")).await;
 }

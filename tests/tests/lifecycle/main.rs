@@ -6,3 +6,4 @@ mod init_hooks;
 mod journal;
 mod late_hooks;
 mod search;
+mod stalls;

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use microcluster::testing::Cluster;
@@ -16,11 +16,10 @@ use tokio::time::{sleep, sleep_until};
 use super::application::{Application, Observer, SCHEMA};
 use super::plan::{Action, Command, FaultKind, Round};
 use crate::journal::join_as;
+use crate::stalls::watch_for_stalls;
 
 /// How long a command may take after the faults have ended.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
-/// A process that gets no CPU for this long looks like a paused member.
-const STALL: Duration = Duration::from_millis(200);
 
 pub struct Site {
     pub cluster: Cluster,
@@ -209,12 +208,4 @@ fn reserve_port() -> TcpSocket {
     socket.set_reuseaddr(true).unwrap();
     socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
     socket
-}
-
-async fn watch_for_stalls(has_stalled: Arc<AtomicBool>) {
-    loop {
-        let begun = Instant::now();
-        sleep(STALL / 4).await;
-        has_stalled.fetch_or(begun.elapsed() > STALL, Ordering::Relaxed);
-    }
 }
