@@ -23,6 +23,22 @@ fn free_space(daemon: &Daemon) {
     fs::remove_file(daemon.dir().join("database/free-bytes")).unwrap();
 }
 
+/// Deletes the database of a running daemon. The rename keeps the daemon from adding a file during the deletion.
+fn lose_database(daemon: &Daemon) {
+    let lost = daemon.dir().with_file_name("lost");
+    fs::rename(daemon.dir().join("database"), &lost).unwrap();
+    fs::remove_dir_all(lost).unwrap();
+}
+
+/// Repeats a command that is rejected while a member is slow to respond.
+async fn until_done(daemon: &Daemon, arguments: &[&str]) {
+    eventually(&arguments.join(" "), async || {
+        let finished = microctl(daemon, arguments).await;
+        if finished.code == Some(0) { Ok(()) } else { Err(finished.stderr) }
+    })
+    .await;
+}
+
 async fn with_a_row(daemons: Vec<Daemon>) -> TestCluster {
     let cluster = TestCluster::of(daemons).await;
     cluster.any().sql("CREATE TABLE t (a); INSERT INTO t VALUES (1)").await;
@@ -87,6 +103,10 @@ async fn a_joiner_and_a_restore_succeed_once_their_disks_have_space() {
     let segments = fs::read_dir(cluster.any().dir().join("database/log")).unwrap().map(|file| file.unwrap().path());
     let oldest = segments.filter(|path| path.extension() == Some("log".as_ref())).min().unwrap();
     let large = format!("UPDATE t SET a = length('{}')", "x".repeat(2 << 20));
+    // Compaction starts at 32 MiB. On a busy machine, these writes would use up the deadline of the wait.
+    for _ in 0..16 {
+        cluster.any().sql(&large).await;
+    }
     eventually("the log is compacted", async || {
         cluster.any().sql(&large).await;
         if oldest.exists() { Err(oldest.display()) } else { Ok(()) }
@@ -110,7 +130,7 @@ async fn a_joiner_and_a_restore_succeed_once_their_disks_have_space() {
     let backup = volume.path().join("backup.tar.gz");
     let restore = ["restore", backup.to_str().unwrap(), "--yes"];
     microctl(first, &["backup", restore[1]]).await.done();
-    microctl(first, &["cluster", "leader", "c2"]).await.done();
+    until_done(first, &["cluster", "leader", "c2"]).await;
     disk.inject(Plan { fault: Fault::OVER_QUOTA, skip: 0, is_lasting: true, includes_database: false });
     let error = microctl(first, &restore).await.failed();
     assert!(error.contains("too few members received the restore file: c2"), "{error}");
@@ -124,7 +144,8 @@ async fn members_return_from_errors_of_all_disks() {
     let mut daemons = daemons(3);
     let disks: Vec<_> = daemons.iter_mut().map(FaultyDisk::under).collect();
     let mut cluster = with_a_row(daemons).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = (leader + 1) % 3;
     let plan = |fault| Plan { fault, skip: 0, is_lasting: true, includes_database: true };
     disks[follower].inject(plan(Fault::OVER_QUOTA));
     cluster.members[leader].sql("INSERT INTO t VALUES (2)").await;
@@ -158,7 +179,7 @@ async fn a_member_that_loses_its_files_is_rebuilt_and_its_old_copy_is_replaced()
     let victim = cluster.follower().await;
     let (other, old) = ((victim + 1) % 3, copy(&cluster.members[victim]).await);
     let member = &cluster.members[victim];
-    fs::remove_dir_all(member.dir().join("database")).unwrap();
+    lose_database(member);
     eventually("it is rebuilt", async || member.log().contains("this member was rebuilt").then_some(()).ok_or("no"))
         .await;
     status_says(&cluster.members[other], HEALTHY).await;
@@ -172,7 +193,7 @@ async fn a_member_that_loses_its_files_is_rebuilt_and_its_old_copy_is_replaced()
         &format!("an old copy of {name}, run: microctl cluster remove {name} --force"),
     )
     .await;
-    microctl(&cluster.members[other], &["cluster", "remove", name.as_str(), "--force"]).await.done();
+    until_done(&cluster.members[other], &["cluster", "remove", name.as_str(), "--force"]).await;
     let token = cluster.members[other].token(&name).await;
     let member = &mut cluster.members[victim];
     member.kill();
@@ -215,7 +236,7 @@ async fn a_lone_member_that_loses_its_files_is_unready_and_replaced_from_a_backu
     let (daemon, volume) = (cluster.any(), tempfile::tempdir().unwrap());
     let backup = volume.path().join("backup.tar.gz");
     microctl(daemon, &["backup", backup.to_str().unwrap()]).await.done();
-    fs::remove_dir_all(daemon.dir().join("database")).unwrap();
+    lose_database(daemon);
     status_says(daemon, "No other member can rebuild it. Bootstrap a new cluster from a backup").await;
     assert!(daemon.client().ready().await.is_err());
     assert!(daemon.try_sql("INSERT INTO t VALUES (2)").await.is_err());
@@ -246,7 +267,7 @@ async fn failing_backups_resume_and_a_cancelled_read_releases_the_write_ahead_lo
         .await;
         daemon.sql("CREATE TABLE large AS SELECT zeroblob(9000000)").await;
         let status = status_says(daemon, "or run: microctl sql --cancel ").await;
-        let id = status.split_once("--cancel ").unwrap().1.split_whitespace().next().unwrap();
+        let id = status.split_once("or run: microctl sql --cancel ").unwrap().1.split_whitespace().next().unwrap();
         microctl(daemon, &["sql", "--cancel", id]).await.done();
     };
     tokio::join!(daemon.try_sql(endless), follow).0.unwrap_err();

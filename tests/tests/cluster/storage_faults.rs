@@ -109,6 +109,7 @@ impl Site {
     async fn run_case(&mut self, plan: Plan) -> bool {
         println!("{plan:?}");
         self.write().await;
+        let logged = self.cluster.members[0].log().len();
         let report = self.run_activity(plan).await;
         if let Some(report) = report.filter(|_| plan.is_lasting && self.disk.is_hit()) {
             self.check_cause_is_named(plan.fault, report).await;
@@ -118,6 +119,10 @@ impl Site {
         if self.disk.has_failed_final_sync() && daemon.is_running() {
             // SQLite ignores a failed sync of the directory, and then the daemon's own follows.
             until(tokio::time::sleep(Duration::from_secs(5)), async || daemon.take_exit().is_some()).await;
+            // On a busy machine, the exit can take longer.
+            if daemon.is_running() && daemon.log()[logged..].contains("a sync has failed") {
+                eventually("the daemon exits", async || daemon.take_exit().ok_or("it runs")).await;
+            }
         }
         daemon.take_exit();
         if !daemon.is_running() {
@@ -153,7 +158,9 @@ impl Site {
             Activity::ClusterRenewal => &["certificates", "renew", "cluster"],
             Activity::ScheduledBackup | Activity::LogShipping => {
                 self.disk.inject(plan);
-                until(tokio::time::sleep(Duration::from_millis(1_500)), async || self.disk.is_hit()).await;
+                // A search ends when the wait expires. Only the first opportunity has to come, however late.
+                let wait = Duration::from_millis(if plan.skip == 0 { 20_000 } else { 1_500 });
+                until(tokio::time::sleep(wait), async || self.disk.is_hit()).await;
                 return None;
             }
             Activity::Start => {
@@ -188,9 +195,11 @@ impl Site {
             tokio::select! {
                 finished = &mut finished => break finished,
                 () = tokio::time::sleep(Duration::from_secs(1)), if !waited => {
-                    waited = self.microctl(&["status"]).await.stdout.contains("cannot apply a committed write");
+                    let status = self.microctl(&["status"]).await.stdout;
+                    waited = status.contains("cannot apply a committed write");
                     if waited {
-                        self.check_cause_is_named(plan.fault, String::new()).await;
+                        // After a single fault, the next status may be healthy again.
+                        self.check_cause_is_named(plan.fault, status).await;
                         self.disk.repair();
                     }
                 }
