@@ -29,6 +29,8 @@ async fn a_time_that_the_clock_stepped_back_over_is_rejected() {
     restart(daemon, 0).await;
     let after = note(daemon, "after").await;
     note(daemon, "too late").await;
+    // Until the first upload after the restart, the status has a time in the future, so `note` may not have waited.
+    microctl(daemon, &["backup", "flush"]).await.done();
 
     let rejected = site.run(&["backup", "fetch", ADDRESS, &site.path("out.tar.gz"), "--at", &after]).await.failed();
     assert!(rejected.contains("clock stepped back") && rejected.contains("omit --at"), "{rejected}");
