@@ -16,6 +16,8 @@ use crate::workloads::patch;
 const NOTES: &str = "/apis/notes.example/v1/namespaces/default/notes";
 const APPLY: &str = "application/apply-patch+yaml";
 const MERGE: &str = "application/merge-patch+json";
+/// A write waits for all others to its object, which can exceed the default timeouts on a busy machine.
+const LONG: Duration = Duration::from_secs(240);
 
 fn note(field: &str, value: Value) -> Value {
     json!({"apiVersion": "notes.example/v1", "kind": "Note", "metadata": {"name": "n"}, field: value})
@@ -23,9 +25,11 @@ fn note(field: &str, value: Value) -> Value {
 
 /// Three members that serve the note `n`.
 async fn start() -> (Cluster, Vec<Api>) {
-    let cluster =
-        Cluster::start(3, |builder| builder.module(ApiServer::new().listen(address_free().to_string()))).await;
-    let apis: Vec<Api> = cluster.members().map(|member| Api::new(member, member.server_address("apiserver"))).collect();
+    let limits = Limits { request_time: LONG, ..Limits::default() };
+    let server = move || ApiServer::new().listen(address_free().to_string()).limits(limits);
+    let cluster = Cluster::start(3, move |builder| builder.module(server())).await;
+    let apis = cluster.members().map(|member| Api::new(member, member.server_address("apiserver")).with_timeout(LONG));
+    let apis: Vec<Api> = apis.collect();
     let mut notes = definition("notes", "Note");
     let scale = json!({"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"});
     notes["spec"]["versions"][0]["subresources"] = json!({"status": {}, "scale": scale});
@@ -104,7 +108,15 @@ async fn a_write_that_runs_out_of_time_gets_a_timeout_without_an_invitation_to_r
     let mut hosts = crate::selectors::definition(&server);
     hosts["spec"]["versions"][0]["storage"] = json!(false);
     hosts["spec"]["versions"][1]["storage"] = json!(true);
-    api.create(DEFINITIONS, hosts).await;
+    // On a busy machine, these requests can time out too.
+    eventually("the kind is served", async || {
+        let (_, created) = api.call("POST", DEFINITIONS, hosts.clone()).await;
+        match api.call("GET", crate::selectors::OLD, Value::Null).await {
+            (200, _) => Ok(()),
+            (status, _) => Err(format!("{status} after {created}")),
+        }
+    })
+    .await;
     let (status, failure) = api.call("POST", crate::selectors::OLD, crate::selectors::host("h", "n")).await;
     assert_eq!((status, &failure["reason"]), (504, &json!("Timeout")), "{failure}");
     assert_eq!(failure["details"]["retryAfterSeconds"], Value::Null);

@@ -69,6 +69,11 @@ impl Api {
         Api(Client::tls_with_name(address, "cluster.microcluster".try_into().expect("a name"), config))
     }
 
+    /// The same client with another timeout for its requests.
+    pub fn with_timeout(self, timeout: Duration) -> Api {
+        Api(self.0.timeout(timeout))
+    }
+
     /// Creates an object, and returns it as it is stored.
     pub async fn create(&self, path: &str, object: Value) -> Value {
         let (status, created) = self.call("POST", path, object).await;
