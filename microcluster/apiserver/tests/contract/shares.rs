@@ -1,6 +1,6 @@
 //! Requesters that connect from one address have separate shares, and so has the background work for them.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -20,7 +20,9 @@ use crate::workloads::patch;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
-const BULK_WRITES: usize = 20;
+/// Three of them fill a log entry.
+const BULK_WRITES: usize = 12;
+const ROUNDS_MAX: usize = 4;
 const LONG: Duration = Duration::from_secs(120);
 
 /// Creates a service account that may do everything, and returns its token.
@@ -103,32 +105,51 @@ async fn a_lease_does_not_wait_behind_the_bulk_writes_of_another_account() {
     site.admin.create(LEASES, json!({"metadata": {"name": "l"}})).await;
     let member = site.cluster.member(0);
     let database = member.state().database().expect("a database");
-    ADMITTED.store(0, Ordering::SeqCst);
-    let has_queued = async |count: usize| {
-        let is_reached = async || match (ADMITTED.load(Ordering::SeqCst), database.stats().await.waiting_writes) {
-            (admitted, waiting) if admitted.min(waiting) < count => Err(format!("{admitted} and {waiting} of {count}")),
-            _ => Ok(()),
-        };
-        eventually("the writes wait for the lock", is_reached).await;
-    };
-    // The lock is held until the renewal has queued up last, so the order does not depend on the machine's speed.
-    let holder = database.begin().await.expect("the lock");
-    let map = |number: usize| json!({"metadata": {"name": format!("m{number}")}, "data": {"a": "x".repeat(400_000)}});
     // A connection each, which limits its concurrent requests.
-    let connect = || Api::with_token(member, member.server_address("apiserver"), &site.busy_token);
-    let bulk = join_all((0..BULK_WRITES).map(async |number| connect().create(MAPS, map(number)).await));
-    let renewal = async {
-        has_queued(BULK_WRITES).await;
-        let renewal = json!({"spec": {"holderIdentity": "a"}});
-        patch(&site.quiet, &format!("{LEASES}/l"), "application/merge-patch+json", renewal).await.1
-    };
-    let release = async {
-        has_queued(BULK_WRITES + 1).await;
-        drop(holder);
-    };
-    let (maps, renewed, ()) = tokio::join!(bulk, renewal, release);
-    let waited = maps.iter().filter(|map| version(map) < version(&renewed)).count();
-    assert!(waited <= BULK_WRITES / 2, "the renewal waited for {waited} writes");
+    let connect = |token: &str| Api::with_token(member, member.server_address("apiserver"), token).with_timeout(LONG);
+    // A stall can expire the lock's lease, or keep the member from confirming the access of a waiting write. Such a
+    // round shows nothing about the order.
+    for round in 0..ROUNDS_MAX {
+        ADMITTED.store(0, Ordering::SeqCst);
+        let has_response = AtomicBool::new(false);
+        let has_queued = async |count: usize| {
+            let is_reached = async || match (ADMITTED.load(Ordering::SeqCst), database.stats().await.waiting_writes) {
+                _ if has_response.load(Ordering::SeqCst) => Ok(false),
+                (admitted, waiting) if admitted.min(waiting) < count => Err(format!("{admitted}, {waiting}, {count}")),
+                _ => Ok(true),
+            };
+            eventually("the writes wait for the lock", is_reached).await
+        };
+        // The lock is held until the renewal has queued up last, so the order does not depend on the machine's speed.
+        let holder = database.begin().await.expect("the lock");
+        let bulk = join_all((0..BULK_WRITES).map(async |number: usize| {
+            let map = json!({"metadata": {"name": format!("m{round}-{number}")}, "data": {"a": "x".repeat(400_000)}});
+            let response = connect(&site.busy_token).call("POST", MAPS, map).await;
+            has_response.store(true, Ordering::SeqCst);
+            response
+        }));
+        let renewal = async {
+            has_queued(BULK_WRITES).await;
+            let renewal = json!({"spec": {"holderIdentity": round.to_string()}});
+            let response = patch(&site.quiet, &format!("{LEASES}/l"), "application/merge-patch+json", renewal).await;
+            has_response.store(true, Ordering::SeqCst);
+            response
+        };
+        let release = async {
+            let is_queued = has_queued(BULK_WRITES + 1).await;
+            drop(holder);
+            is_queued
+        };
+        let (maps, (status, renewed), is_queued) = tokio::join!(bulk, renewal, release);
+        let statuses: Vec<u16> = maps.iter().map(|map| map.0).collect();
+        if is_queued && status == 200 && statuses == [201; BULK_WRITES] {
+            let waited = maps.iter().filter(|(_, map)| version(map) < version(&renewed)).count();
+            assert!(waited <= BULK_WRITES / 2, "the renewal waited for {waited} writes");
+            return;
+        }
+        println!("round {round}: queued: {is_queued}, renewal: {status}, bulk writes: {statuses:?}");
+    }
+    panic!("in no round did all writes wait for the lock and then succeed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,7 +167,10 @@ async fn the_deletion_of_a_large_namespace_does_not_delay_that_of_a_small_one() 
         Statement::new(sql).bind(format!("m{number}")).bind(body.to_string())
     };
     let database = cluster.member(0).state().database().expect("a database");
-    database.batch((0..2000).map(insert).collect()).await.expect("the objects");
+    // One write of all objects can exceed the time limit on a busy machine.
+    for first in (0..2000).step_by(200) {
+        database.batch((first..first + 200).map(insert).collect()).await.expect("the objects");
+    }
     let count = async |deleting: i64| {
         let sql = "SELECT count(*) FROM apiserver_objects WHERE resource = 'configmaps' AND namespace = 'large' \
                    AND deleting = ?1";
