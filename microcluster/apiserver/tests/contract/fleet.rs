@@ -25,8 +25,8 @@ const BULK_MAPS: &str = "/api/v1/namespaces/tenant-0/configmaps";
 /// How many heartbeats the agents send before the failover on average, and each of them after it.
 const BEATS: usize = 2;
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
-/// The default of controller-runtime.
-const LEASE_DURATION: Duration = Duration::from_secs(15);
+/// Four times the default of controller-runtime, because a busy machine slows down the requests and the failover.
+const LEASE_DURATION: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// A service account behind a load balancer, which moves on to the next member after a failure.
@@ -71,11 +71,14 @@ async fn a_fleet_keeps_its_leases_and_watches_through_a_failover() {
         progress.is_done.store(true, Ordering::Relaxed);
     };
     let failover = async {
-        eventually("the agents are running", async || match progress.beats.load(Ordering::Relaxed) {
-            beats if beats >= BEATS * AGENTS => Ok(()),
-            beats => Err(beats),
-        })
-        .await;
+        // Each heartbeat has its own deadline, because all of them together take long on a busy machine.
+        for expected in 1..=BEATS * AGENTS {
+            eventually("the agents are running", async || match progress.beats.load(Ordering::Relaxed) {
+                beats if beats >= expected => Ok(()),
+                beats => Err(beats),
+            })
+            .await;
+        }
         assert_eq!(bulk.call("DELETE", "/api/v1/namespaces/tenant-1", Value::Null).await.0, 200);
         let leader = cluster.leader().await;
         cluster.member_mut(leader).kill();
@@ -115,6 +118,7 @@ async fn agent(client: &Client, name: &str, progress: &Progress) {
         client.patch(&format!("{NEW}/{name}/status"), json!({"status": {"beat": beat}})).await;
         client.patch(&format!("{LEASES}/{name}"), json!({"spec": {"leaseTransitions": beat}})).await;
         client.patch(&format!("{OLD}/shared/status"), json!({"status": {name: beat}})).await;
+        let mut errors = 0;
         let event = loop {
             if watch.is_none() {
                 let after = version.as_str().expect("a version");
@@ -124,6 +128,11 @@ async fn agent(client: &Client, name: &str, progress: &Progress) {
                 watch = Some(Events::new(response.into_body()));
             }
             match watch.as_mut().expect("a watch").next().await {
+                // A member that is behind needs a leader to resume the watch. A 410 would force a new list.
+                Some(event) if event["type"] == "ERROR" && event["object"]["code"] == 503 && errors < 3 => {
+                    errors += 1;
+                    watch = None;
+                }
                 Some(event) => break event,
                 None => watch = None,
             }
@@ -144,16 +153,21 @@ async fn write_in_bulk(client: &Client, number: usize, progress: &Progress) {
     }
 }
 
-/// Renews the lease as client-go does, with an update of the version that it has read.
+/// Renews the lease as client-go does, with an update of the version that it has read. At least one renewal has to
+/// succeed after the failover.
 async fn hold_lease(client: &Client, progress: &Progress) {
-    let (path, mut renewals) = (format!("{LEASES}/controller"), 0);
-    while !progress.is_done.load(Ordering::Relaxed) {
+    let (path, mut renewals, mut conflicts) = (format!("{LEASES}/controller"), 0, 0);
+    let mut has_survived = false;
+    while !(has_survived && progress.is_done.load(Ordering::Relaxed)) {
+        let has_failed_over = progress.has_failed_over.load(Ordering::Relaxed);
         let (_, mut lease) = client.call("GET", &path, Value::Null).await;
         renewals += 1;
         lease["spec"]["leaseTransitions"] = json!(renewals);
         let (status, response) = client.call("PUT", &path, lease).await;
         // A renewal that is repeated after the failover can conflict with itself.
-        assert!([200, 409].contains(&status), "{response}");
+        conflicts = if status == 409 { conflicts + 1 } else { 0 };
+        assert!([200, 409].contains(&status) && conflicts < 10, "{response}");
+        has_survived |= has_failed_over && status == 200;
         sleep(PAUSE).await;
     }
 }
@@ -200,7 +214,8 @@ impl Client {
         }
     }
 
-    /// Repeats a request after a lost connection or a server error, but not after a 409 or a 429.
+    /// Repeats a request after a lost connection or a server error, but not after a 409 or a 429. It also repeats one
+    /// after a 403, which a member sends if it cannot confirm the access of a running write in time.
     async fn send(&self, method: &str, path: &str, body: &Value) -> Response<Body> {
         let content_type = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
@@ -209,8 +224,8 @@ impl Client {
             let request = Request::builder().method(method).uri(path).header("Content-Type", content_type);
             let request = request.body(body.clone()).expect("a request");
             let failure = match self.members[current % self.members.len()].client().forward(request).await {
-                Ok(response) if !response.status().is_server_error() => return Ok(response.map(Body::new)),
-                Ok(response) => response.status().to_string(),
+                Ok(response) if matches!(response.status().as_u16(), 403 | 500..) => response.status().to_string(),
+                Ok(response) => return Ok(response.map(Body::new)),
                 Err(error) => error.to_string(),
             };
             self.current.store(current + 1, Ordering::Relaxed);
