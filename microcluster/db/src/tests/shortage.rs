@@ -84,7 +84,11 @@ async fn a_snapshot_waits_for_disk_space_also_across_a_restart() {
     let away = leader % 3 + 1;
     cluster.kill(away).await;
     cluster.db(leader).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
-    cluster.shorten_log_now(leader).await;
+    // On a busy machine, either of the two may be the leader when the third returns.
+    for id in (1..=3).filter(|id| *id != away) {
+        cluster.db(id).linearize().await.unwrap();
+        cluster.shorten_log_now(id).await;
+    }
     let full = fill_disk(&cluster, away);
     cluster.start(away).await;
     until_needs(&cluster.db(away), Some(Need::DiskSpace)).await;
