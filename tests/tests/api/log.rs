@@ -53,8 +53,9 @@ async fn a_blocked_log_stops_nothing_and_its_lost_lines_are_counted() {
     eventually("the daemon starts", async || daemon.client().ready().await).await;
     daemon.bootstrap().await;
     let metrics = daemon.client().metrics().await.unwrap();
-    for counter in ["log_lines_dropped", "slow_writes"] {
-        assert!(metrics.contains(&format!("\nmicrocluster_{counter}_total 0.0\n")), "{counter} starts at 0: {metrics}");
+    // Both counters exist before their first event. On a busy machine, a write of the bootstrap can be slow.
+    for sample in ["log_lines_dropped_total 0.0\n", "slow_writes_total "] {
+        assert!(metrics.contains(&format!("\nmicrocluster_{sample}")), "{sample} is missing: {metrics}");
     }
     // The level is logged, so each of these requests adds a long line.
     let levels = LogLevels::new(format!("info,openraft=off,{}=off", "x".repeat(40_000)));
@@ -66,11 +67,15 @@ async fn a_blocked_log_stops_nothing_and_its_lost_lines_are_counted() {
     let dropped = metrics.lines().find_map(|line| line.strip_prefix("microcluster_log_lines_dropped_total "));
     assert!(dropped.unwrap().parse::<f64>().unwrap() > 0.0, "{metrics}");
 
-    let lines = std::thread::spawn(|| BufReader::new(stderr).lines().map(Result::unwrap).collect::<Vec<_>>());
+    let (sender, receiver) = std::sync::mpsc::channel();
+    std::thread::spawn(move || BufReader::new(stderr).lines().try_for_each(|line| sender.send(line.unwrap())));
+    // Before the stop, because an exiting daemon waits only briefly for its log.
+    eventually("the loss is logged", async || {
+        receiver.try_iter().find(|line| line.contains("dropped log lines")).ok_or("no such line")
+    })
+    .await;
     assert_eq!(process.stop().await, Some(0));
-    let mut lines = lines.join().unwrap();
-    lines.retain(|line| (1..1_000).contains(&line.len()));
-    assert!(lines.iter().any(|line| line.contains("dropped log lines")), "{lines:#?}");
+    let lines: Vec<String> = receiver.iter().collect();
     assert!(lines.iter().any(|line| line.ends_with(" stopped")), "{lines:#?}");
 }
 

@@ -10,7 +10,7 @@ use http::Method;
 use http_body_util::BodyExt;
 use microcluster::axum::body::Bytes;
 use microcluster::axum::response::sse::{Event, Sse};
-use microcluster::testing::{Cluster, eventually};
+use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster::{Builder, Daemon, Endpoint, Hooks, Json, Resources, Response, Result, Server, State, action};
 use microcluster_client::Client;
 use serde_json::Value;
@@ -238,8 +238,7 @@ async fn a_cancelled_start_stops_its_daemon() {
         let (dir, reached) = (tempfile::tempdir().unwrap(), Arc::new(Notify::new()));
         let mut builder = Daemon::builder(dir.path()).hooks(Stuck(Arc::clone(&reached)));
         if is_bootstrapping {
-            let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-            builder = builder.auto_init(address.to_string()).member_name("m1");
+            builder = builder.auto_init(address_free().to_string()).member_name("m1");
         }
         let app = microcluster::App::new(dir.path());
         let is_waiting = async {
