@@ -32,8 +32,9 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// Changes that are there already are sent together, up to about so many bytes with their previous objects.
 const BATCH_BYTES: u64 = 64 << 10;
-/// Only a webhook can tell which watch a change is for, so each call wakes them all. A watch that got nothing pauses this
-/// long for each watch of the kind: about ten times what its turn costs. Later changes then share a turn and a call.
+/// Only a webhook can tell which watch a change is for, so each call wakes them all. A watch that got nothing pauses
+/// this long for each watch of the kind, about ten times what its turn costs. Later changes then share a turn and a
+/// call.
 const BYSTANDER_PAUSE: Duration = Duration::from_micros(600);
 const BYSTANDER_PAUSE_MAX: Duration = Duration::from_millis(500);
 

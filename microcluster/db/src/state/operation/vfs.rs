@@ -165,7 +165,7 @@ unsafe extern "C" fn open_file(
     // SAFETY: SQLite aligns the memory to 8 bytes, and `close` drops the value.
     unsafe { file.write(File { base, growth: Growth::new(flags), member, partner: std::ptr::null_mut() }) };
     if flags & ffi::SQLITE_OPEN_WAL != 0 {
-        // SAFETY: the name is that of a write-ahead log, whose database the same connection has opened through this VFS.
+        // SAFETY: the name is that of a write-ahead log, whose database this connection has opened through this VFS.
         unsafe {
             let database = ffi::sqlite3_database_file_object(name).cast::<File>();
             ((*file).partner, (*database).partner) = (database, file);

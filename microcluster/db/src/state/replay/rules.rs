@@ -56,7 +56,7 @@ impl Rules {
                 "PRAGMA data_version is not allowed here: it tells of this member alone",
             ),
             Rejection::Explain => (
-                "EXPLAIN is not allowed beside writes: its output differs between members",
+                "EXPLAIN is not allowed in a request that writes: its output differs between members",
                 "EXPLAIN is not allowed beside writes: what it tells differs between members",
             ),
             Rejection::LastRowid => (
