@@ -145,8 +145,8 @@ impl Builder {
     ///
     /// The list is append-only: never change a released entry. The cluster applies a new migration once, when all
     /// members have it. Until then, upgraded members wait (`Database is waiting for an upgrade`) while the others serve
-    /// requests, unless the release also [supports the older schema](Builder::serves_schema_since). A migration runs on
-    /// every member, so its result must depend only on the database.
+    /// requests, unless the release also [supports the older schema](Builder::serves_schema_since). A migration's SQL
+    /// runs on every member, so its result must depend only on the database. A function runs once, on the leader.
     ///
     /// Call this only once; otherwise startup fails. With two lists, adding a migration to the first would renumber the
     /// second.

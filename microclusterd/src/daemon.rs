@@ -105,7 +105,7 @@ pub struct Options {
     /// The available memory is the lowest of the machine's, the cgroup's limit and the resource limits.
     #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_MEMORY_BUDGET", value_parser = size::parse)]
     memory_budget: Option<u64>,
-    /// Maximum total size of the temporary files for sorts and index builds [default: 16GiB]
+    /// Total size of the temporary files for sorts and index builds, of which one client can use 7/16 [default: 16GiB]
     #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_TEMP_FILE_LIMIT", value_parser = size::parse)]
     temp_file_limit: Option<u64>,
     /// Size of the write-ahead log from which the reads that keep it from shrinking are stopped [default: 128MiB]

@@ -20,7 +20,8 @@ impl Builder {
     }
 
     /// Sets how many bytes the temporary files of all statements together may have on this member. SQLite uses them for
-    /// large sorts and index builds. A statement beyond the limit fails. Default: 16 GiB. Startup fails below 1 MiB.
+    /// large sorts and index builds. One client can use 7/16 of them, and a statement beyond that fails. Default:
+    /// 16 GiB. Startup fails below 1 MiB.
     pub fn temp_file_limit(mut self, bytes: u64) -> Self {
         self.application.settings.budgets.temp_files = Some(bytes);
         self

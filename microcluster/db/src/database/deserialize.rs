@@ -37,7 +37,7 @@ impl Database {
     /// ```
     ///
     /// # Errors
-    /// Same as [`Database::read`]. If a column cannot be converted, [`Error::Sql`] names it.
+    /// Same as [`Database::query`]. If a column cannot be converted, [`Error::Sql`] names it.
     pub async fn query_as<T>(
         &self,
         consistency: Consistency,
