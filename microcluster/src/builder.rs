@@ -146,7 +146,7 @@ impl Builder {
     /// The list is append-only: never change a released entry. The cluster applies a new migration once, when all
     /// members have it. Until then, upgraded members wait (`Database is waiting for an upgrade`) while the others serve
     /// requests, unless the release also [supports the older schema](Builder::serves_schema_since). A migration's SQL
-    /// runs on every member, so its result must depend only on the database. A function runs once, on the leader.
+    /// runs on every member, so its result must depend only on the database. A function runs only on the leader.
     ///
     /// Call this only once; otherwise startup fails. With two lists, adding a migration to the first would renumber the
     /// second.
