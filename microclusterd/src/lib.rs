@@ -37,3 +37,6 @@
 pub mod cli;
 pub mod daemon;
 mod escape;
+
+#[cfg(feature = "mimalloc")]
+use libmimalloc_sys as _;

@@ -13,7 +13,7 @@ class Workspace:
     """What cargo knows of all crates."""
 
     def __init__(self):
-        metadata = json.loads(output("cargo", "metadata", "--locked", "--format-version", "1"))
+        metadata = json.loads(output("cargo", "metadata", "--locked", "--all-features", "--format-version", "1"))
         self.target_dir = Path(metadata["target_directory"])
         self.packages = {(package["name"], package["version"]): package for package in metadata["packages"]}
         self.version = next(version for name, version in self.packages if name == "microclusterd")
@@ -23,7 +23,7 @@ class Workspace:
     def crates_in(self, target):
         """The crates that are linked into the programs: no tests, no build scripts, no procedural macros."""
         command = ["cargo", "tree", "--locked", "-p", "microclusterd", "--edges", "normal,no-proc-macro"]
-        tree = output(*command, "--target", target.triple, "--prefix", "none")
+        tree = output(*command, "--features", "mimalloc", "--target", target.triple, "--prefix", "none")
         return [self.packages[key] for key in sorted(set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE)))]
 
 

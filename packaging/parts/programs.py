@@ -63,7 +63,7 @@ def build(target, profile, target_dir):
         "CARGO_ENCODED_RUSTFLAGS": f"-Cstrip=symbols\x1f--remap-path-prefix={cargo_home}=cargo",
     }
     command = ["cargo", "build", "--locked", "-p", "microclusterd", "--profile", profile, "--target", target.triple]
-    subprocess.run(command, check=True, env=environment, cwd=ROOT)
+    subprocess.run([*command, "--features", "mimalloc"], check=True, env=environment, cwd=ROOT)
     folder = target_dir / target.triple / ("debug" if profile == "dev" else profile)
     return {program: folder / program for program in PROGRAMS}
 
