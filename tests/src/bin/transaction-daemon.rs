@@ -22,12 +22,15 @@ struct TransactionDaemon {
     /// Number of tables that each have a change feed
     #[arg(long, default_value = "0")]
     feeds: usize,
+    /// Serve the Hrana protocol
+    #[arg(long)]
+    hrana: bool,
     #[command(flatten)]
     options: Options,
 }
 
 fn main() -> ExitCode {
-    let TransactionDaemon { state_dir, feeds, options } = TransactionDaemon::parse();
+    let TransactionDaemon { state_dir, feeds, hrana, options } = TransactionDaemon::parse();
     let routes = Resources::at("1.0")
         .endpoint(Endpoint::new("lists").post(lists))
         .endpoint(Endpoint::new("tasks").post(tasks))
@@ -40,6 +43,9 @@ fn main() -> ExitCode {
         if feeds > 0 {
             let create = |table| format!("CREATE TABLE {table} (id INTEGER PRIMARY KEY, value);");
             builder = builder.schema([tables.iter().map(create).collect::<String>()]);
+        }
+        if hrana {
+            builder = builder.module(microcluster_hrana::Hrana::new());
         }
         let builder = tables.iter().fold(builder, |builder, table| builder.feed(table, Feed::of([table])));
         builder.server("transactions", Server::core_api().serve_unix().resources(routes))
