@@ -95,6 +95,11 @@ impl Table<'_> {
         Ok(columns)
     }
 
+    /// Whether the table has a column for each of these fields, so that their values decide nothing.
+    pub fn has_columns(&self, header: &[Cell]) -> bool {
+        header.iter().all(|cell| self.find(name_of(cell)).is_some())
+    }
+
     fn find(&self, name: &str) -> Option<Column> {
         let find = |name: &str| self.columns?.iter().find(|column| column.name.eq_ignore_ascii_case(name));
         find(name).or_else(|| find(name.trim())).cloned()

@@ -66,10 +66,12 @@ impl Survey {
         }
         let mut survey = Survey::new(file, options, dialect, header.line, width)?;
         let mut profiles = vec![Profile::default(); width];
-        let mut rows = Rows::open(file, survey.layout)?;
-        while let Some(row) = rows.next()? {
-            for (cell, profile) in row.cells.iter().zip(&mut profiles) {
-                profile.add(cell, row.line, &survey.rules);
+        if !table.has_columns(&header.cells[..width]) {
+            let mut rows = Rows::open(file, survey.layout)?;
+            while let Some(row) = rows.next()? {
+                for (cell, profile) in row.cells.iter().zip(&mut profiles) {
+                    profile.add(cell, row.line, &survey.rules);
+                }
             }
         }
         survey.columns = table.map_header(&header, &profiles, &mut survey.notes)?;

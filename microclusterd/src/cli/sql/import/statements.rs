@@ -1,5 +1,6 @@
 //! Converts a surveyed CSV file to an SQL script that keeps each row on its original line.
 
+use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, Cursor, Read};
 
@@ -39,26 +40,32 @@ impl Statements {
         })
     }
 
-    /// The statement for the next row; empty after the last one.
-    fn next(&mut self) -> anyhow::Result<String> {
-        let Some(row) = self.rows.next()? else { return Ok(String::new()) };
-        let mut values = Vec::new();
+    /// Replaces the text by the statement for the next row. It stays empty after the last one.
+    fn advance(&mut self) -> anyhow::Result<()> {
+        self.text.set_position(0);
+        let text = self.text.get_mut();
+        text.clear();
+        let Some(row) = self.rows.next()? else { return Ok(()) };
+        text.extend((self.line..row.line).map(|_| '\n'));
+        let mut prefix = self.insert.as_str();
         for (cell, column) in row.cells.iter().zip(&self.survey.columns) {
             let Some(column) = column else { continue };
             let converted = self.survey.rules.convert(cell, column.kind);
             let (value, _) = converted.map_err(|_| anyhow!("line {}: the file changed during the import", row.line))?;
-            values.push(value.to_string());
+            write!(text, "{prefix}{value}")?;
+            prefix = ", ";
         }
-        let text = format!("{}{}{});", "\n".repeat(row.line.saturating_sub(self.line)), self.insert, values.join(", "));
+        text.push_str(");");
         self.line += text.matches('\n').count();
-        Ok(text)
+        Ok(())
     }
 }
 
 impl Read for Statements {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.text.position() == self.text.get_ref().len() as u64 {
-            self.text = Cursor::new(self.next().map_err(io::Error::other)?);
+            // After an error, no part of a statement may remain.
+            self.advance().inspect_err(|_| self.text.get_mut().clear()).map_err(io::Error::other)?;
         }
         self.text.read(buffer)
     }

@@ -75,7 +75,8 @@ impl fmt::Display for Value<'_> {
                 text.bytes().try_for_each(|byte| write!(f, "{byte:02x}"))?;
                 f.write_str("' AS TEXT)")
             }
-            Value::Text(text) => write!(f, "'{}'", text.replace('\'', "''")),
+            Value::Text(text) if text.contains('\'') => write!(f, "'{}'", text.replace('\'', "''")),
+            Value::Text(text) => write!(f, "'{text}'"),
             Value::Blob(literal) => f.write_str(literal),
             Value::Number(number) => write!(f, "{number}"),
         }
