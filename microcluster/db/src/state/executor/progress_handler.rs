@@ -24,6 +24,10 @@ unsafe impl Send for RawConnection {}
 
 impl RawConnection {
     /// As `Connection::set_limit`, for the length of a value.
+    ///
+    /// SQLite's documentation forbids a progress handler to modify its connection. But 0.1.2 lowered this limit here,
+    /// at exactly these steps, and did not log which statements it stopped. SQLite has no other callback at these
+    /// steps, so without this call a replay of that version's log could commit a write that had failed.
     #[allow(unsafe_code)]
     fn limit_values(&self, bytes: i32) {
         // SAFETY: the connection owns the handler, so it is open. The call stores a number that SQLite reads anew for
