@@ -77,9 +77,9 @@
 //! With `default-features = false`, the build is shorter, and code that configures a bucket or an issuer does not
 //! compile. Such a daemon can be in a cluster with others, like any member that was started without these settings.
 
-// Some helpers in the lower layers have callers only in these features. The default build reports real dead code.
+// Some helpers in the lower layers have callers only in these features. The workspace's build reports real dead code.
 #![cfg_attr(
-    not(all(feature = "oidc", feature = "s3")),
+    not(all(feature = "internal", feature = "oidc", feature = "s3")),
     allow(dead_code, unused_imports, rustdoc::broken_intra_doc_links)
 )]
 
@@ -98,7 +98,10 @@ mod memory_release;
 mod metrics;
 mod runtimes;
 mod tar_gz;
+#[cfg(not(feature = "internal"))]
+mod yaml;
 #[doc(hidden)]
+#[cfg(feature = "internal")]
 pub mod yaml;
 
 use microcluster_db::internal::support::{aligned_timers, backoff, tasks, test_breakpoints};
@@ -171,12 +174,13 @@ pub use self::{
 
 // For the other crates of this workspace.
 #[doc(hidden)]
+#[cfg(feature = "internal")]
 pub use backup::{NewFile, copy_sqlite_file};
 #[doc(hidden)]
-#[cfg(feature = "web")]
+#[cfg(all(feature = "internal", feature = "web"))]
 pub use http_client::{Web, WebError, WebTls};
 #[doc(hidden)]
-#[cfg(feature = "oidc")]
+#[cfg(all(feature = "internal", feature = "oidc"))]
 pub use oidc::{Discovery, DiscoveryError};
 
 /// The identity of a request's caller, and single sign-on.

@@ -158,6 +158,7 @@ impl Action {
 
     /// Gives a mutating request no tracing span, like the SDK's own SQL routes. Errors still name their request.
     #[doc(hidden)]
+    #[cfg(feature = "internal")]
     pub fn untraced(self) -> Action {
         Action { traced: false, ..self }
     }
