@@ -31,6 +31,7 @@ mod rare_headers;
 mod rbac;
 mod release_signal;
 mod request_metrics;
+mod request_scope;
 mod revocation;
 mod route;
 mod route_table;
@@ -43,7 +44,7 @@ mod user_authentication;
 mod websocket_close;
 mod websocket_frames;
 
-pub(crate) use admission_control::{Admission, ConnectionSlot, current_client, user_key};
+pub(crate) use admission_control::{Admission, ConnectionSlot, user_key};
 pub use audited_requests::OwnAuditLine;
 pub(crate) use body_limits::{BODY_MAX, read_body};
 pub use caller::{Caller, ClientAddress, ClientCertificates, Notification};
@@ -62,6 +63,7 @@ pub use openapi::{Describe, IntoOperation};
 pub(crate) use openapi::{Description, Operation, Success, Types};
 pub(crate) use rbac::Users;
 pub(crate) use release_signal::ReleaseSignal;
+pub(crate) use request_scope::RequestScope;
 pub use revocation::Revocation;
 pub(crate) use route::Access as CoreAccess;
 pub(crate) use route::{

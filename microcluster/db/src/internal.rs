@@ -24,8 +24,9 @@ pub use crate::state::{
 };
 pub use crate::support::disk_health::DiskHealth;
 pub use crate::support::progress;
+pub use crate::support::requester::{Requester, RevocableWrites};
 pub use crate::timeouts::Timings;
-pub use crate::write::{Fence, LockMetrics, RevocableWrites, periodic, with_client};
+pub use crate::write::{Fence, LockMetrics, periodic};
 
 /// The internal methods of the public types.
 pub mod methods {

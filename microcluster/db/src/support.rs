@@ -16,6 +16,7 @@ pub mod opaque;
 pub(crate) mod own_tasks;
 pub(crate) mod pace;
 pub mod progress;
+pub mod requester;
 pub mod tasks;
 pub mod test_breakpoints;
 pub(crate) mod worker;

@@ -8,16 +8,14 @@ mod fencing;
 mod forwarder;
 mod lock_metrics;
 mod order;
-mod revocation;
 mod sequencer;
 mod transaction;
 
+pub use caller::periodic;
 pub(crate) use caller::{Caller, client};
-pub use caller::{periodic, with_client};
 pub use fencing::Fence;
 pub(crate) use forwarder::{Forwarder, IN_FLIGHT_MAX};
 pub use lock_metrics::LockMetrics;
-pub use revocation::RevocableWrites;
 pub(crate) use sequencer::Sequencer;
 pub use transaction::{
     AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, Transaction,

@@ -1,6 +1,5 @@
 //! Admission control: the slots that a request needs before its handler runs.
 
-use std::cell::RefCell;
 use std::hash::Hash;
 use std::sync::Arc;
 
@@ -9,19 +8,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::caller::Caller;
 use super::context::RequestContext;
+use super::request_scope::RequestScope;
 use super::route::Peer;
 use crate::User;
 use crate::error::Error;
 use crate::fair_share::{ClientKey, Share};
-use crate::memory_budget::RequestMemory;
 use crate::state::State;
 
 const NO_SLOT: &str = "this member is handling too many concurrent requests; try again, or use another member";
-
-tokio::task_local! {
-    /// The slots of the request that this task handles.
-    static ADMITTED: RefCell<Admitted>;
-}
 
 /// The slot that a connection holds in its listener.
 pub(crate) trait ConnectionSlot: Send + Sync {
@@ -54,9 +48,12 @@ impl Admitted {
         }
     }
 
-    /// Holds the slots while `work` runs.
-    pub fn hold<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
-        ADMITTED.scope(RefCell::new(self), work)
+    /// Counts the slot against another client. `false` if that client could not have taken it.
+    fn transfer(&mut self, client: ClientKey) -> bool {
+        match self {
+            Admitted::Share(share) => share.transfer(client),
+            Admitted::Unlimited | Admitted::Token(_) => true,
+        }
     }
 }
 
@@ -83,23 +80,19 @@ impl State {
     /// request alone exceeds its share of the memory. `work` does not run then.
     pub async fn on_behalf_of<F: Future>(&self, client: impl Hash, work: F) -> Result<F::Output, Error> {
         let client = ClientKey::of(("application", client));
-        let transfer = |admitted: &RefCell<Admitted>| match &mut *admitted.borrow_mut() {
-            Admitted::Share(share) => share.transfer(client),
-            Admitted::Unlimited | Admitted::Token(_) => true,
-        };
-        if !ADMITTED.try_with(transfer).unwrap_or(true) {
+        let mut scope = RequestScope::current();
+        if scope.grant.slot.as_ref().is_some_and(|slot| !slot.lock().transfer(client)) {
             return Err(too_many(NO_SLOT));
         }
-        if let Some(memory) = RequestMemory::current() {
+        if let Some(memory) = &scope.memory {
             memory.transfer(self.budgets().memory.charge(Some(client)))?;
         }
-        Ok(ClientKey::scope(Some(client), work).await)
+        scope.requester.key = Some(client);
+        if let Some(revocation) = &scope.grant.revocation {
+            revocation.count_against(Some(client));
+        }
+        Ok(scope.enter(work).await)
     }
-}
-
-/// The client against which the slot of the current request counts by now.
-pub(crate) fn current_client() -> Option<ClientKey> {
-    ADMITTED.try_with(|admitted| admitted.borrow().client()).ok().flatten()
 }
 
 pub(crate) fn user_key(user: &User) -> ClientKey {

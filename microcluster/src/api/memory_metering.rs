@@ -14,8 +14,9 @@ use futures_util::future::BoxFuture;
 use http::StatusCode;
 use hyper::body::{Frame, SizeHint};
 
-use super::admission_control::{client_key, current_client};
+use super::admission_control::client_key;
 use super::context::RequestContext;
+use super::request_scope::RequestScope;
 use super::route::{Access, Route};
 use crate::error::Error;
 use crate::fair_share::ClientKey;
@@ -58,7 +59,7 @@ struct Chunk {
 struct Outgoing {
     body: Body,
     memory: RequestMemory,
-    client: Option<ClientKey>,
+    scope: RequestScope,
     /// The first frame, if it was read before the response started.
     first: Option<Result<Frame<Bytes>, axum::Error>>,
     failure: Option<BoxFuture<'static, axum::Error>>,
@@ -124,8 +125,8 @@ impl Metered {
             Some(Poll::Ready(None)) => return Response::from_parts(head, Body::empty()),
             Some(Poll::Pending) | None => None,
         };
-        let (memory, client) = (self.memory.clone(), current_client());
-        Response::from_parts(head, Body::new(Outgoing { body, memory, client, first, failure: None }))
+        let (memory, scope) = (self.memory.clone(), RequestScope::after_handler());
+        Response::from_parts(head, Body::new(Outgoing { body, memory, scope, first, failure: None }))
     }
 
     fn hold_first(&self, data: Bytes, status: StatusCode) -> Result<Bytes, Error> {
@@ -201,7 +202,7 @@ impl HttpBody for Outgoing {
     type Error = axum::Error;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let Outgoing { body, memory, client, first, failure } = self.get_mut();
+        let Outgoing { body, memory, scope, first, failure } = self.get_mut();
         if let Some(delayed) = failure {
             let error = ready!(delayed.as_mut().poll(context));
             *failure = None;
@@ -211,7 +212,7 @@ impl HttpBody for Outgoing {
             return Poll::Ready(Some(first));
         }
         // A stream reads the database and reserves memory on behalf of its client.
-        let polled = ClientKey::sync_scope(*client, || memory.sync_scope(|| Pin::new(body).poll_frame(context)));
+        let polled = scope.clone().enter_sync(|| Pin::new(body).poll_frame(context));
         memory.release_peaks();
         // The head is sent, so an error can only abort the response. The client sees that it is incomplete.
         let hold = |data| memory.hold(Bound::Share, data).map_err(axum::Error::new);

@@ -17,12 +17,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::caller::{Caller, PASSED_ON};
 use super::context::RequestContext;
+use super::request_scope::RequestScope;
 use super::user_authentication::invalid;
 use super::websocket_close::End;
 use crate::cluster::Credential;
 use crate::db::RevocableWrites;
 use crate::db::methods::*;
 use crate::error::Error;
+use crate::fair_share::ClientKey;
+use crate::memory_budget::{Bound, RequestMemory};
 use crate::state::State;
 use crate::tasks::Tasks;
 
@@ -35,10 +38,6 @@ const FORWARDED_CREDENTIAL: HeaderName = HeaderName::from_static("microcluster-c
 const CANCEL_PAUSES: [Duration; 3] = [Duration::from_millis(250), Duration::from_secs(1), Duration::ZERO];
 /// How often a check that has no change notification is repeated for an open request.
 pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
-
-tokio::task_local! {
-    static CURRENT: Revocation;
-}
 
 /// Signals that the access which admitted a request was revoked. Handlers use it as an extractor.
 ///
@@ -76,6 +75,7 @@ struct Admitted {
     /// When the credential behind a forwarded request expires, if no table has it.
     expires_at: Option<tokio::time::Instant>,
     writes: OnceLock<Arc<RevocableWrites>>,
+    client: Mutex<Option<ClientKey>>,
     /// The SQL permissions that the request has used, and that are therefore checked again.
     sql: Mutex<Vec<SqlPermissions>>,
     end: OnceLock<End>,
@@ -108,11 +108,12 @@ impl Revocation {
     }
 
     /// Runs `work` until the access is revoked. It is then dropped, and its unfinished transactions are cancelled.
+    /// In a task of its own, its database calls and [memory](crate::MemoryReservation) count against the same client.
     ///
     /// # Errors
     /// 401 or 403 if the access is revoked first.
     pub async fn guard<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
-        self.until_ended(work).await.map_err(rejection)
+        self.until_ended(self.scope().enter(work)).await.map_err(rejection)
     }
 
     /// For a request that has passed the access checks.
@@ -138,22 +139,22 @@ impl Revocation {
             }
         }
         let (state, tasks) = (context.state.clone(), context.tasks.clone());
-        let (writes, sql, end, over) = Default::default();
-        Revocation(Arc::new(Admitted { state, tasks, credential, members, expires_at, writes, sql, end, over }))
+        let (writes, client, sql, end, over) = Default::default();
+        Revocation(Arc::new(Admitted { state, tasks, credential, members, expires_at, writes, client, sql, end, over }))
     }
 
-    /// Like [`Revocation::guard`], with the cause.
+    /// Runs `work` until the access is revoked, and returns the cause then.
     pub(crate) async fn until_ended<T>(&self, work: impl Future<Output = T>) -> Result<T, End> {
         tokio::select! {
             biased;
             end = self.ended() => Err(end),
-            done = self.scope(work) => Ok(done),
+            done = work => Ok(done),
         }
     }
 
-    /// Runs `work` to completion. After a revocation, its writes fail.
+    /// Runs `work` to completion, and notices a revocation meanwhile.
     pub(super) async fn finish<T>(&self, work: impl Future<Output = T>) -> T {
-        let mut work = std::pin::pin!(self.scope(work));
+        let mut work = std::pin::pin!(work);
         tokio::select! {
             biased;
             _ = self.ended() => work.await,
@@ -161,13 +162,30 @@ impl Revocation {
         }
     }
 
-    fn scope<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
-        CURRENT.scope(self.clone(), self.0.writes().clone().scope(work))
+    pub(super) fn writes(&self) -> &Arc<RevocableWrites> {
+        self.0.writes()
+    }
+
+    /// Names the client whose shares guarded work uses.
+    pub(super) fn count_against(&self, client: Option<ClientKey>) {
+        *self.0.client.lock() = client;
+    }
+
+    /// The scope of guarded work. In another task, it may outlive the request, so it gets a memory account of its own.
+    fn scope(&self) -> RequestScope {
+        let mut scope = RequestScope::current().revoked_by(self);
+        if !RequestScope::is_entered()
+            && let Some(client) = *self.0.client.lock()
+        {
+            scope.requester.key = Some(client);
+            scope.memory = RequestMemory::new(self.0.state.budgets().memory.charge(Some(client)), Bound::None, 0).ok();
+        }
+        scope
     }
 
     /// Notes that the current task's request uses these SQL permissions. Returns its revocation the first time.
     pub(super) fn on_first_use(permissions: &SqlPermissions) -> Option<Revocation> {
-        let revocation = CURRENT.try_with(Revocation::clone).ok()?;
+        let revocation = RequestScope::current().grant.revocation?;
         {
             let mut used = revocation.0.sql.lock();
             if used.contains(permissions) {

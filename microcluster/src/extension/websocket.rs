@@ -10,10 +10,9 @@ use http::request::Parts;
 use tokio::sync::oneshot;
 
 use super::response::Response;
-use crate::api::{End, READ_BUFFER_BYTES, ReleaseSignal, RequestContext, Revocation, StreamOwner, current_client};
+use crate::api::{End, READ_BUFFER_BYTES, ReleaseSignal, RequestContext, RequestScope, Revocation, StreamOwner};
 use crate::error::{Chain, Error, Result};
-use crate::fair_share::ClientKey;
-use crate::memory_budget::{MemoryReservation, RequestMemory};
+use crate::memory_budget::MemoryReservation;
 use crate::readiness::Held;
 use crate::tasks::{Tasks, panic_message};
 
@@ -85,12 +84,11 @@ impl WebSocketUpgrade {
         let (ended, wait) = oneshot::channel::<()>();
         // A shutdown waits for this task. It ends when `ended` is dropped: with the websocket, or if the upgrade fails.
         tasks.spawn("websocket", async move { drop(wait.await) });
-        let client = current_client().or_else(ClientKey::current);
-        let (memory, buffers) = (RequestMemory::current(), MemoryReservation::new());
+        let (scope, buffers) = (RequestScope::after_handler(), MemoryReservation::new());
         Response::raw(upgrade.read_buffer_size(READ_BUFFER_BYTES).on_upgrade(move |socket| async move {
             let closing = stream_owner.begin_websocket();
             stream_owner.count_in(buffers);
-            let run = ClientKey::scope(client, RequestMemory::scope(memory, async move { run(socket).await }));
+            let run = scope.revoked_by(&revocation).enter(async move { run(socket).await });
             let run = AssertUnwindSafe(run).catch_unwind();
             let end = tokio::select! {
                 done = revocation.until_ended(run) => match done {

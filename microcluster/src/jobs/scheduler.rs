@@ -17,7 +17,7 @@ use super::runner_election::{fence_of_job, fence_of_part};
 use crate::aligned_timers::due;
 use crate::cluster::Node;
 use crate::db::methods::*;
-use crate::db::{Consistency, Database, Error, with_client};
+use crate::db::{Consistency, Database, Error, Requester};
 use crate::error::Chain;
 use crate::state::State;
 use crate::tasks::panic_message;
@@ -133,8 +133,8 @@ impl Runs {
         let fence = fence_of_job(self.generation, &self.job.name, cut_off);
         let state = self.state.for_job(self.node.clone(), cancelled.clone(), fence);
         // Unwind safe: the future is dropped after a panic. The application has to keep its shared values consistent.
-        let client = Arc::new(format!("job {}", self.job.name));
-        let run = AssertUnwindSafe(with_client(client, async { (self.job.work)(state).await })).catch_unwind();
+        let requester = Requester::described_as(format!("job {}", self.job.name));
+        let run = AssertUnwindSafe(requester.scope(async { (self.job.work)(state).await })).catch_unwind();
         let mut run = std::pin::pin!(run);
         let limit = self.limit();
         let ended = tokio::select! {

@@ -69,7 +69,8 @@ pub(crate) enum Bound {
 /// }
 /// ```
 ///
-/// Outside of a handler, its response stream and its WebSocket, there is no current request, and nothing is counted.
+/// Outside of a handler, its response stream, its WebSocket and [`Revocation::guard`](crate::Revocation::guard), there
+/// is no current request, and nothing is counted.
 #[derive(Debug)]
 pub struct MemoryReservation {
     request: Option<RequestMemory>,
@@ -173,8 +174,8 @@ impl RequestMemory {
         CURRENT.scope(request, work)
     }
 
-    pub fn sync_scope<T>(&self, work: impl FnOnce() -> T) -> T {
-        CURRENT.sync_scope(Some(self.clone()), work)
+    pub fn sync_scope<T>(request: Option<RequestMemory>, work: impl FnOnce() -> T) -> T {
+        CURRENT.sync_scope(request, work)
     }
 
     pub fn current() -> Option<RequestMemory> {
@@ -294,14 +295,18 @@ mod tests {
         RequestMemory::new(budget.charge(Some(ClientKey::of("client"))), Bound::Share, 0).unwrap()
     }
 
+    fn reservation(request: &RequestMemory) -> MemoryReservation {
+        RequestMemory::sync_scope(Some(request.clone()), MemoryReservation::new)
+    }
+
     #[test]
     fn all_parts_of_a_request_decide_whether_a_retry_can_succeed() {
         let budget = MemoryBudget::new(32 * MIB);
         let (first, second) = (request(&budget), request(&budget));
         first.raise(Peak::Body, 10 * MIB).unwrap();
-        let status = |request: &RequestMemory| request.sync_scope(MemoryReservation::new).grow(5 * MIB).unwrap_err();
+        let status = |request: &RequestMemory| reservation(request).grow(5 * MIB).unwrap_err();
         assert_eq!([status(&first).status(), status(&second).status()], [507, 429]);
-        assert_eq!(second.sync_scope(MemoryReservation::new).grow(usize::MAX).unwrap_err().status(), 507);
+        assert_eq!(reservation(&second).grow(usize::MAX).unwrap_err().status(), 507);
         let database = || budget.charge(Some(ClientKey::of("client"))).grow(5 * MIB).unwrap_err();
         assert!(database().is_temporary);
         drop(second);
@@ -313,7 +318,7 @@ mod tests {
     #[test]
     fn a_committed_write_may_exceed_the_share_but_not_the_budget() {
         let budget = MemoryBudget::new(32 * MIB);
-        let mut memory = request(&budget).sync_scope(MemoryReservation::new);
+        let mut memory = reservation(&request(&budget));
         memory.grow_after_commit(20 * MIB).unwrap();
         let error = memory.grow_after_commit(10 * MIB).unwrap_err();
         assert!(error.status() == 500 && error.message().starts_with("the write was committed"), "{error}");

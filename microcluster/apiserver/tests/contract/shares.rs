@@ -9,7 +9,7 @@ use microcluster::axum::http::Request;
 use microcluster::client::ServerTrust;
 use microcluster::db::{Consistency, Statement, WriteTimeouts};
 use microcluster::testing::{Cluster, address_free, eventually};
-use microcluster::{Builder, Endpoint, MemoryReservation, Resources};
+use microcluster::{Builder, Endpoint, MemoryReservation, Resources, Revocation};
 use microcluster_apiserver::ApiServer;
 use microcluster_db::internal::methods::*;
 use parking_lot::Mutex;
@@ -85,6 +85,23 @@ async fn memory_counts_against_the_authenticated_or_impersonated_user() {
     let as_busy = Request::get("/test/memory").header("Impersonate-User", "system:serviceaccount:default:busy");
     let response = site.quiet.client().forward(as_busy.body(Bytes::new()).expect("a request")).await;
     assert_eq!(response.expect("a response").status(), 429);
+    assert_eq!(site.quiet.headers("GET", "/test/memory").await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn guarded_work_in_another_task_counts_against_the_authenticated_user() {
+    static HELD: Mutex<Vec<MemoryReservation>> = Mutex::new(Vec::new());
+    async fn reserve(revocation: Revocation) -> microcluster::Result<()> {
+        let work = async {
+            let mut memory = MemoryReservation::new();
+            memory.grow(16 << 20).map(|()| HELD.lock().push(memory))
+        };
+        tokio::spawn(async move { revocation.guard(work).await? }).await.expect("no panic")
+    }
+    let server = ApiServer::new().resources(Resources::at("test").endpoint(Endpoint::new("memory").get(reserve)));
+    let site = start(server, |builder| builder.memory_budget(64 << 20)).await;
+    assert_eq!(site.busy.headers("GET", "/test/memory").await.0, 200);
+    assert_eq!(site.busy.headers("GET", "/test/memory").await.0, 429);
     assert_eq!(site.quiet.headers("GET", "/test/memory").await.0, 200);
 }
 

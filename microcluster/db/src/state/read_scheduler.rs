@@ -19,6 +19,7 @@ use super::operation::{CancelOnDrop, Operation, Quotas, Stopped};
 use crate::entry::Error;
 use crate::support::client_key::ClientKey;
 use crate::support::own_tasks::OwnTasks;
+use crate::support::requester::Requester;
 use crate::support::tasks;
 
 /// How long every read may run on the calling thread.
@@ -73,7 +74,7 @@ impl ReadScheduler {
         let now = self.started.elapsed();
         let may_be_long = micros(now) >= self.long_inline_from.load(Ordering::Relaxed);
         let operation = Operation::new(if may_be_long { INLINE_MAX } else { INLINE_ALWAYS });
-        let operation = operation.charged_to(quotas, ClientKey::current());
+        let operation = operation.charged_to(quotas, Requester::current_key());
         let result = read(&operation);
         let took = operation.elapsed();
         if may_be_long && took > INLINE_ALWAYS {
@@ -102,7 +103,7 @@ impl ReadScheduler {
             };
             tasks::caught_on(&runtime, read).await.unwrap_or_else(|panic| resume_unwind(panic))
         };
-        let Some(client) = ClientKey::current() else { return run(None).await };
+        let Some(client) = Requester::current_key() else { return run(None).await };
         let queues = [self.queue_of(client), Arc::clone(&self.threads)];
         if let [Ok(of_client), Ok(of_all)] = queues.clone().map(Semaphore::try_acquire_owned) {
             return run(Some([of_client, of_all])).await;
@@ -147,7 +148,8 @@ mod tests {
         let running = scheduler.queue_of(busy).try_acquire_many_owned(2).unwrap();
         let tasks = OwnTasks::new(tokio_util::task::TaskTracker::new(), Handle::current());
         let start = || Listing::hidden(Operation::unlimited());
-        let read = |client, timeout| ClientKey::scope(client, scheduler.blocking(&tasks, timeout, start, |_| Ok(7)));
+        let read =
+            |client, timeout| Requester::with_key(client).scope(scheduler.blocking(&tasks, timeout, start, |_| Ok(7)));
         assert!(matches!(read(Some(busy), Duration::from_millis(1)).await, Err(Error::Busy { .. })));
         let mut parked = [(); 3].map(|()| Box::pin(read(Some(busy), Duration::from_secs(60))));
         assert!(parked.iter_mut().all(|read| read.now_or_never().is_none()));

@@ -1,11 +1,7 @@
-//! The client on whose behalf a task works.
+//! The identity of a client, for limits and fair shares.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
-
-tokio::task_local! {
-    static CLIENT: Option<ClientKey>;
-}
 
 /// Identifies the client that a limit applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
@@ -27,20 +23,6 @@ impl ClientKey {
             IpAddr::V4(address) => ClientKey::of(("IPv4", address)),
             IpAddr::V6(address) => ClientKey::of(("IPv6", address.to_bits() >> 64)),
         }
-    }
-
-    /// Runs `work` on behalf of a client.
-    pub fn scope<F: Future>(client: Option<ClientKey>, work: F) -> impl Future<Output = F::Output> {
-        CLIENT.scope(client, work)
-    }
-
-    pub fn sync_scope<T>(client: Option<ClientKey>, work: impl FnOnce() -> T) -> T {
-        CLIENT.sync_scope(client, work)
-    }
-
-    /// The client from [`ClientKey::scope`].
-    pub fn current() -> Option<ClientKey> {
-        CLIENT.try_with(|client| *client).ok().flatten()
     }
 }
 

@@ -6,6 +6,7 @@ use crate::database::methods::*;
 use crate::harness::{Cluster, DEADLINE, number, script, until};
 use crate::support::client_key::ClientKey;
 use crate::support::memory_budget::MemoryBudget;
+use crate::support::requester::Requester;
 use crate::{Budgets, Consistency, Database, Error, SentKey, Statement, WriteForm, WriteOptions};
 
 const MIB: usize = 1 << 20;
@@ -28,7 +29,7 @@ async fn small_member() -> (Cluster, Database) {
 }
 
 fn as_client<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    ClientKey::scope(Some(ClientKey::of("client")), work)
+    Requester::with_key(Some(ClientKey::of("client"))).scope(work)
 }
 
 #[track_caller]

@@ -1,6 +1,5 @@
 //! Every write has a deadline and can be cancelled, and neither leaves its SQL in the log.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::activity::Kind;
@@ -8,7 +7,7 @@ use crate::database::methods::*;
 use crate::entry::{Batch, Body, Execution, Request, RequestId, Scope};
 use crate::harness::{Cluster, number, script, until};
 use crate::tests::virtual_time;
-use crate::{Consistency, Database, Error, Statement, Transaction, WriteTimeouts, with_client};
+use crate::{Consistency, Database, Error, Requester, Statement, Transaction, WriteTimeouts};
 
 const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
 const SHORT: Duration = Duration::from_millis(200);
@@ -147,7 +146,7 @@ async fn any_member_lists_and_cancels_a_running_statement() {
     let insert = format!("INSERT INTO t {ENDLESS}");
     for kind in [Kind::Write, Kind::Transaction, Kind::Read] {
         let (db, insert) = (cluster.db(2).with_timeout(LONG), insert.clone());
-        let statement = tokio::spawn(with_client(Arc::new("the test"), async move {
+        let statement = tokio::spawn(Requester::described_as("the test".to_owned()).scope(async move {
             match kind {
                 Kind::Write => db.execute(&insert, ()).await.map(drop),
                 Kind::Transaction => db.local_transaction(move |tx| tx.execute(&insert, ())).await.map(drop),

@@ -11,6 +11,7 @@ use super::virtual_time::{self, WRITER};
 use crate::database::methods::*;
 use crate::harness::{Cluster, number, script};
 use crate::support::client_key::ClientKey;
+use crate::support::requester::Requester;
 use crate::write::IN_FLIGHT_MAX;
 use crate::{Database, Error, Level, WriteTimeouts, periodic};
 
@@ -23,7 +24,7 @@ fn defaults(cluster: &Cluster, id: u64) -> Database {
 }
 
 fn client<T: Send + 'static>(name: &str, work: impl Future<Output = T> + Send + 'static) -> AbortOnDropHandle<T> {
-    AbortOnDropHandle::new(tokio::spawn(ClientKey::scope(Some(ClientKey::of(name)), work)))
+    AbortOnDropHandle::new(tokio::spawn(Requester::with_key(Some(ClientKey::of(name))).scope(work)))
 }
 
 /// A plain write, a closure or an interactive transaction.
@@ -181,7 +182,7 @@ fn the_read_transactions_of_one_user_evict_no_snapshot_of_another() {
         let open = async |name: &str| {
             let mut session = cluster.db(1).session();
             session.execute("BEGIN", ()).await.unwrap();
-            ClientKey::scope(Some(ClientKey::of(name)), session.execute("SELECT a FROM t", ())).await.unwrap();
+            Requester::with_key(Some(ClientKey::of(name))).scope(session.execute("SELECT a FROM t", ())).await.unwrap();
             session
         };
         let mut sessions = vec![open("modest").await];

@@ -15,6 +15,7 @@ use super::virtual_time;
 use crate::database::methods::*;
 use crate::harness::{Cluster, DEADLINE, number};
 use crate::support::client_key::ClientKey;
+use crate::support::requester::Requester;
 use crate::write::IN_FLIGHT_MAX;
 use crate::{Consistency, Database, Error, WriteTimeouts};
 
@@ -202,7 +203,7 @@ fn a_blocked_runtime_loses_no_lock_and_stops_no_other_runtime() {
     // A stall of the whole process expires the lease too, but not every time.
     assert!((0..3).any(|_| keeps_lock()), "the lock is lost every time");
     let forgotten = application.block_on(db.begin()).unwrap();
-    other.block_on(ClientKey::scope(Some(ClientKey::of("other")), async {
+    other.block_on(Requester::with_key(Some(ClientKey::of("other"))).scope(async {
         db.execute(INSERT, ()).await.unwrap();
         db.try_transaction(|tx| tx.execute(INSERT, ())).await.unwrap();
         let tx = db.with_timeouts(WriteTimeouts::default().idle(DEADLINE)).begin().await.unwrap();

@@ -1,6 +1,5 @@
 //! The caller of a write: its permissions, its deadlines, and how operators recognise it.
 
-use std::fmt::Display;
 use std::sync::Arc;
 
 use super::fencing::Fence;
@@ -8,10 +7,10 @@ use super::order::WriteOrder;
 use crate::entry::{Body, Claimant, Error, Permissions, Scope, Terms};
 use crate::state::activity::tagged;
 use crate::support::client_key::ClientKey;
+use crate::support::requester::Requester;
 use crate::timeouts::{UNCONTENDED_MAX, WriteTimeouts};
 
 tokio::task_local! {
-    static CLIENT: Arc<dyn Display + Send + Sync>;
     static PERIODIC: ();
 }
 
@@ -45,6 +44,21 @@ impl Caller {
         }
     }
 
+    /// Admits a new write of the current task, unless its client's access was revoked. The cluster's own writes are
+    /// never affected.
+    pub fn check_access(&self) -> Result<(), Error> {
+        let is_admitted = || Requester::current(|requester| Some(requester.writes.as_ref()?.admit())).unwrap_or(true);
+        if self.scope == Scope::User && !is_admitted() {
+            return Err(Error::Cancelled { reason: "the client's access was revoked".to_owned() });
+        }
+        Ok(())
+    }
+
+    /// The tag of the current task's writes.
+    pub(super) fn tag(&self) -> Option<u32> {
+        Requester::current(|requester| requester.writes.as_ref()?.tag()).filter(|_| self.scope == Scope::User)
+    }
+
     pub fn client(&self) -> String {
         match (client(), self.tag()) {
             (client, Some(tag)) => tagged(&client, tag),
@@ -55,14 +69,14 @@ impl Caller {
 
     /// The client whose share of the budgets the current task uses. The cluster's own writes may use all of them.
     pub fn account(&self) -> Option<ClientKey> {
-        ClientKey::current().filter(|_| self.scope == Scope::User)
+        Requester::current_key().filter(|_| self.scope == Scope::User)
     }
 
     pub fn claimant(&self) -> Claimant {
         match self.scope {
             _ if PERIODIC.try_with(|()| ()).is_ok() => Claimant::Periodic,
             Scope::Core => Claimant::Cluster,
-            Scope::User => Claimant::Client(ClientKey::current().unwrap_or(ClientKey::APPLICATION)),
+            Scope::User => Claimant::Client(Requester::current_key().unwrap_or(ClientKey::APPLICATION)),
         }
     }
 
@@ -79,12 +93,7 @@ pub fn periodic<F: Future>(work: F) -> impl Future<Output = F::Output> {
     PERIODIC.scope((), work)
 }
 
-/// Runs `work`, whose statements are listed under this description of a request or a task.
-pub fn with_client<F: Future>(client: Arc<dyn Display + Send + Sync>, work: F) -> impl Future<Output = F::Output> {
-    CLIENT.scope(client, work)
-}
-
-/// The description from [`with_client`], or an empty string.
+/// The description of the current task's requester, or an empty string.
 pub(crate) fn client() -> String {
-    CLIENT.try_with(ToString::to_string).unwrap_or_default()
+    Requester::current(|requester| requester.description.as_ref().map(ToString::to_string)).unwrap_or_default()
 }

@@ -7,35 +7,49 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use tracing::{Instrument, Span};
 
 use crate::api::admission_control::Admitted;
 use crate::api::context::{RequestContext, SqlClient};
 use crate::api::leader_forwarding::{self, Outcome};
 use crate::api::memory_metering::Metered;
+use crate::api::request_scope::{Grant, RequestScope};
+use crate::api::revocation::Revocation;
 use crate::api::route::Route;
 use crate::api::target_proxy;
-use crate::db::with_client;
+use crate::db::Requester;
 use crate::error::Error;
-use crate::fair_share::ClientKey;
-use crate::memory_budget::RequestMemory;
 use crate::state::State;
 use crate::tasks::panic_message;
 
-/// Runs the handler of the route, or forwards the request to the leader or to its target.
-pub(super) async fn run(route: &Route, context: &RequestContext, request: &mut Request, slot: Admitted) -> Response {
-    let client = slot.client();
-    let metered = match Metered::admit(route, context, client, request) {
+/// Runs the handler of the route, or forwards the request to the leader or to its target. Its writes fail after the
+/// `revocation`.
+pub(super) async fn run(
+    route: &Route,
+    context: &RequestContext,
+    request: &mut Request,
+    slot: Admitted,
+    revocation: Option<&Revocation>,
+) -> Response {
+    let key = slot.client();
+    let metered = match Metered::admit(route, context, key, request) {
         Ok(metered) => metered,
         Err(e) => return e.into_response(),
     };
+    let mut scope = RequestScope {
+        requester: Requester { key, description: Some(Arc::new(SqlClient::of(request))), writes: None },
+        memory: metered.as_ref().map(|metered| metered.memory.clone()),
+        grant: Grant { slot: Some(Arc::new(Mutex::new(slot))), revocation: None },
+    };
+    if let Some(revocation) = revocation {
+        revocation.count_against(key);
+        scope = scope.revoked_by(revocation);
+    }
     if route.detached {
-        // The cluster's own operations run to completion, with their hooks, also if they revoke their caller.
-        let revocation = context.revocation.clone().filter(|_| !route.is_core());
         let (route, state, span) = (route.clone(), context.state.clone(), Span::current());
-        let mut request = std::mem::take(request);
-        let run = async move { forward_or_handle(&route, state, client, metered, &mut request).await };
-        let run = Box::pin(slot.hold(run));
+        let (mut request, revocation) = (std::mem::take(request), revocation.cloned());
+        let run = Box::pin(scope.enter(async move { forward_or_handle(&route, state, metered, &mut request).await }));
         let run = async move {
             match revocation {
                 Some(revocation) => revocation.finish(run).await,
@@ -45,7 +59,7 @@ pub(super) async fn run(route: &Route, context: &RequestContext, request: &mut R
         let done = context.tasks.detached("request", run.instrument(span)).await;
         return done.unwrap_or_else(|lost| Error::from(lost).into_response());
     }
-    let run = slot.hold(forward_or_handle(route, context.state.clone(), client, metered, request));
+    let run = scope.enter(forward_or_handle(route, context.state.clone(), metered, request));
     // A panic drops all that the handler held, so no half-changed value remains.
     let run = AssertUnwindSafe(run).catch_unwind();
     let done = if route.traced {
@@ -62,13 +76,7 @@ pub(super) async fn run(route: &Route, context: &RequestContext, request: &mut R
     })
 }
 
-async fn forward_or_handle(
-    route: &Route,
-    state: State,
-    key: Option<ClientKey>,
-    metered: Option<Metered>,
-    request: &mut Request,
-) -> Response {
+async fn forward_or_handle(route: &Route, state: State, metered: Option<Metered>, request: &mut Request) -> Response {
     let response = 'response: {
         if route.leader || route.target {
             match Box::pin(forward(route, &state, std::mem::take(request))).await {
@@ -78,10 +86,7 @@ async fn forward_or_handle(
             }
         }
         let usual = state.settings().request_timeout.filter(|_| !route.is_core());
-        let (client, memory) =
-            (Arc::new(SqlClient::of(request)), metered.as_ref().map(|metered| metered.memory.clone()));
-        let handled = with_client(client, (route.handler)(std::mem::take(request), state));
-        within(route.timeout.or(usual), ClientKey::scope(key, RequestMemory::scope(memory, handled))).await
+        within(route.timeout.or(usual), (route.handler)(std::mem::take(request), state)).await
     };
     match metered {
         Some(metered) => metered.respond(response),

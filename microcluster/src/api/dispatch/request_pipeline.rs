@@ -149,9 +149,11 @@ impl PathRoutes {
         let on_disconnect = if route.detached { None } else { CancelOnDisconnect::of(request.headers(), &revocation) };
         let response = match admitted {
             Ok(slot) if is_revocable || on_disconnect.is_some() => {
-                while_valid(&revocation, route.detached, Box::pin(run(route, context, request, slot))).await
+                // The cluster's own operations run to completion, with their hooks, also if they revoke their caller.
+                let of_writes = Some(&revocation).filter(|_| !(route.detached && route.is_core()));
+                while_valid(&revocation, route.detached, Box::pin(run(route, context, request, slot, of_writes))).await
             }
-            Ok(slot) => run(route, context, request, slot).await,
+            Ok(slot) => run(route, context, request, slot, None).await,
             Err(e) => e.into_response(),
         };
         on_disconnect.into_iter().for_each(CancelOnDisconnect::disarm);

@@ -16,6 +16,7 @@ use crate::database::methods::*;
 use crate::harness::simulated_network::{Blocked, Links};
 use crate::harness::{Cluster, peer, script};
 use crate::support::client_key::ClientKey;
+use crate::support::requester::Requester;
 use crate::tests::power_loss::Machine;
 use crate::tests::virtual_time::{self, LOG, WRITER};
 use crate::{NodeId, WriteTimeouts};
@@ -143,7 +144,8 @@ impl World {
                 // Each user has a client on every member.
                 let start = |user| {
                     let calls = self.client(id, true).keep_calling(self.pause_max);
-                    let calls = virtual_time::as_task_of(id, ClientKey::scope(Some(ClientKey::of(user)), calls));
+                    let calls =
+                        virtual_time::as_task_of(id, Requester::with_key(Some(ClientKey::of(user))).scope(calls));
                     AbortOnDropHandle::new(tokio::spawn(calls))
                 };
                 self.members.get_mut(&id).unwrap().clients = (0..CLIENTS_PER_MEMBER).map(start).collect();

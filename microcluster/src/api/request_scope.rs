@@ -1,0 +1,69 @@
+//! What a task carries while it works for a request. Handlers, streams, WebSockets and guarded work all enter it here.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::admission_control::Admitted;
+use super::revocation::Revocation;
+use crate::db::Requester;
+use crate::memory_budget::RequestMemory;
+
+tokio::task_local! {
+    static CURRENT: Grant;
+}
+
+/// One field for each layer that reads it: the database, the memory budget and the API. The lower two cannot see this
+/// module, so each layer has its own task-local.
+#[derive(Clone, Default)]
+pub(crate) struct RequestScope {
+    pub(super) requester: Requester,
+    pub(super) memory: Option<RequestMemory>,
+    pub(super) grant: Grant,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Grant {
+    /// Streams and WebSockets do not keep it.
+    pub slot: Option<Arc<Mutex<Admitted>>>,
+    pub revocation: Option<Revocation>,
+}
+
+impl RequestScope {
+    /// All parts are empty outside of a request, except for the description of a job.
+    pub(super) fn current() -> RequestScope {
+        RequestScope {
+            requester: Requester::current(|requester| Some(requester.clone())).unwrap_or_default(),
+            memory: RequestMemory::current(),
+            grant: CURRENT.try_with(Grant::clone).unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn is_entered() -> bool {
+        CURRENT.try_with(|_| ()).is_ok()
+    }
+
+    /// For a stream or a WebSocket, which outlive their handler: the request's memory, and the client that it counts
+    /// against by now. The description would keep the connection's read buffer alive.
+    pub fn after_handler() -> RequestScope {
+        let RequestScope { requester, memory, grant } = RequestScope::current();
+        let key = grant.slot.and_then(|slot| slot.lock().client()).or(requester.key);
+        RequestScope { requester: Requester::with_key(key), memory, grant: Grant::default() }
+    }
+
+    /// Ties the scope's writes and SQL permissions to this access.
+    pub fn revoked_by(mut self, revocation: &Revocation) -> RequestScope {
+        self.requester.writes = Some(Arc::clone(revocation.writes()));
+        self.grant.revocation = Some(revocation.clone());
+        self
+    }
+
+    pub fn enter<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        self.requester.scope(RequestMemory::scope(self.memory, CURRENT.scope(self.grant, work)))
+    }
+
+    pub(super) fn enter_sync<T>(self, work: impl FnOnce() -> T) -> T {
+        let RequestScope { requester, memory, grant } = self;
+        requester.sync_scope(|| RequestMemory::sync_scope(memory, || CURRENT.sync_scope(grant, work)))
+    }
+}
