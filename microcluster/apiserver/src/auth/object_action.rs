@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::auth::requester::Requester;
 use crate::wire::admission_error::Refused;
 
-/// A client's call to an action. See [`Kinds::action`](crate::Kinds::action).
+/// A client's call to an action. See `Kinds::action`, in the feature `kube`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Invocation<K> {

@@ -19,7 +19,7 @@ type Result<T, E = Error> = std::result::Result<T, E>;
 /// How often watches compare the objects of a source that does not tell of its changes.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Provides the objects of a kind that the server does not store. See [`Kinds::serve`](crate::Kinds::serve).
+/// Provides the objects of a kind that the server does not store. See `Kinds::serve`, in the feature `kube`.
 ///
 /// Any async function that takes a [`State`] and returns the objects is a source. The server implements get, selectors,
 /// pagination and watches by listing the objects and comparing the results. While a watch is open, it lists every

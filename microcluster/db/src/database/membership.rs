@@ -83,7 +83,7 @@ pub impl Database {
     }
 
     /// The names of the running members of version 0.1.6 or earlier. While there is one, this member neither leads nor
-    /// writes in a cluster below [`Level::FLOOR`](crate::Level::FLOOR).
+    /// writes in a cluster below [`Level::FLOOR`](crate::internal::Level::FLOOR).
     async fn earlier_members(&self) -> Vec<String> {
         self.inner.consensus.earlier_members().await
     }

@@ -193,8 +193,8 @@ pub impl Database {
     /// Then all members know the calls and log entries that came with it. Cheap: the answer is kept once it is true,
     /// and until then takes a read of a few rows.
     ///
-    /// Code that applies log entries uses [`level`](crate::level) instead, because the kept version may come from a
-    /// later entry.
+    /// Code that applies log entries uses [`level`](crate::internal::level) instead, because the kept version may
+    /// come from a later entry.
     fn has_version(&self, version: u64) -> bool {
         self.inner.shared.has_version(version)
     }

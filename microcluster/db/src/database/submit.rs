@@ -89,8 +89,8 @@ pub impl Database {
     /// Runs `texts` as one transaction. If their key was sent before, returns the results of the first attempt instead.
     ///
     /// # Errors
-    /// As [`Database::sql`]. With a key, also [`KeyReused`](crate::KeyReused) inside an [`Error::Other`], and
-    /// [`Error::Conflict`] if the client has sent a higher number.
+    /// As [`Database::sql`]. With a key, also [`KeyReused`](crate::internal::KeyReused) inside an [`Error::Other`],
+    /// and [`Error::Conflict`] if the client has sent a higher number.
     fn write<'a>(
         &'a self,
         texts: Vec<Statement>,
