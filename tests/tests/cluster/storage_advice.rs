@@ -50,15 +50,6 @@ fn daemons(count: usize) -> Vec<Daemon> {
     (1..=count).map(|number| Daemon::new(&format!("c{number}"))).collect()
 }
 
-/// The message of the 507 that a statement gets sooner or later.
-async fn rejection(daemon: &Daemon, sql: &str) -> String {
-    eventually("the write is rejected", async || match daemon.try_sql(sql).await {
-        Err(error @ Error::Status { code: 507, .. }) => Ok(error.to_string()),
-        other => Err(format!("{other:?}")),
-    })
-    .await
-}
-
 #[tokio::test]
 async fn a_full_member_is_backed_up_and_accepts_writes_after_a_deletion() {
     let cluster = with_a_row(daemons(1)).await;
@@ -70,14 +61,23 @@ async fn a_full_member_is_backed_up_and_accepts_writes_after_a_deletion() {
     set_free(daemon, 500);
     status_says(daemon, "The disk of c1 is nearly full").await;
     set_free(daemon, 100);
-    assert!(rejection(daemon, "INSERT INTO logs VALUES (zeroblob(4000000))").await.contains("split the request"));
+    // More than all rows so far. A smaller write may fit into the part of the write-ahead log that they have left.
+    let large = format!("INSERT INTO logs VALUES {}", ["(zeroblob(8000000))"; 4].join(", "));
+    let error = daemon.try_sql(&large).await.unwrap_err();
+    assert!(matches!(error, Error::Status { code: 507, .. }), "{error}");
+    assert!(error.to_string().contains("split the request"), "{error}");
     for _ in 0..8 {
         daemon.sql("INSERT INTO logs VALUES (zeroblob(500000))").await;
     }
     let contents = daemon.sql(CONTENTS).await;
 
     set_free(daemon, 63);
-    assert!(rejection(daemon, "UPDATE t SET a = 1").await.contains("or delete rows"));
+    let error = eventually("a small write is rejected", async || match daemon.try_sql("UPDATE t SET a = 1").await {
+        Err(error @ Error::Status { code: 507, .. }) => Ok(error.to_string()),
+        other => Err(format!("{other:?}")),
+    })
+    .await;
+    assert!(error.contains("or delete rows"), "{error}");
     let backup = volume.path().join("full.tar.gz");
     let backup = backup.to_str().unwrap();
     microctl(daemon, &["backup", backup]).await.done();
