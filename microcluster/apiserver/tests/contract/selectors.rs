@@ -204,20 +204,27 @@ async fn watches_that_lag_behind_bulk_writes_share_their_conversions() {
     for agent in &agents {
         beat(agent, 1).await;
     }
-    // These push the changes above out of the member's memory.
+    // These push the changes above out of the member's memory, which it fills only once it has a watch.
+    let (maps, start) = ("/api/v1/namespaces/default/configmaps", start.as_str().expect("text"));
+    let last = format!("{maps}?watch=1&fieldSelector=metadata.name=last&resourceVersion={start}");
+    let mut last = Events::new(api.follow(&last).await);
     for agent in &agents {
-        let map = json!({"metadata": {"name": agent}, "data": {"a": "x".repeat(800_000)}});
-        api.create("/api/v1/namespaces/default/configmaps", map).await;
+        api.create(maps, json!({"metadata": {"name": agent}, "data": {"a": "x".repeat(800_000)}})).await;
     }
+    api.create(maps, json!({"metadata": {"name": "last"}})).await;
+    assert_eq!(last.next().await.expect("an event")["type"], "ADDED");
+
     let resume = async |agent: &String| {
-        let version = start.as_str().expect("text");
-        let path = format!("{NEW}?watch=1&fieldSelector=spec.machine={agent}&resourceVersion={version}");
-        let mut events = Events::new(api.follow(&path).await);
-        events.expect("MODIFIED", agent, agent).await;
-        events
+        let path = format!("{NEW}?watch=1&fieldSelector=spec.machine={agent}&resourceVersion={start}");
+        Events::new(api.follow(&path).await)
     };
-    let before = converted(&server);
+    // Only watches that lag at the same time share their changes.
+    let (before, held) = (converted(&server), server.hold().await);
     let mut watches = futures_util::future::join_all(agents.iter().map(resume)).await;
+    drop(held);
+    for (agent, events) in agents.iter().zip(&mut watches) {
+        events.expect("MODIFIED", agent, agent).await;
+    }
     let shared = converted(&server) - before;
     assert!(shared <= 3 * AGENTS, "both sides of each change, and at most once more for its own watch: {shared}");
 

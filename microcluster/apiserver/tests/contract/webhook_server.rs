@@ -15,6 +15,7 @@ use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
+use tokio::sync::{RwLock, RwLockWriteGuard};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
@@ -26,6 +27,7 @@ pub struct WebhookServer {
     url: String,
     bundle: String,
     requests: Arc<Mutex<Vec<(String, Value)>>>,
+    gate: Arc<RwLock<()>>,
     tasks: JoinSet<()>,
 }
 
@@ -44,8 +46,9 @@ impl WebhookServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("https://{}", listener.local_addr().expect("an address"));
         let (requests, mut tasks) = (Arc::<Mutex<Vec<(String, Value)>>>::default(), JoinSet::new());
-        let log = requests.clone();
-        let service = service_fn(move |request| answer(request, respond, log.clone()));
+        let gate = Arc::<RwLock<()>>::default();
+        let (log, own_gate) = (requests.clone(), gate.clone());
+        let service = service_fn(move |request| answer(request, respond, log.clone(), own_gate.clone()));
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
@@ -56,7 +59,7 @@ impl WebhookServer {
                 });
             }
         });
-        WebhookServer { url, bundle: STANDARD.encode(certificate.pem()), requests, tasks }
+        WebhookServer { url, bundle: STANDARD.encode(certificate.pem()), requests, gate, tasks }
     }
 
     pub fn client_config(&self, path: &str) -> Value {
@@ -68,6 +71,11 @@ impl WebhookServer {
         self.requests.lock().iter().filter(|(called, _)| called == path).map(|(_, request)| request.clone()).collect()
     }
 
+    /// Delays all responses until the guard is dropped.
+    pub async fn hold(&self) -> RwLockWriteGuard<'_, ()> {
+        self.gate.write().await
+    }
+
     pub async fn stop(&mut self) {
         self.tasks.shutdown().await;
     }
@@ -77,11 +85,13 @@ async fn answer(
     request: Request<Incoming>,
     respond: Respond,
     log: Arc<Mutex<Vec<(String, Value)>>>,
+    gate: Arc<RwLock<()>>,
 ) -> Result<Response<Body>, Infallible> {
     let path = request.uri().path().to_owned();
     let body = to_bytes(Body::new(request.into_body()), usize::MAX).await.expect("a body");
     let review: Value = serde_json::from_slice(&body).expect("a review");
     log.lock().push((path.clone(), review["request"].clone()));
+    drop(gate.read().await);
     let text = match respond(&path, &review["request"]) {
         Value::Null => std::future::pending().await,
         Value::String(nonsense) => nonsense,
