@@ -82,8 +82,11 @@ async fn a_full_member_is_backed_up_and_accepts_writes_after_a_deletion() {
     let backup = backup.to_str().unwrap();
     microctl(daemon, &["backup", backup]).await.done();
     assert!(microctl(daemon, &["restore", backup, "--yes"]).await.failed().contains("disk space"));
-    daemon.sql("BEGIN; WITH old AS (SELECT rowid FROM logs) DELETE FROM logs WHERE rowid IN old; COMMIT").await;
+    // Too little without free pages. Those of one row start no vacuum, which would add nothing to the simulated space.
+    set_free(daemon, 78);
+    daemon.sql("BEGIN; WITH old AS (SELECT min(rowid) FROM logs) DELETE FROM logs WHERE rowid IN old; COMMIT").await;
     eventually("the member accepts writes", async || daemon.try_sql("UPDATE t SET a = 2").await).await;
+    daemon.sql("DELETE FROM logs").await;
     eventually("a vacuum frees the space", async || {
         let pages = daemon.sql("PRAGMA page_count").await[0][0].as_u64().unwrap();
         if pages < 1_000 { Ok(()) } else { Err(pages) }

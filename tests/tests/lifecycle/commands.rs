@@ -110,7 +110,8 @@ async fn a_removal_in_progress_counts_across_a_leadership_transfer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_leader_completes_a_removal_that_has_run_pre_remove() {
     repeat_after_stall(|| async {
-        let (mut cluster, journal) = Journal::cluster(3, false).await;
+        // With a stand-by, the removal leaves a majority even if it resumes before the old leader is back.
+        let (mut cluster, journal) = Journal::cluster(4, false).await;
         let leader = cluster.leader().await;
         let (leaver, other) = ((leader + 1) % 3, (leader + 2) % 3);
         let (app, name) = (cluster.member(leader).app(), cluster.member(leaver).name().clone());
@@ -123,7 +124,7 @@ async fn the_next_leader_completes_a_removal_that_has_run_pre_remove() {
         cluster.member_mut(leader).start().await;
         journal.heal();
         journal.wait_for(&format!("{} post_remove force=true", cluster.member(other).name())).await;
-        assert_eq!(names(cluster.member(other)).await.len(), 2);
+        assert_eq!(names(cluster.member(other)).await.len(), 3);
     })
     .await;
 }

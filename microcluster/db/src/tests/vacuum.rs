@@ -79,7 +79,7 @@ async fn a_follower_without_any_room_waits() {
         *space.borrow() == DiskSpace::None
     })
     .await;
-    let before = cluster.db(follower).status().last_log_index;
+    let before = db.status().last_log_index;
     for _ in 0..20 {
         db.execute("INSERT INTO t VALUES (2)", ()).await.unwrap();
     }
