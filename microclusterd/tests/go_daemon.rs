@@ -49,8 +49,9 @@ fn answer(mut stream: UnixStream, database: &Connection, path: &str) {
         ("404 Not Found", json!({"type": "error", "error_code": 404, "error": "Not Found", "metadata": null}))
     };
     let answer = answer.to_string();
-    write!(stream, "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{answer}", answer.len())
-        .unwrap();
+    let length = answer.len();
+    // The client hangs up early if it needs only the headers.
+    write!(stream, "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{answer}").ok();
 }
 
 #[test]
