@@ -113,8 +113,15 @@ async fn a_checkpoint_that_does_not_fit_waits_and_the_log_is_still_compacted() {
     assert!(cluster.state_bytes(1, ".db") < 1_000_000);
     assert_eq!(local_count(&cluster.db(1)).await, 1);
     std::fs::remove_file(free).unwrap();
-    cluster.kill(1).await;
-    assert!(cluster.state_bytes(1, ".db") > 3_000_000);
+    // A shutdown checkpoints only if no reader is still open. Otherwise the WAL stays until the next start.
+    for _ in 0..10 {
+        cluster.restart(1).await;
+        assert_eq!(local_count(&cluster.db(1)).await, 1);
+        if cluster.state_bytes(1, ".db") > 3_000_000 {
+            return;
+        }
+    }
+    panic!("no shutdown has checkpointed the WAL");
 }
 
 /// Raft waits for the installation before it purges the log, and would not see the error.
