@@ -26,6 +26,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     FRAMEWORKS,
     FAIR_LOCK,
     EXACT_COMMITS,
+    ACCESS_CHECKS,
 ];
 
 /// `id` is the Raft node id. AUTOINCREMENT gives no id twice, because a member that lost its log must not vote again
@@ -348,6 +349,12 @@ CREATE TABLE IF NOT EXISTS core_cluster_key_probe (
 ) WITHOUT ROWID;
 ";
 
+/// [`Level::ACCESS_CHECKS`](crate::db::Level::ACCESS_CHECKS). It must change the schema, like [`FRAMEWORKS`].
+const ACCESS_CHECKS: &str = "
+CREATE TABLE core_cluster_access_checks (unused);
+DROP TABLE core_cluster_access_checks;
+";
+
 /// Why a call needs an upgrade first.
 pub(crate) const UPGRADING: &str =
     "this is available once all members have this version; `microctl cluster list` shows those that need the upgrade";
@@ -409,6 +416,11 @@ mod tests {
     fn the_level_of_exact_commits_is_its_update() {
         assert_eq!(version_of(EXACT_COMMITS), Level::EXACT_COMMITS);
         assert!(EXACT_COMMITS.contains(microcluster_db::internal::KEY_PROBE_TABLE));
+    }
+
+    #[test]
+    fn the_level_of_access_checks_is_its_update() {
+        assert_eq!(version_of(ACCESS_CHECKS), Level::ACCESS_CHECKS);
     }
 
     #[test]

@@ -4,8 +4,8 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Version 0.1.12.
-pub const PREVIOUS_RELEASE: &str = "735678b";
+/// Version 0.1.13.
+pub const PREVIOUS_RELEASE: &str = "f2af619";
 /// The last version below the version floor.
 pub const VERSION_0_1_4: &str = "1267e06";
 

@@ -386,14 +386,14 @@ mod tests {
     async fn knows_the_version_of_the_clusters_own_tables() {
         let cluster = crate::harness::Cluster::new(1).await;
         let db = cluster.db(1);
-        assert!(db.has_version(Level::EXACT_COMMITS) && !db.has_version(Level::EXACT_COMMITS + 1));
+        assert!(db.has_version(Level::ACCESS_CHECKS) && !db.has_version(Level::ACCESS_CHECKS + 1));
         let from = db.read(Consistency::Local, level).await.unwrap();
-        let to = Level { internal: Level::EXACT_COMMITS + 1, ..from.clone() };
+        let to = Level { internal: Level::ACCESS_CHECKS + 1, ..from.clone() };
         let modules = &ModuleSchemas::new();
         let upgrade =
             Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", first: "", finally: "" };
         assert!(db.upgrade(upgrade).await.unwrap());
-        assert!(db.has_version(Level::EXACT_COMMITS + 1));
+        assert!(db.has_version(Level::ACCESS_CHECKS + 1));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

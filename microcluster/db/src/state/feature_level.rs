@@ -66,6 +66,10 @@ impl Level {
     /// From this value of [`Level::internal`] on, members know the log entries, SQL rules and calls of 0.1.13.
     pub const EXACT_COMMITS: u64 = 19;
 
+    /// From this value of [`Level::internal`] on, the leader checks that a write's authorization is current, and
+    /// members know the other log entries, SQL rules and calls of 0.1.14.
+    pub const ACCESS_CHECKS: u64 = 20;
+
     /// The version of SQLite in the first release, and of all members and clusters that name no version.
     pub const FIRST_SQLITE: u64 = 3_054_001;
 
