@@ -49,6 +49,28 @@ const DATABASE_MODULES: &[&[&str]] = &[
 /// The modules of the API server, lowest first. Each uses only modules before it.
 const API_SERVER_MODULES: &[&[&str]] = &[&["wire"], &["kind"], &["auth"], &["store"], &["verb"], &["server"]];
 
+/// The layers of `cluster`, lowest first.
+const CLUSTER_LAYERS: &[&str] = &["tables", "local", "observation", "hooks", "operations", "node", "metrics"];
+
+/// The only directories whose modules still import each other in a cycle. Do not add one.
+const CYCLIC: &[&str] = &[
+    "src/api",
+    "src/changes",
+    "src/oidc",
+    "src/s3",
+    "db/src/database",
+    "db/src/database/session",
+    "db/src/entry",
+    "db/src/raft/network",
+    "db/src/state",
+    "db/src/state/authorizer",
+    "db/src/state/operation",
+    "db/src/state/restore",
+    "db/src/state/state_machine",
+    "db/src/write",
+    "db/src/write/transaction",
+];
+
 /// Modules of one layer that use each other, as (user, used). The other direction would be a loop.
 const SIBLINGS: &[(&str, &str)] = &[
     ("config", "yaml"),
@@ -197,42 +219,62 @@ fn no_module_of_the_api_server_uses_one_above_it() {
     assert!(wrong.is_empty(), "modules that use one above them:\n{}", wrong.join("\n"));
 }
 
+/// The exports of `cluster.rs` would hide an import from a higher layer, so the layers may not use them.
+#[test]
+fn no_layer_of_the_cluster_uses_one_above_it() {
+    let height = |path: &[String]| CLUSTER_LAYERS.iter().position(|layer| path.get(1).is_some_and(|it| it == layer));
+    let mut wrong = Vec::new();
+    for (module, used) in imports("src").iter().filter(|(module, _)| module.len() > 1 && module[0] == "cluster") {
+        let own = height(module).unwrap_or_else(|| panic!("{module:?} is in no layer of the cluster"));
+        let above = used
+            .iter()
+            .filter(|path| path.len() > 1 && path[0] == "cluster" && height(path).is_none_or(|other| other > own));
+        wrong.extend(above.map(|path| format!("{} uses {}", module.join("::"), path.join("::"))));
+    }
+    assert!(wrong.is_empty(), "imports in the wrong direction:\n{}", wrong.join("\n"));
+}
+
 /// In every directory, the modules can be ordered so that each uses only earlier ones.
 #[test]
-fn the_api_server_has_no_import_cycle() {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("apiserver/src");
-    let mut files = Vec::new();
-    collect(&source, &mut files);
-    // For each parent, what its modules use of it and of each other.
-    let mut parents: BTreeMap<String, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
-    for file in files.iter().filter(|file| !file.ends_with("tests.rs")) {
-        let text = fs::read_to_string(file).expect("a source file");
-        let relative = file.strip_prefix(&source).expect("it is below the source").with_extension("");
-        let path: Vec<&str> = relative.iter().map(|part| part.to_str().expect("a name in UTF-8")).collect();
-        for depth in 1..path.len() {
-            let parent = path[..depth].join("::");
-            let mut used = names_after(&format!("crate::{parent}::"), &text);
-            if depth == path.len() - 1 {
-                used.extend(names_after("super::", &text));
+fn siblings_form_no_import_cycle() {
+    let mut directories: BTreeMap<String, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
+    for source in ["src", "db/src", "apiserver/src"] {
+        for (module, used) in imports(source) {
+            for depth in 1..module.len() {
+                let siblings = used.iter().filter_map(|path| path.strip_prefix(&module[..depth])?.first());
+                let directory = directories.entry(format!("{source}/{}", module[..depth].join("/"))).or_default();
+                directory
+                    .entry(module[depth].clone())
+                    .or_default()
+                    .extend(siblings.filter(|it| **it != module[depth]).cloned());
             }
-            used.retain(|used| used != path[depth]);
-            parents.entry(parent).or_default().entry(path[depth].into()).or_default().extend(used);
         }
     }
     // These parents use all their modules, so a module that uses an item of the parent closes a cycle.
-    for parent in ["kind::schema", "verb::write", "verb::write::admission"] {
-        let modules = &parents[parent];
+    for parent in ["kind/schema", "verb/write", "verb/write/admission"] {
+        let modules = &directories[&format!("apiserver/src/{parent}")];
         let items: Vec<_> = modules.values().flatten().filter(|used| !modules.contains_key(*used)).collect();
         assert!(items.is_empty(), "modules of {parent} use its items {items:?}");
     }
-    for (parent, mut modules) in parents {
+    for (directory, mut modules) in directories {
         while let Some(lowest) =
             modules.keys().find(|name| modules[*name].iter().all(|used| !modules.contains_key(used))).cloned()
         {
             modules.remove(&lowest);
         }
-        assert!(modules.is_empty(), "these modules of {parent} are in a cycle or use one: {modules:?}");
+        if CYCLIC.contains(&directory.as_str()) {
+            assert!(!modules.is_empty(), "{directory} has no cycle any more; remove it from CYCLIC");
+        } else {
+            assert!(modules.is_empty(), "these modules of {directory} are in a cycle or use one: {modules:?}");
+        }
     }
+}
+
+#[test]
+fn paths_are_resolved() {
+    let code = "use super::{\n    c::{D, E as F},\n    g,\n};\npub(crate) fn f() { crate::h::i(super::super::J) }";
+    let paths: Vec<String> = paths_in(code, &["a".into(), "b".into()]).iter().map(|path| path.join("::")).collect();
+    assert_eq!(paths, ["a::c::D", "a::c::E", "a::g", "h::i", "J"]);
 }
 
 #[test]
@@ -240,6 +282,55 @@ fn uses_are_found() {
     let text = "use crate::db::{self, Error};\nfn f() { crate::state::State::x(); }\n\
         pub use crate::{tls, join_token::JoinToken};\n";
     assert_eq!(used_modules(text), ["db", "state", "tls", "join_token"]);
+}
+
+/// For each module below a source directory, the paths of its own crate that it names outside of comments and tests.
+fn imports(source: &str) -> BTreeMap<Vec<String>, Vec<Vec<String>>> {
+    let (source, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(source), Vec::new());
+    collect(&source, &mut files);
+    let of_file = |file: &PathBuf| {
+        let relative = file.strip_prefix(&source).expect("it is below the source").with_extension("");
+        let module: Vec<String> = relative.iter().map(|part| part.to_string_lossy().into_owned()).collect();
+        let text = fs::read_to_string(file).expect("a source file");
+        let lines = text.lines().take_while(|line| !line.ends_with("mod tests {"));
+        let code: Vec<&str> = lines.filter(|line| !line.trim_start().starts_with("//")).collect();
+        let paths = paths_in(&code.join("\n"), &module);
+        (module, paths)
+    };
+    files.iter().map(of_file).filter(|(module, _)| !module.iter().any(|part| part == "tests")).collect()
+}
+
+/// The absolute form of each path in the code of `module` that starts with `crate` or `super`.
+fn paths_in(mut code: &str, module: &[String]) -> Vec<Vec<String>> {
+    let mut paths = Vec::new();
+    while let Some(start) = ["crate::", "super::"].iter().filter_map(|root| code.find(root)).min() {
+        code = read_path(&code[start..], module.to_vec(), &mut paths);
+    }
+    paths
+}
+
+/// Reads a path or a group of paths that continues `path`, and returns the code after it.
+fn read_path<'a>(mut code: &'a str, mut path: Vec<String>, paths: &mut Vec<Vec<String>>) -> &'a str {
+    if code.starts_with('{') {
+        while !code.starts_with('}') {
+            code = read_path(code[1..].trim_start(), path.clone(), paths).trim_start_matches(|c| c != ',' && c != '}');
+        }
+        return &code[1..];
+    }
+    let name = first_name(code);
+    code = &code[name.len()..];
+    match name.as_str() {
+        "" if code.starts_with('}') => return code,
+        "" | "self" => {}
+        "crate" => path.clear(),
+        "super" => drop(path.pop()),
+        _ => path.push(name),
+    }
+    if let Some(rest) = code.strip_prefix("::") {
+        return read_path(rest, path, paths);
+    }
+    paths.push(path);
+    code
 }
 
 /// Test builds call into the test modules, for a simulated clock or disk.

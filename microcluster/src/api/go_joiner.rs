@@ -5,7 +5,7 @@ use http::HeaderMap;
 use http::header::USER_AGENT;
 use microcluster_client::Secret;
 
-use crate::cluster::join::tokens;
+use crate::cluster::tokens;
 use crate::db::Consistency;
 use crate::error::Error;
 use crate::state::State;

@@ -10,11 +10,11 @@ use crate::cluster::certificates::RenewError;
 use crate::cluster::fleet::filter::FilterError;
 use crate::cluster::join::eligibility::Rejection;
 use crate::cluster::join::rebuild_admission::ReadmitError;
-use crate::cluster::join::tokens::{AddError, InvalidToken, RevokeError};
-use crate::cluster::settings::SettingsError;
+use crate::cluster::join::tokens::RevokeError;
+use crate::cluster::tokens::{AddError, InvalidToken};
 use crate::cluster::{
     AdmitError, ConfigError, ConfirmError, GrantError, HeartbeatError, HookError, InstallError, LeaderError,
-    LeaveOutError, MarkError, RegisterError, RemoveError, RenewalError, TicketError, UserError,
+    LeaveOutError, MarkError, RegisterError, RemoveError, RenewalError, SettingsError, TicketError, UserError,
 };
 use crate::db;
 use crate::error::{Chain, Error};

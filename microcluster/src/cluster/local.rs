@@ -1,5 +1,9 @@
 //! The context that all components of a member share: its identity, its replica and its connections to its peers.
 
+pub mod dns;
+mod peer_addresses;
+mod peer_connections;
+
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
@@ -7,9 +11,9 @@ use microcluster_client::{Address, Client, HostAddress, Name, Role, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::error::Elapsed;
 
-use super::members::{self, MemberRow};
-use super::trust::Peers;
-use super::upgrade::Versions;
+pub(crate) use self::peer_connections::Peers;
+use crate::cluster::tables::members::{self, MemberRow};
+use crate::cluster::tables::versions::Versions;
 use crate::db::methods::*;
 use crate::db::{self, Consistency, Database, NodeId, Status};
 use crate::state_dir::StateDir;

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use microcluster_client::Timestamp;
 use microcluster_db::internal::LockMetrics;
 
-use crate::cluster::certificates::Validity;
-use crate::cluster::join::tokens;
-use crate::cluster::members;
 use crate::cluster::node::Node;
+use crate::cluster::operations::certificates::Validity;
+use crate::cluster::tables::{members, tokens};
 use crate::db::methods::*;
 use crate::db::{self, Consistency, Database, DiskSpace, Status};
 use crate::metrics::{Metrics, number};

@@ -4,22 +4,23 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::certificates::Certificates;
-use super::events::Events;
-use super::fleet::Fleet;
-use super::hook_calls::{HookCalls, NodeHooks};
-use super::join::admission::Joins;
-use super::join::tokens::JoinTokens;
-use super::known_members::KnownMembers;
-use super::liveness::{HealthProbe, Liveness};
-use super::local::LocalMember;
-use super::member_config::CurrentConfig;
-use super::membership::{Announcer, MembershipChanges};
-use super::settings::SettingsStore;
-use super::trust::TrustRefresher;
-use super::upgrade::Upgrades;
-use super::users::Users;
 use crate::changes::Feeds;
+use crate::cluster::hooks::calls::{HookCalls, NodeHooks};
+use crate::cluster::hooks::known_members::KnownMembers;
+use crate::cluster::local::LocalMember;
+use crate::cluster::observation::liveness::Liveness;
+use crate::cluster::observation::trust::TrustRefresher;
+use crate::cluster::operations::certificates::Certificates;
+use crate::cluster::operations::events::Events;
+use crate::cluster::operations::fleet::Fleet;
+use crate::cluster::operations::health_probe::HealthProbe;
+use crate::cluster::operations::join::admission::Joins;
+use crate::cluster::operations::join::tokens::JoinTokens;
+use crate::cluster::operations::member_config::CurrentConfig;
+use crate::cluster::operations::membership::{Announcer, MembershipChanges};
+use crate::cluster::operations::settings::SettingsStore;
+use crate::cluster::operations::upgrade::{UpgradeParts, Upgrades};
+use crate::cluster::operations::users::Users;
 use crate::config::{MemberConfig, RoleFlags};
 use crate::db::{Database, Level, ModuleSchemas, SchemaUpdate};
 use crate::tasks::Tasks;
@@ -85,8 +86,20 @@ impl Node {
             parts.pending_timeout,
         ));
         let announcer = Arc::new(Announcer::new(local.clone(), config.clone(), membership.clone()));
-        let upgrades =
-            Arc::new(Upgrades::new(local.clone(), liveness.clone(), membership.clone(), announcer.clone(), &parts));
+        let application = UpgradeParts {
+            app_db: parts.app_db.clone(),
+            feeds: parts.feeds.clone(),
+            serves_since: parts.serves_since,
+            external_schema: parts.external_schema,
+            module_schemas: parts.module_schemas,
+        };
+        let upgrades = Arc::new(Upgrades::new(
+            local.clone(),
+            liveness.clone(),
+            membership.clone(),
+            announcer.clone(),
+            application,
+        ));
         let certificates =
             Arc::new(Certificates::new(local.clone(), trust_refresher.clone(), parts.server_certificate));
         let joins =

@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tracing::{Instrument, Span};
 
-use super::crash_recovery::StoredMember;
+use super::identity_check::StoredMember;
 use super::rebuild::CorruptMember;
 use super::shutdown::transfer_leadership;
 use super::{Core, CoreShared, StartError};

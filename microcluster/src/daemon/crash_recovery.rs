@@ -3,8 +3,9 @@
 
 use std::path::Path;
 
+use super::StartError;
+use super::identity_check::{self, StoredMember};
 use super::server_certificate::load_or_make_server;
-use super::{StartError, identity_check};
 use crate::cluster::join::JoinRecord;
 use crate::config::MemberConfig;
 use crate::error::Chain;
@@ -20,13 +21,6 @@ pub(super) enum Stored {
     Nothing,
     Joiner(Box<JoinRecord>),
     Member(Box<StoredMember>),
-}
-
-/// What the state directory of a member holds.
-pub(super) struct StoredMember {
-    pub config: MemberConfig,
-    pub cluster: KeyPair,
-    pub trusted: TrustSet,
 }
 
 /// Reads the state directory, and finishes or removes what a crash has left half done.

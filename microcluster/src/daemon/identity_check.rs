@@ -3,18 +3,25 @@
 use std::time::Duration;
 
 use super::StartError;
-use super::crash_recovery::StoredMember;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::{Peers, already_running, dns};
+use crate::config::MemberConfig;
 use crate::db::offline_recovery::look;
 use crate::state::State;
 use crate::state_dir::{SERVER_TRUSTED, StateDir};
 use crate::tasks::blocking;
 use crate::tls::{self, KeyPair};
-use crate::trust_store::Trust;
+use crate::trust_store::{Trust, TrustSet};
 
 /// Timeout of the TLS handshake with this member's recorded address. A start may wait this long.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What the state directory of a member holds.
+pub(super) struct StoredMember {
+    pub config: MemberConfig,
+    pub cluster: KeyPair,
+    pub trusted: TrustSet,
+}
 
 /// Loads the member's key pair. With another pair than the recorded one, the others would tell the member that it does
 /// not belong to the cluster, and it would discard its membership.

@@ -17,8 +17,8 @@ use crate::changes::{Feeds, Histories};
 use crate::cluster::divergence_check::keep_verified;
 use crate::cluster::{
     LocalMember, Node, NodeParts, Peers, Versions, keep_address, keep_certificates, keep_counters, keep_events,
-    keep_feeds, keep_fleet, keep_heartbeat, keep_own_certificate, keep_own_row, keep_reconciled, keep_searching,
-    keep_small, keep_time, keep_trust, keep_upgraded, keep_users, removal_found, schema, serves_since,
+    keep_feeds, keep_fleet, keep_own_certificate, keep_own_row, keep_reconciled, keep_searching, keep_small, keep_time,
+    keep_trust, keep_upgraded, keep_users, removal_found, schema, send_heartbeats, serves_since,
 };
 use crate::config::MemberConfig;
 use crate::db::methods::*;
@@ -157,7 +157,7 @@ impl CoreShared {
         tasks.spawn("own row", keep_own_row(node.local.clone(), node.config.clone(), tasks.clone()));
         tasks.spawn("reconciler", keep_reconciled(node.membership.clone(), tasks.clone()));
         let Runtimes { app, control, .. } = self.state.runtimes();
-        let heartbeat = keep_heartbeat(node.liveness.clone(), node.hooks.clone(), interval, tasks.clone(), app);
+        let heartbeat = send_heartbeats(node.hooks.clone(), interval, tasks.clone(), app);
         tasks.spawn_on(&control, "heartbeat", heartbeat);
         let verification = keep_verified(node.local.clone(), node.upgrades.clone(), verify_interval, tasks.clone());
         tasks.spawn("verification", verification);

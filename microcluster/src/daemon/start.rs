@@ -10,7 +10,8 @@ use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::application_parts::ApplicationParts;
-use super::crash_recovery::{Stored, StoredMember, load};
+use super::crash_recovery::{Stored, load};
+use super::identity_check::StoredMember;
 use super::member_tasks::Identity;
 use super::rebuild::CorruptMember;
 use super::second_cluster_guard::PreviousCluster;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tracing::{Instrument, Span};
 
-use super::crash_recovery::StoredMember;
+use super::identity_check::StoredMember;
 use super::{Core, CoreShared};
 use crate::cluster::Node;
 use crate::db::NodeId;

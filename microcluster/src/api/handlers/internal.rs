@@ -34,7 +34,7 @@ pub async fn heartbeat_run(state: State, notification: Notification, request: Re
         }
     }
     if info.begin_round {
-        node.liveness.run_heartbeat(&node.hooks).await?;
+        node.hooks.run_heartbeat().await?;
     }
     node.wake_reconciler();
     Ok(EMPTY.into_response())

@@ -1,0 +1,232 @@
+//! The record of which members this member's application has been told of, and its difference to the member list.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use microcluster_client::{MemberLocal, Name};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::local::LocalMember;
+use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
+use crate::db::methods::*;
+use crate::db::{self, Consistency, Level};
+use crate::state_dir::{FileError, MODE_PUBLIC, failed, read_file, write_file};
+use crate::tasks::{TaskLost, blocking};
+
+/// The member that `post_remove` runs for. See [`State::departure`](crate::State::departure).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Departure {
+    /// The member that left, with the address and certificate that the application was told.
+    pub member: MemberLocal,
+    /// Whether another daemon has since joined, or is joining, under the same name. Its `on_new_member` comes later.
+    pub is_name_in_use: bool,
+}
+
+/// Why the record cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RecordError {
+    #[error("{path} is corrupt ({reason}); delete it to start from the current members")]
+    Corrupt { path: String, reason: String },
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Database(#[from] db::Error),
+    #[error(transparent)]
+    Lost(#[from] TaskLost),
+}
+
+/// The content of the file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Record {
+    /// The join of the member that owns the record.
+    owner: JoinId,
+    members: BTreeMap<JoinId, Known>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Known {
+    member: MemberLocal,
+    /// False from just before `on_new_member` until it succeeds. The hook may have had effects by then, so such a
+    /// member also gets a `post_remove`.
+    is_told: bool,
+}
+
+/// A hook that is due.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    Left(JoinId, Departure),
+    Joined(JoinId, MemberLocal),
+}
+
+/// Keeps the record on disk and in memory.
+pub(crate) struct KnownMembers {
+    local: Arc<LocalMember>,
+    /// Held while the record is compared and changed, which includes the hook in between.
+    pub turn: tokio::sync::Mutex<()>,
+    record: Mutex<Option<Record>>,
+    /// Why the last attempt for a member failed.
+    pub failures: Mutex<BTreeMap<Name, String>>,
+}
+
+impl Record {
+    fn of(owner: &MemberRow, rows: &[MemberRow]) -> Record {
+        let others = rows.iter().filter(|row| row.id != owner.id && row.role != RowRole::Pending);
+        let members = others.map(|row| (row.join, Known { member: row.identity.clone(), is_told: true })).collect();
+        Record { owner: owner.join, members }
+    }
+
+    /// The members for which a hook is due: first those that left, then the others in the order of their joins.
+    pub fn due(&self, rows: &[MemberRow]) -> Vec<(JoinId, Name)> {
+        let known = self.members.iter().filter(|(join, _)| !rows.iter().any(|row| row.join == **join));
+        let mut present: Vec<&MemberRow> = rows.iter().collect();
+        present.sort_by_key(|row| row.id);
+        let all = known.map(|(join, known)| (*join, &known.member));
+        let all = all.chain(present.into_iter().map(|row| (row.join, &row.identity)));
+        let due = all.filter(|(join, _)| !self.changes(rows, *join, false).is_empty());
+        due.map(|(join, member)| (join, member.name.clone())).collect()
+    }
+
+    /// The hooks that are due for one member, in their order. A pending member counts only if the leader `announces`
+    /// it. Its arrival waits for the departures of those that had its name or address.
+    pub fn changes(&self, rows: &[MemberRow], join: JoinId, announces: bool) -> Vec<Change> {
+        let find = |join: JoinId| rows.iter().find(|row| row.join == join);
+        if find(self.owner).is_none_or(|own| own.role == RowRole::Leaving) || join == self.owner {
+            return Vec::new();
+        }
+        let left = |(join, known): (&JoinId, &Known)| {
+            let is_name_in_use = rows.iter().any(|row| row.identity.name == known.member.name);
+            Change::Left(*join, Departure { member: known.member.clone(), is_name_in_use })
+        };
+        let Some(row) = find(join) else { return self.members.get_key_value(&join).map(left).into_iter().collect() };
+        let has_arrived = row.role != RowRole::Leaving && (announces || row.role != RowRole::Pending);
+        if !has_arrived || self.members.get(&join).is_some_and(|known| known.is_told) {
+            return Vec::new();
+        }
+        let MemberLocal { name, address, .. } = &row.identity;
+        let former = self.members.iter().filter(|(join, Known { member, .. })| {
+            find(**join).is_none() && (member.name == *name || member.address == *address)
+        });
+        former.map(left).chain([Change::Joined(join, row.identity.clone())]).collect()
+    }
+
+    pub fn note(&mut self, join: JoinId, member: &MemberLocal, is_told: bool) {
+        self.members.insert(join, Known { member: member.clone(), is_told });
+    }
+
+    pub fn forget(&mut self, join: JoinId) {
+        self.members.remove(&join);
+    }
+}
+
+impl KnownMembers {
+    pub fn new(local: Arc<LocalMember>) -> KnownMembers {
+        KnownMembers {
+            local,
+            turn: tokio::sync::Mutex::default(),
+            record: Mutex::default(),
+            failures: Mutex::default(),
+        }
+    }
+
+    /// The record, once it is loaded.
+    pub fn record(&self) -> Option<Record> {
+        self.record.lock().clone()
+    }
+
+    /// Loads the record. A missing one starts as the members in the local replica. Does nothing until the cluster
+    /// stores departures.
+    pub async fn load(&self) -> Result<(), RecordError> {
+        if self.record.lock().is_some() || !self.local.system_db.has_version(Level::EXACT_COMMITS) {
+            return Ok(());
+        }
+        let _turn = self.turn.lock().await;
+        let rows = self.local.system_db.read(Consistency::Local, members::all).await?;
+        let Some(own) = rows.iter().find(|row| row.id == self.local.id) else { return Ok(()) };
+        let file = self.local.dir.known_members();
+        let path = file.display().to_string();
+        let text = blocking("known members", move || read_file(&file)).await??;
+        let stored = text.map(|text| serde_json::from_str::<Record>(&text)).transpose();
+        let stored = stored.map_err(|e| RecordError::Corrupt { path, reason: e.to_string() })?;
+        // An earlier version leaves the file behind when it resets.
+        match stored.filter(|record| record.owner == own.join) {
+            Some(record) => *self.record.lock() = Some(record),
+            None => self.store(&Record::of(own, &rows)).await?,
+        }
+        Ok(())
+    }
+
+    /// Replaces the record. The caller holds `turn`.
+    pub async fn store(&self, record: &Record) -> Result<(), RecordError> {
+        // A hook can outlast the reset of its member.
+        if self.local.system_db.status().state == db::RaftState::Shutdown {
+            return Err(db::Error::ShuttingDown.into());
+        }
+        let path = self.local.dir.known_members();
+        let json = serde_json::to_vec(record).map_err(|e| failed("write", &path)(io::Error::other(e)))?;
+        blocking("known members", move || write_file(&path, &json, MODE_PUBLIC)).await??;
+        *self.record.lock() = Some(record.clone());
+        Ok(())
+    }
+
+    /// The other members that the application has been told of, by name. Without a record, those that have joined.
+    pub async fn list(&self) -> Result<Vec<MemberLocal>, db::Error> {
+        let mut members: Vec<MemberLocal> = match self.record() {
+            Some(record) => record.members.into_values().filter(|it| it.is_told).map(|it| it.member).collect(),
+            None => {
+                let rows = self.local.member_rows().await?.into_iter();
+                rows.filter(|row| row.id != self.local.id && row.role != RowRole::Pending)
+                    .map(|it| it.identity)
+                    .collect()
+            }
+        };
+        members.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(members)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::RowRole::{Leaving, Pending, Rebuilding, Spare, Voter};
+    use super::*;
+    use crate::cluster::tables::members::tests::row;
+
+    fn due(record: &Record, rows: &[MemberRow]) -> Vec<JoinId> {
+        record.due(rows).into_iter().map(|(join, _)| join).collect()
+    }
+
+    #[test]
+    fn pending_rebuilding_and_leaving_members_have_not_left() {
+        let rows = [row(1, Voter), row(2, Voter), row(3, Voter), row(4, Pending)];
+        let mut record = Record::of(&rows[0], &rows);
+        assert!(due(&record, &rows).is_empty());
+        record.note(4, &rows[3].identity, true);
+        let rebuilt = MemberRow { id: 9, ..row(2, Rebuilding) };
+        assert!(due(&record, &[row(1, Voter), rebuilt, row(3, Leaving), row(4, Pending)]).is_empty());
+        assert_eq!(due(&record, &[row(1, Voter), row(3, Voter), row(5, Spare), row(6, Leaving)]), [2, 4, 5]);
+        assert!(due(&record, &[row(1, Leaving), row(5, Spare)]).is_empty(), "this member leaves");
+    }
+
+    #[test]
+    fn a_departure_comes_before_the_arrival_under_its_name() {
+        let before = [row(1, Voter), row(2, Voter), row(3, Voter)];
+        let record = Record::of(&before[0], &before);
+        let rows = [row(1, Voter), MemberRow { id: 7, join: 7, ..row(2, Pending) }];
+        let member = before[1].identity.clone();
+        let left = Change::Left(2, Departure { member: member.clone(), is_name_in_use: true });
+        assert_eq!(record.changes(&rows, 7, true), [left, Change::Joined(7, member)]);
+        assert_eq!(record.changes(&rows, 7, false), []);
+    }
+
+    #[test]
+    fn an_interrupted_call_is_repeated_or_undone() {
+        let rows = [row(1, Voter), row(2, Voter)];
+        let mut record = Record::of(&rows[0], &rows[..1]);
+        record.note(2, &rows[1].identity, false);
+        assert!(matches!(record.changes(&rows, 2, false)[..], [Change::Joined(2, _)]));
+        assert!(matches!(record.changes(&rows[..1], 2, false)[..], [Change::Left(2, _)]));
+    }
+}

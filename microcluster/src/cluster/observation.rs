@@ -1,0 +1,5 @@
+//! What this member observes of its peers: whether they respond, where they are, and which of them it trusts.
+
+pub mod fan_out;
+pub mod liveness;
+pub mod trust;

@@ -1,0 +1,79 @@
+//! Sends a request to several members concurrently.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use microcluster_client::{Client, Empty, Error};
+
+use crate::cluster::local::LocalMember;
+use crate::cluster::tables::members::{self, MemberRow};
+use crate::db::methods::*;
+use crate::db::{Consistency, NodeId, ResponseTimeout};
+use crate::error::Chain;
+
+/// Timeouts of a ping when the next step depends on the answer.
+pub const ALIVE: ResponseTimeout =
+    ResponseTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(250) };
+/// Timeouts for telling a member what it finds in the log soon anyway.
+pub const NEWS: ResponseTimeout =
+    ResponseTimeout { silence: Duration::from_millis(250), least: Duration::from_millis(100) };
+
+/// Calls each of these members and returns the responses that arrive.
+pub async fn each<'a, T, F>(
+    members: impl IntoIterator<Item = &'a MemberRow>,
+    ask: impl Fn(&'a MemberRow) -> F,
+) -> BTreeMap<NodeId, T>
+where
+    F: Future<Output = Option<T>>,
+{
+    let questions = members.into_iter().map(|row| {
+        let response = ask(row);
+        async move { Some((row.id, response.await?)) }
+    });
+    join_all(questions).await.into_iter().flatten().collect()
+}
+
+impl LocalMember {
+    /// Notifies all other full members concurrently and waits for those that respond. An unresponsive
+    /// member learns the same from the log later.
+    pub async fn notify_others<F>(&self, what: &str, timeout: Duration, tell: impl Fn(Client) -> F)
+    where
+        F: Future<Output = Result<Empty, Error>>,
+    {
+        let rows = self.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
+        let others = rows.iter().filter(|row| row.id != self.id && row.role.is_full());
+        let calls = others.map(|row| {
+            let call = tell(self.peers.client(row.identity.address).timeout(timeout).notification());
+            async move {
+                let member = &row.identity.name;
+                match self.while_responsive(row, NEWS, call).await {
+                    Some(Ok(Empty {})) => {}
+                    Some(Err(e)) => tracing::debug!(%member, error = %Chain(&e), "cannot notify a member of {what}"),
+                    None => tracing::debug!(%member, "a member is unresponsive and was not notified of {what}"),
+                }
+            }
+        });
+        join_all(calls).await;
+    }
+
+    /// Whether a member answers a new ping.
+    pub async fn responds(&self, row: &MemberRow) -> bool {
+        self.system_db.is_there(row.id, &row.identity.address.to_string(), ALIVE).await.is_ok()
+    }
+
+    /// Runs `work`, which needs another member. Returns `None` as soon as that member stops answering.
+    pub async fn while_responsive<T>(
+        &self,
+        row: &MemberRow,
+        patience: ResponseTimeout,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let address = row.identity.address.to_string();
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = self.system_db.gone(row.id, &address, patience) => None,
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Failure detection: which members are unresponsive, have a stalled disk, cannot reach each other, or
+//! have clock skew.
+
+mod clock_skew;
+mod failure_detector;
+mod heartbeat;
+mod member_status;
+mod stalled_disk;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use microcluster_client::{Name, Role};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+pub(crate) use self::clock_skew::{ClockDifference, keep_time};
+use self::failure_detector::FailureDetector;
+pub(crate) use self::heartbeat::RoleChanges;
+pub use self::heartbeat::RoleStatus;
+use self::stalled_disk::{Progress, StalledDisks};
+use crate::cluster::local::LocalMember;
+use crate::cluster::observation::fan_out::ALIVE;
+use crate::cluster::tables::members::MemberRow;
+use crate::db::methods::*;
+use crate::db::{Database, NodeId};
+
+/// A silent member that has asked something within this time reaches this one.
+const HEARD_TIME: Duration = Duration::from_secs(30);
+
+/// This member's observations of the other members.
+pub(crate) struct Liveness {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    /// Which members answer the heartbeats while this member leads.
+    unresponsive: Mutex<FailureDetector>,
+    /// Which of them store nothing.
+    stalled: Mutex<StalledDisks>,
+    /// Which of them do not keep up with the log.
+    lagging: Mutex<BTreeSet<NodeId>>,
+    /// When members have asked this one whether they are members: they reach it.
+    heard_from: Mutex<HashMap<NodeId, Instant>>,
+    /// When members have asked this one to rebuild them.
+    damaged: Mutex<HashMap<Name, Instant>>,
+    /// The members that answer this one, and do not reach it.
+    not_reached_by: Mutex<Vec<Name>>,
+    /// Members whose wrong clocks are in this leader's log already.
+    wrong_clocks: Mutex<BTreeSet<NodeId>>,
+    /// The roles in this leader's last heartbeat round.
+    last_roles: Mutex<BTreeMap<Name, Role>>,
+    /// Wakes those that compare times after the time of the cluster was corrected.
+    pub time_changed: Notify,
+}
+
+impl Liveness {
+    pub fn new(local: Arc<LocalMember>) -> Liveness {
+        Liveness {
+            system_db: local.system_db.clone(),
+            local,
+            unresponsive: Mutex::default(),
+            stalled: Mutex::default(),
+            lagging: Mutex::default(),
+            heard_from: Mutex::default(),
+            damaged: Mutex::default(),
+            not_reached_by: Mutex::default(),
+            wrong_clocks: Mutex::default(),
+            last_roles: Mutex::default(),
+            time_changed: Notify::new(),
+        }
+    }
+
+    /// Records which members have answered a heartbeat. The reconciler may replace members that are silent for long.
+    pub fn record_pings(&self, pinged: &[NodeId], alive: &[NodeId]) {
+        let term = self.system_db.status().term;
+        if self.unresponsive.lock().note(term, pinged, alive, Instant::now()) {
+            tracing::info!(unreachable = ?self.unreachable(), "the set of unreachable members has changed");
+            self.local.wake_reconciler();
+        }
+    }
+
+    /// Counts a member as unreachable at once, without further heartbeats.
+    pub fn mark_unreachable(&self, id: NodeId) {
+        let term = self.system_db.status().term;
+        self.unresponsive.lock().note_unresponsive(term, id, Instant::now());
+    }
+
+    /// Members that have been silent for long while this member leads.
+    pub fn unreachable(&self) -> BTreeSet<NodeId> {
+        self.unresponsive.lock().unreachable(self.system_db.status().term)
+    }
+
+    /// Records how far the members are that have answered a heartbeat.
+    pub fn record_progress(&self, last: u64, answers: &BTreeMap<NodeId, Progress>) {
+        let (term, before) = (self.system_db.status().term, self.stalled());
+        self.stalled.lock().note(term, last, answers, Instant::now());
+        let now = self.stalled();
+        if now != before {
+            tracing::warn!(members = ?now, "the set of members with stalled disks has changed");
+            self.local.wake_reconciler();
+        }
+    }
+
+    /// Members that answer, and store nothing.
+    pub fn stalled(&self) -> BTreeSet<NodeId> {
+        self.stalled.lock().members(self.system_db.status().term)
+    }
+
+    /// Members that were slow or behind at this leader's last heartbeat.
+    pub fn lagging(&self) -> BTreeSet<NodeId> {
+        self.lagging.lock().clone()
+    }
+
+    /// Members that cannot do the work of a voter.
+    pub fn unfit(&self) -> BTreeSet<NodeId> {
+        self.unreachable().union(&self.stalled()).copied().collect()
+    }
+
+    /// A member has connected to this one.
+    pub fn record_contact(&self, id: NodeId) {
+        self.heard_from.lock().insert(id, Instant::now());
+    }
+
+    /// A member has asked to be rebuilt. It repeats that until a leader agrees.
+    pub fn record_damage(&self, name: Name) {
+        let mut damaged = self.damaged.lock();
+        damaged.retain(|_, asked_at| asked_at.elapsed() < HEARD_TIME);
+        damaged.insert(name, Instant::now());
+    }
+
+    fn is_damaged(&self, name: &Name) -> bool {
+        self.damaged.lock().get(name).is_some_and(|asked_at| asked_at.elapsed() < HEARD_TIME)
+    }
+
+    fn has_heard_from(&self, id: NodeId) -> bool {
+        self.heard_from.lock().get(&id).is_some_and(|heard| heard.elapsed() < HEARD_TIME)
+    }
+
+    /// The members that answer this one, and do not reach it at its cluster address.
+    pub fn not_reached_by(&self) -> Vec<Name> {
+        self.not_reached_by.lock().clone()
+    }
+
+    /// Notes which members do not reach this one, and logs a change.
+    pub fn set_not_reached_by(&self, members: Vec<Name>) {
+        let before = std::mem::replace(&mut *self.not_reached_by.lock(), members.clone());
+        if !members.is_empty() && members != before {
+            let names = members.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
+            tracing::warn!(
+                "{names} cannot reach this member at {}, although it reaches them: if this machine's address has \
+                 changed, run `microctl cluster readdress IP:PORT`; otherwise a firewall is dropping new \
+                 connections to it",
+                self.local.address
+            );
+        }
+    }
+
+    /// Whether a member answers now. There is no new ping if the member is known to be silent, so that the steps of a
+    /// change do not each wait for it.
+    pub async fn is_alive(&self, row: &MemberRow) -> bool {
+        let address = row.identity.address.to_string();
+        // It has missed several heartbeats, and all of Raft's requests since.
+        if self.unreachable().contains(&row.id) && self.system_db.is_unresponsive(row.id, &address, ALIVE.silence) {
+            return false;
+        }
+        self.local.responds(row).await
+    }
+}

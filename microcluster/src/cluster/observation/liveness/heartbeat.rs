@@ -1,0 +1,156 @@
+//! Heartbeats: the leader pings all members, and records which ones respond.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use microcluster_client::{Name, Role};
+
+use crate::cluster::observation::fan_out;
+use crate::cluster::observation::fan_out::ALIVE;
+use crate::cluster::observation::liveness::Liveness;
+use crate::cluster::observation::liveness::stalled_disk::Progress;
+use crate::cluster::tables::members::{self, MemberRow};
+use crate::db::methods::*;
+use crate::db::{self, Consistency, DiskSpace, Lag, Level, NodeId, Statement};
+
+/// How long a periodic round waits for its write. A transaction may hold the write lock for a minute.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A member's role in the last two heartbeat rounds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RoleStatus {
+    /// The role in the previous round. `None` for a new member, and in a leader's first round.
+    pub before: Option<Role>,
+    /// The current role. `None` for a removed member.
+    pub after: Option<Role>,
+}
+
+/// The roles of all members by name.
+pub(crate) type RoleChanges = BTreeMap<Name, RoleStatus>;
+
+impl Liveness {
+    /// Forgets the findings of this member's rounds, which are outdated when it leads again.
+    pub fn forget_heartbeats(&self) {
+        self.last_roles.lock().clear();
+        self.wrong_clocks.lock().clear();
+        self.lagging.lock().clear();
+    }
+
+    /// Pings all members at the same time and records the answers in one statement. Returns the roles in the last round
+    /// and now.
+    pub async fn heartbeat(&self, is_periodic: bool) -> Result<RoleChanges, db::Error> {
+        let rows = self.system_db.read(Consistency::Local, members::all).await?;
+        let (stored, last) = (self.system_db.stored(), self.system_db.status().last_log_index);
+        let applied_index = async |row: &MemberRow| {
+            Some(self.system_db.is_there(row.id, &row.identity.address.to_string(), ALIVE).await.ok()?.applied_index)
+        };
+        let applied = fan_out::each(&rows, applied_index).await;
+        let alive: Vec<NodeId> = applied.keys().copied().collect();
+        self.record_pings(&rows.iter().map(|row| row.id).collect::<Vec<_>>(), &alive);
+        let progress =
+            |(id, stored): (&NodeId, &u64)| Some((*id, Progress { stored: *stored, applied: *applied.get(id)? }));
+        let answering: Vec<MemberRow> = rows.iter().filter(|row| alive.contains(&row.id)).cloned().collect();
+        let lag = async |row: &MemberRow| self.system_db.lag_of(row.id, &row.identity.address.to_string(), ALIVE).await;
+        let lags = fan_out::each(&answering, lag).await;
+        *self.lagging.lock() = lags.iter().filter_map(|(id, (_, lag))| lag.map(|_| *id)).collect();
+        // A member also stores nothing while it applies a long write or receives a snapshot.
+        let is_suspect = |id| matches!(lags.get(id), None | Some((false, _) | (_, Some(Lag::Stalled(_)))));
+        let suspects = stored.iter().flatten().filter(|(id, _)| is_suspect(*id));
+        self.record_progress(last, &suspects.filter_map(progress).collect());
+        self.store_unreachable(&rows, &alive).await?;
+        self.store_stalled(&rows).await?;
+        self.compare_clocks(&answering, ALIVE).await;
+        // Without disk space for the log, the write would block Raft.
+        let has_space = *self.system_db.space().borrow() > DiskSpace::None;
+        if has_space && !alive.is_empty() {
+            let ids: Vec<String> = alive.iter().map(ToString::to_string).collect();
+            let sql = format!("UPDATE core_cluster_members SET last_heartbeat = ?1 WHERE id IN ({})", ids.join(", "));
+            let mut write = std::pin::pin!(self.system_db.execute(&sql, [self.local.now().to_string()]));
+            if !is_periodic {
+                write.await?;
+            } else if let Ok(written) = tokio::time::timeout(RECORD_TIMEOUT, db::periodic(&mut write)).await {
+                written?;
+            } else if !self.system_db.status().has_quorum {
+                write.await?;
+            }
+        }
+        let voters = self.system_db.status().voters;
+        let now: BTreeMap<Name, Role> =
+            rows.into_iter().map(|row| (row.identity.name.clone(), row.role(&voters))).collect();
+        let before = std::mem::replace(&mut *self.last_roles.lock(), now.clone());
+        Ok(changes(&before, &now))
+    }
+
+    /// Notes which members are silent, as far as that is new. Triggers make events of it.
+    async fn store_unreachable(&self, rows: &[MemberRow], alive: &[NodeId]) -> Result<(), db::Error> {
+        let sql = "SELECT member FROM core_cluster_silent";
+        let noted = self.system_db.query(Consistency::Local, sql, (), |row| row.get(0)).await?;
+        let noted: BTreeSet<String> = noted.into_iter().collect();
+        let unresponsive = self.unreachable();
+        let changes = rows.iter().filter_map(|row| {
+            let name = row.identity.name.as_str();
+            let sql = match noted.contains(name) {
+                false if unresponsive.contains(&row.id) => "INSERT OR IGNORE INTO core_cluster_silent VALUES (?1)",
+                true if alive.contains(&row.id) => "DELETE FROM core_cluster_silent WHERE member = ?1",
+                _ => return None,
+            };
+            Some(Statement::new(sql).bind(name))
+        });
+        let changes: Vec<Statement> = changes.collect();
+        if changes.is_empty() { Ok(()) } else { self.system_db.batch(changes).await.map(drop) }
+    }
+
+    /// Notes which members answer but store nothing, as far as that is new. A trigger makes events of it.
+    async fn store_stalled(&self, rows: &[MemberRow]) -> Result<(), db::Error> {
+        let (noted, stalled) = (self.stored_stalled().await?, self.stalled());
+        let stalled = rows.iter().filter(|row| stalled.contains(&row.id)).map(|row| row.identity.name.to_string());
+        let stalled: BTreeSet<String> = stalled.collect();
+        let new =
+            stalled.difference(&noted).map(|name| ("INSERT OR IGNORE INTO core_cluster_hanging VALUES (?1)", name));
+        let over = noted.difference(&stalled).map(|name| ("DELETE FROM core_cluster_hanging WHERE member = ?1", name));
+        let changes: Vec<Statement> =
+            new.chain(over).map(|(sql, name)| Statement::new(sql).bind(name.as_str())).collect();
+        if changes.is_empty() { Ok(()) } else { self.system_db.batch(changes).await.map(drop) }
+    }
+
+    /// The names of the members that answer but store nothing, as the leader has noted them.
+    pub(super) async fn stored_stalled(&self) -> Result<BTreeSet<String>, db::Error> {
+        if !self.system_db.has_version(Level::FLOOR) {
+            return Ok(BTreeSet::new());
+        }
+        let sql = "SELECT member FROM core_cluster_hanging";
+        Ok(self.system_db.query(Consistency::Local, sql, (), |row| row.get(0)).await?.into_iter().collect())
+    }
+}
+
+fn changes(before: &BTreeMap<Name, Role>, now: &BTreeMap<Name, Role>) -> RoleChanges {
+    let names: BTreeSet<&Name> = before.keys().chain(now.keys()).collect();
+    let status = |name| RoleStatus { before: before.get(name).copied(), after: now.get(name).copied() };
+    names.into_iter().map(|name| (name.clone(), status(name))).collect()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_reports_new_removed_and_changed_members() {
+        let roles = |pairs: &[(&str, Role)]| -> BTreeMap<Name, Role> {
+            pairs.iter().map(|(name, role)| (name.parse().unwrap(), *role)).collect()
+        };
+        let before = roles(&[("c1", Role::Voter), ("c2", Role::StandBy), ("c3", Role::Voter)]);
+        let now = roles(&[("c1", Role::Voter), ("c2", Role::Voter), ("c4", Role::StandBy)]);
+        let told: Vec<_> = changes(&before, &now)
+            .into_iter()
+            .map(|(name, status)| (name.to_string(), status.before, status.after))
+            .collect();
+        let expected = [
+            ("c1".to_owned(), Some(Role::Voter), Some(Role::Voter)),
+            ("c2".to_owned(), Some(Role::StandBy), Some(Role::Voter)),
+            ("c3".to_owned(), Some(Role::Voter), None),
+            ("c4".to_owned(), None, Some(Role::StandBy)),
+        ];
+        assert_eq!(told, expected);
+    }
+}

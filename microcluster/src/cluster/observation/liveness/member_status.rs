@@ -1,0 +1,93 @@
+//! Lists the members with their live status.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use microcluster_client::{MemberReport, MemberStatus, Name};
+
+use crate::cluster::local::LINEARIZE_TIMEOUT;
+use crate::cluster::observation::fan_out;
+use crate::cluster::observation::liveness::Liveness;
+use crate::cluster::tables::marks::Marks;
+use crate::cluster::tables::members::{self, MemberRow};
+use crate::cluster::tables::versions;
+use crate::db::methods::*;
+use crate::db::{self, Consistency, NodeId, PingError, ResponseTimeout};
+
+/// Timeouts of a probe for the list of members. A silent member delays the first list by this.
+const PROBE: ResponseTimeout =
+    ResponseTimeout { silence: Duration::from_millis(900), least: Duration::from_millis(500) };
+
+impl Liveness {
+    /// The members with their live status, by name. The rows are linearizable if a majority answers in time. Otherwise
+    /// they come from the local replica, because operators need the list most during an outage.
+    pub async fn members(&self) -> Result<Vec<MemberReport>, db::Error> {
+        self.members_among(|_| true).await
+    }
+
+    async fn members_among(&self, wanted: impl Fn(&MemberRow) -> bool) -> Result<Vec<MemberReport>, db::Error> {
+        let all = self.system_db.read(Consistency::Local, members::all).await?;
+        let known: Vec<MemberRow> = all.iter().filter(|row| wanted(row)).cloned().collect();
+        // All at the same time, so that the timeouts do not add up. Even the status of one member needs all clocks,
+        // because a clock is wrong only in comparison.
+        let ((), mut statuses, clocks) =
+            tokio::join!(self.catch_up(), self.probe_all(&known), self.clock_differences(&all, PROBE));
+        let mut rows = self.system_db.read(Consistency::Local, members::all).await?;
+        let highest = members::highest(&rows);
+        rows.retain(wanted);
+        let new: Vec<MemberRow> = rows.iter().filter(|row| !statuses.contains_key(&row.id)).cloned().collect();
+        statuses.extend(self.probe_all(&new).await);
+        let (raft, cluster) = (self.system_db.status(), self.system_db.read(Consistency::Local, db::level).await?);
+        let stalled = self.stored_stalled().await?;
+        let members = rows.into_iter().map(|row| {
+            let status = match statuses.get(&row.id).copied().unwrap_or(MemberStatus::Unreachable) {
+                MemberStatus::Online => versions::shown(&row.level(), &highest, &cluster),
+                status => status,
+            };
+            let clock = clocks.get(&row.id).map(|difference| difference.ahead_ms);
+            let (row_id, Marks { labels, never_votes, .. }) = (row.id, row.marks.clone());
+            let host = row.host.clone();
+            let mut report = MemberReport::from(row.public(&raft, status));
+            report.host = host;
+            (report.clock_ahead_ms, report.labels, report.never_votes) = (clock, labels, never_votes);
+            report.disk_hangs = stalled.contains(report.member.name.as_str());
+            report.reaches_others = report.member.status == MemberStatus::Unreachable && self.has_heard_from(row_id);
+            report.lacks_data =
+                report.member.status == MemberStatus::Unreachable && self.is_damaged(&report.member.name);
+            report
+        });
+        Ok(members.collect())
+    }
+
+    /// One member with its live status.
+    pub async fn member(&self, name: &Name) -> Result<Option<MemberReport>, db::Error> {
+        Ok(self.members_among(|row| row.identity.name == *name).await?.pop())
+    }
+
+    /// Waits until this replica has all committed entries, if a majority answers in time.
+    async fn catch_up(&self) {
+        if self.system_db.status().has_quorum
+            && let Ok(Err(e)) = tokio::time::timeout(LINEARIZE_TIMEOUT, self.system_db.linearize()).await
+        {
+            tracing::debug!(error = %e, "listing the members from the local replica");
+        }
+    }
+
+    pub async fn probe_all(&self, rows: &[MemberRow]) -> BTreeMap<NodeId, MemberStatus> {
+        fan_out::each(rows, async |row| Some(self.probe(row).await)).await
+    }
+
+    async fn probe(&self, row: &MemberRow) -> MemberStatus {
+        if row.id == self.local.id {
+            return MemberStatus::Online;
+        }
+        match self.system_db.is_there(row.id, &row.identity.address.to_string(), PROBE).await {
+            // Another daemon may have the address now.
+            Ok(peer) if peer.node_id != row.id => MemberStatus::NotFound,
+            Ok(_) => MemberStatus::Online,
+            Err(PingError::NotTrusted { .. }) => MemberStatus::NotTrusted,
+            Err(PingError::OtherNode { .. }) => MemberStatus::NotFound,
+            Err(_) => MemberStatus::Unreachable,
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! Keeps the set of trusted members in sync with the member table, and caches it on disk.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use http::Method;
+use microcluster_client::{Address, Client, Error, Fingerprint, Member, MemberLocal, Role};
+
+use crate::cluster::observation::trust::TrustRefresher;
+use crate::db;
+use crate::db::methods::*;
+use crate::tasks::blocking;
+use crate::trust_store::{TrustSet, TrustedAs, TrustedMember};
+
+/// Pause after a change, so that a busy database does not cause a read for every write.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Timeout of an attempt to catch up with the leader, and the pause before a retry.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(500);
+/// The name of a write of the trust store in `status`, and the pause before a failed one is repeated.
+const STORE: &str = "write its trust store";
+const STORE_RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// The shortest time between two questions to other members. Any client can show an unknown certificate.
+const ASK_INTERVAL: Duration = Duration::from_secs(2);
+/// Timeout for telling another member of a new one.
+const INTRODUCE_TIMEOUT: Duration = Duration::from_millis(300);
+/// Timeout for the list of members. The answering member may wait for one that is down.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Follows the member table until the tasks are stopped.
+///
+/// While a member was down, a new member may have joined and become the leader. The log would tell of that leader, but
+/// only the leader sends the log. So when a client shows an unknown certificate, this member asks the members that it
+/// knows for the list.
+pub(crate) async fn keep_trust(keeper: Arc<TrustRefresher>) {
+    let (mut changes, mut trusted) = (keeper.system_db.watch(["core_cluster_members"]), keeper.local.trust.watch());
+    // The members that are trusted at the start may not be on disk yet.
+    trusted.mark_changed();
+    loop {
+        let is_behind = !keeper.catch_up_with_table().await;
+        if let Err(e) = keeper.refresh().await {
+            tracing::warn!(error = %e, "cannot read the member table");
+        }
+        // Requests can change the trusted members too.
+        if trusted.has_changed().unwrap_or(false) || keeper.system_db.disk().is_failing(STORE) {
+            trusted.mark_unchanged();
+            store(&keeper).await;
+        }
+        tokio::time::sleep(PAUSE).await;
+        tokio::select! {
+            () = tokio::time::sleep(CATCH_UP_PAUSE), if is_behind => {}
+            changed = changes.changed() => if changed.is_err() { return },
+            changed = trusted.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                store(&keeper).await;
+            }
+            () = tokio::time::sleep(STORE_RETRY_PAUSE), if keeper.system_db.disk().is_failing(STORE) => {}
+            () = keeper.unauthenticated.notified() => {
+                keeper.fetch_members().await;
+                tokio::time::sleep(ASK_INTERVAL).await;
+            }
+        }
+    }
+}
+
+impl TrustRefresher {
+    /// Tells the other members of a new one, so that they trust it before it connects. A member that does not answer
+    /// finds it in the log, or asks when it sees the unknown certificate.
+    pub async fn introduce(&self, member: &MemberLocal) {
+        self.introduce_within(member, self.system_db.extend_timeout(INTRODUCE_TIMEOUT)).await;
+    }
+
+    pub async fn introduce_within(&self, member: &MemberLocal, timeout: Duration) {
+        let tell =
+            |client: Client| async move { client.query(Method::POST, "/core/internal/truststore", member).await };
+        self.local.notify_others("the certificate of a member", timeout, tell).await;
+    }
+
+    /// Reads the member table again, because a member has told of a joiner, or of its own new certificate.
+    pub async fn accept_introduction(&self, member: MemberLocal) -> Result<(), db::Error> {
+        let trusted_as = || self.local.trust.trusted_as(&Fingerprint::of_pem(&member.certificate).ok()?);
+        if trusted_as().is_none() {
+            self.system_db.linearize().await?;
+            self.refresh().await?;
+        }
+        match trusted_as() {
+            None => self.unknown_certificate_seen(),
+            // After a power failure the replica may lack the row, and the log would have to come from that member.
+            Some(TrustedAs::Member) => store(self).await,
+            Some(TrustedAs::Joiner) => {}
+        }
+        Ok(())
+    }
+
+    /// Clears `learned` as soon as the table has all committed entries; returns whether it is empty.
+    async fn catch_up_with_table(&self) -> bool {
+        let learned = self.learned.lock().clone();
+        if learned.is_empty() {
+            return true;
+        }
+        if !matches!(self.local.linearize_within(CATCH_UP_TIMEOUT).await, Ok(Ok(()))) {
+            return false;
+        }
+        let mut current = self.learned.lock();
+        // Members that were learned meanwhile stay, because they may be newer than the table.
+        if Arc::ptr_eq(&current, &learned) {
+            *current = Arc::default();
+        }
+        current.is_empty()
+    }
+
+    /// Asks the other members for the list of members, and trusts those too.
+    async fn fetch_members(&self) {
+        let known = self.local.trust.current();
+        let others: Vec<_> = known.iter().filter(|member| member.name != self.local.name).collect();
+        let mut addresses: Vec<Address> = others.iter().map(|member| member.address).collect();
+        addresses.extend(self.token_addresses.lock().iter());
+        let cluster = self.local.cluster_certificate.current().fingerprint();
+        let by_certificate = |address| Some(self.local.peers.client(address));
+        let by_cluster = |address| self.local.peers.pinned_client(address, cluster).ok();
+        if let Some(members) = first_response(&addresses, by_certificate, by_cluster, ask).await {
+            self.learn(members);
+        }
+        // Even after a response, which may come from a member that has missed the same renewals.
+        if !self.system_db.status().has_quorum {
+            let clients = others.iter().filter_map(|member| self.local.peers.former_client(member));
+            let calls = clients.map(ask).collect();
+            if let Some(members) = first_success(calls).await {
+                self.learn(members);
+            }
+        }
+    }
+
+    fn learn(&self, members: Vec<Member>) {
+        let known = self.local.trust.current();
+        let learned = members.into_iter().filter_map(|member| {
+            let Member { name, address, certificate, role, .. } = member;
+            let mut member = TrustedMember::new(MemberLocal { name, address, certificate }).ok()?;
+            if let Some(before) = known.get(&member.fingerprint) {
+                (member.id, member.host) = (before.id, before.host.clone());
+            }
+            Some(if role == Role::Pending { member.joiner() } else { member })
+        });
+        let all: TrustSet = known.certificates().cloned().chain(learned).collect();
+        *self.learned.lock() = Arc::new(all.clone());
+        self.local.trust.replace(all);
+    }
+}
+
+/// Why an address gave no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NoResponse {
+    /// The server has an unexpected certificate.
+    OtherCertificate,
+    Failed,
+}
+
+/// The first answer from a server with the certificate of a trusted member. If there is none, the first answer from a
+/// server with the cluster's certificate, because a member that was removed and has joined again has a new certificate
+/// of its own. A removed member has the cluster's certificate too, so its answer counts only when no trusted member
+/// answers.
+async fn first_response<C, A, F>(
+    addresses: &[Address],
+    by_certificate: impl Fn(Address) -> Option<C>,
+    by_cluster: impl Fn(Address) -> Option<C>,
+    ask: impl Fn(C) -> F,
+) -> Option<A>
+where
+    F: Future<Output = Result<A, NoResponse>>,
+{
+    let questions = addresses.iter().filter_map(|address| Some((*address, ask(by_certificate(*address)?))));
+    // All at the same time, so that a silent member does not delay the answer.
+    let mut questions: FuturesUnordered<_> =
+        questions.map(async |(address, response)| (address, response.await)).collect();
+    let mut others = Vec::new();
+    while let Some((address, response)) = questions.next().await {
+        match response {
+            Ok(response) => return Some(response),
+            Err(NoResponse::OtherCertificate) => others.push(address),
+            Err(NoResponse::Failed) => {}
+        }
+    }
+    first_success(others.into_iter().filter_map(by_cluster).map(ask).collect()).await
+}
+
+async fn first_success<A>(mut calls: FuturesUnordered<impl Future<Output = Result<A, NoResponse>>>) -> Option<A> {
+    while let Some(response) = calls.next().await {
+        if let Ok(response) = response {
+            return Some(response);
+        }
+    }
+    None
+}
+
+async fn ask(client: Client) -> Result<Vec<Member>, NoResponse> {
+    let client = client.timeout(ASK_TIMEOUT).notification();
+    let response = client.query::<Vec<Member>>(Method::GET, "/core/1.0/cluster", ()).await;
+    response.map_err(|e| if matches!(e, Error::Tls { .. }) { NoResponse::OtherCertificate } else { NoResponse::Failed })
+}
+
+/// Writes the cache. A failure stops nothing, because the table is authoritative; [`keep_trust`] retries.
+async fn store(keeper: &TrustRefresher) {
+    let _storing = keeper.storing.lock().await;
+    let members = keeper.local.trust.current();
+    keeper.local.peers.retain(&members);
+    let path = keeper.local.dir.truststore();
+    match blocking("trust store", move || members.store(&path)).await {
+        Ok(stored) => keeper.system_db.disk().note(STORE, &stored),
+        Err(lost) => keeper.system_db.disk().note_failure(STORE, &lost),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    /// Asks at two addresses, where only the servers in `answering` answer. Returns the servers that were asked, and
+    /// the one whose answer counts.
+    async fn asked(answering: &[&str], no_answer: NoResponse) -> (Vec<String>, Option<String>) {
+        let addresses: Vec<Address> = ["10.0.0.1:1", "10.0.0.2:1"].map(|text| text.parse().unwrap()).into();
+        let asked = RefCell::new(Vec::new());
+        let as_member = |address: Address| Some(format!("member {address}"));
+        let as_cluster = |address: Address| Some(format!("cluster {address}"));
+        let response = first_response(&addresses, as_member, as_cluster, |server: String| {
+            asked.borrow_mut().push(server.clone());
+            async move { if answering.contains(&server.as_str()) { Ok(server) } else { Err(no_answer) } }
+        });
+        let response = response.await;
+        (asked.into_inner(), response)
+    }
+
+    /// A removed member still has the cluster's certificate, and answers at its old address.
+    #[tokio::test]
+    async fn the_answer_of_a_member_beats_that_of_a_server_with_the_cluster_certificate() {
+        let (asked, response) = asked(&["cluster 10.0.0.1:1", "member 10.0.0.2:1"], NoResponse::OtherCertificate).await;
+        assert_eq!(response.as_deref(), Some("member 10.0.0.2:1"));
+        assert_eq!(asked, ["member 10.0.0.1:1", "member 10.0.0.2:1"]);
+    }
+
+    #[tokio::test]
+    async fn the_cluster_certificate_counts_when_no_member_answers() {
+        let (servers, response) = asked(&["cluster 10.0.0.2:1"], NoResponse::OtherCertificate).await;
+        assert_eq!(response.as_deref(), Some("cluster 10.0.0.2:1"));
+        assert_eq!(servers.len(), 4);
+        let (servers, response) = asked(&["cluster 10.0.0.2:1"], NoResponse::Failed).await;
+        assert_eq!((servers.len(), response), (2, None), "a silent server is not asked twice");
+    }
+}

@@ -1,0 +1,266 @@
+//! Detects whether this member was removed from its cluster. A member that was down or partitioned
+//! during its removal was not notified, so it asks the other members.
+//!
+//! Missing responses and a missing quorum prove nothing. The only proof is that another member has
+//! applied all committed entries and does not find this member's certificate in the table. That
+//! response is trusted:
+//!
+//! - from a single member, if it presents both a member certificate and the cluster certificate, and
+//!   names the recovery that this member's database comes from;
+//! - without the cluster certificate, which may have been rotated meanwhile, only if all other
+//!   members agree, because a single one may itself have been removed and joined another cluster.
+//!
+//! A response from a member of a different recovery is never trusted: that recovery may have been a
+//! mistake, and the cluster may have continued without it. Members of earlier versions do not name
+//! their recovery, so a single one proves nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use http::Method;
+use microcluster_client::{Address, Backoff, Client, Fingerprint};
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::local::Peers;
+use crate::cluster::observation::fan_out::NEWS;
+use crate::cluster::observation::trust::TrustRefresher;
+use crate::cluster::tables::members;
+use crate::db::methods::*;
+use crate::db::offline_recovery::RecoveryId;
+use crate::db::{self, Consistency, PingError};
+use crate::error::Chain;
+use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
+use crate::tasks::{Tasks, blocking};
+
+/// Answers with a [`Membership`].
+const PATH: &str = "/core/internal/membership";
+/// How long this member is without a quorum before it asks. An election takes less.
+const QUIET: Duration = Duration::from_secs(2);
+/// Timeout of a question. The other member asks a majority before it answers.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The delay between two rounds of requests.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
+
+/// Whether the caller is a member, after all committed entries.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Membership {
+    pub is_member: bool,
+    /// The recovery that the answering member's database stems from; members of earlier versions leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<RecoveryId>,
+    /// Whether the answering member reaches the caller at its cluster address; members of earlier versions leave it
+    /// out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reaches: Option<bool>,
+}
+
+/// What another member says about this one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Finding {
+    /// This is a member.
+    Member,
+    /// This is not a member.
+    Removed {
+        /// The other member has proven that it is of this cluster.
+        is_proven: bool,
+    },
+    /// The other member does not answer, or is of another recovery.
+    Unknown,
+}
+
+/// What one server answers.
+#[derive(Clone, Copy, Debug)]
+struct PeerResponse {
+    finding: Finding,
+    /// Whether it reaches this member.
+    reaches: Option<bool>,
+}
+
+/// Returns true as soon as it is certain that this member was removed, and false when the tasks are stopped.
+pub(crate) async fn removal_found(keeper: Arc<TrustRefresher>, tasks: Tasks) -> bool {
+    keeper.store_recovery().await;
+    tokio::select! {
+        () = tasks.stopping() => false,
+        found = find_removal(&keeper) => found,
+    }
+}
+
+async fn find_removal(keeper: &TrustRefresher) -> bool {
+    let (mut status, mut backoff) = (keeper.system_db.status_watch(), BACKOFF);
+    loop {
+        if status.borrow().has_quorum {
+            keeper.liveness.set_not_reached_by(Vec::new());
+        }
+        if status.wait_for(|status| !status.has_quorum).await.is_err() {
+            return false;
+        }
+        if let Ok(back) = tokio::time::timeout(QUIET, status.wait_for(|status| status.has_quorum)).await {
+            if back.is_err() {
+                return false;
+            }
+            backoff.reset();
+            continue;
+        }
+        let (known, cluster) = (keeper.local.trust.current(), keeper.local.cluster_certificate.current().fingerprint());
+        let others = known.iter().filter(|member| member.name != keeper.local.name);
+        let calls = others
+            .map(|member| async { (member.name.clone(), ask(&keeper.local.peers, cluster, member.address).await) });
+        let answers = join_all(calls).await;
+        if is_removed(&answers.iter().map(|(_, response)| response.finding).collect::<Vec<_>>()) {
+            return true;
+        }
+        let without_way = answers.into_iter().filter(|(_, response)| response.reaches == Some(false));
+        keeper.liveness.set_not_reached_by(without_way.map(|(name, _)| name).collect());
+        backoff.wait().await;
+    }
+}
+
+/// Whether it is certain that this member, as which `peers` connects, was removed. `cluster` is the cluster's
+/// certificate, and `others` are the addresses of the other members.
+pub(crate) async fn was_removed(
+    peers: &Peers,
+    cluster: Fingerprint,
+    others: impl IntoIterator<Item = Address>,
+) -> bool {
+    let answers = join_all(others.into_iter().map(|address| ask(peers, cluster, address))).await;
+    is_removed(&answers.into_iter().map(|response| response.finding).collect::<Vec<_>>())
+}
+
+/// Asks the server at `address` twice. For one question it has to show a member's certificate, for the other the
+/// cluster's.
+async fn ask(peers: &Peers, cluster: Fingerprint, address: Address) -> PeerResponse {
+    let ask = |client: Option<Client>| async move {
+        let client = client?.timeout(ASK_TIMEOUT);
+        let response = client.query::<Membership>(Method::GET, PATH, ()).await;
+        if let Err(e) = &response {
+            tracing::debug!(%address, error = %Chain(e), "cannot check whether this daemon is still a member");
+        }
+        response.ok()
+    };
+    let (by_member, by_cluster) =
+        tokio::join!(ask(Some(peers.client(address))), ask(peers.pinned_client(address, cluster).ok()));
+    let reaches = by_member.and_then(|response| response.reaches);
+    PeerResponse { finding: finding(peers.recovery(), by_member, by_cluster), reaches }
+}
+
+/// Interprets the two responses from one address: one under a member certificate, and one under the
+/// cluster certificate. `local` is the recovery that this member's database comes from, which may be
+/// unknown if the database is lost.
+fn finding(local: Option<RecoveryId>, by_member: Option<Membership>, by_cluster: Option<Membership>) -> Finding {
+    let answers: Vec<Membership> = by_member.into_iter().chain(by_cluster).collect();
+    let is_other =
+        |response: &Membership| response.recovery.is_some_and(|other| local.is_some_and(|local| local != other));
+    if answers.iter().any(|response| response.is_member) {
+        Finding::Member
+    } else if answers.is_empty() || answers.iter().any(is_other) {
+        Finding::Unknown
+    } else {
+        Finding::Removed { is_proven: answers.len() == 2 && answers.iter().all(|response| response.recovery.is_some()) }
+    }
+}
+
+/// Whether the findings of all other members prove that this member was removed.
+fn is_removed(findings: &[Finding]) -> bool {
+    let removed = |finding: &Finding| matches!(finding, Finding::Removed { .. });
+    let has_proof = findings.contains(&Finding::Removed { is_proven: true }) || findings.iter().all(removed);
+    let is_removed = !findings.is_empty() && !findings.contains(&Finding::Member) && has_proof;
+    if !is_removed {
+        tracing::debug!(?findings, "no proof that this member was removed");
+    }
+    is_removed
+}
+
+impl TrustRefresher {
+    /// Whether the owner of a certificate has a row in the member table.
+    pub async fn membership(&self, certificate: Fingerprint) -> Result<Membership, db::Error> {
+        let rows = self.system_db.read(Consistency::Linearizable, members::all).await?;
+        let row = rows.iter().find(|row| row.has_certificate(certificate));
+        let reaches = match row {
+            Some(row) => {
+                self.liveness.record_contact(row.id);
+                Some(self.local.responds(row).await)
+            }
+            None => None,
+        };
+        Ok(Membership { is_member: row.is_some(), recovery: self.local.peers.recovery(), reaches })
+    }
+
+    /// Writes the recovery that the database stems from into a file, so that requests of this member still name it when
+    /// the database is lost.
+    async fn store_recovery(&self) {
+        let (path, recovery) = (self.local.dir.last_recovery(), self.local.peers.recovery());
+        let note = move || -> Result<(), FileError> {
+            let Some(text) = recovery.and_then(|recovery| serde_json::to_string(&recovery).ok()) else { return Ok(()) };
+            match read_file(&path)? {
+                Some(noted) if noted == text => Ok(()),
+                _ => write_file(&path, text.as_bytes(), MODE_PUBLIC),
+            }
+        };
+        if let Ok(Err(e)) = blocking("last recovery", note).await {
+            tracing::warn!(error = %Chain(&e), "cannot record which recovery the database comes from");
+        }
+    }
+
+    /// Asks the member with this certificate, over a connection for Raft, which recovery its database stems from.
+    /// Returns what to do if that is not this member's recovery.
+    pub async fn differs_in_recovery(&self, certificate: &Fingerprint) -> Option<String> {
+        let member = self.local.trust.current().get(certificate).cloned()?;
+        let nodes = self.system_db.status().nodes;
+        let (id, peer) = nodes.iter().find(|(_, peer)| peer.name == member.name.as_str())?;
+        match self.system_db.is_there(*id, &peer.address, NEWS).await {
+            Err(PingError::OtherRecovery { detail }) => Some(detail),
+            _ => None,
+        }
+    }
+
+    /// Whether a server with this cluster's certificate answers at an address.
+    pub async fn is_of_this_cluster(&self, address: Address) -> bool {
+        let cluster = self.local.cluster_certificate.current().fingerprint();
+        let Ok(client) = self.local.peers.pinned_client(address, cluster) else { return false };
+        client.timeout(ASK_TIMEOUT).status().await.is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PROVEN: Finding = Finding::Removed { is_proven: true };
+    const CLAIMED: Finding = Finding::Removed { is_proven: false };
+
+    #[test]
+    fn an_answer_from_another_recovery_proves_nothing() {
+        let mark = |term| Some(RecoveryId { term, ..RecoveryId::default() });
+        let says = |is_member, recovery| Some(Membership { is_member, recovery, reaches: None });
+        let (same, other, unresponsive) = (says(false, mark(1)), says(false, mark(2)), says(false, None));
+        for own in [mark(1), None] {
+            assert_eq!(finding(own, same, same), PROVEN);
+            assert_eq!(finding(own, same, None), CLAIMED, "without the certificate of the cluster");
+            assert_eq!(finding(own, unresponsive, unresponsive), CLAIMED, "its recovery is unknown");
+            assert_eq!(finding(own, None, None), Finding::Unknown);
+            assert_eq!(finding(own, says(true, None), same), Finding::Member);
+        }
+        assert_eq!(finding(mark(1), other, other), Finding::Unknown);
+    }
+
+    #[test]
+    fn an_outage_is_no_removal() {
+        assert!(!is_removed(&[]), "no other member");
+        assert!(!is_removed(&[Finding::Unknown, Finding::Unknown]));
+        assert!(!is_removed(&[Finding::Unknown, CLAIMED]), "the answer may come from another cluster");
+        assert!(!is_removed(&[Finding::Member, Finding::Unknown]));
+    }
+
+    #[test]
+    fn one_proven_answer_or_all_answers_prove_a_removal() {
+        assert!(is_removed(&[Finding::Unknown, PROVEN]));
+        assert!(is_removed(&[CLAIMED, CLAIMED]));
+    }
+
+    #[test]
+    fn a_single_member_can_refute_a_removal() {
+        assert!(!is_removed(&[Finding::Member, PROVEN]));
+        assert!(!is_removed(&[CLAIMED, CLAIMED, Finding::Member]));
+    }
+}

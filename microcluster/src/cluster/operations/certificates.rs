@@ -1,0 +1,254 @@
+//! Cluster-wide certificates: the cluster certificate and those of additional servers. The replicated
+//! table is authoritative; each member installs its rows as files.
+
+mod cluster_rotation;
+mod expiry_warnings;
+mod install;
+mod member_rotation;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::Method;
+use microcluster_client::{self as client, CertificateExpiry, Client, Secret, Timestamp};
+use rusqlite::Connection;
+use tokio::sync::Notify;
+
+pub(crate) use self::cluster_rotation::{RenewError, cluster_pair};
+pub(crate) use self::install::keep_certificates;
+pub(crate) use self::member_rotation::{RenewalError, SERVER, keep_own_certificate};
+use crate::cluster::local::LocalMember;
+use crate::cluster::observation::trust::TrustRefresher;
+use crate::cluster::tables::schema;
+use crate::db::{self, Consistency, Database, Transaction};
+use crate::state_dir::{FileError, StateDir, read_file};
+use crate::tasks::{TaskLost, blocking};
+use crate::tls::{Certificate, CertificateCell, FormerPairs, KeyPair, KeyPairError, SharedPair, install};
+
+/// The name of the cluster's own certificate.
+pub(crate) const CLUSTER: &str = "cluster";
+
+/// Timeout for telling another member to install a new certificate. Without an answer it follows the log.
+const TELL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Installs and renews the cluster-wide certificates and this member's own.
+pub(crate) struct Certificates {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    trust_refresher: Arc<TrustRefresher>,
+    /// This member's own.
+    server: CertificateCell,
+    former: FormerPairs,
+    /// Held while this member renews its own certificate.
+    renewing: tokio::sync::Mutex<()>,
+    /// Why the last attempt at a renewal failed.
+    renewal_error: parking_lot::Mutex<Option<String>>,
+    /// Wakes the task that checks for this member's next certificate.
+    pub next_due: Notify,
+    /// The rows of the table that are installed here.
+    installed: tokio::sync::Mutex<Vec<CertificateRow>>,
+    /// Wakes `keep_certificates` after another certificate was installed.
+    changed: Notify,
+}
+
+/// The validity period of a named certificate.
+pub(crate) struct Validity {
+    pub expiry: CertificateExpiry,
+    pub valid_from: Timestamp,
+}
+
+impl Validity {
+    pub fn of(name: &str, certificate: &Certificate) -> Validity {
+        let expiry = CertificateExpiry { name: name.to_owned(), expires_at: certificate.expires_at };
+        Validity { expiry, valid_from: certificate.valid_from }
+    }
+}
+
+/// One row of the table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct CertificateRow {
+    /// `cluster`, or the name of an additional server.
+    pub name: String,
+    /// PEM, followed by the intermediate certificates.
+    pub certificate: String,
+    pub key: Secret,
+    /// PEM, empty for none.
+    pub authority: String,
+}
+
+/// Why a certificate of the table was not installed here. `keep_certificates` retries.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InstallError {
+    #[error("cannot read the cluster-wide certificates")]
+    Database(#[from] db::Error),
+    #[error("the cluster-wide certificate {name} cannot be used")]
+    KeyPair { name: String, source: KeyPairError },
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Lost(#[from] TaskLost),
+}
+
+impl CertificateRow {
+    pub fn new(name: &str, shared: &SharedPair) -> Self {
+        CertificateRow {
+            name: name.into(),
+            certificate: shared.pair.certificate.pem.clone(),
+            key: shared.pair.key_pem().clone(),
+            authority: shared.authority.clone(),
+        }
+    }
+
+    fn read(&self) -> Result<SharedPair, InstallError> {
+        let pair = KeyPair::parse(&self.certificate, &self.key)
+            .map_err(|source| InstallError::KeyPair { name: self.name.clone(), source })?;
+        Ok(SharedPair { pair, authority: self.authority.clone() })
+    }
+}
+
+/// All rows. The list is empty while this replica lacks the table.
+pub(crate) fn all(db: &Connection) -> rusqlite::Result<Vec<CertificateRow>> {
+    if !schema::has_table(db, "core_certificates")? {
+        return Ok(Vec::new());
+    }
+    let mut statement = db.prepare_cached("SELECT name, certificate, key, authority FROM core_certificates")?;
+    let rows = statement.query_map((), |row| {
+        let key = Secret::new(row.get::<_, String>(2)?);
+        Ok(CertificateRow { name: row.get(0)?, certificate: row.get(1)?, key, authority: row.get(3)? })
+    })?;
+    rows.collect()
+}
+
+/// Inserts a row, or replaces the row with the same name.
+pub(crate) fn put(tx: &Transaction<'_>, row: &CertificateRow) -> Result<(), db::Error> {
+    let values = (row.name.as_str(), row.certificate.as_str(), row.key.expose(), row.authority.as_str());
+    tx.execute(PUT, values).map(|_| ())
+}
+
+impl Certificates {
+    pub fn new(local: Arc<LocalMember>, trust_refresher: Arc<TrustRefresher>, server: CertificateCell) -> Certificates {
+        Certificates {
+            system_db: local.system_db.clone(),
+            local,
+            trust_refresher,
+            server,
+            former: FormerPairs::default(),
+            renewing: tokio::sync::Mutex::default(),
+            renewal_error: parking_lot::Mutex::default(),
+            next_due: Notify::new(),
+            installed: tokio::sync::Mutex::default(),
+            changed: Notify::new(),
+        }
+    }
+
+    /// Why this member cannot switch to its next certificate.
+    pub fn renewal_error(&self) -> Option<String> {
+        self.renewal_error.lock().clone()
+    }
+
+    /// Replaces a certificate on all members. When this returns, the members that answered in time have installed it;
+    /// the others do so as soon as they have the log entry.
+    pub async fn set(&self, name: &str, shared: &SharedPair) -> Result<(), InstallError> {
+        let row = CertificateRow::new(name, shared);
+        let values = (row.name, row.certificate, row.key.into_string(), row.authority);
+        self.system_db.execute(PUT, values).await?;
+        tracing::info!(name, fingerprint = %shared.pair.fingerprint(), "a certificate was replaced");
+        self.install_everywhere().await
+    }
+
+    /// Installs the committed certificates here, and on the members that respond in time.
+    pub async fn install_everywhere(&self) -> Result<(), InstallError> {
+        self.system_db.linearize().await?;
+        let (installed, ()) = tokio::join!(self.install_all(), self.notify_members());
+        installed.map(|_| ())
+    }
+
+    /// Installs the certificates in the table that are not installed yet; returns whether a file changed.
+    pub async fn install_all(&self) -> Result<bool, InstallError> {
+        let mut installed = self.installed.lock().await;
+        let rows = self.system_db.read(Consistency::Local, all).await?;
+        let (mut changed, mut failed) = (false, None);
+        for row in rows {
+            if installed.contains(&row) {
+                continue;
+            }
+            match self.install(&row).await {
+                Ok(now) => {
+                    changed |= now;
+                    installed.retain(|other| other.name != row.name);
+                    installed.push(row);
+                }
+                Err(e) => failed = Some(e),
+            }
+        }
+        failed.map_or(Ok(changed), Err)
+    }
+
+    /// Installs all certificates in the table again, whatever the files contain.
+    pub async fn reinstall_all(&self) -> Result<bool, InstallError> {
+        self.installed.lock().await.clear();
+        self.install_all().await
+    }
+
+    /// The validity of all certificates that this member uses: the cluster's, its own, and those of additional servers.
+    pub async fn validities(&self) -> Vec<Validity> {
+        let own = [(CLUSTER, &self.local.cluster_certificate), (SERVER, &self.server)];
+        let mut all = Vec::from(own.map(|(name, cell)| Validity::of(name, &cell.current().certificate)));
+        for row in self.installed.lock().await.iter().filter(|row| row.name != CLUSTER) {
+            all.extend(Certificate::parse(&row.certificate).ok().map(|parsed| Validity::of(&row.name, &parsed)));
+        }
+        let dir = self.local.dir.clone();
+        // Without unreadable files, whose errors the additional servers report.
+        let local = blocking("local certificates", move || local_validities(&dir)).await.unwrap_or_default();
+        for certificate in local {
+            if !all.iter().any(|shared| shared.expiry.name == certificate.expiry.name) {
+                all.push(certificate);
+            }
+        }
+        all
+    }
+
+    /// The certificates of additional servers, for the answer to a joiner.
+    pub(super) async fn additional(&self) -> Result<BTreeMap<String, client::KeyPair>, db::Error> {
+        let rows = self.system_db.read(Consistency::Local, all).await?;
+        let additional = rows.into_iter().filter(|row| row.name != CLUSTER);
+        let public = |row: CertificateRow| client::KeyPair { cert: row.certificate, key: row.key, ca: row.authority };
+        Ok(additional.map(|row| (row.name.clone(), public(row))).collect())
+    }
+
+    async fn install(&self, row: &CertificateRow) -> Result<bool, InstallError> {
+        let shared = row.read()?;
+        let (dir, name, installed) = (self.local.dir.clone(), row.name.clone(), shared.clone());
+        let changed = blocking("certificate", move || install(&dir, &name, &installed, true)).await??;
+        // Even if the files are unchanged, the listener may still have an older certificate.
+        if row.name == CLUSTER && self.local.cluster_certificate.current().certificate != shared.pair.certificate {
+            self.local.cluster_certificate.set(shared.pair);
+        }
+        if changed {
+            self.changed.notify_one();
+        }
+        Ok(changed)
+    }
+
+    /// Has the other members install the certificates at once.
+    async fn notify_members(&self) {
+        let tell = |client: Client| async move { client.query(Method::POST, "/core/internal/certificates", ()).await };
+        self.local.notify_others("a new certificate", TELL_TIMEOUT, tell).await;
+    }
+}
+
+/// The validity of the certificates for additional servers in the state directory, by name.
+fn local_validities(dir: &StateDir) -> Vec<Validity> {
+    let mut names = dir.certificate_names().unwrap_or_default();
+    names.sort();
+    let validities = names.into_iter().filter_map(|name| {
+        let text = read_file(&dir.key_pair(&name).certificate).ok()??;
+        Some(Validity::of(&name, &Certificate::parse(&text).ok()?))
+    });
+    validities.collect()
+}
+
+const PUT: &str = "INSERT INTO core_certificates (name, certificate, key, authority) VALUES (?1, ?2, ?3, ?4) \
+                   ON CONFLICT (name) DO UPDATE SET certificate = excluded.certificate, key = excluded.key, \
+                   authority = excluded.authority";

@@ -1,0 +1,155 @@
+//! Subscriptions to cluster events, and the events that no trigger writes: leader changes and backups.
+
+mod lost_writes;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use microcluster_client::{ClusterEvent, EventKind};
+
+use crate::changes::{FollowError, Follower, History};
+use crate::cluster::local::LocalMember;
+use crate::cluster::tables::schema;
+use crate::db::methods::*;
+use crate::db::{self, Consistency, Database, Level, PingError, ResponseTimeout};
+use crate::error::Error;
+use crate::events::{self, StoredEvent, TABLE};
+
+/// Most events of a list.
+const LIST_MAX: u64 = 1_000;
+/// How long the last leader may take to answer its successor.
+const LAST_LEADER_TIMEOUT: ResponseTimeout =
+    ResponseTimeout { silence: Duration::from_secs(1), least: Duration::from_secs(1) };
+/// The time of the log entry, in milliseconds since 1970.
+const NOW: &str = "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)";
+
+/// The event history of the cluster.
+pub(crate) struct Events {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    pub history: History<StoredEvent>,
+}
+
+impl Events {
+    pub fn new(local: Arc<LocalMember>) -> Events {
+        Events { system_db: local.system_db.clone(), local, history: events::history() }
+    }
+
+    /// Subscribes to the events after a sequence number, or to new events for `None`.
+    pub async fn subscribe(&self, after: Option<i64>) -> Result<Follower<StoredEvent>, Error> {
+        self.check_enabled()?;
+        self.history.follow(&self.system_db, after).await.map_err(|e: FollowError| e.into())
+    }
+
+    /// The newest events, oldest first.
+    pub async fn newest(&self, count: u64) -> Result<Vec<ClusterEvent>, Error> {
+        self.read(Consistency::Linearizable, count).await
+    }
+
+    /// The newest events in the local replica, oldest first. Needs no quorum.
+    pub async fn newest_local(&self) -> Result<Vec<ClusterEvent>, Error> {
+        self.read(Consistency::Local, LIST_MAX).await
+    }
+
+    async fn read(&self, consistency: Consistency, count: u64) -> Result<Vec<ClusterEvent>, Error> {
+        self.check_enabled()?;
+        let sql = format!("SELECT * FROM {TABLE} WHERE at IS NOT NULL ORDER BY number DESC LIMIT ?1");
+        let count = count.min(LIST_MAX).cast_signed();
+        let mut newest = self.system_db.query(consistency, &sql, (count,), events::read).await?;
+        newest.reverse();
+        Ok(newest)
+    }
+
+    /// Records a backup or restore by this member. A failure is only logged.
+    pub async fn record(&self, kind: EventKind, made_at: &str) {
+        if let Err(error) = self.add(kind, made_at).await {
+            tracing::warn!(%error, "cannot record a backup or restore in the cluster events");
+        }
+    }
+
+    /// Adds an event about this member, unless there is one with this detail.
+    async fn add(&self, kind: EventKind, detail: &str) -> Result<(), db::Error> {
+        if !self.is_enabled() {
+            return Ok(());
+        }
+        let kind = serde_json::to_value(kind).unwrap_or_default();
+        let sql = format!(
+            "INSERT INTO {TABLE} (at, kind, member, detail) SELECT {NOW}, ?1, ?2, ?3
+             WHERE NOT EXISTS (SELECT 1 FROM {TABLE} WHERE kind = ?1 AND member = ?2 AND detail = ?3)"
+        );
+        self.system_db.execute(&sql, (kind.as_str(), self.local.name.as_str(), detail)).await.map(drop)
+    }
+
+    /// Rejects calls about events until the cluster is converted.
+    fn check_enabled(&self) -> Result<(), Error> {
+        if self.is_enabled() { Ok(()) } else { Err(Error::unavailable(schema::UPGRADING).retry_after(10)) }
+    }
+
+    fn is_enabled(&self) -> bool {
+        self.system_db.has_version(Level::FLOOR)
+    }
+
+    /// Adds an event for each term in which this member leads.
+    async fn record_leadership(&self) -> Result<(), db::Error> {
+        let mut status = self.system_db.status_watch();
+        loop {
+            let led = status.wait_for(|status| status.is_leader() && status.has_quorum).await;
+            let term = led.map_err(|_| db::Error::ShuttingDown)?.term;
+            let added = async {
+                self.record_unreachable_leader().await?;
+                self.add(EventKind::Leader, &format!("term {term}")).await
+            };
+            match added.await {
+                Err(db::Error::ShuttingDown) => return Err(db::Error::ShuttingDown),
+                // The next leader tells of itself.
+                Err(error) => {
+                    tracing::debug!(%error, "cannot record in the cluster events that this member is the leader")
+                }
+                Ok(()) => {}
+            }
+            let deposed = status.wait_for(|status| !status.is_leader() || status.term != term).await;
+            drop(deposed.map_err(|_| db::Error::ShuttingDown)?);
+        }
+    }
+
+    /// Notes the last leader as silent if it does not answer, so that the events say why another member leads. The
+    /// heartbeats would miss a leader that is back within seconds.
+    async fn record_unreachable_leader(&self) -> Result<(), db::Error> {
+        let sql = format!("SELECT member FROM {TABLE} WHERE kind = 'leader' ORDER BY number DESC LIMIT 1");
+        let name: Option<String> = self.system_db.query_row_as(Consistency::Linearizable, &sql, ()).await?;
+        let last_leader =
+            self.system_db.status().nodes.into_iter().find(|(_, peer)| Some(&*peer.name) == name.as_deref());
+        if let Some((id, peer)) = last_leader
+            && let Err(PingError::Silent { .. }) = self.system_db.is_there(id, &peer.address, LAST_LEADER_TIMEOUT).await
+        {
+            let sql = "INSERT OR IGNORE INTO core_cluster_silent
+                       SELECT name FROM core_cluster_members WHERE name = ?1 AND role <> 'leaving'";
+            self.system_db.execute(sql, (name,)).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns once the cluster has events.
+    async fn wait_until_enabled(&self) -> Result<(), db::Error> {
+        let mut versions = self.system_db.watch(["core_schema"]);
+        while !self.is_enabled() {
+            versions.changed().await?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads the events for the followers on this member, and writes those of this member as the leader.
+pub(crate) async fn keep_events(events: Arc<Events>) {
+    let kept = async {
+        events.wait_until_enabled().await?;
+        let written = async { tokio::join!(events.record_leadership(), events.record_divergence()).0 };
+        tokio::select! {
+            ended = events.history.run(&events.system_db) => ended,
+            ended = written => ended,
+        }
+    };
+    if let Err(error) = kept.await {
+        tracing::debug!(%error, "the event feed is closed");
+    }
+}

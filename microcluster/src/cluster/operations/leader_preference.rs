@@ -1,0 +1,80 @@
+//! The operator's choice of the leader: a transfer to a named member, and the preferred failure domain.
+
+use std::collections::BTreeSet;
+
+use microcluster_client::Name;
+
+use crate::cluster::local::LocalMember;
+use crate::cluster::tables::members::{self, MemberRow};
+use crate::cluster::tables::settings;
+use crate::db::methods::*;
+use crate::db::{self, Consistency, NodeId, Unfit};
+
+/// Why a member was not made the leader.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LeaderError {
+    #[error("there is no member named {name}; `microctl cluster list` shows the members")]
+    NotFound { name: Name },
+    #[error("{name} cannot lead, because it is not a voter; `microctl cluster list` shows the voters")]
+    NotVoter { name: Name },
+    #[error(
+        "{name} is not in the preferred failure domain {domain}, so leadership would move back; change that first \
+         with `microctl cluster settings --leader-domain`"
+    )]
+    OtherDomain { name: Name, domain: u64 },
+    #[error("{name} cannot lead now: {reason}; `microctl status` shows the state of the members")]
+    Unfit { name: Name, reason: Unfit },
+    #[error("another voter won the election before {name}; try again")]
+    Lost { name: Name },
+    #[error("cannot transfer leadership")]
+    Database(#[from] db::Error),
+}
+
+/// On the leader: transfers leadership to the member `name`, and returns when it leads.
+pub async fn make_leader(local: &LocalMember, name: Name) -> Result<(), LeaderError> {
+    let (rows, domain) = rows_and_leader_domain(local, Consistency::Linearizable).await?;
+    let Some(id) = rows.iter().find(|row| row.identity.name == name).map(|row| row.id) else {
+        return Err(LeaderError::NotFound { name });
+    };
+    let status = local.system_db.status();
+    if status.leader == Some(id) {
+        return Ok(());
+    }
+    if !status.voters.contains(&id) || !rows.iter().any(|row| row.id == id && can_lead(row)) {
+        return Err(LeaderError::NotVoter { name });
+    }
+    let preferred = &in_domain(&rows, domain) & &status.voters;
+    if !preferred.is_empty() && !preferred.contains(&id) {
+        return Err(LeaderError::OtherDomain { name, domain });
+    }
+    if let Err(reason) = local.system_db.check_successor(id).await {
+        return Err(LeaderError::Unfit { name, reason });
+    }
+    tracing::info!(to = %name, "transferring leadership at an operator's request");
+    if local.system_db.make_leader(id).await? == id { Ok(()) } else { Err(LeaderError::Lost { name }) }
+}
+
+/// Tells Raft which members are in the preferred failure domain, from the local replica.
+pub(super) async fn update_preferred_leaders(local: &LocalMember) -> Result<(), db::Error> {
+    let (rows, domain) = rows_and_leader_domain(local, Consistency::Local).await?;
+    local.system_db.prefer_leaders(in_domain(&rows, domain));
+    Ok(())
+}
+
+async fn rows_and_leader_domain(
+    local: &LocalMember,
+    consistency: Consistency,
+) -> Result<(Vec<MemberRow>, u64), db::Error> {
+    let domain = |rows: Option<_>| rows.as_ref().map_or(0, settings::leader_domain);
+    local.system_db.read(consistency, move |db| Ok((members::all(db)?, domain(settings::all(db)?)))).await
+}
+
+/// The members of a failure domain that can lead. None for 0, which means no domain.
+fn in_domain(rows: &[MemberRow], domain: u64) -> BTreeSet<NodeId> {
+    rows.iter().filter(|row| domain != 0 && row.failure_domain == domain && can_lead(row)).map(|row| row.id).collect()
+}
+
+/// A member that is leaving, or may not vote, would transfer leadership again immediately.
+fn can_lead(row: &MemberRow) -> bool {
+    row.role.is_full() && row.may_vote()
+}

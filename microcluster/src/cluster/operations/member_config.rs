@@ -1,0 +1,574 @@
+//! This member's configuration in `daemon.yaml`. Changes are serialized, and all tasks see each one atomically.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use microcluster_client::{Address, DaemonConfig, DaemonConfigUpdate, Hook, Name, ServerConfig};
+use tokio::net::TcpListener;
+use tokio::sync::{Mutex, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::hooks::calls::{HookCalls, HookError};
+use crate::cluster::local::LocalMember;
+use crate::cluster::tables::members;
+use crate::config::{MemberConfig, Settings};
+use crate::db::{self, Consistency};
+use crate::state_dir::{FileError, StateDir};
+use crate::tasks::{TaskLost, Tasks, blocking};
+
+/// Pause before the next attempt to write into the member table.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long servers may take to listen on changed addresses. A server that blocks the address of another one is drained
+/// first.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The wanted addresses of the servers, and the reasons of those that do not listen there.
+type Opened = (BTreeMap<Name, ServerConfig>, BTreeMap<Name, String>);
+
+/// The configuration of this member.
+pub(crate) struct CurrentConfig {
+    dir: StateDir,
+    /// The address on which this member listens for the others.
+    listens_on: Address,
+    current: watch::Sender<MemberConfig>,
+    /// The result of the last change of the servers.
+    opened: watch::Sender<Option<Opened>>,
+    /// Whether the cluster has this member's address; `None` until that is known.
+    address: watch::Sender<Option<Result<(), AnnounceError>>>,
+    /// Held during a change.
+    changing: Mutex<()>,
+    /// Held while the file is written.
+    is_over: Mutex<bool>,
+    ended: CancellationToken,
+}
+
+/// What a request does with the parts of the configuration that it leaves out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Missing {
+    /// It clears them.
+    Clear,
+    /// It keeps them.
+    Keep,
+}
+
+/// Why the configuration was not changed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConfigError {
+    // Programs for the Go daemon look for the first words of these two.
+    #[error("{what} is immutable: it is {present}, and cannot be changed to {given}")]
+    Fixed { what: &'static str, present: String, given: String },
+    #[error("No matching additional listener found for \"{name}\": this daemon has {}", listed(.known))]
+    UnknownServer { name: Name, known: BTreeSet<Name> },
+    #[error("the servers {one} on {one_address} and {other} on {address} cannot both listen: the addresses overlap")]
+    AddressTwice { one: Name, one_address: Address, other: Name, address: Address },
+    #[error("the server {name} cannot listen on {address}: this member listens on {own} for the other members")]
+    AddressTaken { name: Name, address: Address, own: Address },
+    #[error("the server {name} needs a fixed port, not port 0")]
+    PortZero { name: Name },
+    #[error("the configuration is not changed: this member is being removed, rebuilt or stopped")]
+    Over,
+    #[error("the configuration was not changed: {reason}")]
+    NotOpened { reason: String },
+    #[error("the configuration was not changed: {0}")]
+    Hook(HookError),
+    #[error("{}", listen_errors(.0))]
+    Listen(Vec<(Name, Address, io::Error)>),
+    #[error("cannot store the configuration")]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Lost(#[from] TaskLost),
+}
+
+/// Why the cluster does not have this member's address yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct AnnounceError {
+    pub reason: String,
+    /// A retry does not help until something else changes.
+    pub is_rejected: bool,
+}
+
+impl CurrentConfig {
+    pub fn new(dir: StateDir, config: MemberConfig, listens_on: Address) -> Self {
+        CurrentConfig {
+            dir,
+            listens_on,
+            current: watch::Sender::new(config),
+            opened: watch::Sender::new(None),
+            address: watch::Sender::new(None),
+            changing: Mutex::new(()),
+            is_over: Mutex::new(false),
+            ended: CancellationToken::new(),
+        }
+    }
+
+    /// The present configuration.
+    pub fn current(&self) -> MemberConfig {
+        self.current.borrow().clone()
+    }
+
+    /// Wakes up after each change.
+    pub fn watch(&self) -> watch::Receiver<MemberConfig> {
+        self.current.subscribe()
+    }
+
+    /// Rejects all further changes, because this daemon is leaving or rejoining the cluster.
+    pub async fn end(&self) {
+        self.ended.cancel();
+        // Wait until the present change is undone.
+        let _changing = self.changing.lock().await;
+        *self.is_over.lock().await = true;
+    }
+
+    /// Records the result of opening `servers`: `failed` has those that do not listen, with the reasons.
+    pub fn servers_opened(&self, servers: BTreeMap<Name, ServerConfig>, failed: BTreeMap<Name, String>) {
+        self.opened.send_replace(Some((servers, failed)));
+    }
+
+    /// The servers that do not listen, with the reasons.
+    pub fn closed_servers(&self) -> BTreeMap<Name, String> {
+        self.opened.borrow().as_ref().map(|(_, failed)| failed.clone()).unwrap_or_default()
+    }
+
+    /// Records that the cluster has this member's address.
+    pub fn address_told(&self) {
+        self.address.send_replace(Some(Ok(())));
+    }
+
+    /// Records why the cluster does not have this member's address; returns whether the reason is new.
+    pub fn address_not_told(&self, not_told: &AnnounceError) -> bool {
+        let now = Some(Err(not_told.clone()));
+        self.address.send_replace(now.clone()) != now
+    }
+
+    /// Why the last announcement of this member's address failed, if it did.
+    pub fn why_address_not_told(&self) -> Option<String> {
+        self.address.borrow().clone()?.err().map(|not_told| not_told.reason)
+    }
+
+    /// Waits for up to `limit` until the cluster has this member's address or rejects it. The error is the reason.
+    pub async fn has_told_address(&self, limit: Duration) -> Result<(), String> {
+        let mut address = self.address.subscribe();
+        let is_decided = |outcome: &Option<Result<(), AnnounceError>>| {
+            matches!(outcome, Some(Ok(()) | Err(AnnounceError { is_rejected: true, .. })))
+        };
+        drop(tokio::time::timeout(limit, address.wait_for(is_decided)).await);
+        match &*self.address.borrow() {
+            Some(Ok(())) => Ok(()),
+            Some(Err(not_told)) => Err(not_told.reason.clone()),
+            None => Err(format!("the cluster was not notified within {limit:?}")),
+        }
+    }
+
+    /// Waits until the servers in `moved` listen. The failures of other servers are older than this change, and do not
+    /// count.
+    async fn wait_for_servers(
+        &self,
+        servers: &BTreeMap<Name, ServerConfig>,
+        moved: &BTreeSet<Name>,
+    ) -> Result<(), ConfigError> {
+        let mut opened = self.opened.subscribe();
+        let result = opened.wait_for(|opened| opened.as_ref().is_some_and(|(of, _)| of == servers));
+        let result = self.ended.run_until_cancelled(tokio::time::timeout(OPEN_TIMEOUT, result)).await;
+        let Some((_, failed)) = result.ok_or(ConfigError::Over)?.ok().and_then(|result| result.ok()?.clone()) else {
+            return Err(ConfigError::NotOpened { reason: format!("the servers did not open within {OPEN_TIMEOUT:?}") });
+        };
+        let reasons: Vec<_> = moved.iter().filter_map(|name| failed.get(name)).map(String::as_str).collect();
+        if reasons.is_empty() { Ok(()) } else { Err(ConfigError::NotOpened { reason: reasons.join("; ") }) }
+    }
+
+    /// Writes `daemon.yaml`. The file makes this the state directory of a member.
+    pub async fn store(&self) -> Result<(), ConfigError> {
+        let _changing = self.changing.lock().await;
+        self.write(self.current()).await
+    }
+
+    /// Changes the configuration of this member, if the hook `on_daemon_config_update` succeeds.
+    pub async fn update(
+        &self,
+        update: DaemonConfigUpdate,
+        missing: Missing,
+        settings: &Settings,
+        hooks: &HookCalls,
+    ) -> Result<(), ConfigError> {
+        let agreed = |config| async move {
+            let hook = Hook::OnDaemonConfigUpdate(config);
+            hooks.runner.run(hook.clone()).await?;
+            // Within the change, so that the other members see successive changes in their order.
+            if settings.broadcasts_config {
+                hooks.run_on_others(&hook).await;
+            }
+            Ok(())
+        };
+        self.change(update, missing, &settings.servers, agreed).await
+    }
+
+    /// Changes the configuration, and returns when the change is in force. `known` has the servers that can be set.
+    /// Undoes the change if a server cannot listen on its new address, or if the hook `agreed` fails.
+    pub async fn change<F>(
+        &self,
+        update: DaemonConfigUpdate,
+        missing: Missing,
+        known: &BTreeMap<Name, Option<Address>>,
+        agreed: impl FnOnce(DaemonConfig) -> F,
+    ) -> Result<(), ConfigError>
+    where
+        F: Future<Output = Result<(), HookError>>,
+    {
+        let _changing = self.changing.lock().await;
+        let present = self.current();
+        let changed = changed(&present, update, missing, known, self.listens_on)?;
+        if changed == present {
+            return Ok(());
+        }
+        try_to_listen(&present, &changed, known).await?;
+        // On disk first, so that a restart does not lose a change that was visible.
+        self.write(changed.clone()).await?;
+        let MemberConfig { failure_domain, servers, .. } = &changed;
+        tracing::info!(failure_domain, ?servers, "the configuration was changed");
+        // Drop the result of the change before.
+        self.opened.send_replace(None);
+        self.current.send_replace(changed.clone());
+        // Still with the lock, so that undoing this change does not undo a later one.
+        let in_force = async {
+            if changed.servers != present.servers {
+                self.wait_for_servers(&changed.servers, &moved(&present, &changed, known)).await?;
+            }
+            let outcome = self.ended.run_until_cancelled(agreed(changed.public())).await;
+            outcome.ok_or(ConfigError::Over)?.map_err(ConfigError::Hook)
+        };
+        let Err(rejected) = in_force.await else { return Ok(()) };
+        tracing::warn!(error = %rejected, "undoing the change of the configuration");
+        self.current.send_replace(present.clone());
+        self.write(present).await?;
+        Err(rejected)
+    }
+
+    async fn write(&self, config: MemberConfig) -> Result<(), ConfigError> {
+        let dir = self.dir.clone();
+        // Held during the write, because `end` waits for it before the file is removed.
+        let is_over = self.is_over.lock().await;
+        if *is_over {
+            return Err(ConfigError::Over);
+        }
+        Ok(blocking("daemon.yaml", move || dir.write_daemon_config(&config)).await??)
+    }
+}
+
+/// Keeps the failure domain in this member's row up to date, until the tasks are stopped.
+pub(crate) async fn keep_own_row(local: Arc<LocalMember>, config: Arc<CurrentConfig>, tasks: Tasks) {
+    let (mut config, mut changes) = (config.watch(), local.system_db.applied_index_watch());
+    loop {
+        let wanted = config.borrow_and_update().failure_domain;
+        let recorded = record_failure_domain(&local, wanted).await;
+        if let Err(e) = &recorded {
+            tracing::debug!(error = %e, "cannot record the failure domain yet");
+        }
+        tokio::select! {
+            () = tasks.stopping() => return,
+            () = tokio::time::sleep(RETRY_PAUSE), if recorded.is_err() => {}
+            changed = config.changed() => if changed.is_err() { return },
+            // This replica does not have the member's own row yet.
+            changed = changes.changed(), if matches!(recorded, Ok(false)) => if changed.is_err() { return },
+        }
+    }
+}
+
+/// Writes the failure domain into this member's row; returns whether the row exists.
+async fn record_failure_domain(local: &LocalMember, wanted: u64) -> Result<bool, db::Error> {
+    let rows = local.system_db.read(Consistency::AtLeast(local.system_db.seen_index()), members::all).await?;
+    let Some(own_row) = rows.iter().find(|row| row.id == local.id) else {
+        return Ok(false);
+    };
+    if own_row.failure_domain != wanted {
+        let sql = "UPDATE core_cluster_members SET failure_domain = ?2 WHERE id = ?1";
+        local.system_db.execute(sql, (local.id.cast_signed(), wanted.cast_signed())).await?;
+        local.wake_reconciler();
+    }
+    Ok(true)
+}
+
+/// The configuration after an update. Pure.
+fn changed(
+    present: &MemberConfig,
+    update: DaemonConfigUpdate,
+    missing: Missing,
+    known: &BTreeMap<Name, Option<Address>>,
+    listens_on: Address,
+) -> Result<MemberConfig, ConfigError> {
+    let fixed = |what, present: String, given: String| ConfigError::Fixed { what, present, given };
+    if let Some(name) = update.name.filter(|name| *name != present.name) {
+        return Err(fixed("Name", present.name.to_string(), name.to_string()));
+    }
+    if let Some(address) = update.address.filter(|address| *address != present.address) {
+        return Err(fixed("Address", present.address.to_string(), address.to_string()));
+    }
+    let mut changed = present.clone();
+    if missing == Missing::Clear {
+        (changed.servers, changed.failure_domain) = (BTreeMap::new(), 0);
+    }
+    if let Some(servers) = update.servers {
+        check_servers(&servers, listens_on, known)?;
+        changed.servers = servers;
+    }
+    changed.failure_domain = update.failure_domain.unwrap_or(changed.failure_domain);
+    Ok(changed)
+}
+
+fn check_servers(
+    servers: &BTreeMap<Name, ServerConfig>,
+    own: Address,
+    known: &BTreeMap<Name, Option<Address>>,
+) -> Result<(), ConfigError> {
+    let unmoved = known.iter().filter(|(name, _)| !servers.contains_key(*name));
+    let mut taken: Vec<(&Name, Address)> = unmoved.filter_map(|(name, address)| Some((name, (*address)?))).collect();
+    for (name, &ServerConfig { address }) in servers {
+        if !known.contains_key(name) {
+            return Err(ConfigError::UnknownServer { name: name.clone(), known: known.keys().cloned().collect() });
+        }
+        if address.port() == 0 {
+            return Err(ConfigError::PortZero { name: name.clone() });
+        }
+        if address.overlaps(own) {
+            return Err(ConfigError::AddressTaken { name: name.clone(), address, own });
+        }
+        if let Some((one, one_address)) = taken.iter().find(|(_, one)| one.overlaps(address)) {
+            let (one, one_address, other) = ((*one).clone(), *one_address, name.clone());
+            return Err(ConfigError::AddressTwice { one, one_address, other, address });
+        }
+        taken.push((name, address));
+    }
+    Ok(())
+}
+
+/// The servers whose addresses a change alters.
+fn moved(present: &MemberConfig, changed: &MemberConfig, known: &BTreeMap<Name, Option<Address>>) -> BTreeSet<Name> {
+    let address = |config: &MemberConfig, name: &Name, usual: Option<Address>| {
+        config.servers.get(name).map(|server| server.address).or(usual)
+    };
+    let is_moved =
+        |(name, usual): &(&Name, &Option<Address>)| address(present, name, **usual) != address(changed, name, **usual);
+    known.iter().filter(is_moved).map(|(name, _)| name.clone()).collect()
+}
+
+/// Checks whether servers can listen on new addresses. The task that runs the servers opens them later.
+async fn try_to_listen(
+    present: &MemberConfig,
+    changed: &MemberConfig,
+    known: &BTreeMap<Name, Option<Address>>,
+) -> Result<(), ConfigError> {
+    let present = present.servers.values().map(|server| server.address);
+    // The present address of a server is free after the change.
+    let addresses: Vec<Address> = known.values().copied().flatten().chain(present).collect();
+    let mut failed = Vec::new();
+    for (name, ServerConfig { address }) in &changed.servers {
+        if !addresses.iter().any(|used| used.overlaps(*address))
+            && let Err(source) = TcpListener::bind(address.socket_addr()).await
+        {
+            failed.push((name.clone(), *address, source));
+        }
+    }
+    if failed.is_empty() { Ok(()) } else { Err(ConfigError::Listen(failed)) }
+}
+
+fn listen_errors(failed: &[(Name, Address, io::Error)]) -> String {
+    let each = failed.iter().map(|(name, address, e)| format!("the server {name} cannot listen on {address}: {e}"));
+    each.collect::<Vec<_>>().join("; ")
+}
+
+fn listed(known: &BTreeSet<Name>) -> String {
+    if known.is_empty() {
+        return "none".into();
+    }
+    known.iter().map(Name::as_str).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn present() -> MemberConfig {
+        let mut config = MemberConfig::new(1, "c1".parse().unwrap(), "127.0.0.1:9001".parse().unwrap());
+        config.failure_domain = 7;
+        config.servers = servers(json!({"metrics": {"address": "127.0.0.1:9443"}}));
+        config
+    }
+
+    fn servers(json: serde_json::Value) -> BTreeMap<Name, ServerConfig> {
+        serde_json::from_value(json).unwrap()
+    }
+
+    fn known() -> BTreeMap<Name, Option<Address>> {
+        let known = [("metrics", "127.0.0.1:9443"), ("gateway", "127.0.0.1:9445")];
+        known.into_iter().map(|(name, address)| (name.parse().unwrap(), Some(address.parse().unwrap()))).collect()
+    }
+
+    fn apply(update: serde_json::Value, missing: Missing) -> Result<MemberConfig, ConfigError> {
+        changed(&present(), serde_json::from_value(update).unwrap(), missing, &known(), present().address)
+    }
+
+    #[test]
+    fn parts_that_are_left_out_are_kept_or_cleared() {
+        assert_eq!(apply(json!({}), Missing::Keep).unwrap(), present());
+        let cleared = apply(json!({}), Missing::Clear).unwrap();
+        assert_eq!((cleared.failure_domain, cleared.servers.len()), (0, 0));
+        let patched = apply(json!({"failure-domain": 3}), Missing::Keep).unwrap();
+        assert_eq!((patched.failure_domain, patched.servers.len()), (3, 1));
+        let patched = apply(json!({"servers": {}, "failure-domain": 0}), Missing::Keep).unwrap();
+        assert_eq!((patched.failure_domain, patched.servers.len()), (0, 0));
+        let replaced = json!({"name": "c1", "address": "127.0.0.1:9001", "servers": null, "failure-domain": 9});
+        let replaced = apply(replaced, Missing::Clear).unwrap();
+        assert_eq!((replaced.failure_domain, replaced.servers.len()), (9, 0));
+    }
+
+    #[test]
+    fn name_and_address_are_fixed() {
+        for (update, named) in [
+            (json!({"name": "c2"}), ["c1", "c2"]),
+            (json!({"address": "127.0.0.1:9002"}), ["127.0.0.1:9001", "127.0.0.1:9002"]),
+        ] {
+            let message = apply(update, Missing::Keep).unwrap_err().to_string();
+            assert!(named.iter().all(|named| message.contains(named)), "{message}");
+        }
+        assert!(apply(json!({"name": "", "address": ""}), Missing::Clear).is_ok(), "not given");
+    }
+
+    #[test]
+    fn invalid_servers_are_refused() {
+        let refused = |servers| apply(json!({"servers": servers}), Missing::Keep).unwrap_err();
+        let error = refused(json!({"nope": {"address": "127.0.0.1:1"}}));
+        assert!(error.to_string().contains("gateway, metrics"), "{error}");
+        let two = json!({"metrics": {"address": "127.0.0.1:1"}, "gateway": {"address": "127.0.0.1:1"}});
+        assert!(matches!(refused(two), ConfigError::AddressTwice { .. }));
+        let two = json!({"metrics": {"address": "0.0.0.0:9445"}});
+        assert!(matches!(refused(two), ConfigError::AddressTwice { .. }), "gateway has that port");
+        for own in ["127.0.0.1:9001", "0.0.0.0:9001"] {
+            let own = json!({"metrics": {"address": own}});
+            assert!(matches!(refused(own), ConfigError::AddressTaken { .. }));
+        }
+        let zero = json!({"metrics": {"address": "127.0.0.1:0"}});
+        assert!(matches!(refused(zero), ConfigError::PortZero { .. }));
+        let none = ConfigError::UnknownServer { name: "x".parse().unwrap(), known: BTreeSet::new() };
+        assert!(none.to_string().contains("none"), "{none}");
+    }
+
+    #[tokio::test]
+    async fn concurrent_changes_are_all_kept() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = StateDir::open(parent.path()).unwrap();
+        let config = CurrentConfig::new(dir.clone(), present(), present().address);
+        let update = |json| serde_json::from_value::<DaemonConfigUpdate>(json).unwrap();
+        let gateway = json!({"servers": {"gateway": {"address": "127.0.0.1:9444"}}});
+        let known = known();
+        // As the daemon's server task does.
+        let mut watch = config.watch();
+        let open = async {
+            watch.wait_for(|config| config.servers != present().servers).await.unwrap();
+            config.servers_opened(config.current().servers, BTreeMap::new());
+        };
+        let ((), one, other) = tokio::join!(
+            open,
+            config.change(update(gateway), Missing::Keep, &known, |_| async { Ok(()) }),
+            config.change(update(json!({"failure-domain": 5})), Missing::Keep, &known, |_| async { Ok(()) }),
+        );
+        one.unwrap();
+        other.unwrap();
+        let text = std::fs::read_to_string(dir.daemon_config()).unwrap();
+        let stored: MemberConfig = crate::yaml::from_str(&text).unwrap();
+        assert_eq!(stored, config.current());
+        assert_eq!(stored.failure_domain, 5);
+        assert!(stored.servers.contains_key(&"gateway".parse::<Name>().unwrap()));
+    }
+
+    #[tokio::test]
+    async fn a_change_whose_servers_cannot_be_opened_is_undone() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = StateDir::open(parent.path()).unwrap();
+        let config = CurrentConfig::new(dir.clone(), present(), present().address);
+        let update = serde_json::from_value(json!({"servers": {"gateway": {"address": "127.0.0.1:9446"}}})).unwrap();
+        let known = known();
+        let mut watch = config.watch();
+        let open = async {
+            watch.wait_for(|config| config.servers != present().servers).await.unwrap();
+            config.servers_opened(BTreeMap::new(), BTreeMap::new());
+            let failed = [("gateway", "the address is gone"), ("metrics", "another matter")];
+            config.servers_opened(config.current().servers, reasons(&failed));
+        };
+        // The hook does not run for a change that is not in force.
+        let agreed = |_| async { Err(HookError::Stopped { hook: "on_daemon_config_update" }) };
+        let ((), rejected) = tokio::join!(open, config.change(update, Missing::Keep, &known, agreed));
+        let rejected = rejected.unwrap_err();
+        assert!(
+            matches!(&rejected, ConfigError::NotOpened { reason } if reason == "the address is gone"),
+            "{rejected}"
+        );
+        assert_eq!(config.current(), present());
+        let text = std::fs::read_to_string(dir.daemon_config()).unwrap();
+        assert_eq!(crate::yaml::from_str::<MemberConfig>(&text).unwrap(), present());
+    }
+
+    fn reasons(failed: &[(&str, &str)]) -> BTreeMap<Name, String> {
+        failed.iter().map(|(name, reason)| (name.parse().unwrap(), (*reason).to_owned())).collect()
+    }
+
+    /// Updates the configuration while these servers cannot listen.
+    async fn change_while(failed: &[(&str, &str)], update: serde_json::Value) -> Result<MemberConfig, ConfigError> {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = StateDir::open(parent.path()).unwrap();
+        let config = CurrentConfig::new(dir.clone(), present(), present().address);
+        let (known, mut watch) = (known(), config.watch());
+        let open = async {
+            watch.wait_for(|config| *config != present()).await.unwrap();
+            config.servers_opened(config.current().servers, reasons(failed));
+        };
+        let update = serde_json::from_value(update).unwrap();
+        let ((), done) = tokio::join!(open, config.change(update, Missing::Keep, &known, |_| async { Ok(()) }));
+        done.map(|()| config.current())
+    }
+
+    #[tokio::test]
+    async fn only_servers_with_new_addresses_can_fail_a_change() {
+        let both = [("gateway", "one reason"), ("metrics", "another reason")];
+        let metrics = json!({"address": "127.0.0.1:9443"});
+        // The server that stays could not listen before either.
+        let moves_gateway = json!({"servers": {"gateway": {"address": "127.0.0.1:9446"}, "metrics": metrics}});
+        let changed = change_while(&both[1..], moves_gateway.clone()).await.unwrap();
+        assert_eq!(changed.servers, servers(moves_gateway["servers"].clone()));
+        let rejected = change_while(&both, moves_gateway).await.unwrap_err();
+        assert!(matches!(&rejected, ConfigError::NotOpened { reason } if reason == "one reason"), "{rejected}");
+        // The usual address, given explicitly, is no change.
+        let usual = json!({"servers": {"gateway": {"address": "127.0.0.1:9445"}, "metrics": metrics}});
+        change_while(&both, usual).await.unwrap();
+        // The error has all reasons.
+        let moves_both =
+            json!({"servers": {"gateway": {"address": "127.0.0.1:9446"}, "metrics": {"address": "127.0.0.1:9447"}}});
+        let rejected = change_while(&both, moves_both).await.unwrap_err().to_string();
+        assert!(rejected.contains("one reason; another reason"), "{rejected}");
+        // The way back to the usual address is a change.
+        let mut config = present();
+        config.servers = servers(json!({"metrics": {"address": "127.0.0.1:9999"}}));
+        let metrics: Name = "metrics".parse().unwrap();
+        assert_eq!(moved(&config, &present(), &known()), [metrics.clone()].into());
+        config.servers.clear();
+        assert_eq!(moved(&config, &present(), &known()), [].into());
+    }
+
+    #[tokio::test]
+    async fn the_error_names_all_addresses_in_use() {
+        let (one, other) =
+            (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let addresses = [one, other].map(|held| (held.local_addr().unwrap().to_string(), held));
+        let [(one, _held), (other, _held_too)] = &addresses;
+        let mut config = present();
+        config.servers = servers(json!({"gateway": {"address": one}, "metrics": {"address": other}}));
+        let rejected = try_to_listen(&present(), &config, &known()).await.unwrap_err().to_string();
+        for named in ["gateway", "metrics", one, other] {
+            assert!(rejected.contains(named), "{rejected}");
+        }
+    }
+}

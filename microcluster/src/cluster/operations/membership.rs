@@ -1,0 +1,152 @@
+//! Membership changes: which members exist, their addresses and their roles. Only the leader makes
+//! these changes.
+
+mod address_change;
+mod announce;
+mod departure;
+mod quorum;
+mod reconcile;
+mod removal;
+pub mod role_assignment;
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+pub(crate) use self::address_change::{DUPLICATE, Move, MoveError, Moved, already_running};
+pub(crate) use self::announce::{Announcer, keep_address};
+pub(crate) use self::reconcile::keep_reconciled;
+use self::removal::RunningRemovals;
+pub(crate) use self::removal::{Removal, RemoveError};
+use crate::cluster::hooks::calls::HookCalls;
+use crate::cluster::local::LocalMember;
+use crate::cluster::observation::liveness::Liveness;
+use crate::cluster::observation::trust::TrustRefresher;
+use crate::cluster::operations::membership::role_assignment::{Candidate, Candidates, FullRole};
+use crate::cluster::operations::settings::SettingsStore;
+use crate::cluster::tables::members::{self, MemberRow, RowRole};
+use crate::cluster::tables::tokens;
+use crate::db::methods::*;
+use crate::db::{self, Database, NodeId};
+
+/// Adds, moves and removes members and assigns their roles, on the leader.
+pub(crate) struct MembershipChanges {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    liveness: Arc<Liveness>,
+    trust_refresher: Arc<TrustRefresher>,
+    settings: Arc<SettingsStore>,
+    hooks: Arc<HookCalls>,
+    /// Held during a change. Only the leader makes changes, so a lock in the process is enough.
+    pub turn: tokio::sync::Mutex<()>,
+    /// Joiners that are catching up. The reconciler does not touch them.
+    pub confirming: Mutex<HashSet<NodeId>>,
+    /// Joiners that have asked since the reconciler last ran. Their timeout begins again.
+    pub waiting: Mutex<HashSet<NodeId>>,
+    removals: RunningRemovals,
+    /// How long an admitted joiner may take to ask for its confirmation while this member leads.
+    pending_timeout: Duration,
+}
+
+impl MembershipChanges {
+    pub fn new(
+        local: Arc<LocalMember>,
+        liveness: Arc<Liveness>,
+        trust_refresher: Arc<TrustRefresher>,
+        settings: Arc<SettingsStore>,
+        hooks: Arc<HookCalls>,
+        pending_timeout: Duration,
+    ) -> MembershipChanges {
+        MembershipChanges {
+            system_db: local.system_db.clone(),
+            local,
+            liveness,
+            trust_refresher,
+            settings,
+            hooks,
+            turn: tokio::sync::Mutex::new(()),
+            confirming: Mutex::default(),
+            waiting: Mutex::default(),
+            removals: RunningRemovals::default(),
+            pending_timeout,
+        }
+    }
+
+    /// Makes these nodes the voters, and finishes an interrupted change.
+    pub async fn ensure_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), db::Error> {
+        let status = self.system_db.status();
+        if status.voters == voters && !status.is_joint {
+            return Ok(());
+        }
+        self.system_db.set_voters(voters).await
+    }
+
+    /// Gives a joiner that has caught up its role. The role in the row changes last, so that a retry finds the row of a
+    /// joiner until everything is done.
+    pub async fn make_member(&self, row: &MemberRow) -> Result<(), db::Error> {
+        let rows = self.local.member_rows().await?;
+        let raft = self.system_db.status();
+        let (unreachable, lagging) = (self.liveness.unfit(), self.liveness.lagging());
+        let full = rows.iter().filter(|row| row.role.is_full());
+        let mut members: Candidates =
+            full.map(|row| (row.id, row.candidate(&raft.voters, &unreachable, &lagging))).collect();
+        let is_voter = raft.voters.contains(&row.id);
+        // The joiner has just caught up, so it is reachable.
+        let joiner =
+            Candidate { is_reachable: true, is_lagging: false, ..row.candidate(&raft.voters, &unreachable, &lagging) };
+        members.insert(row.id, Candidate { role: is_voter.then_some(FullRole::Voter), ..joiner });
+        let assigned = role_assignment::assign(self.settings.role_counts().await, self.local.id, &members);
+        let role = assigned.get(&row.id).copied().unwrap_or(FullRole::Spare);
+        if role == FullRole::Voter {
+            let mut wanted = role_assignment::voters(&assigned);
+            // The reconciler adds other voters, after it has checked whether they answer.
+            wanted.retain(|id| *id == row.id || raft.voters.contains(id));
+            let next =
+                if is_voter { raft.voters } else { role_assignment::next_voters(&raft.voters, &wanted, &members) };
+            self.ensure_voters(next).await?;
+            self.local.reached("voter");
+        }
+        let role = RowRole::from(role);
+        let (id, from) = (row.id, row.role);
+        // A joiner spends its token itself, after `post_join`. The token of a member that is rebuilt is spent here.
+        let (token_id, spends_token) = (row.token_id, from == RowRole::Rebuilding);
+        let changed = self.system_db.local_transaction(move |tx| {
+            if !members::change_role(tx, id, from, role)? {
+                return Err(db::Error::Busy { detail: "the row of the joining member has changed" });
+            }
+            // A voter is a member even if its token was revoked.
+            let has_token = tokens::all_in(tx)?.iter().any(|token| Some(token.id) == token_id);
+            if !has_token && role != RowRole::Voter && !spends_token {
+                return Err(db::Error::Busy { detail: "the token of the joining member was revoked" });
+            }
+            token_id.filter(|_| spends_token).map_or(Ok(()), |token| tokens::spend(tx, token))
+        });
+        changed.await?;
+        self.local.reached("taken in");
+        self.trust_refresher.refresh().await?;
+        self.local.wake_reconciler();
+        Ok(())
+    }
+
+    /// Deletes the row of a joiner and removes it from Raft, unless it votes already; returns whether it did. The
+    /// caller holds the membership lock.
+    pub async fn drop_pending(&self, id: NodeId) -> Result<bool, db::Error> {
+        self.roster_as_leader().await?;
+        if self.system_db.status().voters.contains(&id) {
+            return Ok(false);
+        }
+        let dropped = self.system_db.local_transaction(move |tx| members::delete_joining(tx, id)).await?;
+        // If no row was deleted, another leader may have made the joiner a member.
+        if dropped {
+            // The joiner deletes its log after this, so a next leader must not have given it a vote meanwhile.
+            self.roster_as_leader().await?;
+            if self.system_db.status().nodes.contains_key(&id) {
+                self.system_db.remove_node(id).await?;
+            }
+        }
+        self.trust_refresher.refresh().await?;
+        Ok(dropped)
+    }
+}

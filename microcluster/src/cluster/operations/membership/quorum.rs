@@ -1,0 +1,121 @@
+//! Chooses the voters that remain after a removal, and checks that a majority of them responds.
+
+use std::collections::BTreeSet;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use microcluster_client::Name;
+
+use crate::cluster::observation::fan_out;
+use crate::cluster::operations::membership::MembershipChanges;
+use crate::cluster::operations::membership::role_assignment::{self, Candidate, Candidates, FullRole};
+use crate::cluster::tables::departures::Roster;
+use crate::cluster::tables::members::{MemberRow, RowRole};
+use crate::db::methods::*;
+use crate::db::{self, Consistency, NodeId};
+
+impl MembershipChanges {
+    /// Removes a node from Raft. Its replacement as a voter begins to vote in the same step.
+    pub async fn leave_raft(&self, id: NodeId) -> Result<(), db::Error> {
+        let raft = self.system_db.status();
+        if raft.voters.contains(&id) {
+            let roster = self.system_db.read(Consistency::Linearizable, Roster::read).await?;
+            let mut voters = self.voters_without(&[id].into(), &roster).await;
+            let unresponsive = self.unresponsive_among(&voters, &roster.rows).await;
+            if !is_majority(voters.len() - unresponsive.len(), voters.len()) {
+                // These voters would have no quorum. The silent ones become voters again once they answer.
+                voters.retain(|voter| !unresponsive.contains(voter));
+                unresponsive.iter().for_each(|voter| self.liveness.mark_unreachable(*voter));
+            }
+            self.ensure_voters(voters).await?;
+        }
+        if self.system_db.status().nodes.contains_key(&id) {
+            self.system_db.remove_node(id).await?;
+        }
+        Ok(())
+    }
+
+    /// The members that are gone in the worst order of the removals in progress: `row`, and the others that respond.
+    pub(super) async fn gone_at_worst(&self, row: &MemberRow, roster: &Roster) -> BTreeSet<NodeId> {
+        let others = roster.rows.iter().filter(|other| other.id != row.id && roster.is_reserved(other));
+        let responsive = fan_out::each(others, async |other| self.liveness.is_alive(other).await.then_some(())).await;
+        responsive.into_keys().chain([row.id]).collect()
+    }
+
+    /// The voters that do not answer, if the cluster would have no quorum without the members in `gone`.
+    pub(super) async fn missing_for_majority(&self, gone: &BTreeSet<NodeId>, roster: &Roster) -> Vec<Name> {
+        if self.system_db.status().voters.is_disjoint(gone) {
+            return Vec::new();
+        }
+        let voters = self.voters_without(gone, roster).await;
+        let unresponsive = self.unresponsive_among(&voters, &roster.rows).await;
+        if is_majority(voters.len() - unresponsive.len(), voters.len()) {
+            return Vec::new();
+        }
+        roster.rows.iter().filter(|row| unresponsive.contains(&row.id)).map(|row| row.identity.name.clone()).collect()
+    }
+
+    /// The voters without the members in `gone`. A member that is being removed replaces none of them.
+    async fn voters_without(&self, gone: &BTreeSet<NodeId>, roster: &Roster) -> BTreeSet<NodeId> {
+        let (raft, unreachable) = (self.system_db.status(), self.liveness.unreachable());
+        let lagging = self.liveness.lagging();
+        let remaining: Candidates = (roster.rows.iter())
+            .filter(|row| row.role.is_full() && !gone.contains(&row.id) && raft.nodes.contains_key(&row.id))
+            .filter(|row| raft.voters.contains(&row.id) || !roster.is_reserved(row))
+            .map(|row| (row.id, row.candidate(&raft.voters, &unreachable, &lagging)))
+            .collect();
+        role_assignment::voters(&role_assignment::assign(self.settings.role_counts().await, self.local.id, &remaining))
+    }
+
+    /// The members among `ids` that do not answer. Stops as soon as a majority has answered.
+    async fn unresponsive_among(&self, ids: &BTreeSet<NodeId>, rows: &[MemberRow]) -> BTreeSet<NodeId> {
+        let others = rows.iter().filter(|row| ids.contains(&row.id) && row.id != self.local.id);
+        let mut pings: FuturesUnordered<_> =
+            others.map(|row| async { (row.id, self.liveness.is_alive(row).await) }).collect();
+        let (mut answering, mut unresponsive) = (ids.contains(&self.local.id).into(), BTreeSet::new());
+        while !is_majority(answering, ids.len())
+            && let Some((id, is_alive)) = pings.next().await
+        {
+            match is_alive {
+                true => answering += 1,
+                false => drop(unresponsive.insert(id)),
+            }
+        }
+        unresponsive
+    }
+}
+
+fn is_majority(part: usize, all: usize) -> bool {
+    2 * part > all
+}
+
+impl MemberRow {
+    /// The member as a candidate for a role.
+    pub fn candidate(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        unreachable: &BTreeSet<NodeId>,
+        lagging: &BTreeSet<NodeId>,
+    ) -> Candidate {
+        let role = match self.role {
+            // Only Raft decides which members vote.
+            _ if voters.contains(&self.id) => FullRole::Voter,
+            RowRole::Voter | RowRole::StandBy => FullRole::StandBy,
+            RowRole::Spare | RowRole::Pending | RowRole::Rebuilding | RowRole::Leaving => FullRole::Spare,
+        };
+        let is_reachable = !unreachable.contains(&self.id);
+        let may_vote = !self.marks.never_votes;
+        let is_lagging = lagging.contains(&self.id);
+        Candidate { role: Some(role), failure_domain: self.failure_domain, is_reachable, is_lagging, may_vote }
+    }
+}
+
+impl From<FullRole> for RowRole {
+    fn from(role: FullRole) -> Self {
+        match role {
+            FullRole::Voter => RowRole::Voter,
+            FullRole::StandBy => RowRole::StandBy,
+            FullRole::Spare => RowRole::Spare,
+        }
+    }
+}

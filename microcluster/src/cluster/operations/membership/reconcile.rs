@@ -1,0 +1,460 @@
+//! The membership reconciler. On the leader, it finishes interrupted membership changes and assigns roles.
+//!
+//! Its actions depend only on the member table and the Raft membership, so it is idempotent and any
+//! leader can run it at any time.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::cluster::observation::fan_out;
+use crate::cluster::operations::leader_preference;
+use crate::cluster::operations::membership::MembershipChanges;
+use crate::cluster::operations::membership::role_assignment::{self, Candidates};
+use crate::cluster::operations::settings::Remarks;
+use crate::cluster::tables::members::{self, MemberRow, RowRole};
+use crate::cluster::tables::settings;
+use crate::cluster::tables::tokens::{self, TokenRow};
+use crate::config::RoleCounts;
+use crate::db::methods::*;
+use crate::db::{self, Consistency, NodeId};
+use crate::tasks::Tasks;
+
+/// The tables that determine the leader's actions, in addition to the Raft membership.
+const DECIDING_TABLES: [&str; 3] = ["core_cluster_members", "core_cluster_settings", "core_token_records"];
+/// How often the reconciler runs without a change.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// Pause after a change, so that one run handles many changes.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// One step of the reconciler.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Action {
+    /// Finish the removal of a member.
+    FinishRemoval(NodeId),
+    /// Give a joiner that votes already its role.
+    MakeMember(NodeId),
+    /// Drop a joiner that has not asked for its confirmation in time, or whose token was revoked.
+    DropPending(NodeId),
+    /// Remove a node without a row from Raft.
+    DropOrphan(NodeId),
+    /// Add a full member to Raft that Raft does not know.
+    RestoreNode(NodeId),
+    /// Let another voter lead, because this member is not to vote.
+    TransferLeadership,
+    /// Change the voters.
+    SetVoters(BTreeSet<NodeId>),
+    /// Change the roles in these rows, from the first to the second.
+    SetRoles(BTreeMap<NodeId, (RowRole, RowRole)>),
+}
+
+/// The state that the leader's actions follow from.
+struct View<'a> {
+    rows: &'a [MemberRow],
+    tokens: &'a [TokenRow],
+    voters: &'a BTreeSet<NodeId>,
+    /// A change of the voters is not finished.
+    is_joint: bool,
+    learners: &'a BTreeSet<NodeId>,
+    /// Joiners that are catching up.
+    confirming: &'a HashSet<NodeId>,
+    /// Joiners whose timeout is over.
+    overdue: &'a HashSet<NodeId>,
+    /// Members that do not answer, or store nothing.
+    unreachable: &'a BTreeSet<NodeId>,
+    /// Members that are slow or behind.
+    lagging: &'a BTreeSet<NodeId>,
+    /// This member.
+    leader: NodeId,
+    role_counts: RoleCounts,
+}
+
+/// Reconciles the membership while this member leads, until the tasks are stopped.
+pub(crate) async fn keep_reconciled(membership: Arc<MembershipChanges>, tasks: Tasks) {
+    let mut changes = membership.system_db.watch(DECIDING_TABLES);
+    let mut raft = membership.system_db.status_watch();
+    let (mut pending_since, mut remarks) = (HashMap::new(), Remarks::default());
+    loop {
+        if let Err(e) = membership.settings.check(&mut remarks).await {
+            tracing::debug!(error = %e, "cannot check the cluster settings now");
+        }
+        if let Err(e) = leader_preference::update_preferred_leaders(&membership.local).await {
+            tracing::debug!(error = %e, "cannot read the preferred failure domain now");
+        }
+        if membership.system_db.status().is_leader() {
+            let reconciled = membership.reconcile(&mut pending_since, &tasks).await;
+            if let Err(e) = reconciled.and(membership.resume_removals(&tasks).await) {
+                tracing::warn!(error = %e, "cannot reconcile the cluster's membership; trying again");
+            }
+        } else {
+            pending_since.clear();
+        }
+        tokio::select! {
+            () = tasks.stopping() => return,
+            () = tokio::time::sleep(INTERVAL) => {}
+            () = membership.local.reconcile_due.notified() => {}
+            changed = changes.changed() => if changed.is_err() { return },
+            changed = raft.changed() => if changed.is_err() { return },
+        }
+        tokio::select! {
+            () = tasks.stopping() => return,
+            () = tokio::time::sleep(PAUSE) => {}
+        }
+    }
+}
+
+impl MembershipChanges {
+    async fn reconcile(&self, pending_since: &mut HashMap<NodeId, Instant>, tasks: &Tasks) -> Result<(), db::Error> {
+        let flags = self.settings.role_flags;
+        let read = move |db: &rusqlite::Connection| {
+            let rows = members::all(db)?;
+            let tokens = if rows.is_empty() { Vec::new() } else { tokens::all(db)? };
+            Ok((rows, tokens, settings::role_counts(db, flags)?))
+        };
+        let (rows, token_rows, counts) = self.system_db.read(Consistency::Local, read).await?;
+        if !rows.iter().any(|row| row.id == self.local.id) {
+            // The cluster is being bootstrapped.
+            return Ok(());
+        }
+        let now = Instant::now();
+        // The timeout of a joiner begins again while it catches up or waits for its turn.
+        pending_since.extend(self.confirming.lock().iter().map(|id| (*id, now)));
+        pending_since.extend(self.waiting.lock().drain().map(|id| (id, now)));
+        let overdue = overdue(&rows, pending_since, now, self.pending_timeout);
+        if self.actions(&rows, &token_rows, &overdue, counts).is_empty() {
+            return Ok(());
+        }
+        // Decide again with all committed entries, and with the lock.
+        let _membership = self.turn.lock().await;
+        let (rows, token_rows, counts) = self.system_db.read(Consistency::Linearizable, read).await?;
+        let actions = self.actions(&rows, &token_rows, &overdue, counts);
+        for action in &actions {
+            if let Action::SetVoters(voters) = action
+                && self.has_unresponsive_new_voter(voters, &rows).await
+            {
+                break;
+            }
+            tracing::info!(?action, "reconciling the membership");
+            self.apply(action.clone(), &rows, tasks).await?;
+        }
+        // There may be a next step.
+        self.local.wake_reconciler();
+        Ok(())
+    }
+
+    fn actions(
+        &self,
+        rows: &[MemberRow],
+        tokens: &[TokenRow],
+        overdue: &HashSet<NodeId>,
+        role_counts: RoleCounts,
+    ) -> Vec<Action> {
+        let raft = self.system_db.status();
+        plan(&View {
+            rows,
+            tokens,
+            voters: &raft.voters,
+            is_joint: raft.is_joint,
+            learners: &raft.learners,
+            confirming: &self.confirming.lock(),
+            overdue,
+            unreachable: &self.liveness.unfit(),
+            lagging: &self.liveness.lagging(),
+            leader: self.local.id,
+            role_counts,
+        })
+    }
+
+    /// Whether a new voter does not answer. Such a member is not chosen again until it answers. A new leader has no
+    /// heartbeats to judge by, and a recovered cluster would lose its quorum again with a dead voter.
+    async fn has_unresponsive_new_voter(&self, voters: &BTreeSet<NodeId>, rows: &[MemberRow]) -> bool {
+        let present = self.system_db.status().voters;
+        let new_voters = rows.iter().filter(|row| voters.contains(&row.id) && !present.contains(&row.id));
+        let unresponsive = fan_out::each(new_voters, async |row| (!self.local.responds(row).await).then_some(())).await;
+        unresponsive.keys().for_each(|id| self.liveness.mark_unreachable(*id));
+        !unresponsive.is_empty()
+    }
+
+    async fn apply(&self, action: Action, rows: &[MemberRow], tasks: &Tasks) -> Result<(), db::Error> {
+        let row = |id: NodeId| rows.iter().find(|row| row.id == id);
+        match action {
+            // The next leader finishes the removal of this member.
+            Action::FinishRemoval(id) if id == self.local.id => self.system_db.transfer_leadership().await,
+            Action::FinishRemoval(id) => {
+                if let Some(row) = row(id)
+                    && let Some(departed) = self.finish_removal(row).await?
+                {
+                    // In a task of its own, so that a slow hook does not delay the reconciler.
+                    let hooks = self.hooks.clone();
+                    tasks.spawn("post_remove", async move { drop(hooks.post_remove(departed).await) });
+                }
+                Ok(())
+            }
+            Action::MakeMember(id) => match row(id) {
+                Some(row) => self.make_member(row).await,
+                None => Ok(()),
+            },
+            Action::DropPending(id) => self.drop_pending(id).await.map(|_| ()),
+            Action::DropOrphan(id) => self.leave_raft(id).await,
+            Action::RestoreNode(id) => match row(id) {
+                Some(row) => self.system_db.add_node(id, row.peer()).await,
+                None => Ok(()),
+            },
+            Action::TransferLeadership => self.system_db.transfer_leadership().await,
+            Action::SetVoters(voters) => self.ensure_voters(voters).await,
+            Action::SetRoles(changes) => {
+                let change = move |tx: &db::Transaction<'_>| {
+                    changes.iter().try_for_each(|(id, (from, to))| members::change_role(tx, *id, *from, *to).map(drop))
+                };
+                self.system_db.local_transaction(change).await
+            }
+        }
+    }
+}
+
+/// The joiners that have been pending for longer than the timeout, which begins when this leader first sees them.
+/// Members that are rebuilt have no timeout.
+fn overdue(
+    rows: &[MemberRow],
+    pending_since: &mut HashMap<NodeId, Instant>,
+    now: Instant,
+    timeout: Duration,
+) -> HashSet<NodeId> {
+    let pending: HashSet<NodeId> = rows.iter().filter(|row| row.role == RowRole::Pending).map(|row| row.id).collect();
+    pending_since.retain(|id, _| pending.contains(id));
+    for id in &pending {
+        pending_since.entry(*id).or_insert(now);
+    }
+    let is_over = |since: &Instant| now.saturating_duration_since(*since) >= timeout;
+    pending_since.iter().filter(|(_, since)| is_over(since)).map(|(id, _)| *id).collect()
+}
+
+fn plan(view: &View<'_>) -> Vec<Action> {
+    let mut actions = Vec::new();
+    for row in view.rows {
+        match row.role {
+            RowRole::Leaving => actions.push(Action::FinishRemoval(row.id)),
+            role if role.is_joining() && view.confirming.contains(&row.id) => {}
+            role if role.is_joining() && view.voters.contains(&row.id) => actions.push(Action::MakeMember(row.id)),
+            RowRole::Pending | RowRole::Rebuilding => {
+                let has_token = view.tokens.iter().any(|token| Some(token.id) == row.token_id);
+                if !has_token || view.overdue.contains(&row.id) {
+                    actions.push(Action::DropPending(row.id));
+                }
+            }
+            RowRole::Voter | RowRole::StandBy | RowRole::Spare => {}
+        }
+    }
+    let known: BTreeSet<NodeId> = view.rows.iter().map(|row| row.id).collect();
+    let nodes = view.voters.union(view.learners);
+    actions.extend(nodes.filter(|id| !known.contains(id)).map(|id| Action::DropOrphan(*id)));
+    let is_in_raft = |row: &MemberRow| view.voters.contains(&row.id) || view.learners.contains(&row.id);
+    let lost = view.rows.iter().filter(|row| row.role.is_full() && !is_in_raft(row));
+    actions.extend(lost.map(|row| Action::RestoreNode(row.id)));
+    let is_voting_joiner = |row: &MemberRow| row.role.is_joining() && view.voters.contains(&row.id);
+    if actions.is_empty() && !view.rows.iter().any(is_voting_joiner) {
+        // Not while a joiner votes that has no role yet: it would lose its vote.
+        actions.extend(plan_roles(view));
+    }
+    actions
+}
+
+fn plan_roles(view: &View<'_>) -> Vec<Action> {
+    let is_candidate =
+        |row: &&MemberRow| row.role.is_full() && (view.voters.contains(&row.id) || view.learners.contains(&row.id));
+    let takes_over = |row: &MemberRow| {
+        row.id != view.leader && row.may_vote() && view.voters.contains(&row.id) && !view.unreachable.contains(&row.id)
+    };
+    let is_leaving = view.rows.iter().any(|row| row.id == view.leader && row.marks.never_votes);
+    if is_leaving && !view.is_joint && view.rows.iter().any(takes_over) {
+        return vec![Action::TransferLeadership];
+    }
+    let candidate = |row: &MemberRow| (row.id, row.candidate(view.voters, view.unreachable, view.lagging));
+    let members: Candidates = view.rows.iter().filter(is_candidate).map(candidate).collect();
+    let assigned = role_assignment::assign(view.role_counts, view.leader, &members);
+    let voters = role_assignment::voters(&assigned);
+    let mut actions = Vec::new();
+    if !voters.is_empty() && (voters != *view.voters || view.is_joint) {
+        actions.push(Action::SetVoters(role_assignment::next_voters(view.voters, &voters, &members)));
+    }
+    let change = |row: &MemberRow| {
+        let to = RowRole::from(*assigned.get(&row.id)?);
+        (row.role != to).then_some((row.id, (row.role, to)))
+    };
+    let changes: BTreeMap<_, _> = view.rows.iter().filter_map(change).collect();
+    if !changes.is_empty() {
+        actions.push(Action::SetRoles(changes));
+    }
+    actions
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use microcluster_client::Timestamp;
+
+    use super::RowRole::{Leaving, Pending, StandBy, Voter};
+    use super::*;
+    use crate::join_token::new_secret;
+
+    /// A row whose member, if it joins, has the first token.
+    fn row(id: NodeId, role: RowRole) -> MemberRow {
+        MemberRow { token_id: (role == Pending).then_some(1), ..members::tests::row(id, role) }
+    }
+
+    fn token(id: i64) -> TokenRow {
+        TokenRow { id, name: "c9".parse().unwrap(), secret: new_secret(), expires_at: Timestamp::ZERO }
+    }
+
+    struct World {
+        rows: Vec<MemberRow>,
+        tokens: Vec<TokenRow>,
+        voters: Vec<NodeId>,
+        is_joint: bool,
+        learners: Vec<NodeId>,
+        confirming: Vec<NodeId>,
+        overdue: Vec<NodeId>,
+        unreachable: Vec<NodeId>,
+    }
+
+    impl World {
+        fn new(rows: &[(NodeId, RowRole)], voters: &[NodeId], learners: &[NodeId]) -> Self {
+            World {
+                rows: rows.iter().map(|(id, role)| row(*id, *role)).collect(),
+                tokens: vec![token(1)],
+                voters: voters.to_vec(),
+                is_joint: false,
+                learners: learners.to_vec(),
+                confirming: vec![],
+                overdue: vec![],
+                unreachable: vec![],
+            }
+        }
+
+        fn plan(&self) -> Vec<Action> {
+            plan(&View {
+                rows: &self.rows,
+                tokens: &self.tokens,
+                voters: &self.voters.iter().copied().collect(),
+                is_joint: self.is_joint,
+                learners: &self.learners.iter().copied().collect(),
+                confirming: &self.confirming.iter().copied().collect(),
+                overdue: &self.overdue.iter().copied().collect(),
+                unreachable: &self.unreachable.iter().copied().collect(),
+                lagging: &BTreeSet::new(),
+                leader: 1,
+                role_counts: RoleCounts::default(),
+            })
+        }
+    }
+
+    #[test]
+    fn a_reconciled_cluster_needs_no_action() {
+        let world = World::new(&[(1, Voter), (2, Voter), (3, Voter), (4, StandBy)], &[1, 2, 3], &[4]);
+        assert_eq!(world.plan(), []);
+    }
+
+    #[test]
+    fn a_leader_that_is_not_to_vote_hands_over_and_then_loses_its_vote() {
+        let mut world = World::new(&[(1, Voter), (2, Voter), (3, Voter), (4, StandBy)], &[1, 2, 3], &[4]);
+        world.rows[0].marks.never_votes = true;
+        assert_eq!(world.plan(), [Action::TransferLeadership]);
+        world.unreachable = vec![2, 3];
+        assert!(!world.plan().contains(&Action::TransferLeadership), "the others do not answer");
+        world.unreachable.clear();
+        world.rows[0].marks.never_votes = false;
+        world.rows[1].marks.never_votes = true;
+        assert_eq!(world.plan()[0], Action::SetVoters([1, 3, 4].into()));
+    }
+
+    #[test]
+    fn a_joiner_is_dropped_after_its_timeout() {
+        let mut world = World::new(&[(1, Voter), (2, Pending)], &[1], &[2]);
+        assert_eq!(world.plan(), []);
+        world.overdue = vec![2];
+        assert_eq!(world.plan(), [Action::DropPending(2)]);
+        world.confirming = vec![2];
+        assert_eq!(world.plan(), [], "it is catching up");
+        world.confirming.clear();
+        world.voters.push(2);
+        assert_eq!(world.plan(), [Action::MakeMember(2)], "it votes already");
+    }
+
+    #[test]
+    fn a_joiner_whose_token_was_revoked_is_dropped() {
+        let mut world = World::new(&[(1, Voter), (2, Pending)], &[1], &[]);
+        world.tokens.clear();
+        assert_eq!(world.plan(), [Action::DropPending(2)]);
+    }
+
+    #[test]
+    fn a_node_without_a_row_is_removed_from_raft() {
+        let world = World::new(&[(1, Voter), (3, Pending)], &[1], &[2, 3]);
+        assert_eq!(world.plan(), [Action::DropOrphan(2)]);
+    }
+
+    #[test]
+    fn a_member_that_raft_does_not_know_is_added_to_it() {
+        let mut world = World::new(&[(1, Voter), (2, StandBy), (3, Pending)], &[1], &[]);
+        world.confirming = vec![3];
+        assert_eq!(world.plan(), [Action::RestoreNode(2)]);
+        world.learners.push(2);
+        world.rows.pop();
+        let roles = Action::SetRoles([(2, (StandBy, Voter))].into());
+        assert_eq!(world.plan(), [Action::SetVoters([1, 2].into()), roles]);
+    }
+
+    #[test]
+    fn an_interrupted_removal_is_finished() {
+        let world = World::new(&[(1, Voter), (2, Leaving), (3, Voter)], &[1, 2, 3], &[]);
+        assert_eq!(world.plan(), [Action::FinishRemoval(2)]);
+    }
+
+    #[test]
+    fn a_stand_by_replaces_a_missing_voter() {
+        let world = World::new(&[(1, Voter), (2, Voter), (4, StandBy)], &[1, 2], &[4]);
+        let expected = [Action::SetVoters([1, 2, 4].into()), Action::SetRoles([(4, (StandBy, Voter))].into())];
+        assert_eq!(world.plan(), expected);
+    }
+
+    #[test]
+    fn a_silent_voter_is_replaced_for_good_even_while_a_joiner_catches_up() {
+        let rows = [(1, Voter), (2, Voter), (3, Voter), (4, StandBy), (9, Pending)];
+        let mut world = World::new(&rows, &[1, 2, 3], &[4, 9]);
+        world.unreachable = vec![3];
+        world.confirming = vec![9];
+        let roles = [(3, (Voter, StandBy)), (4, (StandBy, Voter))].into();
+        assert_eq!(world.plan(), [Action::SetVoters([1, 2, 4].into()), Action::SetRoles(roles)]);
+        let mut world = World::new(&[(1, Voter), (2, Voter), (3, StandBy), (4, Voter)], &[1, 2, 4], &[3]);
+        assert_eq!(world.plan(), []);
+        world.unreachable = vec![3];
+        assert_eq!(world.plan(), []);
+    }
+
+    #[test]
+    fn a_silent_voter_without_a_replacement_stays() {
+        let mut world = World::new(&[(1, Voter), (2, Voter), (3, Voter)], &[1, 2, 3], &[]);
+        world.unreachable = vec![3];
+        assert_eq!(world.plan(), []);
+    }
+
+    #[test]
+    fn a_joiner_is_overdue_after_the_timeout() {
+        let rows = [row(1, Voter), row(2, Pending)];
+        let (mut since, start, timeout) = (HashMap::new(), Instant::now(), Duration::from_secs(60));
+        let mut overdue = |rows, now| overdue(rows, &mut since, now, timeout);
+        assert!(overdue(&rows[..], start).is_empty());
+        assert!(overdue(&rows, start + timeout / 2).is_empty());
+        assert_eq!(overdue(&rows, start + timeout), [2].into());
+        assert!(overdue(&rows[..1], start + timeout).is_empty());
+        assert!(since.is_empty());
+    }
+
+    #[test]
+    fn an_interrupted_change_of_the_voters_is_finished() {
+        let mut world = World::new(&[(1, Voter), (2, Voter), (3, Voter)], &[1, 2, 3], &[]);
+        assert_eq!(world.plan(), []);
+        world.is_joint = true;
+        assert_eq!(world.plan(), [Action::SetVoters(BTreeSet::from([1, 2, 3]))]);
+    }
+}

@@ -1,0 +1,175 @@
+//! Members that an upgrade skips, because an operator named them or they were unresponsive for longer
+//! than the cluster setting allows. A skipped member keeps its row with the old versions until it is
+//! upgraded.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use microcluster_client::{Name, Timestamp};
+use rusqlite::Connection;
+
+use super::{Upgrades, View};
+use crate::cluster::tables::members::{MemberRow, highest};
+use crate::cluster::tables::settings;
+use crate::db::methods::*;
+use crate::db::{self, Level, NodeId, Statement};
+
+/// Why a member is rebuilt whose former version has applied log entries from after the upgrade.
+const APPLIED_BY_OLD_RULES: &str =
+    "the cluster was upgraded without this member, which has applied later entries with its old version";
+
+/// Why an upgrade does not wait for a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Absence {
+    /// An operator has named the member.
+    Named,
+    /// The member's last heartbeat is too long ago.
+    Unresponsive,
+    /// An earlier upgrade skipped the member.
+    LeftBehind,
+}
+
+/// Why the upgrade cannot skip a member.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LeaveOutError {
+    #[error("there is no member {name}; `microctl cluster upgrade` lists the members")]
+    NotFound { name: Name },
+    #[error("no upgrade waits for {name}, because no member has a newer version; upgrade another member first")]
+    NotBehind { name: Name },
+    #[error("{name} is responding, so the upgrade waits for it; install the new version there, or stop its daemon")]
+    Responsive { name: Name },
+
+    #[error("cannot record that the upgrade proceeds without a member")]
+    Database(#[from] db::Error),
+}
+
+/// The absent members, by the replicated state. The leader also asks them before it relies on this.
+pub(super) fn find(
+    db: &Connection,
+    rows: &[MemberRow],
+    cluster: &Level,
+    now: Timestamp,
+) -> rusqlite::Result<BTreeMap<NodeId, Absence>> {
+    let target = highest(rows);
+    let behind: Vec<&MemberRow> = rows.iter().filter(|row| row.level().delays(&target, cluster)).collect();
+    if behind.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let settings = settings::all(db)?.unwrap_or_default();
+    let idle_timeout = settings::upgrade_without_after(&settings);
+    let absence = |row: &&MemberRow| {
+        // The note is for one upgrade, and not for a later one.
+        let is_named = settings.get(&note(row.id)) == Some(&target.to_string());
+        Some((row.id, absence(row, cluster, is_named, idle_timeout, now)?))
+    };
+    Ok(behind.iter().filter_map(absence).collect())
+}
+
+fn absence(
+    row: &MemberRow,
+    cluster: &Level,
+    is_named: bool,
+    idle_timeout: Option<Duration>,
+    now: Timestamp,
+) -> Option<Absence> {
+    let is_unresponsive = idle_timeout.zip(now.since(row.last_heartbeat)).is_some_and(|(max, silence)| silence >= max);
+    if row.level().is_behind(cluster) {
+        Some(Absence::LeftBehind)
+    } else if is_named {
+        Some(Absence::Named)
+    } else {
+        // A joiner has a timeout of its own.
+        (is_unresponsive && !row.role.is_joining()).then_some(Absence::Unresponsive)
+    }
+}
+
+/// The name of the setting that notes the level which the cluster may reach without this member.
+fn note(id: NodeId) -> String {
+    format!("upgrade_without_{id}")
+}
+
+impl Upgrades {
+    /// Lets the current upgrade skip these members for as long as they are unresponsive.
+    pub async fn skip_members(&self, names: &[Name]) -> Result<(), LeaveOutError> {
+        self.system_db.linearize().await?;
+
+        let View { rows, cluster, .. } = self.view().await?;
+        let target = highest(&rows);
+        let mut notes = Vec::new();
+        for name in names.iter().cloned() {
+            let Some(row) = rows.iter().find(|row| row.identity.name == name) else {
+                return Err(LeaveOutError::NotFound { name });
+            };
+            if !row.level().delays(&target, &cluster) {
+                return Err(LeaveOutError::NotBehind { name });
+            }
+            if row.id == self.local.id || self.local.responds(row).await {
+                return Err(LeaveOutError::Responsive { name });
+            }
+            notes.push(Statement::new(settings::PUT).bind(note(row.id)).bind(target.to_string()));
+        }
+        if !notes.is_empty() {
+            self.system_db.batch(notes).await?;
+            tracing::warn!(members = ?names, "the upgrade proceeds without some members, as an operator requested");
+        }
+        Ok(())
+    }
+
+    /// Has the upgrade wait again for named members that answer; returns whether there are any. Each upgraded member
+    /// does this, because the leader may be such a member.
+    pub(super) async fn count_returned(&self, view: &View) -> Result<bool, db::Error> {
+        let mut is_any_back = false;
+        for row in view.absent_by(Absence::Named) {
+            if self.local.responds(row).await {
+                self.system_db.execute(settings::DELETE, [note(row.id)]).await?;
+                is_any_back = true;
+            }
+        }
+        Ok(is_any_back)
+    }
+
+    /// Whether the members are still silent that this leader is about to leave behind.
+    pub(super) async fn are_still_absent(&self, view: &View) -> Result<bool, db::Error> {
+        for row in view.absent_by(Absence::Unresponsive) {
+            // After a stop of the whole cluster all heartbeats are old, so this leader must have missed it too.
+            if !self.liveness.unreachable().contains(&row.id) || self.local.responds(row).await {
+                return Ok(false);
+            }
+        }
+        Ok(!self.count_returned(view).await?)
+    }
+
+    /// Triggers a rebuild if this replica has applied entries past an internal schema migration that
+    /// skipped this member, because such a migration can change what statements do. Call it at startup,
+    /// before the leader sends more entries.
+    pub async fn distrust_entries_of_old_version(&self) -> Result<(), db::Error> {
+        let view = self.view().await?;
+        if view.row(self.local.id).is_some_and(|row| row.versions.schema_internal < view.cluster.internal) {
+            self.system_db.mark_for_rebuild(APPLIED_BY_OLD_RULES.to_owned()).await;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::super::version_compatibility::tests::{level_of, view};
+    use super::*;
+    use crate::cluster::tables::members::RowRole;
+
+    #[test]
+    fn a_member_is_absent_by_name_by_silence_or_since_an_earlier_upgrade() {
+        let mut row = view(1, &[(1, RowRole::Voter, 1)], &[]).rows.remove(0);
+        row.last_heartbeat = Timestamp::from_unix_seconds(1_000).unwrap();
+        let now = Timestamp::from_unix_seconds(1_060).unwrap();
+        let absence = |cluster, is_named, seconds: Option<u64>| {
+            absence(&row, &level_of(cluster), is_named, seconds.map(Duration::from_secs), now)
+        };
+        assert_eq!(absence(1, false, None), None, "without the setting, the upgrade waits for ever");
+        assert_eq!(absence(1, false, Some(61)), None);
+        assert_eq!(absence(1, false, Some(60)), Some(Absence::Unresponsive));
+        assert_eq!(absence(1, true, None), Some(Absence::Named));
+        assert_eq!(absence(2, false, None), Some(Absence::LeftBehind));
+    }
+}

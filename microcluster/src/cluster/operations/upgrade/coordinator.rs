@@ -1,0 +1,402 @@
+//! A member's background upgrade task. It records the member's versions, tracks the cluster's, and
+//! applies schema migrations while the member is the leader.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use microcluster_client::Backoff;
+
+use super::sqlite_row_reconciliation::LEFT_OUT;
+use super::{Standing, TooOld, Upgrades, View};
+use crate::cluster::observation::fan_out;
+use crate::cluster::tables::members::{self, MemberRow};
+use crate::cluster::tables::versions::Versions;
+use crate::db::methods::*;
+use crate::db::{self, Consistency, Level, NodeId, Upgrade, Watch, level, level_in};
+use crate::tasks::Tasks;
+
+/// The table with the versions of the cluster.
+const TABLE: &str = "core_schema";
+/// The tables that the steps follow from.
+const DECIDING_TABLES: [&str; 3] = [TABLE, "core_cluster_members", "core_cluster_settings"];
+/// How often the task runs without a change.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// Pause before the first retry. It doubles with each failure of the same update.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(RETRY_PAUSE, Duration::from_secs(600));
+/// Pause before the next comparison of all members, while an upgrade to another SQLite waits for equal rows.
+const SETTLE_PAUSE: Duration = Duration::from_secs(2);
+/// Pause after a change, so that one run handles many changes.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Timeout of the question to the leader why an update fails.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The advice that follows the error of a failed migration.
+pub(super) const ROLL_BACK: &str = "; roll back to the previous version, or install one with a corrected migration";
+
+struct Coordinator {
+    upgrades: Arc<Upgrades>,
+    /// Whether this member's row has its versions.
+    is_recorded: bool,
+    postponed: Option<Postponed>,
+    /// When this member last handed the leadership over.
+    transferred: Option<Instant>,
+    /// Since when this member has led a cluster below the version floor.
+    converting_since: Option<Instant>,
+}
+
+/// An update that has failed, or waits because some members have other rows.
+#[derive(Debug, PartialEq, Eq)]
+struct Postponed {
+    to: Level,
+    /// When the next retry is due.
+    next: Instant,
+    backoff: Backoff,
+}
+
+/// Runs until the member stops. Once the member has the versions of its cluster, they change only with a restore.
+pub(crate) async fn keep_upgraded(upgrades: Arc<Upgrades>, tasks: Tasks) -> Result<(), TooOld> {
+    let (mut changes, mut restores) = (upgrades.system_db.applied_index_watch(), upgrades.system_db.watch([TABLE]));
+    let (mut deciding, mut raft) = (upgrades.system_db.watch(DECIDING_TABLES), upgrades.system_db.status_watch());
+    let mut keeper = Coordinator {
+        upgrades: upgrades.clone(),
+        is_recorded: false,
+        postponed: None,
+        transferred: None,
+        converting_since: None,
+    };
+    loop {
+        changes.mark_unchanged();
+        let pause = match keeper.step().await {
+            Ok(Standing::TooOld(too_old)) => return Err(too_old),
+            Ok(Standing::Current) if keeper.is_recorded => {
+                tokio::select! {
+                    () = tasks.stopping() => return Ok(()),
+                    changed = upgrades.other_versions(&mut restores) => if changed.is_err() { return Ok(()) },
+                }
+                continue;
+            }
+            Ok(standing) => keeper.pause(standing),
+            Err(e) => {
+                tracing::debug!(error = %e, "the upgrade cannot continue now");
+                RETRY_PAUSE
+            }
+        };
+        // A member may serve like this for days, so the writes of its application do not wake the task.
+        let is_calm = keeper.is_recorded && upgrades.check_serving().is_ok();
+        tokio::select! {
+            () = tasks.stopping() => return Ok(()),
+            () = tokio::time::sleep(pause) => {}
+            () = upgrades.upgraded.notified() => {}
+            changed = changes.changed(), if !is_calm => if changed.is_err() { return Ok(()) },
+            changed = deciding.changed() => if changed.is_err() { return Ok(()) },
+            changed = raft.changed() => if changed.is_err() { return Ok(()) },
+        }
+        tokio::select! {
+            () = tasks.stopping() => return Ok(()),
+            () = tokio::time::sleep(PAUSE) => {}
+        }
+    }
+}
+
+impl Coordinator {
+    async fn step(&mut self) -> Result<Standing, db::Error> {
+        let upgrades = self.upgrades.clone();
+        let mut standing = upgrades.refresh().await?;
+        if upgrades.cluster().internal < Level::FLOOR && !matches!(standing, Standing::TooOld(_)) {
+            self.convert().await?;
+            standing = upgrades.refresh().await?;
+            if upgrades.cluster().internal < Level::FLOOR {
+                return Ok(standing);
+            }
+        }
+        if matches!(standing, Standing::Waits(_)) && upgrades.create_feeds().await? {
+            standing = upgrades.refresh().await?;
+        }
+        let serving = match standing {
+            Standing::TooOld(_) | Standing::Mismatch(_) => return Ok(standing),
+            Standing::Current | Standing::Ahead(_) => BTreeSet::new(),
+            Standing::Waits(_) => upgrades.serving_voters().await?,
+        };
+        upgrades.system_db.stand_back(!serving.is_empty());
+        if !self.is_recorded {
+            self.is_recorded = upgrades.record_versions().await?;
+        }
+        if !upgrades.system_db.status().is_leader() {
+            self.postponed = None;
+        } else if !self.transfer_leadership(&serving).await? {
+            self.apply_due_updates().await?;
+        }
+        let mut standing = upgrades.refresh().await?;
+        if standing.serves() {
+            upgrades.system_db.stand_back(false);
+        }
+        if matches!(standing, Standing::Waits(_)) && upgrades.is_left_out().await? {
+            upgrades.system_db.mark_for_rebuild(LEFT_OUT.to_owned()).await;
+        } else if standing.due().is_some() && !upgrades.system_db.status().is_leader() {
+            upgrades.count_returned(&upgrades.view().await?).await?;
+            upgrades.set_error(upgrades.error_of_leader().await);
+        }
+        Ok(standing)
+    }
+
+    /// Takes the next step of the [conversion](super::conversion).
+    async fn convert(&mut self) -> Result<(), db::Error> {
+        let upgrades = self.upgrades.clone();
+        upgrades.system_db.stand_back(true);
+        if upgrades.meets_earlier_version().await? {
+            self.converting_since = None;
+            return Ok(());
+        }
+        self.is_recorded = upgrades.record_versions().await?;
+        if !upgrades.system_db.status().is_leader() {
+            self.converting_since = None;
+            return Ok(());
+        }
+        let waited = self.converting_since.get_or_insert_with(Instant::now).elapsed();
+        upgrades.convert(waited).await.inspect_err(|error| {
+            if !is_transient(error) {
+                tracing::error!(%error, "cannot convert the cluster; trying again");
+            }
+        })
+    }
+
+    /// How long to wait for a change before the next step.
+    fn pause(&self, mut standing: Standing) -> Duration {
+        // The leader's next attempt changes nothing here if it fails.
+        let is_converting = self.upgrades.cluster().internal < Level::FLOOR;
+        let usual = if is_converting || standing.due().is_some() { RETRY_PAUSE } else { INTERVAL };
+        self.postponed
+            .as_ref()
+            .map_or(usual, |update| update.next.saturating_duration_since(Instant::now()).clamp(PAUSE, INTERVAL))
+    }
+
+    /// Transfers leadership to a responsive voter in `serving`, so that the application's work on the
+    /// leader continues. Returns whether it did.
+    async fn transfer_leadership(&mut self, serving: &BTreeSet<NodeId>) -> Result<bool, db::Error> {
+        if serving.is_empty() || self.transferred.is_some_and(|at| at.elapsed() < INTERVAL) {
+            return Ok(false);
+        }
+        let upgrades = &self.upgrades;
+        let rows = upgrades.view().await?.rows;
+        let serving = rows.iter().filter(|row| serving.contains(&row.id));
+        let answers = fan_out::each(serving, async |row| upgrades.liveness.is_alive(row).await.then_some(())).await;
+        let answering: BTreeSet<NodeId> = answers.into_keys().collect();
+        if answering.is_empty() {
+            return Ok(false);
+        }
+        self.transferred = Some(Instant::now());
+        tracing::info!(to = ?answering, "transferring leadership while this member waits for an upgrade");
+        if let Err(e) = upgrades.system_db.transfer_leadership_to(&answering).await {
+            tracing::warn!(error = %e, "cannot transfer leadership");
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// Applies the updates that all members have, in one log entry, which checks the rows again.
+    async fn apply_due_updates(&mut self) -> Result<(), db::Error> {
+        let upgrades = &self.upgrades;
+        if upgrades.awaits_import() {
+            return Ok(());
+        }
+        let mut view = upgrades.view().await?;
+        if upgrades.drop_unresponsive_joiners(&view).await? {
+            view = upgrades.view().await?;
+        }
+        let from = view.cluster.clone();
+        let Some(to) = view.due(&upgrades.local.versions.level()) else {
+            self.postponed = None;
+            return Ok(());
+        };
+        if self.postponed.as_ref().is_some_and(|update| update.to == to && Instant::now() < update.next) {
+            return Ok(());
+        }
+        if !upgrades.are_still_absent(&view).await? {
+            return Ok(());
+        }
+        let finally = if from.sqlite == to.sqlite {
+            String::new()
+        } else {
+            let Some(finally) = upgrades.settle_rows(&view).await? else {
+                // The pause is necessary, because the comparison writes a log entry, which wakes this task.
+                self.postponed = Some(Postponed { to, next: Instant::now() + SETTLE_PAUSE, backoff: BACKOFF });
+                return Ok(());
+            };
+            finally
+        };
+        let unless = members::any_behind(&to, view.absent.keys().copied());
+        let upgrade = Upgrade { unless: &unless, finally: &finally, ..upgrades.updates(from.clone(), to.clone()) };
+        match upgrades.upgrade_with_feeds(upgrade).await {
+            Ok(is_applied) => {
+                self.postponed = None;
+                upgrades.set_error(None);
+                // Otherwise another leader has applied it, or a row has changed.
+                if is_applied {
+                    tracing::info!(%from, %to, "the cluster was upgraded");
+                    for row in view.rows.iter().filter(|row| view.absent.contains_key(&row.id)) {
+                        tracing::warn!(member = %row.identity.name, "the upgrade proceeded without a member");
+                    }
+                }
+                Ok(())
+            }
+            Err(e) if is_transient(&e) => Err(e),
+            // The cluster stays as it is until an operator fixes the rows or installs another version.
+            Err(e) => {
+                let now = Instant::now();
+                let failed = Postponed::again(self.postponed.take(), to.clone(), now);
+                let again_in = failed.next - now;
+                tracing::error!(%from, %to, error = %e, ?again_in, "an upgrade cannot be applied");
+                self.postponed = Some(failed);
+                upgrades.set_error(Some(format!("{e}{ROLL_BACK}")));
+                Ok(())
+            }
+        }
+    }
+}
+
+impl Postponed {
+    /// Doubles the pause after each failure of the same update.
+    fn again(before: Option<Postponed>, to: Level, now: Instant) -> Postponed {
+        let mut backoff = before.filter(|update| update.to == to).map_or(BACKOFF, |update| update.backoff);
+        Postponed { to, next: now + backoff.next_delay(), backoff }
+    }
+}
+
+impl Upgrades {
+    /// Hands over to another voter before this member stops, preferably to one that serves.
+    pub async fn transfer_leadership(&self) -> Result<(), db::Error> {
+        self.system_db.transfer_leadership_to(&self.serving_voters().await?).await
+    }
+
+    /// The other voters of which this member knows that they serve.
+    async fn serving_voters(&self) -> Result<BTreeSet<NodeId>, db::Error> {
+        let view = self.view().await?;
+        let level = if self.check_serving().is_ok() { self.local.versions.level() } else { view.cluster.clone() };
+        Ok(view.voters_at(&level, self.local.id))
+    }
+
+    /// Waits until the cluster has other versions than this member: a restore can bring back tables without the newest
+    /// updates.
+    async fn other_versions(&self, restores: &mut Watch) -> Result<(), db::Error> {
+        loop {
+            restores.changed().await?;
+            if !self.system_db.read(Consistency::Local, level).await?.is_same(&self.local.versions.level()) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Records the versions of this member in its row; returns whether they are there now. The cluster cannot get newer
+    /// versions than those from then on.
+    async fn record_versions(&self) -> Result<bool, db::Error> {
+        self.system_db.linearize().await?;
+        let (local, id) = (self.local.versions.clone(), self.local.id);
+        let view = self.view().await?;
+        let Some(row) = view.row(id) else { return Ok(false) };
+        let (before, new) = (row.versions.clone(), self.recordable(row, &view.cluster));
+        let is_complete = new == local;
+        if new == before {
+            return Ok(is_complete);
+        }
+        let since = self.applied_at_start;
+        let recorded = self.system_db.local_transaction(move |tx| {
+            // The cluster may have been upgraded meanwhile.
+            if local.level().is_behind(&level_in(tx)?) {
+                return Ok(false);
+            }
+            if new.sqlite != before.sqlite {
+                members::set_sqlite(tx, id, new.sqlite, since)?;
+            }
+            if new.modules != before.modules {
+                members::set_modules(tx, id, &new.modules)?;
+            }
+            Ok(members::set_versions(tx, id, &new)? && is_complete)
+        });
+        recorded.await
+    }
+
+    /// The versions of this member, as far as its row has columns for them.
+    pub(super) fn recordable(&self, row: &MemberRow, cluster: &Level) -> Versions {
+        let mut versions = self.local.versions.clone();
+        if cluster.internal < Level::STATEMENTS {
+            versions.sqlite = row.versions.sqlite;
+        }
+        if cluster.internal < Level::MODULES {
+            versions.modules = row.versions.modules.clone();
+        }
+        versions
+    }
+
+    /// Drops joiners that do not answer, if only joiners delay the upgrade; returns whether it dropped any. They have
+    /// no vote yet, and can use their tokens again.
+    async fn drop_unresponsive_joiners(&self, view: &View) -> Result<bool, db::Error> {
+        let mut is_any_dropped = false;
+        for row in view.delaying_joiners(&self.local.versions.level()) {
+            if !self.local.responds(row).await {
+                let member = &row.identity.name;
+                tracing::warn!(%member, "dropping an unresponsive joiner that delays an upgrade");
+                let _membership = self.membership.turn.lock().await;
+                is_any_dropped |= self.membership.drop_pending(row.id).await?;
+            }
+        }
+        Ok(is_any_dropped)
+    }
+
+    /// Asks the leader why it cannot apply the updates.
+    async fn error_of_leader(&self) -> Option<String> {
+        let client = self.local.leader_client(&self.system_db.status())?;
+        let report = client.timeout(ASK_TIMEOUT).daemon_report().await.ok()?;
+        report.upgrade.or(report.coming_upgrade)?.error
+    }
+
+    /// Stores why the updates cannot be applied, if this member only waits for that.
+    pub(super) fn set_error(&self, error: Option<String>) {
+        self.standing.send_if_modified(|standing| match standing.due() {
+            Some(waits) if waits.error != error => {
+                waits.error = error;
+                true
+            }
+            _ => false,
+        });
+    }
+}
+
+/// Whether an error has nothing to do with the updates, so that a retry may succeed.
+fn is_transient(error: &db::Error) -> bool {
+    use db::Error::{Busy, Conflict, Damaged, Fatal, NoQuorum, NotLeader, OutcomeUnknown, ResultLost, ShuttingDown};
+    matches!(
+        error,
+        Busy { .. }
+            | Conflict { .. }
+            | Damaged { .. }
+            | Fatal(_)
+            | NoQuorum { .. }
+            | NotLeader { .. }
+            | OutcomeUnknown { .. }
+            | ResultLost
+            | ShuttingDown
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_doubles_with_each_failure_of_an_update() {
+        let now = Instant::now();
+        let to = Level { external: 2, ..Level::default() };
+        let mut failed = Postponed::again(None, to.clone(), now);
+        for limit in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600].map(Duration::from_secs) {
+            assert!((limit / 2..=limit).contains(&(failed.next - now)));
+            failed = Postponed::again(Some(failed), to.clone(), now);
+        }
+        let other = Level { external: 3, ..to };
+        assert!(
+            Postponed::again(Some(failed), other, now).next <= now + RETRY_PAUSE,
+            "another update begins with the first pause"
+        );
+    }
+}

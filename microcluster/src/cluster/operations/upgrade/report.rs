@@ -1,0 +1,140 @@
+//! The upgrade report for operators: the next member to upgrade, what blocks the upgrade, and the
+//! downtime that clients will see.
+
+use std::time::Duration;
+
+use microcluster_client::{MemberStatus, ServerStatus, UpgradeMember, UpgradeReport};
+
+use super::absent_members::Absence;
+use super::{Standing, Upgrades, View};
+use crate::cluster::local::LocalMember;
+use crate::cluster::observation::fan_out;
+use crate::cluster::tables::members::{MemberRow, RowRole, highest};
+use crate::db::{self, Level};
+
+/// Timeout of the question to a member whether it serves.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Upgrades {
+    /// The state of the upgrade after all committed entries. It asks all members.
+    pub async fn report(&self) -> Result<UpgradeReport, db::Error> {
+        self.system_db.linearize().await?;
+        let mut standing = self.refresh().await?;
+        let (mut view, level) = (self.view().await?, self.local.versions.level());
+        let is_recorded =
+            view.row(self.local.id).is_some_and(|row| row.versions == self.recordable(row, &view.cluster));
+        let is_settled = is_recorded && view.due(&level).is_none() && standing.due().is_none();
+        // This member knows its versions before its row has them.
+        let LocalMember { id, versions, .. } = &*self.local;
+        view.rows.iter_mut().filter(|row| row.id == *id).for_each(|row| row.versions = versions.clone());
+        view.rows.retain(|row| row.role != RowRole::Leaving);
+        let probed = self.liveness.probe_all(&view.rows).await;
+        let answering = view.rows.iter().filter(|row| probed.get(&row.id) == Some(&MemberStatus::Online));
+        let status =
+            async |row: &MemberRow| self.local.client(row.identity.address).timeout(ASK_TIMEOUT).status().await.ok();
+        let statuses = fan_out::each(answering, status).await;
+        let (target, leader) = (highest(&view.rows), self.system_db.status().leader);
+        let member = |row| member(&view, row, &target, statuses.get(&row.id), leader == Some(row.id));
+        let mut report = report(&view.cluster, &target, view.rows.iter().map(member).collect());
+        let has_started = statuses.get(&self.local.id).is_some_and(|status| status.ready);
+        let is_settled = is_settled && self.announcer.check_recorded().await.is_ok();
+        report.is_settled =
+            is_settled && (has_started || matches!(standing, Standing::Waits(_) | Standing::Mismatch(_)));
+        report.error = standing.due().and_then(|waits| waits.error.take()).or_else(|| self.failure());
+        if let Some(advice) = self.floor_advice(&view.cluster) {
+            // The steps of a rolling upgrade do not apply.
+            (report.error, report.next, report.pauses) = (Some(advice), None, Vec::new());
+        }
+        Ok(report)
+    }
+}
+
+fn member(view: &View, row: &MemberRow, target: &Level, status: Option<&ServerStatus>, leads: bool) -> UpgradeMember {
+    let mut member = UpgradeMember::new(row.identity.name.clone());
+    member.version = status.map(|status| status.version.clone());
+    (member.answers, member.serves) = (status.is_some(), status.is_some_and(|status| status.ready));
+    (member.votes, member.leads) = (view.voters.contains(&row.id), leads);
+    member.is_upgraded = !row.level().delays(target, &view.cluster);
+    member.is_left_out = match view.absent.get(&row.id) {
+        Some(Absence::LeftBehind) => true,
+        Some(Absence::Named | Absence::Unresponsive) => !member.answers,
+        None => false,
+    };
+    member
+}
+
+fn report(cluster: &Level, target: &Level, members: Vec<UpgradeMember>) -> UpgradeReport {
+    let old = || members.iter().filter(|member| !member.is_upgraded && !member.is_left_out);
+    // The leader goes last, so that the lead changes once.
+    let next = old().filter(|member| member.answers).min_by_key(|member| (member.leads, member.votes));
+    let mut report = UpgradeReport::default();
+    (report.cluster, report.target) = (cluster.to_string(), target.to_string());
+    report.is_complete = !cluster.is_behind(target);
+    report.next = next.map(|member| member.name.clone());
+    report.blocked_by = old().filter(|member| !member.answers).map(|member| member.name.clone()).collect();
+    if !report.is_complete {
+        report.pauses = pauses(cluster.sqlite != target.sqlite, next, &members);
+    }
+    report.members = members;
+    report
+}
+
+/// What clients will notice of the remaining steps.
+fn pauses(changes_sqlite: bool, next: Option<&UpgradeMember>, members: &[UpgradeMember]) -> Vec<String> {
+    let mut pauses = Vec::new();
+    let voters = members.iter().filter(|member| member.votes);
+    let answering = voters.clone().filter(|member| member.answers).count();
+    if let Some(next) = next.filter(|next| next.votes && 2 * (answering - 1) <= voters.count()) {
+        pauses.push(format!("While {} restarts, the cluster has no quorum.", next.name));
+    }
+    let upgraded = || members.iter().filter(|member| member.is_upgraded && member.answers);
+    if upgraded().next().is_some() && !upgraded().any(|member| member.serves) {
+        let until =
+            if changes_sqlite { "the members have compared their rows" } else { "the schema migrations are applied" };
+        pauses.push(format!("Upgraded members wait. After the last old member stops, no member serves until {until}."));
+    }
+    if changes_sqlite {
+        pauses.push("The SQLite version changes. At the end, writes wait while all indexes are rebuilt.".to_owned());
+    }
+    pauses
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::super::version_compatibility::tests::level_of;
+    use super::*;
+
+    /// Members by letters: **u**pgraded, **a**nswers, **s**erves, **v**otes, **l**eads, left **o**ut.
+    fn report_of(members: &[&str]) -> UpgradeReport {
+        let member = |(number, letters): (u32, &&str)| {
+            let mut member = UpgradeMember::new(format!("c{number}").parse().unwrap());
+            [member.is_upgraded, member.answers, member.serves, member.votes, member.leads, member.is_left_out] =
+                ['u', 'a', 's', 'v', 'l', 'o'].map(|letter| letters.contains(letter));
+            member
+        };
+        report(&level_of(1), &level_of(2), (1..).zip(members).map(member).collect())
+    }
+
+    #[test]
+    fn members_without_a_vote_are_next_and_the_leader_is_last() {
+        let next = |members: &[&str]| report_of(members).next.map(|name| name.to_string());
+        assert_eq!(next(&["asvl", "asv", "uasv", "as"]).unwrap(), "c4");
+        assert_eq!(next(&["asvl", "asv", "uasv", "uas"]).unwrap(), "c2");
+        assert_eq!(next(&["asvl", "uasv", "uasv", ""]).unwrap(), "c1");
+        assert_eq!(next(&["uasvl", "uasv", "v"]), None);
+    }
+
+    #[test]
+    fn a_silent_member_blocks_until_it_is_left_out() {
+        assert_eq!(report_of(&["uasvl", "uasv", "v"]).blocked_by, ["c3".parse::<microcluster_client::Name>().unwrap()]);
+        assert!(report_of(&["uasvl", "uasv", "vo"]).blocked_by.is_empty());
+    }
+
+    #[test]
+    fn pauses_are_announced() {
+        assert!(report_of(&["asvl", "asv", "uasv"]).pauses.is_empty());
+        assert_eq!(report_of(&["asvl", "v", "uasv"]).pauses, ["While c1 restarts, the cluster has no quorum."]);
+        assert!(report_of(&["asvl", "asv", "uav"]).pauses[0].starts_with("Upgraded members wait."));
+    }
+}

@@ -1,0 +1,307 @@
+//! User management. A user is a person or client that is not a cluster member.
+//!
+//! The replicated tables are authoritative, and each member caches the valid credentials in memory.
+//! When a credential is revoked or expires, the member closes everything that was opened with it.
+
+mod credential_cache;
+mod credential_expiry;
+mod first_admin;
+mod limits;
+mod pending_revocation;
+mod sql_grants;
+mod table;
+mod token_hashing;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::Method;
+use microcluster_client::{
+    Client, CredentialKind, Fingerprint, Invitation, Name, Secret, SignedIn, UserRecord, UserRequest,
+};
+
+use crate::cluster::local::LocalMember;
+use crate::cluster::observation::liveness::Liveness;
+use crate::cluster::tables::schema;
+use crate::db::methods::*;
+use crate::db::{self, Consistency, Database, Level, Transaction};
+use crate::error::Chain;
+use crate::join_token;
+
+pub(crate) use credential_cache::Credential;
+use credential_cache::CredentialCache;
+pub use credential_cache::User;
+pub(crate) use credential_expiry::SESSION_TIME;
+use credential_expiry::{CERTIFICATE_TIME, INVITATION_TIME, TOKEN_TIME, until};
+pub(crate) use first_admin::Owner;
+pub(crate) use pending_revocation::Revoked;
+pub(crate) use sql_grants::{GrantError, ModuleTables, includes};
+use table::{CredentialRow, Grant};
+pub(crate) use token_hashing::TOKEN_PREFIX;
+use token_hashing::hash;
+
+/// Last parts of the paths below `/core/1.0/users`, which cannot be names of users.
+const RESERVED: [&str; 2] = ["accept", "session"];
+const ADMINS: &str = "admins";
+/// Timeout for telling another member of a change. Without an answer it follows the log.
+const TELL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a client with an unknown credential waits for the newest state.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause after a change, and before a retry.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The longest sleep until the next expiry, because the clock of the machine may be set meanwhile.
+const SLEEP_MAX: Duration = Duration::from_secs(60);
+
+/// Why a user or a credential was not changed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UserError {
+    #[error("a user cannot be named {name}: the API reserves this name")]
+    Reserved { name: Name },
+    #[error("the user {name} exists, and is in {groups}; to change its groups, remove the user and add it again")]
+    OtherGroups { name: Name, groups: String },
+    #[error("there is no user {name}; `microctl users list` shows the users")]
+    NotFound { name: Name },
+    #[error("{name} has no credential {fingerprint}; `microctl users list` shows the credentials")]
+    NoCredential { name: Name, fingerprint: Fingerprint },
+    #[error("there are already {max} {what}, which is the maximum; revoke some first")]
+    TooMany { what: &'static str, max: i64 },
+    #[error("a user can be in at most {max} groups, and {count} were given; give fewer")]
+    TooManyGroups { count: usize, max: usize },
+    #[error("access cannot last longer than ten years; give a shorter time")]
+    TooLong,
+    /// One text for all reasons, so that it tells nothing to a client that guesses.
+    #[error("the invitation cannot be used: it was accepted or revoked, or it has expired; ask an admin for a new one")]
+    Invitation,
+    #[error("connect with the client certificate that should become the user's credential")]
+    NoCertificate,
+    #[error("this certificate belongs to a member of the cluster; use one that was created for the user")]
+    MemberCertificate,
+    #[error("cannot read or change the users")]
+    Database(#[source] db::Error),
+}
+
+impl From<db::Error> for UserError {
+    fn from(error: db::Error) -> UserError {
+        error.downcast::<UserError>().unwrap_or_else(UserError::Database)
+    }
+}
+
+/// Manages users, their credentials and their SQL permissions.
+pub(crate) struct Users {
+    local: Arc<LocalMember>,
+    system_db: Database,
+    pub cache: CredentialCache,
+    pending_revocations: tokio::sync::broadcast::Sender<Revoked>,
+}
+
+impl Users {
+    pub fn new(local: Arc<LocalMember>) -> Users {
+        let pending_revocations = tokio::sync::broadcast::Sender::new(16);
+        Users { system_db: local.system_db.clone(), local, cache: CredentialCache::default(), pending_revocations }
+    }
+
+    /// All users with their valid credentials.
+    pub async fn list(&self) -> Result<Vec<UserRecord>, UserError> {
+        let rows = self.system_db.read(Consistency::Linearizable, table::all).await?;
+        let now = self.local.now();
+        Ok(records(rows, |credential| credential.expires_at > now))
+    }
+
+    /// How many credentials end soon, or have ended without a later one: see [`UserRecord::ending`].
+    pub async fn expiring_credentials(&self) -> Result<usize, db::Error> {
+        if !self.is_enabled() {
+            return Ok(0);
+        }
+        let rows = self.system_db.read(Consistency::Local, table::all).await?;
+        let now = self.local.now();
+        Ok(records(rows, |_| true).iter().map(|user| user.ending(now).len()).sum())
+    }
+
+    /// Makes a user, or another credential of a user. Returns an invitation or a bearer token.
+    pub async fn add(&self, request: UserRequest) -> Result<Secret, UserError> {
+        let UserRequest { name, groups, token: is_token, expire_after, .. } = request;
+        if RESERVED.contains(&name.as_str()) {
+            return Err(UserError::Reserved { name });
+        }
+        let usual = if is_token { TOKEN_TIME } else { CERTIFICATE_TIME };
+        let now = self.local.now();
+        let access_until = until(now, expire_after.unwrap_or(usual))?;
+        let secret = join_token::new_secret();
+        let credential = if is_token {
+            CredentialRow::new(CredentialKind::Token, hash(&secret), now, access_until)
+        } else {
+            let ends_at = until(now, INVITATION_TIME)?;
+            let invitation = CredentialRow::new(CredentialKind::Invitation, hash(&secret), now, ends_at);
+            CredentialRow { access_until: Some(access_until), ..invitation }
+        };
+        let grant = Grant { user: name.clone(), groups, credential };
+        self.system_db.local_transaction(move |tx| table::grant(tx, &grant, now)).await?;
+        tracing::info!(user = %name, is_token, "a user was granted access");
+        self.notify_members().await;
+        if is_token {
+            return Ok(Secret::new(format!("{TOKEN_PREFIX}{}", secret.expose())));
+        }
+        let rows = self.local.full_members().await?;
+        let addresses = rows.iter().map(|row| row.identity.address).collect();
+        let fingerprint = self.local.cluster_certificate.current().fingerprint();
+        let mut invitation = Invitation::new(name, secret, fingerprint, addresses);
+        invitation.hosts = rows.into_iter().filter_map(|row| row.host).collect();
+        Ok(invitation.encode())
+    }
+
+    /// Removes a user with all credentials.
+    pub async fn remove(&self, name: Name) -> Result<(), UserError> {
+        let user_name = name.clone();
+        let write = self.system_db.local_transaction(move |tx| table::remove(tx, &user_name));
+        self.revoking(Some(Revoked::User(name.clone())), write).await?;
+        tracing::info!(user = %name, "a user was removed");
+        self.notify_members().await;
+        Ok(())
+    }
+
+    /// Revokes one credential of a user.
+    pub async fn revoke_credential(&self, name: Name, fingerprint: Fingerprint) -> Result<(), UserError> {
+        let user_name = name.clone();
+        let write = self.system_db.local_transaction(move |tx| table::revoke(tx, &user_name, fingerprint));
+        self.revoking(Some(Revoked::Credential(fingerprint)), write).await?;
+        tracing::info!(user = %name, %fingerprint, "a credential was revoked");
+        self.notify_members().await;
+        Ok(())
+    }
+
+    /// Turns an invitation into a credential: the certificate of the client that accepts it.
+    pub async fn accept_invitation(
+        &self,
+        secret: &Secret,
+        certificate: Option<Fingerprint>,
+    ) -> Result<SignedIn, UserError> {
+        let certificate = certificate.ok_or(UserError::NoCertificate)?;
+        if self.local.trust.is_trusted(&certificate) {
+            return Err(UserError::MemberCertificate);
+        }
+        let invitation = hash(secret);
+        // Only the holder of an invitation may cause a write.
+        let is_known = move |db: &rusqlite::Connection| table::is_usable(db, invitation, certificate);
+        if !self.system_db.read(Consistency::Linearizable, is_known).await? {
+            return Err(UserError::Invitation);
+        }
+        let now = self.local.now();
+        let accept = move |tx: &Transaction<'_>| table::accept(tx, invitation, certificate, now);
+        let user = self.system_db.local_transaction(accept).await?;
+        tracing::info!(user = %user.name, fingerprint = %certificate, "an invitation was accepted");
+        self.notify_members().await;
+        Ok(user)
+    }
+
+    /// Gives a browser access for an hour, with the rights of a bearer token. Returns the secret of its cookie.
+    pub async fn create_session(&self, token: &Credential) -> Result<(Secret, SignedIn), UserError> {
+        let secret = join_token::new_secret();
+        let now = self.local.now();
+        let expires_at = until(now, SESSION_TIME)?.min(token.expires_at);
+        let mut session = CredentialRow::new(CredentialKind::Session, hash(&secret), now, expires_at);
+        session.made_from = Some(token.fingerprint);
+        let grant = Grant { user: token.user.name.clone(), groups: Vec::new(), credential: session };
+        self.system_db.local_transaction(move |tx| table::begin_session(tx, &grant, now)).await?;
+        self.notify_members().await;
+        let User { name, groups, .. } = token.user.clone();
+        Ok((secret, SignedIn::new(name, groups, expires_at)))
+    }
+
+    /// The credential with this fingerprint, if it is valid in the newest state of the cluster.
+    pub async fn look_up(
+        &self,
+        kind: CredentialKind,
+        fingerprint: Fingerprint,
+    ) -> Result<Option<Arc<Credential>>, db::Error> {
+        if !self.is_enabled() {
+            return Ok(None);
+        }
+        let now = self.local.now();
+        let is_valid = move |db: &rusqlite::Connection| table::is_valid(db, kind, fingerprint, now);
+        // One row, because any client can cause this read.
+        let read = tokio::time::timeout(LOOK_UP_TIMEOUT, self.system_db.read(Consistency::Linearizable, is_valid));
+        let late = |_| Err(db::Error::NoQuorum { detail: "cannot read the users now".to_owned() });
+        if !read.await.unwrap_or_else(late)? {
+            return Ok(None);
+        }
+        self.refresh().await?;
+        Ok(self.cache.find(kind, &fingerprint, self.local.now()))
+    }
+
+    /// Identifies a user as the owner of idempotency keys. It differs from that of each earlier user with this name.
+    pub async fn key_owner(&self, user: &User) -> Result<String, db::Error> {
+        let (name, sql) = (user.full_name(), "SELECT name || '#' || id FROM core_cluster_user_ids WHERE name = ?1");
+        if self.system_db.has_version(Level::FAIR_LOCK)
+            && let Some(owner) = self.system_db.query_row(Consistency::Local, sql, [name], |row| row.get(0)).await?
+        {
+            return Ok(owner);
+        }
+        Ok(name.to_owned())
+    }
+
+    /// Reads the users again. Another member has told of a change, or the log has.
+    pub async fn refresh(&self) -> Result<(), db::Error> {
+        // One at a time, so that an older result does not overwrite a newer one.
+        let _reading = self.cache.reading.lock().await;
+        self.refresh_sql_grants().await?;
+        if self.is_enabled() {
+            let (users, credentials) = self.system_db.read(Consistency::Local, table::all).await?;
+            self.cache.replace(&users, credentials, self.local.now());
+        }
+        Ok(())
+    }
+
+    /// Reads a change of the users that another member has made.
+    pub async fn sync(&self) -> Result<(), db::Error> {
+        self.system_db.linearize().await?;
+        self.refresh().await
+    }
+
+    /// Has all members use the changed users. Members that do not answer in time follow the log.
+    async fn notify_members(&self) {
+        let tell = |client: Client| async move { client.query(Method::POST, "/core/internal/users", ()).await };
+        let (followed, ()) =
+            tokio::join!(self.sync(), self.local.notify_others("a change of users", TELL_TIMEOUT, tell));
+        if let Err(e) = followed {
+            tracing::debug!(error = %Chain(&e), "cannot read the users yet");
+        }
+    }
+
+    /// Whether the cluster has the tables of users.
+    fn is_enabled(&self) -> bool {
+        self.system_db.has_version(schema::users_version())
+    }
+}
+
+/// Each user with those of its credentials that pass the filter.
+fn records((users, credentials): table::Rows, filter: impl Fn(&CredentialRow) -> bool) -> Vec<UserRecord> {
+    let mut by_user: HashMap<Name, Vec<_>> = HashMap::new();
+    for (user, credential) in credentials.into_iter().filter(|(_, credential)| filter(credential)) {
+        by_user.entry(user).or_default().push(credential.public());
+    }
+    let record = |(name, groups): (Name, Vec<Name>)| {
+        let credentials = by_user.remove(&name).unwrap_or_default();
+        UserRecord::new(name, groups, credentials)
+    };
+    users.into_iter().map(record).collect()
+}
+
+/// Keeps the users in memory equal to the tables, and ends credentials when they expire.
+pub(crate) async fn keep_users(users: Arc<Users>, liveness: Arc<Liveness>) {
+    let mut changes = users.system_db.watch(table::TABLES);
+    loop {
+        let read = users.refresh().await;
+        if let Err(e) = &read {
+            tracing::warn!(error = %Chain(e), "cannot read the users");
+        }
+        tokio::time::sleep(PAUSE).await;
+        let next = users.cache.next_expiry().map(|at| at.since(users.local.now()).unwrap_or_default().min(SLEEP_MAX));
+        tokio::select! {
+            changed = changes.changed() => if changed.is_err() { return },
+            // Credentials that had expired by the wrong time may be valid again.
+            () = liveness.time_changed.notified() => {}
+            () = tokio::time::sleep(next.unwrap_or_default()), if next.is_some() || read.is_err() => {}
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! The system tables: their schema, rows and SQL statements. Nothing here uses the network or holds a lock.
+
+pub mod columns;
+pub mod data_deletion;
+pub mod departures;
+pub mod marks;
+pub mod members;
+pub mod registrations;
+pub mod schema;
+pub mod settings;
+pub mod tokens;
+pub mod versions;

@@ -1,0 +1,430 @@
+//! The daemon's internal tables, as an append-only list of schema migrations. Its length is the schema version.
+
+/// The updates, oldest first. A released update never changes.
+///
+/// During an upgrade the new version leads, lists members and removes them while the tables are still those of the
+/// version before. So an update must keep existing columns readable, and a statement may name a new column only from
+/// the next version on. Code that needs an update after [`Level::FLOOR`](crate::db::Level::FLOOR) asks
+/// `Database::has_version` first.
+pub(crate) const INTERNAL: &[&str] = &[
+    MEMBERS_AND_TOKENS,
+    CERTIFICATES,
+    FAILURE_DOMAINS,
+    SETTINGS,
+    JOBS,
+    MODULES,
+    USERS,
+    EVENTS,
+    RESTORES,
+    FLEET,
+    BOUNDED,
+    RENEWALS,
+    WRITE_LOCK,
+    SQL_PERMISSIONS,
+    HOSTS,
+    PROBES,
+    FRAMEWORKS,
+    FAIR_LOCK,
+    EXACT_COMMITS,
+    ACCESS_CHECKS,
+];
+
+/// `id` is the Raft node id. AUTOINCREMENT gives no id twice, because a member that lost its log must not vote again
+/// under the same id.
+///
+/// `role` is the role that a member is to have; only Raft's membership says which members vote now.
+///
+/// The secret of a token is in clear text, because `tokens list` shows the whole token, as clients of this API expect.
+/// It gives access to nothing that is not in this database.
+const MEMBERS_AND_TOKENS: &str = "
+CREATE TABLE core_cluster_members (
+    id INTEGER PRIMARY KEY AUTOINCREMENT,
+    name TEXT NOT NULL UNIQUE,
+    address TEXT NOT NULL UNIQUE,
+    certificate TEXT NOT NULL UNIQUE,
+    role TEXT NOT NULL CHECK (role IN ('PENDING', 'rebuilding', 'voter', 'stand-by', 'spare', 'leaving')),
+    schema_internal INTEGER NOT NULL,
+    schema_external INTEGER NOT NULL,
+    extensions TEXT NOT NULL,
+    last_heartbeat TEXT NOT NULL,
+    token_id INTEGER
+);
+CREATE TABLE core_token_records (
+    id INTEGER PRIMARY KEY AUTOINCREMENT,
+    name TEXT NOT NULL UNIQUE,
+    secret TEXT NOT NULL UNIQUE,
+    expires_at TEXT NOT NULL
+);
+";
+
+/// The certificates that all members share: `cluster`, and those of additional servers by name. Every member has the
+/// keys in files too, and only the daemon's user can read the database.
+const CERTIFICATES: &str = "
+CREATE TABLE core_certificates (
+    name TEXT PRIMARY KEY,
+    certificate TEXT NOT NULL,
+    key TEXT NOT NULL,
+    authority TEXT NOT NULL
+);
+";
+
+/// Members of one failure domain are expected to fail together; 0 for none.
+const FAILURE_DOMAINS: &str = "
+ALTER TABLE core_cluster_members ADD COLUMN failure_domain INTEGER NOT NULL DEFAULT 0;
+";
+
+/// Version 4, [`Level::STATEMENTS`](crate::db::Level::STATEMENTS): what all members must do alike.
+///
+/// `core_cluster_settings` has the settings of the whole cluster by name.
+///
+/// `sqlite_version` is the version of SQLite that a member applies the log with, as SQLite numbers it; NULL if the
+/// member has not recorded it. `sqlite_since` is the index of the last log entry that the member applied with the
+/// cluster's version; 0 for a member that applied no entry with another version.
+const SETTINGS: &str = "
+CREATE TABLE core_cluster_settings (
+    name TEXT PRIMARY KEY,
+    value TEXT NOT NULL
+);
+ALTER TABLE core_cluster_members ADD COLUMN sqlite_version INTEGER;
+ALTER TABLE core_cluster_members ADD COLUMN sqlite_since INTEGER NOT NULL DEFAULT 0;
+";
+
+/// `core_cluster_runner` has one row: the Raft id of the member that runs the jobs, and the term in which it took them
+/// over as the leader, or 0. `generation` grows with each takeover.
+///
+/// `core_cluster_jobs` has the jobs that have failed at least once. `cut_off` counts the runs that were dropped before
+/// their end. `error` is NULL while the job works.
+///
+/// `core_cluster_presence` has the names that are present, with the time in which the next beat must come.
+const JOBS: &str = "
+CREATE TABLE core_cluster_runner (
+    id INTEGER PRIMARY KEY CHECK (id = 1),
+    member INTEGER NOT NULL,
+    term INTEGER NOT NULL,
+    generation INTEGER NOT NULL
+);
+INSERT INTO core_cluster_runner (id, member, term, generation) VALUES (1, 0, 0, 0);
+CREATE TABLE core_cluster_jobs (
+    name TEXT PRIMARY KEY,
+    cut_off INTEGER NOT NULL,
+    failing_since TEXT,
+    error TEXT
+);
+CREATE TABLE core_cluster_presence (
+    group_name TEXT NOT NULL,
+    name TEXT NOT NULL,
+    period_ms INTEGER NOT NULL,
+    PRIMARY KEY (group_name, name)
+) WITHOUT ROWID;
+";
+
+/// Version 6, [`Level::MODULES`](crate::db::Level::MODULES): how many schema updates of each module a member has, as a
+/// JSON object; NULL if the member has not recorded it. How many the cluster has applied is in `core_schema`.
+const MODULES: &str = "
+ALTER TABLE core_cluster_members ADD COLUMN modules TEXT;
+";
+/// Users are people and programs that are no members. `member_of` has the names of their groups, separated by commas.
+///
+/// A credential is known by the SHA-256 of the certificate or of the secret, so nothing here gives access by itself. An
+/// invitation has in `access_until` when the credential that it turns into expires. `made_from` is the invitation of a
+/// certificate, or the token of a session. Times are in seconds since 1970.
+const USERS: &str = "
+CREATE TABLE core_cluster_users (
+    name TEXT PRIMARY KEY,
+    member_of TEXT NOT NULL
+);
+CREATE TABLE core_cluster_credentials (
+    fingerprint TEXT PRIMARY KEY,
+    user TEXT NOT NULL,
+    kind TEXT NOT NULL,
+    created_at INTEGER NOT NULL,
+    expires_at INTEGER NOT NULL,
+    access_until INTEGER,
+    made_from TEXT
+);
+CREATE INDEX core_cluster_credentials_of_user ON core_cluster_credentials (user);
+";
+
+/// `core_cluster_events` is the history of the cluster: see `events.rs`. Triggers write what a change of the cluster's
+/// own tables means. `core_cluster_silent` has the members that the leader has missed for several heartbeats.
+const EVENTS: &str = "
+CREATE TABLE core_cluster_events (number INTEGER PRIMARY KEY, at INTEGER, kind TEXT, member TEXT, detail TEXT);
+CREATE TABLE core_cluster_silent (member TEXT PRIMARY KEY) WITHOUT ROWID;
+CREATE TRIGGER core_events_member_begun AFTER INSERT ON core_cluster_members
+WHEN NEW.role IN ('voter', 'stand-by', 'spare') BEGIN
+    INSERT INTO core_cluster_events (at, kind, member, detail)
+    SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'member-joined', NEW.name, NEW.role;
+END;
+CREATE TRIGGER core_events_member_role AFTER UPDATE OF role ON core_cluster_members
+WHEN NEW.role <> OLD.role AND NEW.role IN ('voter', 'stand-by', 'spare') BEGIN
+    INSERT INTO core_cluster_events (at, kind, member, detail)
+    SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER),
+        CASE OLD.role WHEN 'PENDING' THEN 'member-joined' WHEN 'rebuilding' THEN 'member-rebuilt' ELSE 'member-role' END,
+        NEW.name, NEW.role;
+END;
+CREATE TRIGGER core_events_member_leaving AFTER UPDATE OF role ON core_cluster_members
+WHEN NEW.role = 'leaving' AND OLD.role NOT IN ('leaving', 'PENDING') BEGIN
+    INSERT INTO core_cluster_events (at, kind, member)
+    SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'member-left', NEW.name;
+    DELETE FROM core_cluster_silent WHERE member = NEW.name;
+END;
+CREATE TRIGGER core_events_silent AFTER INSERT ON core_cluster_silent BEGIN
+    INSERT INTO core_cluster_events (at, kind, member)
+    SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'member-silent', NEW.member;
+END;
+CREATE TRIGGER core_events_back AFTER DELETE ON core_cluster_silent
+WHEN EXISTS (SELECT 1 FROM core_cluster_members WHERE name = OLD.member AND role <> 'leaving') BEGIN
+    INSERT INTO core_cluster_events (at, kind, member)
+    SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'member-back', OLD.member;
+END;
+CREATE TRIGGER core_events_certificate_made AFTER INSERT ON core_certificates
+WHEN NEW.name <> 'cluster' BEGIN
+    INSERT INTO core_cluster_events (at, kind, detail)
+    SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'certificate', NEW.name;
+END;
+CREATE TRIGGER core_events_certificate AFTER UPDATE OF certificate ON core_certificates
+WHEN NEW.certificate <> OLD.certificate BEGIN
+    INSERT INTO core_cluster_events (at, kind, detail)
+    SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'certificate', NEW.name;
+END;
+CREATE TRIGGER core_events_schema BEFORE INSERT ON core_schema
+WHEN NEW.version <> (SELECT version FROM core_schema WHERE kind = NEW.kind) BEGIN
+    INSERT INTO core_cluster_events (at, kind, detail)
+    SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'schema', NEW.kind || ' ' || NEW.version;
+END;
+";
+/// The restores of the application's tables. `at` is in milliseconds since 1970. `source` says where the tables are
+/// from, and `made_at` since when.
+const RESTORES: &str = "
+CREATE TABLE core_cluster_restores (
+    number INTEGER PRIMARY KEY,
+    at INTEGER NOT NULL,
+    source TEXT NOT NULL,
+    made_at TEXT
+);
+";
+
+/// Marks of members: `labels` is a JSON object or NULL, `never_votes` the decision of an operator, `machine` the
+/// certificate that the member registered with.
+///
+/// A ticket has the SHA-256 of its secret, and the key pair by which machines recognise the cluster: the same for all
+/// tickets that exist at the same time. `expires_at` and `uses_max` are 0 without a limit; `uses` counts approvals.
+///
+/// A registration is a machine that is no member. `token` is the join token of an approved machine, while it is not
+/// spent. `core_cluster_removed` has the machines of removed members. Times are in seconds since 1970.
+const FLEET: &str = "
+ALTER TABLE core_cluster_members ADD COLUMN labels TEXT;
+ALTER TABLE core_cluster_members ADD COLUMN never_votes INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE core_cluster_members ADD COLUMN machine TEXT;
+CREATE TABLE core_cluster_tickets (
+    name TEXT PRIMARY KEY,
+    secret TEXT NOT NULL UNIQUE,
+    certificate TEXT NOT NULL,
+    key TEXT NOT NULL,
+    created_at INTEGER NOT NULL,
+    expires_at INTEGER NOT NULL,
+    uses_max INTEGER NOT NULL,
+    uses INTEGER NOT NULL,
+    labels TEXT NOT NULL,
+    approve INTEGER NOT NULL
+);
+CREATE TABLE core_cluster_registrations (
+    machine TEXT PRIMARY KEY,
+    name TEXT NOT NULL,
+    address TEXT NOT NULL,
+    ticket TEXT NOT NULL,
+    version TEXT NOT NULL,
+    since INTEGER NOT NULL,
+    labels TEXT NOT NULL,
+    refused INTEGER NOT NULL,
+    token INTEGER
+);
+CREATE TABLE core_cluster_removed (
+    machine TEXT PRIMARY KEY,
+    removed_at INTEGER NOT NULL
+);
+";
+
+/// Version 11, [`Level::BOUNDED`](crate::db::Level::BOUNDED), also changes the way in which SQL is applied.
+///
+/// `core_cluster_counters` has the counters of the application as JSON, for a recovery. `core_cluster_hanging` has the
+/// members that answer the leader, but store nothing. The versions that a bootstrap records are no upgrade.
+const BOUNDED: &str = "
+CREATE TABLE core_cluster_counters (counter TEXT PRIMARY KEY) WITHOUT ROWID;
+CREATE TABLE core_cluster_hanging (member TEXT PRIMARY KEY) WITHOUT ROWID;
+CREATE TRIGGER core_events_hanging AFTER INSERT ON core_cluster_hanging BEGIN
+    INSERT INTO core_cluster_events (at, kind, member)
+    SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'member-hangs', NEW.member;
+END;
+DROP TRIGGER core_events_schema;
+CREATE TRIGGER core_events_schema BEFORE INSERT ON core_schema
+WHEN NEW.version <> (SELECT version FROM core_schema WHERE kind = NEW.kind)
+    AND EXISTS (SELECT 1 FROM core_cluster_members) BEGIN
+    INSERT INTO core_cluster_events (at, kind, detail)
+    SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'schema', NEW.kind || ' ' || NEW.version;
+END;
+";
+
+/// While a member renews its own certificate, `replaced_certificate` has the one before, and both are trusted.
+const RENEWALS: &str = "
+ALTER TABLE core_cluster_members ADD COLUMN replaced_certificate TEXT;
+CREATE TRIGGER core_events_member_certificate AFTER UPDATE OF certificate ON core_cluster_members
+WHEN NEW.certificate <> OLD.certificate BEGIN
+    INSERT INTO core_cluster_events (at, kind, member, detail)
+    SELECT CAST(round(unixepoch('subsec') * 1000) AS INTEGER), 'certificate', NEW.name, 'server';
+END;
+";
+
+/// Version 13 changes no table. It records that all members know the write lock and its log entries.
+const WRITE_LOCK: &str = "
+-- The write lock.
+";
+
+/// Also records that all members enforce SQL permissions.
+///
+/// `core_cluster_sql_grants` has the permissions of each group as JSON. `core_cluster_idempotency_keys` is written by
+/// the state machine: see `db/state/idempotency.rs`.
+const SQL_PERMISSIONS: &str = "
+CREATE TABLE core_cluster_sql_grants (group_name TEXT PRIMARY KEY, permissions TEXT NOT NULL);
+CREATE TABLE core_cluster_idempotency_keys (
+    id INTEGER PRIMARY KEY,
+    name BLOB NOT NULL UNIQUE,
+    number INTEGER,
+    statements INTEGER NOT NULL,
+    at INTEGER NOT NULL,
+    outcome BLOB NOT NULL
+);
+";
+
+/// The version from which on groups can have SQL permissions.
+pub(crate) fn sql_permissions_version() -> u64 {
+    version_of(SQL_PERMISSIONS)
+}
+
+/// `host` is the DNS name and port of a member, or NULL. `address` is what the name last resolved to.
+const HOSTS: &str = "
+ALTER TABLE core_cluster_members ADD COLUMN host TEXT;
+";
+
+/// Version 16 changes no table. It records that all members know probes and the preferred failure domain.
+const PROBES: &str = "
+-- Probes between voters.
+";
+
+/// [`Level::FRAMEWORKS`](crate::db::Level::FRAMEWORKS) records that all members apply the SQL that frameworks send. It
+/// leaves no table, but must change the schema: only then does a running member switch to the new rules.
+const FRAMEWORKS: &str = "
+CREATE TABLE core_cluster_rules (unused);
+DROP TABLE core_cluster_rules;
+";
+
+/// [`Level::FAIR_LOCK`](crate::db::Level::FAIR_LOCK). Users that are added from now on get an ID that is never reused,
+/// which separates their idempotency keys from those of an earlier user with the same name.
+const FAIR_LOCK: &str = "
+-- The fair write lock, and reports of progress.
+CREATE TABLE core_cluster_user_ids (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT NOT NULL UNIQUE);
+CREATE TRIGGER core_cluster_user_id_added AFTER INSERT ON core_cluster_users BEGIN
+    REPLACE INTO core_cluster_user_ids (name) VALUES (NEW.name);
+END;
+CREATE TRIGGER core_cluster_user_id_removed AFTER DELETE ON core_cluster_users BEGIN
+    DELETE FROM core_cluster_user_ids WHERE name = OLD.name;
+END;
+";
+
+/// [`Level::EXACT_COMMITS`](crate::db::Level::EXACT_COMMITS). It must change the schema, like [`FRAMEWORKS`].
+///
+/// `join_id` identifies a member from its join to its departure; NULL stands for `id`. `core_cluster_departures` has
+/// the newest removals. Reservations from before this level are not continued: see `membership/removal.rs`.
+const EXACT_COMMITS: &str = "
+ALTER TABLE core_cluster_members ADD COLUMN join_id INTEGER;
+CREATE TABLE core_cluster_departures (
+    number INTEGER PRIMARY KEY,
+    join_id INTEGER NOT NULL UNIQUE,
+    forced INTEGER NOT NULL
+);
+DELETE FROM core_cluster_settings WHERE name GLOB 'removal_of_*';
+CREATE TABLE IF NOT EXISTS core_cluster_key_probe (
+    id INTEGER PRIMARY KEY,
+    parent INTEGER REFERENCES core_cluster_key_probe DEFERRABLE INITIALLY DEFERRED
+) WITHOUT ROWID;
+";
+
+/// [`Level::ACCESS_CHECKS`](crate::db::Level::ACCESS_CHECKS). It must change the schema, like [`FRAMEWORKS`].
+const ACCESS_CHECKS: &str = "
+CREATE TABLE core_cluster_access_checks (unused);
+DROP TABLE core_cluster_access_checks;
+";
+
+/// Why a call needs an upgrade first.
+pub(crate) const UPGRADING: &str =
+    "this is available once all members have this version; `microctl cluster list` shows those that need the upgrade";
+
+/// The version from which on the cluster has users. They also authenticate while the cluster waits for its conversion.
+pub(crate) fn users_version() -> u64 {
+    version_of(USERS)
+}
+
+/// Whether this replica has a table.
+pub fn has_table(db: &rusqlite::Connection, name: &str) -> rusqlite::Result<bool> {
+    db.query_row("SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?1)", [name], |row| row.get(0))
+}
+
+fn version_of(update: &str) -> u64 {
+    INTERNAL.iter().position(|known| *known == update).map_or(u64::MAX, |index| index as u64 + 1)
+}
+
+/// A database with the cluster's own tables, and the right to write them. It works until the returned cluster is
+/// dropped.
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+pub(crate) async fn database() -> (microcluster_db::internal::harness::Cluster, crate::db::Database) {
+    use crate::db::methods::*;
+    let cluster = microcluster_db::internal::harness::Cluster::new(1).await;
+    let db = cluster.db(1).core();
+    for update in INTERNAL {
+        db.sql(update, vec![], crate::db::Consistency::Linearizable).await.unwrap();
+    }
+    (cluster, db)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::db::Level;
+
+    #[test]
+    fn the_level_of_statements_is_the_update_that_brings_the_settings() {
+        assert_eq!(INTERNAL.iter().position(|update| *update == SETTINGS), Some(Level::STATEMENTS as usize - 1));
+    }
+
+    #[test]
+    fn the_level_of_bounded_work_is_its_update() {
+        assert_eq!(INTERNAL.iter().position(|update| *update == BOUNDED), Some(Level::BOUNDED as usize - 1));
+    }
+
+    #[test]
+    fn the_level_of_frameworks_is_its_update() {
+        assert_eq!(version_of(FRAMEWORKS), Level::FRAMEWORKS);
+    }
+
+    #[test]
+    fn the_level_of_the_fair_lock_is_its_update() {
+        assert_eq!(version_of(FAIR_LOCK), Level::FAIR_LOCK);
+    }
+
+    #[test]
+    fn the_level_of_exact_commits_is_its_update() {
+        assert_eq!(version_of(EXACT_COMMITS), Level::EXACT_COMMITS);
+        assert!(EXACT_COMMITS.contains(microcluster_db::internal::KEY_PROBE_TABLE));
+    }
+
+    #[test]
+    fn the_level_of_access_checks_is_its_update() {
+        assert_eq!(version_of(ACCESS_CHECKS), Level::ACCESS_CHECKS);
+    }
+
+    #[test]
+    fn the_level_of_modules_is_the_update_that_brings_their_column() {
+        assert_eq!(INTERNAL.iter().position(|update| *update == MODULES), Some(Level::MODULES as usize - 1));
+    }
+}
