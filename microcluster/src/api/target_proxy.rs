@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::context::RequestContext;
 use super::leader_forwarding::{self, Outcome};
+use super::route::Route;
 use super::websocket_close::{End, StreamOwner};
 use crate::cluster::Node;
 use crate::db::ResponseTimeout;
@@ -28,6 +29,24 @@ use crate::tasks::Tasks;
 /// When an unresponsive member counts as lost. A request may take longer, as long as the member responds to pings.
 const LOST: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_millis(1_000), least: Duration::from_millis(500) };
+
+/// With this header, a request fails instead of running on another member than its target.
+const REQUIRE_TARGET: &str = "microcluster-require-target";
+
+/// Rejects a request that requires its target, if the route would ignore that target.
+pub(super) fn check_required(route: &Route, state: &State, request: &Request) -> Result<(), Error> {
+    if request.uri().query().is_none() || !request.headers().contains_key(REQUIRE_TARGET) {
+        return Ok(());
+    }
+    match target(request.uri())? {
+        Some(_) if route.leader => Err(Error::bad_request("this route always runs on the leader; omit the target")),
+        Some(name) if !route.target && state.name().as_ref() != Some(&name) => Err(Error::bad_request(format!(
+            "this route is not forwarded to a target; send the request to {name} itself{}",
+            if route.is_core() { "" } else { ", or add `proxy_target()` to the route's action" }
+        ))),
+        _ => Ok(()),
+    }
+}
 
 /// Forwards a request to its target, if that is another member.
 pub(super) async fn to_target(state: &State, request: Request) -> Result<Outcome, Error> {

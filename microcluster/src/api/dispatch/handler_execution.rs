@@ -78,6 +78,9 @@ pub(super) async fn run(
 
 async fn forward_or_handle(route: &Route, state: State, metered: Option<Metered>, request: &mut Request) -> Response {
     let response = 'response: {
+        if let Err(e) = target_proxy::check_required(route, &state, request) {
+            break 'response e.into_response();
+        }
         if route.leader || route.target {
             match Box::pin(forward(route, &state, std::mem::take(request))).await {
                 Ok(Outcome::Here(own)) => *request = own,
