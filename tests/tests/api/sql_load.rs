@@ -226,3 +226,21 @@ async fn a_file_that_is_no_sql_is_named() {
         assert!(said.contains(named), "{said}");
     }
 }
+
+#[tokio::test]
+async fn long_column_names_do_not_split_an_import() {
+    let cluster = TestCluster::start(1).await;
+    // With a statement for each row, the script would have 20 MB.
+    let (daemon, name) = (cluster.any(), "answer_".repeat(300));
+    daemon.sql(&format!("CREATE TABLE survey (id INTEGER PRIMARY KEY, {name} INTEGER NOT NULL)")).await;
+    let rows: String = (1..=9_800).map(|id| format!("{id},3\n")).collect();
+    let import = async |last: &str| {
+        microctl_with(daemon, &["sql", "--import", "-", "survey", "--no-header"], &format!("{rows}{last}")).await
+    };
+    for (last, cause) in [("0,", "line 9801: the NOT NULL column"), ("1,3", "line 9801: UNIQUE")] {
+        let error = import(last).await.failed();
+        assert!(error.starts_with(cause), "{error}");
+        assert_eq!(daemon.sql("SELECT count(*) FROM survey").await[0][0], 0);
+    }
+    assert_eq!(import("0,3").await.done(), "Rows affected: 9801\n");
+}

@@ -2,7 +2,7 @@
 //!
 //! `scan` validates the whole file and infers the column types, so an invalid value is reported before anything is
 //! written. `statements` then converts it to an SQL script with the same line numbers. The daemon's errors therefore
-//! refer to lines of the CSV file, and a large file is loaded like a large script.
+//! refer to lines of the CSV file, and a file that does not fit into one transaction is loaded like a large script.
 
 mod columns;
 mod records;
@@ -13,10 +13,10 @@ mod type_inference;
 mod values;
 
 use std::fs::File;
-use std::io::{self, Cursor, Read, Seek};
+use std::io::{self, Read, Seek};
 use std::path::Path;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, bail, ensure};
 use clap::{Args, ValueEnum};
 use microcluster_client::{Client, SqlRequest, SqlResult, SqlResults};
 use serde_json::{Value, json};
@@ -28,7 +28,10 @@ use crate::cli::output::note;
 use crate::escape;
 use columns::{COLUMNS, Column, Table};
 use scan::Survey;
-use statements::Statements;
+use statements::{GROUP_ROWS, Grouping, Statements};
+
+/// A file up to this size is never split. An empty field grows to `NULL`, so a larger one may exceed a transaction.
+const ATOMIC_FILE_BYTES: u64 = 2 << 20;
 
 /// How to read a file that is ambiguous.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
@@ -39,7 +42,7 @@ pub(super) struct Csv {
     /// With `--import`: treat the first line as data instead of column names
     #[arg(long)]
     no_header: bool,
-    /// With `--import`: import empty fields as empty strings instead of NULL
+    /// With `--import`: import empty fields of text columns as empty strings instead of NULL
     #[arg(long)]
     empty_text: bool,
     /// With `--import`: import fields with this text, such as `NA` or `\N`, as NULL
@@ -71,7 +74,7 @@ fn separator(text: &str) -> Result<u8, String> {
     }
 }
 
-/// Adds the rows of a file to `table`. Files up to 16 MiB are one transaction unless `in_chunks` is set.
+/// Adds the rows of a file to `table`: in one transaction if they fit, unless `in_chunks` is set.
 pub(super) async fn import(
     client: &Client,
     form: Form,
@@ -91,25 +94,48 @@ pub(super) async fn import(
         note(&escape::line(&format!("Creating the table {} with {columns}", table.name)));
     }
     survey.notes.iter().for_each(|text| note(&escape::line(text)));
-    let (mut source, mut text) = (Statements::new(&file, survey, table)?, Vec::new());
-    source.by_ref().take(REQUEST_BYTES_MAX as u64 + 1).read_to_end(&mut text)?;
-    if in_chunks || text.len() > REQUEST_BYTES_MAX {
-        let load = Load::begin(client.clone(), form, from_line, Some(file)).await?;
-        return load.run(Cursor::new(text).chain(source)).await;
+    let statements = |grouping| Statements::new(&file, survey.clone(), table, grouping);
+    if !in_chunks {
+        if let Some(rows) = insert_atomically(client, statements).await? {
+            return print_results(&SqlResults { results: Some(vec![SqlResult::exec(rows)]) }, form);
+        }
+        let too_large = "the values exceed the 16 MiB of one transaction";
+        ensure!(file.metadata()?.len() > ATOMIC_FILE_BYTES, "{too_large}; pass --pieces to import them in chunks");
+        note(&format!("Importing in chunks, because {too_large}; after an error, the earlier chunks stay"));
     }
-    let mut rows = 0;
-    if !text.is_empty() {
-        let sent = client.sql(&SqlRequest::new(String::from_utf8(text)?)).await;
-        let results = sent.map_err(|error| {
-            let message = error.to_string();
-            match place(&message) {
-                Some((line, message)) => anyhow!("line {line}: {message}; nothing was imported"),
-                None => error.into(),
-            }
-        })?;
-        rows = results.results.iter().flatten().map(|result| result.rows_affected).sum();
+    let statements = statements(Grouping::Single)?;
+    Load::begin(client.clone(), form, from_line, Some(file)).await?.run(statements).await
+}
+
+/// Inserts all rows in one transaction and returns their number; `None` if they do not fit.
+async fn insert_atomically(
+    client: &Client,
+    statements: impl Fn(Grouping) -> anyhow::Result<Statements>,
+) -> anyhow::Result<Option<u64>> {
+    // The first line of the group that has failed, and its error.
+    let mut failure: Option<(usize, String)> = None;
+    loop {
+        // The daemon names every line but the first.
+        let mut script = vec![b'\n'];
+        let except = failure.as_ref().map(|(line, _)| *line);
+        statements(Grouping::Grouped { except })?.take(REQUEST_BYTES_MAX as u64).read_to_end(&mut script)?;
+        if script.len() == 1 {
+            return Ok(Some(0));
+        } else if script.len() > REQUEST_BYTES_MAX {
+            let Some((line, message)) = failure else { return Ok(None) };
+            bail!("line {line} or one of the next {GROUP_ROWS} rows: {message}; nothing was imported");
+        }
+        let error = match client.sql(&SqlRequest::new(String::from_utf8(script)?)).await {
+            Ok(results) => return Ok(Some(results.into_iter().map(|result| result.rows_affected).sum())),
+            Err(error) => error,
+        };
+        let text = error.to_string();
+        let Some((line, message)) = place(&text).filter(|_| !error.outcome_unknown()) else { return Err(error.into()) };
+        let line = line.saturating_sub(1);
+        ensure!(failure.is_none(), "line {line}: {message}; nothing was imported");
+        // Nothing was written, so a second attempt can find the row within the group.
+        failure = Some((line, message.to_owned()));
     }
-    print_results(&SqlResults { results: Some(vec![SqlResult::exec(rows)]) }, form)
 }
 
 /// The file, or a copy of a pipe, because the import reads it several times.

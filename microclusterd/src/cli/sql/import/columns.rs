@@ -8,9 +8,14 @@ use super::type_inference::{Profile, is_year};
 use super::values::Kind;
 use crate::cli::sql::number::Number;
 
-/// Selects the rows for [`Column::from_row`].
-pub(super) const COLUMNS: &str =
-    "SELECT name, type, \"notnull\" OR pk, hidden FROM pragma_table_xinfo(?1) WHERE hidden != 1 ORDER BY cid";
+/// Selects the rows for [`Column::from_row`]. A `NOT NULL` column accepts NULL if it is the rowid, and may do so if the
+/// table has a conflict clause or a trigger that skips rows.
+pub(super) const COLUMNS: &str = r#"
+    SELECT name, type, "notnull" OR pk, hidden, "notnull"
+        AND (NOT pk OR EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk'))
+        AND NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE tbl_name = ?1 COLLATE NOCASE AND (
+            sql LIKE '%NULL%CONFLICT%IGNORE%' OR sql LIKE '%NULL%CONFLICT%REPLACE%' OR sql LIKE '%RAISE%IGNORE%'))
+    FROM pragma_table_xinfo(?1) WHERE hidden != 1 ORDER BY cid"#;
 /// The name that pandas gives its index in SQL.
 const INDEX: &str = "index";
 
@@ -22,6 +27,8 @@ pub(super) struct Column {
     /// NOT NULL, or part of the primary key.
     pub is_required: bool,
     pub is_generated: bool,
+    /// Whether inserting NULL certainly fails.
+    pub rejects_null: bool,
 }
 
 impl Column {
@@ -32,12 +39,25 @@ impl Column {
         };
         let flag = |index: usize| row.get(index).is_some_and(|value| *value != 0);
         let kind = Kind::of(text(1), is_strict);
-        Column { kind, is_required: flag(2), is_generated: flag(3), ..Column::new(text(0), text(1)) }
+        Column {
+            kind,
+            is_required: flag(2),
+            is_generated: flag(3),
+            rejects_null: flag(4),
+            ..Column::new(text(0), text(1))
+        }
     }
 
     fn new(name: &str, declared_type: &str) -> Column {
         let (name, kind) = (name.to_owned(), Kind::of(declared_type, false));
-        Column { name, declared_type: declared_type.to_owned(), kind, is_required: false, is_generated: false }
+        Column {
+            name,
+            declared_type: declared_type.to_owned(),
+            kind,
+            is_required: false,
+            is_generated: false,
+            rejects_null: false,
+        }
     }
 }
 

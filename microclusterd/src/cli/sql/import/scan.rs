@@ -9,13 +9,13 @@ use super::columns::{Column, Table};
 use super::records::{Dialect, Record, Records, SEPARATORS};
 use super::rows::{Layout, Rows};
 use super::type_inference::Profile;
-use super::values::{Change, Quoting, Rules};
+use super::values::{Change, Quoting, Rules, Value};
 use super::{Csv, EmptyRows};
 use crate::cli::output::needs_quotes;
 use crate::cli::sql::export::is_ambiguous;
 
 /// How a valid file is imported.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Survey {
     pub layout: Layout,
     pub rules: Rules,
@@ -120,11 +120,16 @@ impl Survey {
         let mut rows = Rows::open(file, self.layout)?;
         while let Some(Record { line, cells }) = rows.next()? {
             for (cell, column) in cells.iter().zip(&self.columns) {
-                let Some(Column { name, declared_type, kind, .. }) = column else { continue };
+                let Some(Column { name, declared_type, kind, rejects_null, .. }) = column else { continue };
                 let shown = || format!("{:?}", cell.text.chars().take(60).collect::<String>());
-                let (_, change) = self.rules.convert(cell, *kind).map_err(|misfit| {
+                let (value, change) = self.rules.convert(cell, *kind).map_err(|misfit| {
                     anyhow!("line {line}: {} in the {declared_type} column {name} {}", shown(), misfit.explanation())
                 })?;
+                if *rejects_null && value == Value::Null {
+                    let is_empty_text = kind.is_text() && !self.rules.is_null_marker(cell);
+                    let alternative = if is_empty_text { ", or pass --empty-text to import empty strings" } else { "" };
+                    bail!("line {line}: the NOT NULL column {name} has no value; add one{alternative}");
+                }
                 if let Some(change) = change {
                     changes.entry((name, change)).or_insert_with(|| (0, format!("{} on line {line}", shown()))).0 += 1;
                 }

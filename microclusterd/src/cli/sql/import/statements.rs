@@ -11,10 +11,25 @@ use super::columns::Table;
 use super::rows::Rows;
 use super::scan::Survey;
 
+/// A statement with several rows ends after this many rows or bytes.
+pub(super) const GROUP_ROWS: usize = 500;
+const GROUP_BYTES: usize = 256 << 10;
+
+/// How many rows a statement inserts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Grouping {
+    /// One, so that an error names its line.
+    Single,
+    /// Many, so that the script is about as large as the file. The group that starts on the line `except` is written as
+    /// single rows.
+    Grouped { except: Option<usize> },
+}
+
 /// The script, as a stream.
 pub(super) struct Statements {
     rows: Rows,
     survey: Survey,
+    grouping: Grouping,
     /// The beginning of each statement, up to the values.
     insert: String,
     text: Cursor<String>,
@@ -23,7 +38,7 @@ pub(super) struct Statements {
 }
 
 impl Statements {
-    pub fn new(file: &File, survey: Survey, table: Table<'_>) -> anyhow::Result<Statements> {
+    pub fn new(file: &File, survey: Survey, table: Table<'_>, grouping: Grouping) -> anyhow::Result<Statements> {
         let (name, columns) = (identifier(table.name), survey.columns.iter().flatten());
         let names: Vec<String> = columns.clone().map(|column| identifier(&column.name)).collect();
         let mut text = String::new();
@@ -33,30 +48,48 @@ impl Statements {
         }
         Ok(Statements {
             rows: Rows::open(file, survey.layout)?,
-            insert: format!("INSERT INTO {name} ({}) VALUES (", names.join(", ")),
+            insert: format!("INSERT INTO {name} ({}) VALUES ", names.join(", ")),
             line: 1 + text.matches('\n').count(),
             text: Cursor::new(text),
             survey,
+            grouping,
         })
     }
 
-    /// Replaces the text by the statement for the next row. It stays empty after the last one.
+    /// Replaces the text by the statements for the next group of rows. It stays empty after the last one.
     fn advance(&mut self) -> anyhow::Result<()> {
         self.text.set_position(0);
         let text = self.text.get_mut();
         text.clear();
-        let Some(row) = self.rows.next()? else { return Ok(()) };
-        text.extend((self.line..row.line).map(|_| '\n'));
-        let mut prefix = self.insert.as_str();
-        for (cell, column) in row.cells.iter().zip(&self.survey.columns) {
-            let Some(column) = column else { continue };
-            let converted = self.survey.rules.convert(cell, column.kind);
-            let (value, _) = converted.map_err(|_| anyhow!("line {}: the file changed during the import", row.line))?;
-            write!(text, "{prefix}{value}")?;
-            prefix = ", ";
+        let (mut is_grouped, mut bytes) = (false, 0);
+        for index in 0..GROUP_ROWS {
+            let Some(row) = self.rows.next()? else { break };
+            let start = text.len();
+            if index == 0 {
+                is_grouped = matches!(self.grouping, Grouping::Grouped { except } if except != Some(row.line));
+            } else {
+                text.push(if is_grouped { ',' } else { ';' });
+            }
+            text.extend((self.line..row.line).map(|_| '\n'));
+            if index == 0 || !is_grouped {
+                text.push_str(&self.insert);
+            }
+            let mut prefix = '(';
+            for (cell, column) in row.cells.iter().zip(&self.survey.columns) {
+                let Some(column) = column else { continue };
+                let converted = self.survey.rules.convert(cell, column.kind);
+                let (value, _) =
+                    converted.map_err(|_| anyhow!("line {}: the file changed during the import", row.line))?;
+                write!(text, "{prefix}{value}")?;
+                (prefix, bytes) = (',', bytes + cell.text.len() + 1);
+            }
+            text.push(')');
+            self.line += text[start..].matches('\n').count();
+            if bytes >= GROUP_BYTES {
+                break;
+            }
         }
-        text.push_str(");");
-        self.line += text.matches('\n').count();
+        text.extend((!text.is_empty()).then_some(';'));
         Ok(())
     }
 }

@@ -58,7 +58,7 @@ fn script(database: &Connection, csv: &[u8], flags: &str) -> anyhow::Result<(Str
     let table = Table { name: "t", columns: (!columns.is_empty()).then_some(&columns[..]) };
     let survey = Survey::of(&file, &options, table)?;
     let notes = survey.notes.join("\n");
-    Ok((io::read_to_string(Statements::new(&file, survey, table)?)?, notes))
+    Ok((io::read_to_string(Statements::new(&file, survey, table, Grouping::Grouped { except: None })?)?, notes))
 }
 
 /// The columns and the rows of `t` after an import, as `a INTEGER, b TEXT: 1 'x' / 2 NULL`, and the notes.
@@ -137,6 +137,17 @@ fn each_conversion_is_reported() {
         ("", "a\n\"1,5\"", "", "a TEXT: '1,5'", "a number or a string"),
         ("", "\"a\",\"b\"\n\"x\",\"\"", "", "a TEXT, b TEXT: 'x' NULL", "quotes every field"),
         ("a, b", "1,", "--no-header --empty-text", "a, b: 1 ''", ""),
+        (
+            "a TEXT, b REAL, c DATE, d",
+            ",,,1",
+            "--no-header --empty-text",
+            "a TEXT, b REAL, c DATE, d: '' NULL NULL 1",
+            "",
+        ),
+        ("a INT", "a\n\"\"", "--empty-text", "a INT: NULL", "as NULL"),
+        ("", "a,b\n,1.5\nx,", "--empty-text", "a TEXT, b REAL: '' 1.5 / 'x' NULL", ""),
+        ("a INTEGER PRIMARY KEY NOT NULL, b", "a,b\n,2", "", "a INTEGER, b: 1 2", ""),
+        ("a NOT NULL ON CONFLICT REPLACE DEFAULT 7, b", "a,b\n,2", "", "a, b: 7 2", ""),
         ("a, b", "1,x;y", "--no-header", "a, b: 1 'x;y'", ""),
         ("a, b", "a,b\n,\n1,2", "", "a, b: NULL NULL / 1 2", "Importing 1 empty row"),
         ("a, b", "a,b\n,\n1,2", "--empty-rows skip", "a, b: 1 2", "Skipping 1 empty row"),
@@ -154,9 +165,9 @@ fn each_row_is_on_its_line_of_the_file() {
     let database = database("CREATE TABLE t (A INT, b, c)");
     let insert = "INSERT INTO \"t\" (\"A\", \"b\") VALUES";
     let (text, _) = script(&database, b"a,b\n1,\"two\nlines\"\n\n4,y\n", "").unwrap();
-    assert_eq!(text, format!("\n{insert} (1, 'two\nlines');\n\n{insert} (4, 'y');"));
+    assert_eq!(text, format!("\n{insert} (1,'two\nlines'),\n\n(4,'y');"));
     let (text, _) = script(&database, b"a,b\r1,\"two\rlines\"\r4,y\r", "").unwrap();
-    assert_eq!(text, format!("\n{insert} (1, 'two\rlines');\n\n{insert} (4, 'y');"));
+    assert_eq!(text, format!("\n{insert} (1,'two\rlines'),\n\n(4,'y');"));
 }
 
 #[test]
@@ -194,6 +205,9 @@ fn an_ambiguous_file_is_rejected_with_the_next_step() {
         (b"ratio\n9007199254740993\n", typed, "", "would be rounded"),
         (b"ok\nmaybe\n", typed, "", "is not a boolean"),
         (b"code\n00123\n", typed, "", "would become a number"),
+        (b"a,b\n1,x\n2,\n", "CREATE TABLE t (a, b TEXT NOT NULL)", "", "has no value; add one, or pass --empty-text"),
+        (b"a,b\n1,\n", "CREATE TABLE t (a, b INT NOT NULL)", "--empty-text", "line 2: the NOT NULL column b"),
+        (b"a\nNA\n", "CREATE TABLE t (a INTEGER PRIMARY KEY) WITHOUT ROWID", "--null NA", "NOT NULL column a"),
         (b"", "", "", "is empty"),
         (b"1,2\n", "", "--no-header", "create it first"),
         (b"1,2,3\n", typed, "--no-header", "found 3 fields, expected 5"),

@@ -50,6 +50,11 @@ impl Kind {
         }
     }
 
+    /// Whether `--empty-text` applies.
+    pub fn is_text(self) -> bool {
+        matches!(self, Kind::Text | Kind::Any)
+    }
+
     fn is_numeric(self) -> bool {
         matches!(self, Kind::Number | Kind::Real | Kind::Boolean)
     }
@@ -99,7 +104,9 @@ impl Change {
         match self {
             Change::Blob => "as a blob; quote such a value to keep it a string",
             Change::Boolean => "as 1 or 0; --as-is keeps the words",
-            Change::QuotedNull => "as NULL, because the file quotes every field; --empty-text keeps empty strings",
+            Change::QuotedNull => {
+                "as NULL, because the file quotes every field; --empty-text keeps empty strings in text columns"
+            }
             Change::EmptyNumber => "as NULL; --as-is keeps empty strings",
             Change::Spelling => "as a number; a TEXT column keeps the spelling",
         }
@@ -149,7 +156,7 @@ impl Rules {
         let is_checked = kind.is_numeric() && !self.options.as_is;
         Ok(match text {
             _ if self.is_null_marker(cell) => (Value::Null, None),
-            "" if self.options.empty_text => (Value::Text(""), None),
+            "" if self.options.empty_text && kind.is_text() => (Value::Text(""), None),
             "" if !cell.is_quoted => (Value::Null, None),
             "" if self.quoting == Quoting::AllFields => {
                 (Value::Null, (!kind.is_numeric()).then_some(Change::QuotedNull))
