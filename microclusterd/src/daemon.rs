@@ -1,14 +1,16 @@
 //! The flags, logging setup and main loop of `microclusterd`, for reuse in an application's own daemon.
 
+#[cfg(any(test, not(feature = "apiserver")))]
+mod absent_flags;
 #[cfg(feature = "apiserver")]
 mod api_server;
 mod environment;
 mod log;
 #[cfg(feature = "profiler")]
 mod profiler;
-#[cfg(feature = "apiserver")]
 mod reference;
 mod size;
+mod switch;
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -18,7 +20,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
-use clap::builder::{FalseyValueParser, RangedU64ValueParser};
+use clap::builder::RangedU64ValueParser;
 use microcluster::db::WriteTimeouts;
 use microcluster::{BackupBucket, BackupSchedule, Builder, Daemon, Issuers, Metrics, RunError};
 use microcluster_client::Address;
@@ -30,129 +32,148 @@ pub use environment::parse;
 use log::{Log, LogFile, Queue};
 #[cfg(all(test, feature = "apiserver"))]
 pub(crate) use reference::Microclusterd;
-#[cfg(feature = "apiserver")]
 pub use reference::main;
+use switch::SWITCH;
 
 /// How often there is a backup if only the place for backups was given.
 const DAILY: Duration = Duration::from_secs(24 * 3600);
+
+// Each flag names its heading, because `next_help_heading` would also apply to an application's later flags.
+const CLUSTER: &str = "Cluster";
+const LISTENERS: &str = "Listeners";
+const SETUP: &str = "Unattended setup";
+const SECURITY: &str = "Security";
+const LIMITS: &str = "Limits and timeouts";
+const BACKUPS: &str = "Backups";
 
 /// The daemon's flags, except for the state directory. An application flattens them into its own clap parser.
 #[derive(Debug, Args)]
 pub struct Options {
     /// How often the leader checks the other members; does not affect how quickly a new leader is elected
     #[arg(long, value_name = "DURATION", default_value = "10s", env = "MICROCLUSTERD_HEARTBEAT")]
-    #[arg(value_parser = heartbeat)]
+    #[arg(value_parser = heartbeat, help_heading = CLUSTER)]
     heartbeat: Duration,
     /// Number of voters in a new cluster; must be odd [default: 3]
     ///
     /// For an existing cluster, use `microctl cluster settings`.
-    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_VOTERS", value_parser = voters)]
+    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_VOTERS", value_parser = voters, help_heading = CLUSTER)]
     voters: Option<usize>,
     /// Number of stand-bys (non-voting members that can replace a failed voter) in a new cluster [default: 3]
     ///
     /// For an existing cluster, use `microctl cluster settings`.
-    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_STAND_BYS")]
+    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_STAND_BYS", help_heading = CLUSTER)]
     stand_bys: Option<usize>,
     /// Address to listen on, as IP:PORT, if it differs from the address that the other members connect to
     ///
     /// Use this behind NAT, or in a container with a published port. By default, the daemon listens on the address
     /// passed to `microctl init`.
-    #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_LISTEN")]
+    #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_LISTEN", help_heading = LISTENERS)]
     listen: Option<Address>,
     /// Unix group that can use the control socket
-    #[arg(long, value_name = "NAME", env = "MICROCLUSTERD_SOCKET_GROUP")]
+    #[arg(long, value_name = "NAME", env = "MICROCLUSTERD_SOCKET_GROUP", help_heading = LISTENERS)]
     socket_group: Option<String>,
     /// Address to listen on until the daemon bootstraps or joins a cluster, as IP:PORT
-    #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_PRE_INIT_LISTEN")]
+    #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_PRE_INIT_LISTEN", help_heading = LISTENERS)]
     pre_init_listen: Option<Address>,
     /// Register with the ticket in this file (from `microctl tickets add`), wait for approval, and join
     ///
     /// All machines that boot from one image can share the file. It is ignored once the daemon is a member.
-    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_REGISTER", requires = "register_port")]
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_REGISTER", requires = "register_port", help_heading = SETUP)]
     register: Option<PathBuf>,
     /// Port of this machine's cluster address, for --register
     #[arg(long, value_name = "PORT", env = "MICROCLUSTERD_REGISTER_PORT")]
-    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..), help_heading = SETUP)]
     register_port: Option<u16>,
     /// Bootstrap a cluster from this YAML file (name, address, owner); use it on one machine only
     ///
     /// It is ignored if the daemon is or was a member.
-    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BOOTSTRAP")]
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BOOTSTRAP", help_heading = SETUP)]
     bootstrap: Option<PathBuf>,
     /// Allow servers without TLS to listen on non-loopback addresses
-    #[arg(long, env = "MICROCLUSTERD_ALLOW_PLAIN_HTTP", value_parser = FalseyValueParser::new())]
+    #[arg(long, env = "MICROCLUSTERD_ALLOW_PLAIN_HTTP", value_parser = SWITCH, help_heading = LISTENERS)]
     allow_plain_http: bool,
     /// Address for /livez and /readyz health checks over plain HTTP, as IP:PORT
-    #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_HEALTH_LISTEN")]
+    #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_HEALTH_LISTEN", help_heading = LISTENERS)]
     health_listen: Option<Address>,
     /// Keep serving for this long after SIGTERM or `microctl shutdown`, while /readyz fails, so that a load balancer can
     /// move the clients first [default: no delay]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_SHUTDOWN_DELAY", value_parser = parse_duration)]
+    #[arg(help_heading = LISTENERS)]
     shutdown_delay: Option<Duration>,
     /// Write an audit log to this file: one JSON line for each change, download of secrets and rejected request
     ///
     /// The file is rotated at 16 MiB, and four old files are kept.
-    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_AUDIT_LOG")]
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_AUDIT_LOG", help_heading = SECURITY)]
     audit_log: Option<PathBuf>,
     /// Accept the PROXY protocol from these IP addresses or CIDR ranges, so that the audit log shows the clients
     #[arg(long, value_name = "IP,…", env = "MICROCLUSTERD_PROXY_PROTOCOL_FROM", value_delimiter = ',')]
+    #[arg(help_heading = LISTENERS)]
     proxy_protocol_from: Vec<String>,
     /// Maximum number of concurrent requests; further requests are rejected with 429 [default: 4096]
-    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_REQUESTS")]
+    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_REQUESTS", help_heading = LIMITS)]
     requests: Option<usize>,
     /// Memory that all requests together may use [default: half of the available memory, at most 1GiB]
     ///
     /// The available memory is the lowest of the machine's, the cgroup's limit and the resource limits.
     #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_MEMORY_BUDGET", value_parser = size::parse)]
+    #[arg(help_heading = LIMITS)]
     memory_budget: Option<u64>,
     /// Total size of the temporary files for sorts and index builds, of which one client can use 7/16 [default: 16GiB]
     #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_TEMP_FILE_LIMIT", value_parser = size::parse)]
+    #[arg(help_heading = LIMITS)]
     temp_file_limit: Option<u64>,
     /// Size of the write-ahead log from which the reads that keep it from shrinking are stopped [default: 128MiB]
     #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_WAL_LIMIT", value_parser = size::parse)]
+    #[arg(help_heading = LIMITS)]
     wal_limit: Option<u64>,
     /// Maximum time until an application route starts its response [default: no limit]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_REQUEST_TIMEOUT", value_parser = parse_duration)]
+    #[arg(help_heading = LIMITS)]
     request_timeout: Option<Duration>,
     /// Maximum time that a write or transaction may run; all other writes wait meanwhile [default: 5s]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_WRITE_TIMEOUT", value_parser = positive)]
+    #[arg(help_heading = LIMITS)]
     write_timeout: Option<Duration>,
     /// Maximum time that a write or transaction waits for the write lock [default: 30s]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_WRITE_QUEUE_TIMEOUT", value_parser = positive)]
+    #[arg(help_heading = LIMITS)]
     write_queue_timeout: Option<Duration>,
     /// Maximum time that an open transaction may be idle between two statements [default: 1s once another write waits]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_TRANSACTION_IDLE_TIMEOUT", value_parser = positive)]
+    #[arg(help_heading = LIMITS)]
     transaction_idle_timeout: Option<Duration>,
     /// Maximum time that the schema migrations of an upgrade may run [default: 10m]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_MIGRATION_TIMEOUT", value_parser = positive)]
+    #[arg(help_heading = LIMITS)]
     migration_timeout: Option<Duration>,
     /// Interval between scheduled backups [default: 24h with --backup-dir or --backup-to, otherwise none]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_EVERY", value_parser = parse_duration)]
+    #[arg(help_heading = BACKUPS)]
     backup_every: Option<Duration>,
     /// Number of scheduled backups to retain
     #[arg(long, value_name = "COUNT", default_value_t = 7, env = "MICROCLUSTERD_BACKUP_KEEP")]
-    #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
+    #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..), help_heading = BACKUPS)]
     backup_keep: usize,
     /// Directory for scheduled backups [default: `backups` in the state directory]
-    #[arg(long, value_name = "DIR", env = "MICROCLUSTERD_BACKUP_DIR")]
+    #[arg(long, value_name = "DIR", env = "MICROCLUSTERD_BACKUP_DIR", help_heading = BACKUPS)]
     backup_dir: Option<PathBuf>,
     /// Upload scheduled backups and the Raft log to S3, for point-in-time recovery
     ///
     /// Use the same value on all members. The endpoint comes from AWS_ENDPOINT_URL or AWS_REGION, and the credentials
     /// from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
-    #[arg(long, value_name = "s3://BUCKET/PREFIX", env = "MICROCLUSTERD_BACKUP_TO")]
+    #[arg(long, value_name = "s3://BUCKET/PREFIX", env = "MICROCLUSTERD_BACKUP_TO", help_heading = BACKUPS)]
     backup_to: Option<String>,
     /// Encrypt the backups in S3 with the key in this file; create one with `openssl rand -hex 32`
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BACKUP_KEY", requires = "backup_to")]
     // The variable may contain the key itself by mistake.
-    #[arg(hide_env_values = true)]
+    #[arg(hide_env_values = true, help_heading = BACKUPS)]
     backup_key: Option<PathBuf>,
     /// Interval between Raft log uploads to S3, which sets the data loss (RPO) if all members are lost [default: 5s]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_LOG_EVERY", requires = "backup_to")]
-    #[arg(value_parser = log_interval)]
+    #[arg(value_parser = log_interval, help_heading = BACKUPS)]
     backup_log_every: Option<Duration>,
     /// YAML file that lists the trusted OpenID Connect issuers for SSO; use the same file on all members
-    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_ISSUERS")]
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_ISSUERS", help_heading = SECURITY)]
     issuers: Option<PathBuf>,
     #[command(flatten)]
     log: Log,
@@ -186,6 +207,7 @@ impl Options {
         };
         let run = || {
             environment::warn_of_unknown();
+            switch::warn_of_unknown();
             let (levels, lines) = (log.levels.clone(), log.lines.clone());
             let runtime = tokio::runtime::Builder::new_multi_thread()
                 .worker_threads(worker_threads())

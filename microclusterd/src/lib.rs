@@ -34,6 +34,8 @@
 //! }
 //! ```
 
+#[cfg(not(feature = "apiserver"))]
+mod absent_feature;
 pub mod cli;
 pub mod daemon;
 mod escape;

@@ -10,6 +10,7 @@ use microcluster_apiserver::{ApiServer, AuditPolicy, HostCluster, HostClusterErr
 use microcluster_client::{Address, text};
 
 use super::positive;
+use super::switch::Switch;
 
 /// The value of `--host-cluster` that selects the pod's service account.
 const IN_CLUSTER: &str = "in-cluster";
@@ -27,6 +28,7 @@ pub(super) struct ApiServerOptions {
     kinds: Option<KindSet>,
     /// Keep deleted pods until their node has stopped them, and claims while they are in use; set it on all members
     #[arg(long, env = "MICROCLUSTERD_GRACEFUL_DELETION", requires = "kinds")]
+    #[arg(value_parser = Switch { rejects_unknown: true })]
     graceful_deletion: bool,
     /// Kubernetes audit policy file, which selects the Kubernetes API requests that --audit-log records
     #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_AUDIT_POLICY", requires = "apiserver")]

@@ -29,6 +29,11 @@ pub(super) fn warn_of_unknown() {
     }
 }
 
+/// systemd and `docker --env-file` keep a trailing comment as part of the value.
+pub(super) fn without_comment(value: &str) -> &str {
+    value.split_once('#').map_or(value, |(value, _)| value).trim()
+}
+
 fn unknown(command: &Command, names: impl Iterator<Item = String>) -> Vec<String> {
     let is_ours = |name: &String| name.to_ascii_uppercase().starts_with(STEM) && !is_service_link(name);
     names.filter(|name| is_ours(name) && !ALWAYS_KNOWN.contains(&name.as_str()) && !reads(command, name)).collect()

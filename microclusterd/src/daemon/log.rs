@@ -12,30 +12,34 @@ use std::io::{self, IsTerminal, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use clap::builder::FalseyValueParser;
 use clap::{Args, ValueEnum};
 use tracing_subscriber::{Layer, Registry, fmt};
 
+use super::environment::without_comment;
+use super::switch::SWITCH;
 use escaped::Escaped;
 pub(super) use file::LogFile;
 use journald::Journald;
 use levels::{Levels, SetLevels};
 pub(super) use queue::Queue;
 
+const LOGGING: &str = "Logging";
+
 /// The options of the log.
 #[derive(Debug, Args)]
 pub(super) struct Log {
     /// Log format
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT", env = "MICROCLUSTERD_LOG_FORMAT")]
+    #[arg(help_heading = LOGGING)]
     log_format: LogFormat,
     /// Log to this file instead of standard error; SIGHUP reopens it after log rotation
-    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_LOG_FILE")]
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_LOG_FILE", help_heading = LOGGING)]
     log_file: Option<PathBuf>,
     /// Log at info level, which includes state changes
-    #[arg(short, long, env = "MICROCLUSTERD_VERBOSE", value_parser = FalseyValueParser::new())]
+    #[arg(short, long, env = "MICROCLUSTERD_VERBOSE", value_parser = SWITCH, help_heading = LOGGING)]
     verbose: bool,
     /// Log at debug level
-    #[arg(short, long, env = "MICROCLUSTERD_DEBUG", value_parser = FalseyValueParser::new())]
+    #[arg(short, long, env = "MICROCLUSTERD_DEBUG", value_parser = SWITCH, help_heading = LOGGING)]
     debug: bool,
 }
 
@@ -108,7 +112,7 @@ impl Log {
 
     fn levels(&self) -> anyhow::Result<String> {
         match std::env::var("MICROCLUSTERD_LOG") {
-            Ok(levels) if !levels.is_empty() => Ok(levels),
+            Ok(levels) if !without_comment(&levels).is_empty() => Ok(without_comment(&levels).to_owned()),
             Err(error @ VarError::NotUnicode(_)) => Err(error).context("cannot read MICROCLUSTERD_LOG"),
             _ => Ok(self.usual_levels().to_owned()),
         }
@@ -120,7 +124,7 @@ impl Log {
         match (self.debug, self.verbose) {
             (true, _) => "debug,openraft=info,hyper=info,h2=info,rustls=info",
             (false, true) => "info,openraft=off",
-            (false, false) => "warn,openraft=off",
+            (false, false) => levels::DEFAULT,
         }
     }
 }

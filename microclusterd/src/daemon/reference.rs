@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
+#[cfg(feature = "apiserver")]
 use super::api_server::ApiServerOptions;
 use super::{Options, parse};
 
@@ -12,25 +13,59 @@ use super::{Options, parse};
 #[derive(Debug, Parser)]
 #[command(name = "microclusterd", version, max_term_width = 100)]
 #[command(about = "Run a member of a microcluster: a replicated SQLite database with a REST API and mTLS")]
+#[cfg_attr(
+    not(feature = "apiserver"),
+    command(after_help = "This build lacks the Cargo feature `apiserver`, which adds --apiserver and --hrana.")
+)]
 pub(crate) struct Microclusterd {
     /// Directory for all of this member's state; created if it does not exist
     #[arg(long, value_name = "DIR", env = "MICROCLUSTERD_STATE_DIR")]
     state_dir: PathBuf,
-    /// Serve libSQL drivers on the cluster address, with the Hrana protocol over HTTP
-    #[arg(long, env = "MICROCLUSTERD_HRANA", value_parser = clap::builder::FalseyValueParser::new())]
-    hrana: bool,
     #[command(flatten)]
     options: Options,
+    /// Serve libSQL drivers on the cluster address, with the Hrana protocol over HTTP
+    #[cfg(feature = "apiserver")]
+    #[arg(long, env = "MICROCLUSTERD_HRANA", value_parser = super::SWITCH, help_heading = "SQL drivers")]
+    hrana: bool,
+    #[cfg(feature = "apiserver")]
     #[command(flatten)]
     api_server: ApiServerOptions,
 }
 
 /// Runs `microclusterd` with the arguments of the process.
 pub fn main() -> ExitCode {
+    #[cfg(not(feature = "apiserver"))]
+    if let Some(flag) = super::absent_flags::first(std::env::args_os(), std::env::vars_os()) {
+        crate::absent_feature::exit(&flag);
+    }
     let flags: Microclusterd = parse();
     flags.options.run(flags.state_dir, |builder| {
-        let builder =
-            if flags.hrana { builder.module(microcluster_hrana::Hrana::new().with_version_1()) } else { builder };
-        flags.api_server.configure(builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since(3_054_001))
+        #[cfg(feature = "apiserver")]
+        let builder = flags.api_server.configure(match flags.hrana {
+            true => builder.module(microcluster_hrana::Hrana::new().with_version_1()),
+            false => builder,
+        });
+        // Like a full build without --apiserver. The cluster may have the tables from a time with that flag.
+        #[cfg(not(feature = "apiserver"))]
+        let builder = builder.without_module("apiserver");
+        builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since(3_054_001)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Arg, Args, Command, CommandFactory};
+
+    use super::*;
+
+    fn without_heading(command: &Command) -> Vec<&str> {
+        command.get_arguments().filter(|flag| flag.get_help_heading().is_none()).filter_map(Arg::get_long).collect()
+    }
+
+    #[test]
+    fn the_headings_cover_our_flags_and_none_of_an_application() {
+        assert_eq!(without_heading(&Microclusterd::command()), ["state-dir"]);
+        let application = Options::augment_args(Command::new("shopd")).arg(Arg::new("shop").long("shop"));
+        assert_eq!(without_heading(&application), ["shop"]);
+    }
 }

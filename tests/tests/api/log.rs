@@ -118,3 +118,20 @@ impl Drop for Blocked {
         self.0.wait().ok();
     }
 }
+
+#[tokio::test]
+async fn a_mistyped_variable_neither_reverses_a_switch_nor_silences_the_log() {
+    for (hrana, is_on) in [("false # not yet", false), ("Disabled", false), ("flase", true)] {
+        let mut daemon = Daemon::new("c1");
+        daemon.environment("MICROCLUSTERD_HRANA", hrana);
+        daemon.environment("MICROCLUSTERD_LOG", "warning # quiet");
+        daemon.start_again().await;
+        daemon.bootstrap().await;
+        let response = daemon.tls_client(&daemon.trust()).query_raw(http::Method::GET, "/v3", "").await.unwrap();
+        assert_eq!(response.status() == 200, is_on, "{hrana}");
+        daemon.stop().await;
+        let log = daemon.log();
+        assert!(log.contains("is not a log level"), "{log}");
+        assert_eq!(log.contains("MICROCLUSTERD_HRANA"), is_on, "{log}");
+    }
+}

@@ -11,6 +11,9 @@ use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry, reload};
 
+/// The levels without `--verbose` and `--debug`, and of the targets that a list of levels does not cover.
+pub(super) const DEFAULT: &str = "warn,openraft=off";
+
 /// Changes the levels, if some are given, and returns those in force. The error says what is wrong with them.
 pub(in crate::daemon) type SetLevels = Arc<dyn Fn(Option<&str>) -> Result<String, String> + Send + Sync>;
 
@@ -27,11 +30,15 @@ impl Levels {
             || format!("invalid log levels {text:?}; use levels such as `info` or `microcluster=debug,openraft=off`");
         // `Targets` would read a span as the name of a target.
         anyhow::ensure!(!text.contains(['[', '{']), "{}; spans are not supported", invalid());
+        // `Targets` would read an empty level as `error`.
+        let mut parts: Vec<_> = parts(text).filter(|part| !part.ends_with('=')).collect();
+        // Otherwise a mistyped level or target would silence the whole log.
+        if !parts.iter().any(|part| part.parse::<LevelFilter>().is_ok()) {
+            parts.insert(0, DEFAULT);
+        }
         // The database is a crate of its own, but keeps the name under which applications know it.
-        Ok(Levels {
-            targets: text.replace("microcluster::db", "microcluster_db").parse().with_context(invalid)?,
-            text: text.to_owned(),
-        })
+        let targets = parts.join(",").replace("microcluster::db", "microcluster_db").parse().with_context(invalid)?;
+        Ok(Levels { targets, text: text.to_owned() })
     }
 
     /// Makes `lines` the log of the process, with these levels.
@@ -39,6 +46,9 @@ impl Levels {
         let current = Mutex::new(self.text.clone());
         let (filter, handle) = reload::Layer::new(self);
         tracing_subscriber::registry().with(lines).with(filter).init();
+        if let Err(reason) = reject_bare_targets(&current.lock()) {
+            tracing::warn!("check MICROCLUSTERD_LOG: {reason}");
+        }
         Arc::new(move |change| {
             let mut current = current.lock();
             if let Some(text) = change {
@@ -56,11 +66,14 @@ impl Levels {
     }
 }
 
-/// The flag of the daemon takes a target without a level, for all its lines. Here such a word is a mistyped level,
-/// which would silence the log.
+fn parts(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|part| !part.is_empty())
+}
+
+/// A target without a level is usually a mistyped level. `MICROCLUSTERD_LOG` still accepts one, for all of its lines.
 fn reject_bare_targets(text: &str) -> Result<(), String> {
-    let is_bare = |part: &&str| !part.is_empty() && !part.contains('=') && part.parse::<LevelFilter>().is_err();
-    match text.split(',').map(str::trim).find(is_bare) {
+    let is_bare = |part: &&str| part.ends_with('=') || !part.contains('=') && part.parse::<LevelFilter>().is_err();
+    match parts(text).find(is_bare) {
         Some(part) => Err(format!(
             "{part:?} is not a log level: use off, error, warn, info, debug or trace, optionally for one target, as in \
              `microcluster=debug`"
@@ -103,5 +116,18 @@ mod tests {
         assert!(rejected.contains("microcluster=loud"), "{rejected}");
         let rejected = format!("{:#}", Levels::parse("[member]=debug").unwrap_err());
         assert!(rejected.contains("spans"), "{rejected}");
+    }
+
+    #[test]
+    fn only_an_explicit_level_silences_warnings() {
+        let shows = |text, target, level| Levels::parse(text).unwrap().targets.would_enable(target, &level);
+        for text in ["warning", "inof,hyper=off", "microclustr=debug", "info,", "microcluster=", "hyper=off, info", ""]
+        {
+            assert!(shows(text, "microcluster::daemon", Level::WARN), "{text}");
+        }
+        for text in ["off", "error", "microcluster=error"] {
+            assert!(!shows(text, "microcluster::daemon", Level::WARN), "{text}");
+        }
+        assert!(shows("openraft", "openraft::core", Level::TRACE) && !shows("warning", "openraft", Level::ERROR));
     }
 }

@@ -1,0 +1,53 @@
+//! Parses the environment variable of a flag that has no value.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+
+use clap::builder::{BoolValueParser, TypedValueParser};
+use clap::{Arg, Command};
+use parking_lot::Mutex;
+
+use super::environment::without_comment;
+
+/// The variables with an unknown value. They are logged once the log exists.
+static UNKNOWN: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+
+/// The parser, by what an unknown value means.
+#[derive(Clone, Copy)]
+pub(super) struct Switch {
+    /// Otherwise an unknown value turns the switch on, with a warning.
+    pub rejects_unknown: bool,
+}
+
+pub(super) const SWITCH: Switch = Switch { rejects_unknown: false };
+
+impl TypedValueParser for Switch {
+    type Value = bool;
+
+    fn parse_ref(&self, command: &Command, flag: Option<&Arg>, value: &OsStr) -> Result<bool, clap::Error> {
+        match value.to_str().map(meaning) {
+            Some(Some(is_on)) => Ok(is_on),
+            Some(None) if !self.rejects_unknown => {
+                let variable = flag.and_then(Arg::get_env).unwrap_or_default();
+                UNKNOWN.lock().insert(variable.display().to_string(), value.display().to_string());
+                Ok(true)
+            }
+            _ => BoolValueParser::new().parse_ref(command, flag, value),
+        }
+    }
+}
+
+/// Whether a value turns a switch on; `None` if it is unknown.
+pub(super) fn meaning(value: &str) -> Option<bool> {
+    match without_comment(value).to_ascii_lowercase().as_str() {
+        "1" | "t" | "true" | "y" | "yes" | "on" | "enabled" => Some(true),
+        "" | "0" | "f" | "false" | "n" | "no" | "off" | "disabled" => Some(false),
+        _ => None,
+    }
+}
+
+pub(super) fn warn_of_unknown() {
+    for (variable, value) in UNKNOWN.lock().iter() {
+        tracing::warn!(variable, value, "an unknown value turns this switch on; use true or false");
+    }
+}
