@@ -21,6 +21,7 @@ mod exit_code;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod handbook_tests;
+mod help;
 mod init;
 mod kubeconfig;
 mod lifecycle;
@@ -29,6 +30,8 @@ mod metrics_sample;
 mod output;
 mod program_name;
 mod progress;
+mod query;
+mod quorum_advice;
 mod remote;
 mod restore;
 mod secret_file;
@@ -43,6 +46,7 @@ mod tokens;
 mod top;
 mod unresponsive;
 mod users;
+mod waiting;
 
 use std::pin::Pin;
 use std::process::ExitCode;
@@ -59,6 +63,7 @@ pub use duration::{DurationError, parse_duration};
 pub use exit_code::{AlreadyMember, Usage, block_on};
 pub use kubeconfig::Arguments as Kubeconfig;
 pub use output::ClosedPipe;
+pub use query::Arguments as Query;
 pub use suggestions::parse;
 pub use target_selection::Context;
 
@@ -79,6 +84,8 @@ struct Microctl {
 enum MicroctlCommand {
     #[command(flatten)]
     Daemon(Command),
+    /// Send a request to any route of the Core API or of the application
+    Query(query::Arguments),
     #[command(flatten)]
     Operator(OperatorCommand),
     /// Write an archive for a bug report: every member's status, settings, metrics, events and Raft state
@@ -92,6 +99,12 @@ enum MicroctlCommand {
     /// Provide an API server for Kubernetes operator tests: print a KUBEBUILDER_ASSETS directory, or run a command
     #[cfg(feature = "apiserver")]
     Envtest(envtest::Arguments),
+    /// Provide an API server for Kubernetes operator tests (needs a build with the Cargo feature `apiserver`)
+    #[cfg(not(feature = "apiserver"))]
+    Envtest {
+        #[arg(hide = true, allow_hyphen_values = true)]
+        _arguments: Vec<std::ffi::OsString>,
+    },
     #[command(flatten)]
     Shell(ShellCommand),
     /// Run one member of a demo cluster
@@ -163,9 +176,20 @@ pub enum OperatorCommand {
 /// command again.
 type Running<'a> = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send + 'a>>;
 
-/// Reports an unresponsive daemon, and updates a remote's list of members, while the command runs.
-async fn supervised(context: &Context, command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
-    remote::following(context.state_dir.as_deref(), Box::pin(unresponsive::noted(context, command))).await
+/// Explains a wait, an unresponsive daemon and a lost quorum, and updates a remote's list of members, while the command
+/// runs. `awaited` is what the command waits for; `None` if it is interactive, or reports that itself.
+async fn supervised(
+    context: &Context,
+    awaited: Option<&str>,
+    command: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    let command =
+        Box::pin(remote::following(context.state_dir.as_deref(), Box::pin(unresponsive::noted(context, command))));
+    let outcome = match awaited {
+        Some(subject) => waiting::announced(|| context.client().ok(), subject, command).await,
+        None => command.await,
+    };
+    quorum_advice::added(|| context.client().ok(), outcome).await
 }
 
 impl OperatorCommand {
@@ -179,12 +203,21 @@ impl OperatorCommand {
 
     /// Like [`Running`], but these commands are not `Send`.
     fn boxed(self, context: &Context) -> Pin<Box<dyn Future<Output = anyhow::Result<()>> + '_>> {
-        Box::pin(supervised(context, async move {
+        let awaited = match &self {
+            OperatorCommand::Backup(_) => Some("the backup"),
+            OperatorCommand::Restore(_) => Some("the restore"),
+            OperatorCommand::Events(arguments) if arguments.watch => Some("new events"),
+            OperatorCommand::Remote(_) | OperatorCommand::Top(_) | OperatorCommand::Console(_) => None,
+            _ => Some(waiting::CLUSTER),
+        };
+        Box::pin(supervised(context, awaited, async move {
             match self {
                 OperatorCommand::Backup(command) => command.run(|| context.client(), context.local_dir()).await,
                 OperatorCommand::Restore(command) => command.run(|| context.client()).await,
                 OperatorCommand::Users(command) => command.run(&context.client()?).await,
-                OperatorCommand::Remote(command) => command.run().await,
+                OperatorCommand::Remote(command) => {
+                    waiting::announced(|| None, "authentication with the cluster", command.run()).await
+                }
                 OperatorCommand::Tickets(command) => command.run(&context.client()?).await,
                 OperatorCommand::Events(arguments) => arguments.run(&context.client()?).await,
                 OperatorCommand::Top(arguments) => arguments.run(&context.client()?).await,
@@ -205,7 +238,17 @@ impl Command {
     }
 
     fn boxed(self, context: &Context) -> Running<'_> {
-        Box::pin(supervised(context, async move {
+        let awaited = match &self {
+            Command::Init(_) | Command::Bench(_) => None,
+            Command::Status(_) => Some("the members' reports"),
+            Command::Waitready(_) => Some("the daemon to become ready"),
+            Command::Shutdown(lifecycle::End::Shutdown { .. }) => Some("the daemon to finish its requests and exit"),
+            Command::Shutdown(lifecycle::End::Reset { .. }) => Some("the daemon to reset"),
+            Command::Cluster(command) => command.awaited(),
+            Command::Sql(arguments) => arguments.awaited(),
+            Command::Tokens(_) | Command::Certificates(_) | Command::Servers(_) => Some(waiting::CLUSTER),
+        };
+        Box::pin(supervised(context, awaited, async move {
             let client = context.client()?;
             match self {
                 Command::Init(arguments) => arguments.run(&context.app()?.local_client()).await,
@@ -225,17 +268,27 @@ impl Command {
 
 /// Runs `microctl` with the arguments of the process.
 pub fn main() -> ExitCode {
-    let Microctl { context, command } = suggestions::parse_from(argument_order::moved(std::env::args_os().collect()));
+    let arguments = argument_order::moved(std::env::args_os().collect());
+    let Microctl { context, command } = suggestions::parse_from(&arguments, help::arranged);
     match command {
         MicroctlCommand::DemoDaemon(daemon) => daemon.main(),
         MicroctlCommand::Daemon(command) => block_on(async { command.run(&context).await }),
         MicroctlCommand::Operator(command) => block_on(async { command.run(&context).await }),
-        MicroctlCommand::Debug(arguments) => block_on(arguments.run(&context)),
+        MicroctlCommand::Query(arguments) => block_on(arguments.run(&context)),
+        MicroctlCommand::Debug(arguments) => {
+            block_on(waiting::announced(|| None, "the members' reports", arguments.run(&context)))
+        }
         MicroctlCommand::Demo(arguments) => block_on(arguments.run()),
-        MicroctlCommand::Kubeconfig(arguments) => block_on(async { arguments.run(&context).await }),
-        MicroctlCommand::Apiservice(arguments) => block_on(async { arguments.run(&context).await }),
+        MicroctlCommand::Kubeconfig(arguments) => {
+            block_on(supervised(&context, Some(waiting::CLUSTER), arguments.run(&context)))
+        }
+        MicroctlCommand::Apiservice(arguments) => {
+            block_on(supervised(&context, Some(waiting::CLUSTER), arguments.run(&context)))
+        }
         #[cfg(feature = "apiserver")]
         MicroctlCommand::Envtest(arguments) => arguments.main(),
+        #[cfg(not(feature = "apiserver"))]
+        MicroctlCommand::Envtest { .. } => crate::absent_feature::exit("envtest"),
         MicroctlCommand::Shell(command) => block_on(async { command.run::<Microctl>() }),
     }
 }

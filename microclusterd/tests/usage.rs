@@ -104,7 +104,12 @@ fn wrong_usage_is_exit_code_2_and_prints_nothing_on_standard_output() {
         (&["waitready", "-t", "soon"], "unit"),
         (&["sql"], "standard input"),
         (&["sql", ""], "empty"),
-        (&["sql", ".mode"], ".schema"),
+        (&["sql", ".nope"], ".schema"),
+        (&["sql", ".mode csv"], "-f csv"),
+        (&["query", "SELECT 1"], "`sql`"),
+        (&["query", "https://127.0.0.1:9000/core/1.0"], "--remote"),
+        (&["query", "-H", "a", "/"], "Content-Type: text/plain"),
+        (&["query", "--target", "c1", "/?target=c2"], "already has a target"),
         (&["completions", "tcsh"], "bash"),
     ] {
         let output = run(MICROCTL, &[&state_dir[..], arguments].concat());
@@ -262,29 +267,56 @@ fn a_tip_names_what_people_mean_and_nothing_that_destroys() {
         ("dashboard", "'console'"),
         ("restart", "systemctl"),
         ("statsu", "'status'"),
-        ("cluster lst", "'list'"),
+        ("cluster lst", "'cluster list'"),
         ("stop", "stops this daemon"),
-        ("cluster status", "did you mean 'status'"),
+        ("cluster status", "mean 'cluster list'?"),
+        ("cluster ls", "mean 'cluster list'?"),
+        ("--state-dir users cluster ls", "mean 'cluster list'?"),
+        ("users sql ls", "mean 'users sql list'?"),
+        ("token add c2", "mean 'tokens'?"),
+        ("tokens remove c2", "mean 'tokens revoke'?"),
+        ("tokens delete c2", "mean 'tokens revoke'?"),
+        ("api", "'query PATH'"),
         ("upgrade", "'cluster upgrade'"),
         ("tokens create c4", "'tokens add'"),
         ("cluster rename shop", "--name"),
         ("sql SELECT 1", "in quotes"),
         ("users sql grant shop --read a b", "with commas"),
-        ("cluster reset", ""),
-        ("rest", ""),
-        ("cluster remov", ""),
+        ("cluster reset", "'cluster --help' lists"),
+        ("cluster remov", "'cluster --help' lists"),
+        ("cluster repar", "'cluster --help' lists"),
+        ("tokens revok", "'tokens --help' lists"),
+        ("tokens stop", "'tokens --help' lists"),
+        ("remove c2", "'--help' lists"),
+        ("rest", "'--help' lists"),
         ("demo-d", "'demo'"),
     ] {
         let output = run(MICROCTL, &words.split(' ').collect::<Vec<_>>());
         let text = stderr(&output);
         assert!(output.status.code() == Some(2) && text.contains(tip), "{words}: {text}");
-        for command in ["'reset'", "'restore'", "'remove'", "'tokens'", "'servers'", "'demo-daemon'"] {
+        for command in ["'reset'", "'restore'", "remove'", "repair'", "'servers'", "'demo-daemon'"] {
             assert!(!text.lines().skip(1).any(|tip| tip.contains(command)), "{words}: {text}");
         }
     }
 }
 
 #[test]
+#[cfg(not(feature = "apiserver"))]
+fn a_flag_or_command_of_an_absent_feature_says_how_to_get_it() {
+    for output in [
+        run(MICROCLUSTERD, &["--hrana"]),
+        run(MICROCLUSTERD, &["--apiserver=127.0.0.1:6443"]),
+        Command::new(MICROCLUSTERD).env("MICROCLUSTERD_APISERVER", "127.0.0.1:6443").output().unwrap(),
+        run(MICROCTL, &["envtest"]),
+        run(MICROCTL, &["envtest", "--controllers", "--", "true"]),
+    ] {
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        assert!(stderr(&output).contains("--features microclusterd/apiserver"), "{output:?}");
+    }
+}
+
+#[test]
+#[cfg(feature = "apiserver")]
 fn envtest_runs_a_command_beside_a_server() {
     let output = run(MICROCTL, &["envtest", "--", "sh", "-c", r#"echo "$KUBECONFIG"; cat "$KUBECONFIG"; exit 7"#]);
     let text = stdout(&output);
@@ -294,6 +326,7 @@ fn envtest_runs_a_command_beside_a_server() {
 }
 
 #[test]
+#[cfg(feature = "apiserver")]
 fn envtest_writes_programs_that_take_the_flags_of_kubernetes() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();

@@ -45,7 +45,7 @@ pub use distance::Distance;
 pub use identity::{Authority, self_signed, stranger};
 pub use ledger::Ledger;
 pub use microcluster::testing::{address_free, eventually};
-pub use microctl::{Finished, finished, microctl, microctl_command, microctl_with, status_says};
+pub use microctl::{Finished, finished, microctl, microctl_command, microctl_with, on_terminal, status_says};
 pub use network::Network;
 pub use no_retry_clients::{Requests, Tally, Unretried};
 pub use raw_http::{Answer, Caller, Payload, Protocol, Target};

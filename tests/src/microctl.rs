@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
 use crate::binaries::binary;
@@ -82,6 +82,30 @@ pub async fn microctl_with(daemon: &Daemon, arguments: &[&str], input: &str) -> 
 /// Runs a command of [`microctl_command`] and waits until it has ended.
 pub async fn finished(command: &mut Command) -> Finished {
     ended(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("microctl"), command).await
+}
+
+/// Runs a line of bash on a terminal with 80 columns, where `microctl` manages this daemon, and agrees to its questions.
+/// `stdout` has everything that the terminal shows.
+pub async fn on_terminal(daemon: &Daemon, line: &str) -> Finished {
+    // `script`, from util-linux, runs a command on a pseudo-terminal.
+    let mut command = Command::new("script");
+    let line = format!(r#"stty cols 80 rows 24; set -o pipefail; microctl() {{ "$MICROCTL" "$@"; }}; {line}"#);
+    command.args(["-qec", &line, "/dev/null"]).env("SHELL", "/bin/bash").env("NO_COLOR", "1");
+    command.env("MICROCTL", binary("microctl")).env("MICROCLUSTER_STATE_DIR", daemon.dir());
+    let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("script");
+    let (mut keyboard, mut screen) = process.stdin.take().zip(process.stdout.take()).expect("pipes");
+    let mut shown = Vec::new();
+    let read = tokio::time::timeout(DEADLINE, async {
+        while screen.read_buf(&mut shown).await.expect("the terminal's output") > 0 {
+            if shown.ends_with(b"[y/N] ") {
+                keyboard.write_all(b"y\n").await.expect("the terminal's input");
+            }
+        }
+    })
+    .await;
+    let stdout = String::from_utf8_lossy(&shown).replace("\r\n", "\n");
+    assert!(read.is_ok(), "{line} does not end:\n{stdout}");
+    Finished { stdout, ..ended(process, &command).await }
 }
 
 async fn ended(process: Child, command: &Command) -> Finished {

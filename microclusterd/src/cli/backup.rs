@@ -319,5 +319,5 @@ fn listing(backup: &BackupDescription) -> Listing {
         ("schema", schema.join(", ")),
         ("database", format!("{} bytes", backup.database_bytes)),
     ];
-    Listing::new(["BACKUP", ""]).wrapping(&[1]).with_rows(rows.map(|(name, value)| [name.to_owned(), value]))
+    Listing::of_one_object(["BACKUP", ""]).with_rows(rows.map(|(name, value)| [name.to_owned(), value]))
 }

@@ -8,16 +8,18 @@ mod settings;
 mod upgrade;
 mod verify;
 
+use std::io::{self, IsTerminal};
+
 use clap::{Args, Subcommand};
 use microcluster::{RaftMember, Readdressed};
-use microcluster_client::{Fingerprint, HostAddress, Member, MemberReport, MemberStatus, Name};
+use microcluster_client::{Client, Fingerprint, HostAddress, Member, MemberReport, MemberStatus, Name};
 
 use super::Context;
 pub(super) use labels::{pair as label_pair, text as labels_text};
 
 use super::exit_code::about_member;
-use super::output::{Field, Listing, Output, note, print, tell, time_or_never};
-use super::status;
+use super::output::{Field, Format, Listing, Output, note, print, tell, time_or_never};
+use super::{status, waiting};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -100,6 +102,20 @@ pub struct List {
 }
 
 impl Command {
+    /// What the command waits for; `None` if it is interactive.
+    pub(super) fn awaited(&self) -> Option<&'static str> {
+        Some(match self {
+            Command::Edit => return None,
+            Command::Verify(_) => "the members to compare their databases",
+            Command::Repair(_) => "the members to rebuild their databases",
+            Command::Leader(_) => "the leader",
+            Command::Upgrade(arguments) if arguments.wait.is_some() => "this member to start and apply its migrations",
+            Command::Remove { .. } => "the removal and its hooks",
+            Command::Readdress { .. } => "the cluster to reach the new address",
+            _ => waiting::CLUSTER,
+        })
+    }
+
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
         let client = &context.client()?;
         match self {
@@ -116,7 +132,8 @@ impl Command {
                 };
                 let selects = !selector.is_empty() || filter.is_some();
                 members.retain(|member| selector.iter().all(|condition| condition.matches(&member.labels)));
-                output.format.print(&members, |m| listing(m, show_labels))?;
+                let leader = marked_leader(client, output.format).await;
+                output.format.print(&members, |m| listing(m, leader.as_ref(), show_labels))?;
                 // The list shows which members an upgrade waits for, but not why it fails.
                 if members.iter().any(|member| member.member.status == MemberStatus::Upgrading)
                     && let Some(waits) = client.daemon_report().await.ok().and_then(|r| r.upgrade.or(r.coming_upgrade))
@@ -141,7 +158,8 @@ impl Command {
             Command::Refuse(arguments) => arguments.run(client).await,
             Command::Show { name, output } => {
                 let member = client.cluster_member_report(&name).await.map_err(about_member(&name))?;
-                output.format.print(&member, details)
+                let leader = marked_leader(client, output.format).await;
+                output.format.print(&member, |member| details(member, leader.as_ref()))
             }
             Command::Verify(output) => verify::verify(client, output).await,
             Command::Repair(repair) => repair.run(client).await,
@@ -185,19 +203,19 @@ fn local_listing(members: &[RaftMember]) -> Listing {
 }
 
 /// The columns for DNS names, labels and votes are there only if they say something, so that scripts find the others.
-fn listing(members: &[MemberReport], shows_labels: bool) -> Listing {
+fn listing(members: &[MemberReport], leader: Option<&Name>, shows_labels: bool) -> Listing {
     let shows_votes = members.iter().any(|report| report.never_votes);
     let shows_hosts = members.iter().any(|report| report.host.is_some());
     let further = [(shows_votes, "VOTES"), (shows_labels, "LABELS"), (shows_hosts, "HOST")];
     let further = further.into_iter().filter(|(shown, _)| *shown);
     let columns = ["NAME", "ADDRESS", "ROLE", "FINGERPRINT", "STATUS"].into_iter().chain(further.map(|(_, name)| name));
-    let mut listing = Listing::new(columns).wrapping(&[3]);
+    let mut listing = Listing::new(columns);
     for report in members {
         let member = &report.member;
         let mut row = vec![
             Field::new(member.name.as_str()),
             Field::new(member.address.to_string()),
-            Field::new(member.role.as_str()),
+            role(member, leader),
             Field::fingerprint(fingerprint(member)),
             status(member.status),
         ];
@@ -215,16 +233,16 @@ fn clock(ahead_ms: i64) -> String {
     format!("{} s {side} the clocks of the other members", (ahead_ms.unsigned_abs() + 500) / 1_000)
 }
 
-fn details(report: &MemberReport) -> Listing {
+fn details(report: &MemberReport, leader: Option<&Name>) -> Listing {
     let member = &report.member;
-    let mut listing = Listing::new(["FIELD", "VALUE"]);
+    let mut listing = Listing::of_one_object(["FIELD", "VALUE"]);
     let mut row = |name: &str, value: Field| listing.row([Field::new(name), value]);
     row("name", Field::new(member.name.as_str()));
     row("address", Field::new(member.address.to_string()));
     if let Some(host) = &report.host {
         row("host", Field::new(host.as_str()));
     }
-    row("role", Field::new(member.role.as_str()));
+    row("role", role(member, leader));
     if report.never_votes {
         row("votes", Field::new("never"));
     }
@@ -241,6 +259,20 @@ fn details(report: &MemberReport) -> Listing {
     row("product schema", Field::new(member.schema_external_version.to_string()));
     row("extensions", Field::new(member.extensions.join(" ")));
     listing
+}
+
+/// The leader, for a table on a terminal. Scripts compare the role, so their output has no mark.
+async fn marked_leader(client: &Client, format: Format) -> Option<Name> {
+    if !(io::stdout().is_terminal() && matches!(format, Format::Table | Format::Compact)) {
+        return None;
+    }
+    // The Go daemon does not have this route. A daemon still names the last leader after the quorum is lost.
+    let status = client.daemon_status().await.ok().filter(|status| status.quorum)?;
+    Some(status.leader?.name)
+}
+
+fn role(member: &Member, leader: Option<&Name>) -> Field {
+    Field::new(format!("{}{}", member.role.as_str(), if leader == Some(&member.name) { " (leader)" } else { "" }))
 }
 
 fn status(status: MemberStatus) -> Field {

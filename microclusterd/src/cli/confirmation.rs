@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 
 use anyhow::{Context as _, ensure};
 
+use super::output::activity::{self, Activity};
 use super::output::prompt;
 
 /// Whether a command asks before it replaces something: on a terminal, unless it has `--yes`.
@@ -21,6 +22,8 @@ pub(super) async fn confirm(what: &str) -> anyhow::Result<()> {
 /// Reads the answer to a question from standard input.
 pub(super) fn is_answered_yes() -> anyhow::Result<bool> {
     let mut response = String::new();
+    activity::record(Activity::Question);
     io::stdin().read_line(&mut response).context("cannot read the answer")?;
+    activity::record(Activity::Text);
     Ok(matches!(response.trim().to_ascii_lowercase().as_str(), "y" | "yes"))
 }

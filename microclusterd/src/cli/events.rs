@@ -14,7 +14,7 @@ pub struct Arguments {
     newest: usize,
     /// Keep running and print new events as they occur
     #[arg(short = 'w', long)]
-    watch: bool,
+    pub(super) watch: bool,
     #[command(flatten)]
     output: Output,
 }
@@ -46,7 +46,7 @@ impl Arguments {
 
 fn listing(events: &[ClusterEvent]) -> Listing {
     let row = |event: &ClusterEvent| [event.number.to_string(), whole_seconds(event.at), event.to_string()];
-    Listing::new(["NUMBER", "TIME", "EVENT"]).wrapping(&[2]).with_rows(events.iter().map(row))
+    Listing::new(["NUMBER", "TIME", "EVENT"]).with_rows(events.iter().map(row))
 }
 
 /// One event on a line of its own, for a stream.

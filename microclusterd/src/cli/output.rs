@@ -1,5 +1,6 @@
 //! Command output: results in several formats, progress messages and warnings.
 
+pub(super) mod activity;
 mod csv;
 mod rows;
 mod table;
@@ -12,6 +13,7 @@ use serde::Serialize;
 
 use super::program_name::named;
 use crate::escape;
+use activity::Activity;
 
 pub(super) use self::csv::needs_quotes;
 pub(super) use rows::listing as listing_of_fields;
@@ -63,6 +65,9 @@ pub(super) use formats;
 formats!("Output format: table, compact, csv (no header), spreadsheet, json or yaml", {
     /// CSV that is safe to open in a spreadsheet: with a header, and with an apostrophe before each formula
     Spreadsheet,
+    /// One field per line, for `.mode line`
+    #[value(skip)]
+    Line,
 });
 
 /// The reader closed standard output, as `| head` does. The command stops and exits successfully.
@@ -92,7 +97,9 @@ pub(super) fn print_bytes(bytes: &[u8]) -> anyhow::Result<()> {
 /// Only for output with escape sequences of its own, such as colours, whose data is already escaped.
 pub(super) fn print_unescaped(bytes: &[u8]) -> anyhow::Result<()> {
     let mut stdout = io::stdout().lock();
-    match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
+    let written = stdout.write_all(bytes).and_then(|()| stdout.flush());
+    activity::record(Activity::Text);
+    match written {
         Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Err(ClosedPipe.into()),
         result => result.context("cannot write to standard output"),
     }
@@ -114,6 +121,7 @@ pub(super) fn note(message: &str) {
 pub(super) fn prompt(message: &str) {
     // A command does not fail because of a note.
     let _ = io::stderr().write_all(escape::text(&named(message)).as_bytes());
+    activity::record(Activity::Text);
 }
 
 impl Format {
@@ -138,6 +146,7 @@ impl Format {
             // Tables escape their cells before they add colours.
             Format::Table => return Ok(Rendered { text: listing(objects).table(look), formula }),
             Format::Compact => return Ok(Rendered { text: listing(objects).compact(look), formula }),
+            Format::Line => return Ok(Rendered { text: listing(objects).lines(look), formula }),
             Format::Csv => {
                 let listing = listing(objects);
                 formula = listing.formula().map(|text| text.chars().take(40).collect());

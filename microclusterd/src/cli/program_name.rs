@@ -47,9 +47,11 @@ impl Application {
         let microctl = Microctl::command();
         // An application may have a command `users` that does something else.
         let is_shared = |command: &&Command| {
-            microctl
-                .find_subcommand(command.get_name())
-                .is_some_and(|builtin| builtin.get_about() == command.get_about())
+            microctl.find_subcommand(command.get_name()).is_some_and(|builtin| {
+                let has_same_examples =
+                    builtin.get_after_help().is_some() && builtin.get_after_help() == command.get_after_help();
+                has_same_examples || builtin.get_about() == command.get_about()
+            })
         };
         let commands = command_line.get_subcommands().filter(is_shared);
         Application { name, commands: commands.map(|command| command.get_name().to_owned()).collect() }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use microcluster_client::Client;
 
+use super::output::activity::{self, Activity};
 use super::output::{note, tell};
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -72,6 +73,7 @@ impl Progress {
             let amount = amount(bytes, self.total, measured.unwrap_or_default());
             // A command does not fail because of its progress line.
             let _ = write!(io::stderr(), "\r\x1b[K{} {amount}{}", self.action, detail());
+            activity::record(Activity::Progress);
             self.shown = Some(Instant::now());
         }
     }
@@ -80,6 +82,7 @@ impl Progress {
     pub fn clear(&mut self) {
         if self.shown.take().is_some() {
             let _ = write!(io::stderr(), "\r\x1b[K");
+            activity::record(Activity::Text);
         }
     }
 }

@@ -58,7 +58,7 @@ pub enum Command {
 Examples:
   microctl remote add prod INVITATION
   microctl remote add prod --invitation-file invitation.txt
-  microctl remote add prod db.example.org:9000 --issuer
+  microctl remote add prod db.example.org:9000 --issuer --device-code
   microctl remote add prod 10.0.0.1:9000 --owner owner.pem --key owner.key
   microctl --remote prod cluster list")]
     Add(Add),
@@ -447,7 +447,7 @@ fn listing(remotes: &[Listed]) -> Listing {
         let addresses: Vec<_> = remote.addresses.iter().map(ToString::to_string).collect();
         [remote.name.to_string(), remote.user.clone(), addresses.join(" "), remote.expires_at.to_string()]
     });
-    Listing::new(["NAME", "USER", "ADDRESSES", "EXPIRES AT"]).wrapping(&[2]).with_rows(rows)
+    Listing::new(["NAME", "USER", "ADDRESSES", "EXPIRES AT"]).with_rows(rows)
 }
 
 /// Accepts an invitation, and returns when the access ends.

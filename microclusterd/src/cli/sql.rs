@@ -10,6 +10,7 @@ mod import;
 mod load;
 mod number;
 mod prompt;
+mod prompt_commands;
 mod prompt_pragmas;
 mod script_chunks;
 mod session;
@@ -36,6 +37,10 @@ const HELP: &str = "\
 .indexes [TABLE]  list the indexes
 .schema [TABLE]   show the CREATE statements
 .dump             print the database as SQL
+.read FILE        run the SQL in a file, as one input
+.mode [MODE]      show or set the format: table, compact, line, csv, json, yaml
+.headers on|off   print the column names in the mode csv
+.timer on|off     show how long each input takes
 .help             show this help
 .exit             exit the prompt (or press Ctrl-D)
 
@@ -47,6 +52,8 @@ Without BEGIN, the statements of one input run as one transaction.
 ";
 /// Longer than a read or the wait for the write lock may take, so that the daemon reports the reason for a timeout.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+/// What running statements wait for.
+const AWAITED: &str = "the result";
 const CANCEL_ON_DISCONNECT: &str = "microcluster-cancel-on-disconnect";
 /// How long each transaction of a script or an import may run.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -57,8 +64,9 @@ All statements in one call run as one atomic transaction, except that a script o
 is loaded in chunks. On a terminal, `microctl sql` without a query opens an interactive prompt.
 
 Examples:
-  microctl sql \"SELECT name, role FROM members\"
-  microctl sql \"INSERT INTO t VALUES (1); SELECT * FROM t\"
+  microctl sql \"SELECT name, role FROM core_cluster_members\"
+  microctl sql \"CREATE TABLE orders (id INTEGER PRIMARY KEY, day TEXT)\"
+  microctl sql \"INSERT INTO orders (day) VALUES (date()); SELECT * FROM orders\"
   microctl sql --timeout 2m \"CREATE INDEX by_day ON orders (day)\"
   microctl sql .dump > backup.sql
   sqlite3 app.db .dump | microctl sql -
@@ -102,6 +110,16 @@ pub struct Arguments {
 }
 
 impl Arguments {
+    /// What the command waits for; `None` if it reads from the terminal.
+    pub(super) fn awaited(&self) -> Option<&'static str> {
+        match self.query.as_deref() {
+            _ if self.import.is_some() => Some("the import"),
+            Some("-") => (!io::stdin().is_terminal()).then_some("the script to be read and run"),
+            Some(_) => Some(AWAITED),
+            None => (self.running || self.cancel.is_some()).then_some(super::waiting::CLUSTER),
+        }
+    }
+
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let form = Form { format: self.output.format, has_header: self.header };
         let query = self.query.as_deref();
@@ -197,7 +215,11 @@ async fn run_with(client: &Client, query: &str, form: Form, consistency: Consist
         ".dump" => print_dump(client).await,
         ".help" => print(HELP),
         command if command.starts_with('.') => {
-            Err(Usage::new(format!("unknown command {command}; use .tables, .indexes, .schema, .dump or .help")).into())
+            let (name, _) = prompt_commands::split(command);
+            bail!(Usage::new(match prompt_commands::alternative(name) {
+                Some(alternative) => format!("{name} works only at the prompt; use {alternative}"),
+                None => format!("unknown command {command}; .help lists the commands, such as .tables and .schema"),
+            }))
         }
         // Blank lines before the first statement stay, because errors name the line.
         _ => {

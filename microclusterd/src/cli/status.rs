@@ -14,7 +14,7 @@ use self::details::Details;
 use self::evidence::Survey;
 use self::problems::Problem;
 use super::exit_code::advice;
-use super::output::{Format, Look, Rendered, note};
+use super::output::{Format, Look, Rendered, note, tell};
 use super::program_name::named;
 
 pub(super) use cluster_health::{headline, verdict};
@@ -46,6 +46,7 @@ impl Arguments {
                 let problems = problems::of(&survey, now);
                 let text = match format {
                     Some(format) => {
+                        cluster_health::ways_out(&problems).iter().for_each(|line| tell(line));
                         let details = Details::new(&survey, &problems);
                         format.render(Look::of_stdout(), &details, |details| details.listing(now))?
                     }

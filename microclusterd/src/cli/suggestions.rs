@@ -1,4 +1,5 @@
-//! Suggestions for unknown commands. A destructive command is never suggested just because its spelling is similar.
+//! Suggestions for unknown commands. They stay within the group that the user has typed, and a destructive command is
+//! never suggested just because its spelling is similar.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -9,17 +10,19 @@ use clap::{Command, Parser};
 
 use super::program_name;
 
-/// Commands that stop, delete or replace something.
-const DESTRUCTIVE: [&str; 10] =
-    ["delete", "edit", "readdress", "refuse", "remove", "renew", "reset", "restore", "revoke", "shutdown"];
+/// Commands that stop or replace something. Those in [`REMOVALS`] are destructive too.
+const DESTRUCTIVE: [&str; 11] =
+    ["edit", "readdress", "refuse", "renew", "repair", "reset", "restore", "set", "shutdown", "take-over", "unset"];
+const REMOVALS: &[&str] = &["remove", "revoke", "delete", "del", "rm", "drop", "destroy", "purge"];
 
 /// Words that people know from other programs, the command that they mean here, and the tip.
-const MEANINGS: [(&[&str], &str, &str); 10] = [
+const MEANINGS: [(&[&str], &str, &str); 11] = [
     (&["member", "members", "node", "nodes", "peers"], "cluster", "'cluster list' lists the members"),
     (&["ui", "gui", "web", "dashboard"], "console", "'console' opens the web console"),
     (&["join", "bootstrap"], "init", "'init --bootstrap' creates a cluster, and 'init --token' joins one"),
     (&["health", "info"], "status", "'status' shows cluster health"),
     (&["query", "shell", "db"], "sql", "'sql' runs statements, or opens a prompt"),
+    (&["api", "curl", "get", "request"], "query", "'query PATH' sends a request to any route"),
     (&["rename"], "cluster", "'cluster settings --name' renames the cluster"),
     (&["version"], "status", "'--version' shows the client version, and 'status --details' the daemon version"),
     (&["stop"], "shutdown", "'shutdown' stops this daemon, which keeps its data"),
@@ -27,8 +30,16 @@ const MEANINGS: [(&[&str], &str, &str); 10] = [
     (&["restart"], "shutdown", "restart the daemon the same way it was started, for example with systemctl"),
 ];
 
-/// Other words for commands that stand below several others.
-const SYNONYMS: [(&str, &str); 4] = [("create", "add"), ("new", "add"), ("ls", "list"), ("get", "show")];
+/// Words with the same meaning. A group's first command in a list is suggested for the other words.
+const SYNONYMS: [&[&str]; 7] = [
+    &["add", "create", "new"],
+    &["list", "ls"],
+    &["show", "list", "get", "info", "describe"],
+    &["list", "status"],
+    &["settings", "config"],
+    &["renew", "rotate"],
+    REMOVALS,
+];
 
 /// Like [`Parser::parse`], with better suggestions for unknown commands. Common words such as `members` or `ui` lead to
 /// the matching command. A destructive command such as `reset` is never suggested just because its spelling is similar.
@@ -40,15 +51,16 @@ pub fn parse<P: Parser>() -> P {
     if let Some(name) = arguments.first().and_then(|path| Path::new(path).file_name()) {
         program_name::set(name.to_string_lossy().into_owned(), &P::command());
     }
-    parse_from(arguments)
+    parse_from(&arguments, program_name::named_in_help)
 }
 
-pub(super) fn parse_from<P: Parser>(arguments: Vec<OsString>) -> P {
-    P::try_parse_from(&arguments).unwrap_or_else(|error| {
-        let command = program_name::named_in_help(P::command());
+/// `with_help` prepares the help, which only a command line that does not run needs.
+pub(super) fn parse_from<P: Parser>(arguments: &[OsString], with_help: fn(Command) -> Command) -> P {
+    P::try_parse_from(arguments).unwrap_or_else(|error| {
+        let command = with_help(P::command());
         // clap gives the help as an error.
-        let error = command.clone().try_get_matches_from(&arguments).err().unwrap_or(error);
-        with_tips(error, &command, &arguments).exit()
+        let error = command.clone().try_get_matches_from(arguments).err().unwrap_or(error);
+        with_tips(error, &command, arguments).exit()
     })
 }
 
@@ -57,7 +69,8 @@ fn with_tips(error: clap::Error, program: &Command, arguments: &[OsString]) -> c
     match error.kind() {
         ErrorKind::InvalidSubcommand => {
             let word = text(ContextKind::InvalidSubcommand);
-            with_command_tips(error, program, &word)
+            let (group, path) = typed_group(program, arguments, &word);
+            with_command_tips(error, group, &path, &word)
         }
         ErrorKind::UnknownArgument
             if arguments.iter().any(|argument| argument == "sql")
@@ -72,39 +85,66 @@ fn with_tips(error: clap::Error, program: &Command, arguments: &[OsString]) -> c
     }
 }
 
-fn with_command_tips(mut error: clap::Error, program: &Command, word: &str) -> clap::Error {
-    // A word that is a command of the program was given below another command.
-    let has_command = |name: &str| program.find_subcommand(name).is_some();
-    let meaning = MEANINGS.iter().find(|(words, command, _)| words.contains(&word) && has_command(command));
-    let meaning = meaning.filter(|_| !has_command(word));
-    let mut similar = match error.remove(ContextKind::SuggestedSubcommand) {
+/// The command below which `word` was typed, and the words that lead to it, each followed by a space.
+fn typed_group<'a>(program: &'a Command, arguments: &[OsString], word: &str) -> (&'a Command, String) {
+    let (mut group, mut path) = (program, String::new());
+    let mut arguments = arguments.iter().skip(1).map(|argument| argument.to_string_lossy());
+    while let Some(argument) = arguments.next() {
+        let mut options =
+            program.get_arguments().chain(group.get_arguments()).filter(|flag| flag.get_action().takes_values());
+        if argument.strip_prefix("--").is_some_and(|long| options.any(|option| option.get_long() == Some(long))) {
+            arguments.next();
+        } else if let Some(command) = group.find_subcommand(&*argument) {
+            path.extend([command.get_name(), " "]);
+            group = command;
+        } else if argument == word {
+            break;
+        }
+    }
+    (group, path)
+}
+
+fn with_command_tips(mut error: clap::Error, group: &Command, path: &str, word: &str) -> clap::Error {
+    // clap lists the most similar command last.
+    let similar = match error.remove(ContextKind::SuggestedSubcommand) {
         Some(ContextValue::Strings(names)) => names,
         Some(ContextValue::String(name)) => vec![name],
         _ => Vec::new(),
     };
-    similar.retain(|name| !DESTRUCTIVE.contains(&name.as_str()) && is_shown(program, name));
-    let places = places_of(program, word);
-    if let Some((_, _, tip)) = meaning {
+    let is_within = |command: &str| if path.is_empty() { offers(group, command) } else { path.trim_end() == command };
+    if let Some((.., tip)) = MEANINGS.iter().find(|(words, command, _)| words.contains(&word) && is_within(command)) {
         return with_tip(error, tip);
-    } else if !places.is_empty() {
-        return with_tip(error, &format!("did you mean {}?", places.join(", ")));
-    } else if !similar.is_empty() {
-        error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(similar));
-    } else {
-        // An empty list of tips is printed as an empty line.
-        error.remove(ContextKind::Suggested);
     }
-    error
+    let commands: Vec<_> = candidates(group, word, &similar).iter().map(|name| format!("'{path}{name}'")).collect();
+    match commands.is_empty() {
+        true => with_tip(error, &format!("'{path}--help' lists the commands")),
+        false => with_tip(error, &format!("did you mean {}?", commands.join(", "))),
+    }
 }
 
-/// The commands with this last word, for a word that was given in the wrong place.
-fn places_of(program: &Command, word: &str) -> Vec<String> {
-    let word = SYNONYMS.iter().find(|(other, _)| *other == word).map_or(word, |(_, command)| *command);
-    // `cluster reset` must not lead to the command that resets this daemon.
-    let top = program.find_subcommand(word).filter(|command| !command.is_hide_set() && !DESTRUCTIVE.contains(&word));
-    let groups = program.get_subcommands().filter(|group| group.find_subcommand(word).is_some());
-    let below = groups.map(|group| format!("'{} {word}'", group.get_name()));
-    top.map(|_| format!("'{word}'")).into_iter().chain(below).collect()
+/// The commands within a group that a word can mean: by its meaning, else one level deeper, else by its spelling.
+fn candidates(group: &Command, word: &str, similar: &[String]) -> Vec<String> {
+    let is_harmless = |name: &str| !DESTRUCTIVE.contains(&name) && !REMOVALS.contains(&name);
+    let plural = format!("{word}s");
+    if let Some(name) = synonym(group, word).or(offers(group, &plural).then_some(plural.as_str())) {
+        return vec![name.to_owned()];
+    }
+    let deeper = group.get_subcommands().filter(|inner| !inner.is_hide_set()).filter_map(|inner| {
+        let name = synonym(inner, word).filter(|name| is_harmless(name))?;
+        Some(format!("{} {name}", inner.get_name()))
+    });
+    let deeper: Vec<_> = deeper.collect();
+    if !deeper.is_empty() || !is_harmless(word) {
+        return deeper;
+    }
+    // If the closest command is destructive, a more distant one is not what the user means either.
+    similar.iter().rfind(|name| offers(group, name)).filter(|name| is_harmless(name)).cloned().into_iter().collect()
+}
+
+/// The group's command that has the meaning of a word.
+fn synonym<'a>(group: &Command, word: &'a str) -> Option<&'a str> {
+    let synonyms = SYNONYMS.iter().find(|words| words.contains(&word)).copied().unwrap_or_default();
+    std::iter::once(word).chain(synonyms.iter().copied()).find(|name| offers(group, name))
 }
 
 fn with_tip(mut error: clap::Error, tip: &str) -> clap::Error {
@@ -112,6 +152,6 @@ fn with_tip(mut error: clap::Error, tip: &str) -> clap::Error {
     error
 }
 
-fn is_shown(program: &Command, name: &str) -> bool {
-    !program.find_subcommand(name).is_some_and(Command::is_hide_set)
+fn offers(group: &Command, name: &str) -> bool {
+    group.find_subcommand(name).is_some_and(|command| !command.is_hide_set())
 }

@@ -10,6 +10,9 @@ use microcluster_client::{Client, Name};
 use super::exit_code::Usage;
 use super::remote::Remote;
 
+/// The help would otherwise mix the global flags with those of each command.
+const AFTER_OWN_FLAGS: usize = 900;
+
 /// The local daemon or remote cluster that a command targets.
 #[derive(Debug, Clone)]
 pub struct Context {
@@ -22,10 +25,10 @@ pub struct Context {
 #[derive(Debug, Args)]
 struct Flags {
     /// State directory of the daemon
-    #[arg(long, global = true, value_name = "DIR", env = "MICROCLUSTER_STATE_DIR")]
+    #[arg(long, global = true, display_order = AFTER_OWN_FLAGS, value_name = "DIR", env = "MICROCLUSTER_STATE_DIR")]
     state_dir: Option<PathBuf>,
     /// Connect to a remote cluster that was added with `microctl remote add`
-    #[arg(long, global = true, value_name = "NAME")]
+    #[arg(long, global = true, display_order = AFTER_OWN_FLAGS, value_name = "NAME")]
     remote: Option<Name>,
 }
 

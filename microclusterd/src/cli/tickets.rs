@@ -92,7 +92,7 @@ fn listing(tickets: &[TicketRecord]) -> Listing {
 fn details(ticket: &TicketRecord) -> Listing {
     let names = ["name", "expires at", "uses", "waiting", "approval", "labels"];
     let rows = names.into_iter().zip(fields(ticket)).chain([("created at", ticket.created_at.to_string())]);
-    Listing::new(["FIELD", "VALUE"]).with_rows(rows.map(|(name, value)| [name.to_owned(), value]))
+    Listing::of_one_object(["FIELD", "VALUE"]).with_rows(rows.map(|(name, value)| [name.to_owned(), value]))
 }
 
 fn fields(ticket: &TicketRecord) -> [String; 6] {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use microcluster_client::{Client, Name, TokenRecord, TokenRequest};
+use microcluster_client::{Client, Error, Name, TokenRecord, TokenRequest};
 
 use super::duration::parse_duration;
 use super::output::{Listing, Output, print, time_or_never};
@@ -32,8 +32,18 @@ impl Command {
         match self {
             Command::Add { name, expire_after } => {
                 let expire_after = (!expire_after.is_zero()).then_some(expire_after);
-                let token = client.add_token(&TokenRequest { name, expire_after }).await?;
-                print(&format!("{}\n", token.expose()))
+                match client.add_token(&TokenRequest { name: name.clone(), expire_after }).await {
+                    Ok(token) => print(&format!("{}\n", token.expose())),
+                    // The daemon calls the member a "remote", which clients of the Go daemon expect.
+                    Err(error) if error.code() == Some(409) && client.cluster_member_report(&name).await.is_ok() => {
+                        let message = format!(
+                            "a member named {name} already exists; use another name, or remove it first with \
+                             `microctl cluster remove {name}`"
+                        );
+                        Err(Error::Status { code: 409, message, retry_after: None }.into())
+                    }
+                    Err(error) => Err(error.into()),
+                }
             }
             Command::List(output) => {
                 let tokens = client.tokens().await?;
@@ -46,6 +56,5 @@ impl Command {
 
 fn listing(tokens: &[TokenRecord]) -> Listing {
     let row = |t: &TokenRecord| [t.name.to_string(), t.token.expose().to_owned(), time_or_never(t.expires_at)];
-    // People copy a token, so it stays on one line.
-    Listing::new(["NAME", "TOKEN", "EXPIRES AT"]).wrapping(&[]).with_rows(tokens.iter().map(row))
+    Listing::new(["NAME", "TOKEN", "EXPIRES AT"]).with_rows(tokens.iter().map(row))
 }

@@ -92,14 +92,13 @@ fn fitting(text: &str, rows: usize) -> String {
     }
     let shown = rows.saturating_sub(2);
     let left_out = lines.len() - shown;
-    format!("{}\n… and {left_out} more members. ", lines[..shown].join("\n"))
+    format!("{}\n… and {left_out} more lines. ", lines[..shown].join("\n"))
 }
 
 fn frame(members: &[MemberReport], before: &BTreeMap<Name, Sample>, now: &BTreeMap<Name, Sample>) -> String {
     let leader = now.iter().find(|(_, sample)| sample.is_leader);
     let newest = now.values().map(|sample| sample.last_index).fold(0.0, f64::max);
-    let mut listing =
-        Listing::new(["MEMBER", "ROLE", "STATUS", "LAG", "LOG/S", "REQ/S", "SYNC", "CPU", "MEMORY"]).wrapping(&[0]);
+    let mut listing = Listing::new(["MEMBER", "ROLE", "STATUS", "LAG", "LOG/S", "REQ/S", "SYNC", "CPU", "MEMORY"]);
     for MemberReport { member, .. } in members {
         let sample = now.get(&member.name);
         let role = if sample.is_some_and(|sample| sample.is_leader) { "leader" } else { member.role.as_str() };
@@ -152,7 +151,7 @@ mod tests {
     fn a_low_terminal_shows_the_first_members() {
         let text = "3 members\n\nMEMBER\na\nb\nc\n";
         assert_eq!(fitting(text, 7), text);
-        assert_eq!(fitting(text, 6), "3 members\n\nMEMBER\na\n… and 2 more members. ");
+        assert_eq!(fitting(text, 6), "3 members\n\nMEMBER\na\n… and 2 more lines. ");
     }
 
     #[test]

@@ -133,7 +133,7 @@ fn access_time(text: &str) -> Result<Duration, String> {
 }
 
 fn listing(users: &[UserRecord]) -> Listing {
-    let mut listing = Listing::new(["NAME", "GROUPS", "CREDENTIAL", "FINGERPRINT", "EXPIRES AT"]).wrapping(&[1]);
+    let mut listing = Listing::new(["NAME", "GROUPS", "CREDENTIAL", "FINGERPRINT", "EXPIRES AT"]);
     for user in users {
         let groups: Vec<_> = user.groups.iter().map(Name::as_str).collect();
         let mut row = |[kind, fingerprint, expires_at]: [String; 3]| {

@@ -113,6 +113,39 @@ async fn no_statement_runs_outside_its_transaction() {
 }
 
 #[tokio::test]
+async fn dot_commands_change_the_output_and_read_files() {
+    let (cluster, dir) = (TestCluster::start(1).await, tempfile::tempdir().unwrap());
+    let read = |name: &str, sql: &str| {
+        std::fs::write(dir.path().join(name), sql).unwrap();
+        format!(".read '{}'", dir.path().join(name).display())
+    };
+    let good = read("a b.sql", "\u{feff}INSERT INTO t\r\nVALUES (7);\r\n");
+    let bad = read("bad.sql", "INSERT INTO t VALUES (8);\nSELECT nope;");
+    let truncated = read("cut.sql", "BEGIN;\nINSERT INTO t VALUES (9);");
+    let steps = [
+        ("CREATE TABLE t (a);", "", "sql> "),
+        (&good, "Rows affected: 1", "sql> "),
+        (&bad, "line 2: no such column", "sql> "),
+        (&truncated, "COMMIT", "sql> "),
+        (".read /nowhere", "cannot run /nowhere", "sql> "),
+        ("BEGIN;", "", "sql*> "),
+        (&good, "Rows affected: 1", "sql*> "),
+        (".mode line", "", "sql*> "),
+        ("SELECT sum(a) AS total FROM t;", "total | 14", "sql*> "),
+        ("ROLLBACK;", "", "sql> "),
+        (".mode html", "use one of table", "sql> "),
+        (".mode", "line", "sql> "),
+        (".mode csv", "", "sql> "),
+        (".headers on", "", "sql> "),
+        (".timer on", "", "sql> "),
+        ("SELECT a, 'Inf' AS b FROM t;", "a,b\r\n7,\"Inf\"\r\nTime: ", "sql> "),
+        (".timer off", "", "sql> "),
+        ("SELECT 5;", "5\r\nsql> ", "sql> "),
+    ];
+    Prompt::open(&cluster.any().dir()).await.run(&steps).await;
+}
+
+#[tokio::test]
 async fn ctrl_c_cancels_the_statement_and_its_transaction() {
     let cluster = TestCluster::start(1).await;
     let daemon = cluster.any();

@@ -17,6 +17,7 @@ mod events;
 mod fleet;
 mod fleet_size;
 mod full_disk;
+mod help_examples;
 mod join;
 mod join_crash;
 mod join_many;

@@ -1,7 +1,7 @@
 //! Single sign-on with an OpenID Connect (OIDC) issuer.
 
 mod proxy;
-mod server;
+pub mod server;
 
 use std::process::Stdio;
 

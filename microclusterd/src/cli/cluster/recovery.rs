@@ -18,6 +18,9 @@ use super::super::output::{advise, note, tell};
 pub const ABOUT: &str = "\
 Recover from permanent quorum loss by editing the member list
 
+Recovery loses the acknowledged writes that only the lost members had. If those members start again with their old \
+state, they can form a second cluster.
+
 Stop the daemons on all members first. Run this command on the member with the most recent log: the one where \
 `cluster list --local` shows the highest term and, within that term, the highest index. Give the surviving members the \
 role voter and the lost members the role spare. You can change roles and addresses, but not names or IDs, and every \

@@ -63,7 +63,7 @@ impl Arguments {
 }
 
 fn listing(settings: &ClusterSettings) -> Listing {
-    let mut listing = Listing::new(["SETTING", "VALUE"]);
+    let mut listing = Listing::of_one_object(["SETTING", "VALUE"]);
     if let Some(name) = settings.name {
         listing.row([Field::new("name"), Field::new(name.as_str())]);
     }

@@ -23,7 +23,7 @@ Examples:
 pub struct Arguments {
     /// After restarting this member, wait up to this long (such as 5m) until it is safe to restart the next one
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    wait: Option<Duration>,
+    pub(super) wait: Option<Duration>,
     /// Continue the upgrade without these unreachable members
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     without: Vec<Name>,

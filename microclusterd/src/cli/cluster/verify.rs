@@ -89,7 +89,7 @@ async fn is_rebuilding(client: &Client) -> bool {
 }
 
 fn listing(verification: &Verification) -> Listing {
-    let mut listing = Listing::new(["NAME", "ADDRESS", "DATABASE", "DETAIL"]).wrapping(&[3]);
+    let mut listing = Listing::new(["NAME", "ADDRESS", "DATABASE", "DETAIL"]);
     for member in &verification.members {
         let verdict = match member.verdict {
             Verdict::Same => Field::good("same"),

@@ -1,10 +1,11 @@
-//! Renders rows as CSV, or as tables that fit the terminal.
+//! Renders rows as CSV or as a table. A table that is wider than the terminal becomes one field per line.
 
 use std::env;
 use std::io::{self, IsTerminal};
 
+use clap::builder::styling::AnsiColor;
 use comfy_table::presets::{ASCII_FULL_CONDENSED, NOTHING};
-use comfy_table::{Cell, Color, ColumnConstraint, ContentArrangement, Table};
+use comfy_table::{Cell, Color, Table};
 use microcluster_client::MemberStatus;
 
 use super::csv;
@@ -13,27 +14,27 @@ use crate::escape;
 /// What standard output can show.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::cli) struct Look {
-    /// Whether tables must fit a terminal.
     pub(super) terminal: bool,
     colour: bool,
+    /// The columns of the terminal, or `usize::MAX`.
+    width: usize,
 }
 
-/// The narrowest terminal that tables are fitted to.
-const WIDTH_MIN: u16 = 60;
 const FINGERPRINT_SHOWN: usize = 12;
 
 impl Look {
     /// A file or a pipe.
     #[cfg(test)]
-    pub const PLAIN: Look = Look { terminal: false, colour: false };
+    pub const PLAIN: Look = Look { terminal: false, colour: false, width: usize::MAX };
     #[cfg(test)]
-    pub const TERMINAL: Look = Look { terminal: true, colour: false };
+    pub const TERMINAL: Look = Look { terminal: true, colour: false, width: 80 };
 
     /// The look for standard output. Only a terminal without `NO_COLOR` gets colour.
     pub fn of_stdout() -> Self {
         let terminal = io::stdout().is_terminal();
         let unwanted = env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        Look { terminal, colour: terminal && !unwanted }
+        let width = terminal_size::terminal_size_of(io::stdout()).map_or(usize::MAX, |(width, _)| width.0.into());
+        Look { terminal, colour: terminal && !unwanted, width }
     }
 }
 
@@ -41,8 +42,8 @@ impl Look {
 pub(in crate::cli) struct Listing {
     header: Vec<String>,
     rows: Vec<Vec<Field>>,
-    /// The columns that wrap on a narrow terminal; `None` for all.
-    wrapped: Option<&'static [usize]>,
+    /// Whether each row is the name and the value of a field.
+    is_one_object: bool,
 }
 
 /// One field of a [`Listing`].
@@ -88,16 +89,47 @@ impl Field {
         Field { shown_max: Some(FINGERPRINT_SHOWN), ..Field::new(text) }
     }
 
+    /// The field after its label. It gets no line break of ours, so it can be copied even if the terminal wraps it.
+    fn line(&self, label: &str, look: Look) -> String {
+        let (value, indent) = (escape::cell(self.shown(look)), width_of(label));
+        let is_long_word = !value.contains(char::is_whitespace) && indent + 3 + width_of(&value) > look.width;
+        let value = value.replace('\n', &format!("\n{} | ", " ".repeat(indent)));
+        let colour = self.colour.filter(|_| look.colour).map(|colour| match colour {
+            Color::Green => AnsiColor::BrightGreen,
+            Color::Yellow => AnsiColor::BrightYellow,
+            _ => AnsiColor::BrightRed,
+        });
+        let style = colour.map(AnsiColor::on_default).unwrap_or_default();
+        format!("{label} |{}{style}{value}{style:#}\n", if is_long_word { '\n' } else { ' ' })
+    }
+
     fn shown(&self, look: Look) -> &str {
         let shown_max = self.shown_max.filter(|_| look.terminal);
         shown_max.and_then(|count| self.text.get(..count)).unwrap_or(&self.text)
     }
 }
 
+/// How many columns of a terminal a text occupies.
+fn width_of(text: &str) -> usize {
+    Table::new().add_row([text]).column_max_content_widths().into_iter().map(usize::from).sum()
+}
+
+/// Pads names to the same width.
+fn labels<'a>(names: impl Iterator<Item = &'a String>) -> Vec<String> {
+    let names: Vec<_> = names.map(|name| escape::line(name)).collect();
+    let width = names.iter().map(|name| width_of(name)).max().unwrap_or_default();
+    names.iter().map(|name| format!("{name}{}", " ".repeat(width - width_of(name)))).collect()
+}
+
 impl Listing {
     pub fn new<T: Into<String>>(header: impl IntoIterator<Item = T>) -> Self {
         let header = header.into_iter().map(Into::into).collect();
-        Listing { header, rows: Vec::new(), wrapped: None }
+        Listing { header, rows: Vec::new(), is_one_object: false }
+    }
+
+    /// A listing whose rows are the names and values of one object's fields.
+    pub fn of_one_object(header: [&str; 2]) -> Self {
+        Listing { is_one_object: true, ..Listing::new(header) }
     }
 
     pub fn row(&mut self, fields: impl IntoIterator<Item = Field>) {
@@ -110,26 +142,39 @@ impl Listing {
         self
     }
 
-    /// The same listing, but only these columns wrap on a narrow terminal.
-    pub fn wrapping(mut self, columns: &'static [usize]) -> Self {
-        self.wrapped = Some(columns);
-        self
-    }
-
     pub fn table(&self, look: Look) -> String {
-        let mut table = self.arranged(look);
+        let Some(mut table) = self.fitted(look, 3 * self.header.len() + 1) else { return self.lines(look) };
         table.load_style(ASCII_FULL_CONDENSED);
         table.to_string() + "\n"
     }
 
     pub fn compact(&self, look: Look) -> String {
-        let mut table = self.arranged(look);
+        let Some(mut table) = self.fitted(look, 2 * self.header.len().saturating_sub(1)) else {
+            return self.lines(look);
+        };
         table.load_style(NOTHING);
         for column in table.column_iter_mut() {
             column.set_padding((0, 2));
         }
         let lines = table.lines().map(|line| line.trim_end().to_owned() + "\n");
         lines.collect()
+    }
+
+    /// One field per line.
+    pub fn lines(&self, look: Look) -> String {
+        if self.rows.is_empty() {
+            return "(no rows)\n".to_owned();
+        }
+        if self.is_one_object {
+            let labels = labels(self.rows.iter().map(|row| &row[0].text));
+            return self.rows.iter().zip(labels).map(|(row, label)| row[1].line(&label, look)).collect();
+        }
+        let (labels, mut text) = (labels(self.header.iter()), String::new());
+        for (index, row) in self.rows.iter().enumerate() {
+            text += &format!("--- row {} ---\n", index + 1);
+            text.extend(row.iter().zip(&labels).map(|(field, label)| field.line(label, look)));
+        }
+        text
     }
 
     pub fn csv(&self) -> String {
@@ -155,15 +200,12 @@ impl Listing {
         text
     }
 
-    fn arranged(&self, look: Look) -> Table {
+    /// The table, if the terminal is wide enough for its values and for `borders` more columns.
+    fn fitted(&self, look: Look, borders: usize) -> Option<Table> {
         let mut table = Table::new();
         if !look.terminal {
             table.force_no_tty();
         }
-        // A narrower terminal shows wrapped long lines better than a table with many short lines.
-        let is_wide = look.terminal && table.width().is_some_and(|width| width >= WIDTH_MIN);
-        let arrangement = if is_wide { ContentArrangement::Dynamic } else { ContentArrangement::Disabled };
-        table.set_content_arrangement(arrangement);
         table.set_header(self.header.iter().map(|name| escape::cell(name)));
         for row in &self.rows {
             table.add_row(row.iter().map(|field| {
@@ -174,12 +216,8 @@ impl Listing {
                 }
             }));
         }
-        if let Some(wrapped) = self.wrapped {
-            for column in table.column_iter_mut().filter(|column| !wrapped.contains(&column.index)) {
-                column.set_constraint(ColumnConstraint::ContentWidth);
-            }
-        }
-        table
+        let values: usize = table.column_max_content_widths().into_iter().map(usize::from).sum();
+        (values + borders <= look.width).then_some(table)
     }
 }
 
@@ -201,5 +239,28 @@ mod tests {
         assert_eq!(listing.csv(), "");
         assert_eq!(listing.compact(Look::PLAIN), "NAME\n");
         assert!(listing.table(Look::PLAIN).contains("| NAME |"));
+    }
+
+    #[test]
+    fn no_width_splits_a_value() {
+        let row = ["100234", "at the door", "日本語", "someone@example.org"];
+        let listing = Listing::new(["id", "note", "名前", "mail"]).with_rows([row.map(String::from)]);
+        for render in [Listing::table, Listing::compact] {
+            let whole = render(&listing, Look::PLAIN);
+            for width in 20..70 {
+                let text = render(&listing, Look { width, ..Look::TERMINAL });
+                assert!(width_of(&text) <= width && row.iter().all(|value| text.contains(value)), "{width}:\n{text}");
+                assert_eq!(text == whole, width_of(&whole) <= width, "{width}:\n{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn fields_on_their_own_lines_are_aligned_and_escaped() {
+        let rows = [["id", "1"], ["名前", "a\n\u{1b}b"]].map(|row| row.map(String::from));
+        let object = Listing::of_one_object(["FIELD", "VALUE"]).with_rows(rows);
+        assert_eq!(object.lines(Look::TERMINAL), "id   | 1\n名前 | a\n     | \\u001bb\n");
+        let listing = Listing::new(["a\u{1b}"]).with_rows([["1".to_owned()]]);
+        assert_eq!(listing.lines(Look::TERMINAL), "--- row 1 ---\na\\u001b | 1\n");
     }
 }

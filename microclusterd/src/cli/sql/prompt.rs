@@ -3,7 +3,7 @@
 use std::env;
 use std::fs;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use microcluster_client::sql::Splitter;
@@ -14,10 +14,12 @@ use signal_hook::consts::{SIGHUP, SIGTERM};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::catalog::Lookup;
+use super::prompt_commands::{mode, mode_name, script, split, switch};
 use super::session::Session;
-use super::{Form, unless_interrupted};
+use super::{AWAITED, Form, unless_interrupted};
 use crate::cli::exit_code::one_line;
-use crate::cli::output::{ClosedPipe, note, tell};
+use crate::cli::output::{ClosedPipe, note, print, tell};
+use crate::cli::{quorum_advice, waiting};
 
 /// Most statements that the history keeps.
 const HISTORY_LENGTH_MAX: usize = 1000;
@@ -29,7 +31,7 @@ pub(super) async fn run_prompt(client: &Client, form: Form, timeout: Option<Dura
     let mut session = Session::new(client.clone(), form, timeout);
     let (mut hang_up, mut terminate) = (signal(SignalKind::hangup())?, signal(SignalKind::terminate())?);
     let ended = tokio::select! {
-        outcome = read_and_run(client, &mut session, form) => Ok(outcome),
+        outcome = read_and_run(client, &mut session) => Ok(outcome),
         _ = hang_up.recv() => Err(SIGHUP),
         _ = terminate.recv() => Err(SIGTERM),
     };
@@ -42,7 +44,7 @@ pub(super) async fn run_prompt(client: &Client, form: Form, timeout: Option<Dura
 }
 
 /// Reads statements and runs them until the end of the input. An error is printed, and the prompt continues.
-async fn read_and_run(client: &Client, session: &mut Session, form: Form) -> anyhow::Result<()> {
+async fn read_and_run(client: &Client, session: &mut Session) -> anyhow::Result<()> {
     let history = history_file();
     let config = Config::builder().max_history_size(HISTORY_LENGTH_MAX)?.build();
     let mut editor = DefaultEditor::with_config(config).context("cannot use this terminal")?;
@@ -53,6 +55,7 @@ async fn read_and_run(client: &Client, session: &mut Session, form: Form) -> any
     tell("End a statement with a semicolon. .help lists the commands, Ctrl-D exits.");
     // Without an answer, the first statement shows the error.
     let name = client.timeout(NAME_TIMEOUT).daemon_report().await.ok().and_then(|report| report.cluster_name);
+    let mut has_timer = false;
     loop {
         let mut label = name.as_ref().map_or("sql", ClusterName::as_str).to_owned();
         label.extend(session.marker());
@@ -66,11 +69,16 @@ async fn read_and_run(client: &Client, session: &mut Session, form: Form) -> any
         if matches!(statement.as_str(), ".exit" | ".quit") {
             break;
         }
-        match unless_interrupted(run(client, session, &statement, form)).await {
+        let (started_at, daemon) = (Instant::now(), || Some(client.clone()));
+        let running = waiting::announced(daemon, AWAITED, run(client, session, &statement, &mut has_timer));
+        match unless_interrupted(async { quorum_advice::added(daemon, running.await).await }).await {
             Some(Err(error)) if error.is::<ClosedPipe>() => return Err(error),
             Some(Err(error)) => note(&format!("Error: {}", one_line(&error))),
             None if session.marker().is_some() => note("The transaction has failed. End it with ROLLBACK."),
             Some(Ok(())) | None => {}
+        }
+        if has_timer && (!statement.starts_with('.') || split(&statement).0 == ".read") {
+            note(&format!("Time: {:.3} ms", started_at.elapsed().as_secs_f64() * 1e3));
         }
         session.close_if_lost().await;
     }
@@ -81,19 +89,26 @@ async fn read_and_run(client: &Client, session: &mut Session, form: Form) -> any
     Ok(())
 }
 
-async fn run(client: &Client, session: &mut Session, input: &str, form: Form) -> anyhow::Result<()> {
+async fn run(client: &Client, session: &mut Session, input: &str, has_timer: &mut bool) -> anyhow::Result<()> {
     // A pasted text can have several lines.
-    if input.contains('\n') {
-        return session.run(input, form).await;
+    if input.contains('\n') || !input.starts_with('.') {
+        return session.run(input).await;
     }
-    match Lookup::parse(input)? {
-        Some(lookup) => lookup.print(session.query(&lookup.query()).await?, form),
-        None if input == ".dump" && session.marker().is_some() => {
+    if let Some(lookup) = Lookup::parse(input)? {
+        return lookup.print(session.query(&lookup.query()).await?, session.form);
+    }
+    match split(input) {
+        (".mode", "") => print(&format!("{}\n", mode_name(session.form.format)))?,
+        (".mode", name) => session.form.format = mode(name)?,
+        (command @ (".headers" | ".header"), value) => session.form.has_header = switch(command, value)?,
+        (command @ ".timer", value) => *has_timer = switch(command, value)?,
+        (".read", file) => session.run(&script(file).await?).await?,
+        (".dump", "") if session.marker().is_some() => {
             bail!(".dump cannot show the changes of a transaction; first end it with COMMIT or ROLLBACK")
         }
-        None if input.starts_with('.') => super::run(client, input, form).await,
-        None => session.run(input, form).await,
+        _ => super::run(client, input, session.form).await?,
     }
+    Ok(())
 }
 
 /// Reads lines up to the end of a statement, or a dot command; `None` at the end of the input.

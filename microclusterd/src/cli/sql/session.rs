@@ -23,7 +23,10 @@ const FAILED: &str = "the transaction has failed, so nothing runs until you end 
 
 pub(super) struct Session {
     client: Client,
-    path: String,
+    /// The query parameter for `--timeout`, if any.
+    timeout: String,
+    /// How results are printed. `.mode` changes it.
+    pub form: Form,
     /// Names the session in the next request. `ID@MEMBER` if a member holds it.
     token: Option<String>,
     /// Whether the last request got no new token, so that the daemon's state is unknown.
@@ -44,10 +47,18 @@ struct Envelope {
 
 impl Session {
     pub fn new(client: Client, form: Form, timeout: Option<Duration>) -> Session {
-        let mut path = format!("/core/internal/sql/session?tagged={}", form.format == Format::Csv);
-        path.extend(timeout.map(|timeout| format!("&timeout_ms={}", timeout.as_millis())));
+        let timeout = timeout.map(|timeout| format!("&timeout_ms={}", timeout.as_millis())).unwrap_or_default();
         let settings = Settings::default();
-        Session { client, path, token: None, is_lost: false, is_in_transaction: false, has_failed: false, settings }
+        Session {
+            client,
+            timeout,
+            form,
+            token: None,
+            is_lost: false,
+            is_in_transaction: false,
+            has_failed: false,
+            settings,
+        }
     }
 
     /// The state of the transaction in the prompt, as in `psql`. `None` outside a transaction.
@@ -56,7 +67,8 @@ impl Session {
     }
 
     /// Runs an input up to its first error, and prints the results. An input without a transaction is atomic.
-    pub async fn run(&mut self, input: &str, form: Form) -> anyhow::Result<()> {
+    pub async fn run(&mut self, input: &str) -> anyhow::Result<()> {
+        let form = self.form;
         let all: Vec<_> = statements(input).collect();
         if let Some(command) = all.iter().find(|statement| statement.text.starts_with('.')) {
             // A dot command has no semicolon, so it hides the start of the next statement.
@@ -170,7 +182,8 @@ impl Session {
     async fn send(&mut self, query: Option<&str>) -> Result<SqlResults, Error> {
         (self.is_lost, self.is_in_transaction) = (true, false);
         // A load balancer or a failover may send the request to another member.
-        let path = format!("{}&target={}", self.path, self.holder().unwrap_or_default());
+        let (target, is_tagged) = (self.holder().unwrap_or_default(), self.form.format == Format::Csv);
+        let path = format!("/core/internal/sql/session?tagged={is_tagged}{}&target={target}", self.timeout);
         let body = json!({"query": query, "session": self.token}).to_string();
         let (head, body) = self.client.query_raw(Method::POST, &path, body).await?.into_parts();
         let token = head.headers.get("microcluster-session").and_then(|token| token.to_str().ok());

@@ -4,6 +4,7 @@ use microcluster_client::{MemberReport, Role};
 
 use super::evidence::Survey;
 use super::problems::Problem;
+use crate::cli::quorum_advice::{LOCAL_READS, RECOVERY};
 
 /// Most problems of an answer, which has ten lines at most.
 const PROBLEMS_MAX: usize = 7;
@@ -27,16 +28,28 @@ pub(in crate::cli) fn headline(problems: &[Problem]) -> &'static str {
     }
 }
 
+/// What works without a quorum. Recovery is no way out while the other members may have one.
+pub(super) fn ways_out(problems: &[Problem]) -> &'static [&'static str] {
+    match problems.first() {
+        Some(Problem::NoQuorum { .. } | Problem::MajorityWithoutData { .. }) => &[LOCAL_READS, RECOVERY],
+        Some(Problem::NotReached { .. } | Problem::CutOff) => &[LOCAL_READS],
+        _ => &[],
+    }
+}
+
 /// The answer for a member, in ten lines at most.
 pub(in crate::cli) fn verdict(survey: &Survey, problems: &[Problem]) -> String {
     let Survey { report, members, .. } = survey;
     let status = &report.status;
     let mut lines = vec![headline(problems).to_owned()];
+    let ways_out = ways_out(problems);
+    let shown = PROBLEMS_MAX - ways_out.len();
     // A reason may have several lines.
-    lines.extend(problems.iter().take(PROBLEMS_MAX).map(|problem| format!("- {problem}").replace('\n', " ")));
-    if problems.len() > PROBLEMS_MAX {
-        lines.push(format!("- … and {} more: microctl status --details", problems.len() - PROBLEMS_MAX));
+    lines.extend(problems.iter().take(shown).map(|problem| format!("- {problem}").replace('\n', " ")));
+    if problems.len() > shown {
+        lines.push(format!("- … and {} more: microctl status --details", problems.len() - shown));
     }
+    lines.extend(ways_out.iter().map(ToString::to_string));
     let is_online = |member: &&MemberReport| member.member.status.is_online();
     let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
     // The daemon still names the last leader after the quorum is lost.

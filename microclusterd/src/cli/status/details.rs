@@ -69,7 +69,7 @@ fn links(probe: &MemberProbe) -> Field {
 
 fn member(report: &DaemonReport, now: Timestamp) -> Listing {
     let status = &report.status;
-    let mut listing = Listing::new(["FIELD", "VALUE"]);
+    let mut listing = Listing::of_one_object(["FIELD", "VALUE"]);
     let mut row = |name: &str, value: Field| listing.row([Field::new(name), value]);
     row("name", Field::new(status.name.as_str()));
     row("address", Field::new(status.address.to_string()));
@@ -156,7 +156,7 @@ fn job_state(job: &JobStatus, now: Timestamp) -> Field {
 
 /// The status of a daemon without a cluster, and the reason in the daemon's words.
 pub(super) fn without_cluster(status: &ServerStatus, error: &Error) -> Listing {
-    let mut listing = Listing::new(["FIELD", "VALUE"]);
+    let mut listing = Listing::of_one_object(["FIELD", "VALUE"]);
     let mut row = |name: &str, value: Field| listing.row([Field::new(name), value]);
     row("name", Field::new(&status.name));
     row("version", Field::new(&status.version));

@@ -63,5 +63,5 @@ fn listing(grants: &[SqlGrant]) -> Listing {
     let rows = grants.iter().map(|SqlGrant { group, permissions, .. }| {
         [group.clone(), joined(&permissions.read), joined(&permissions.write), joined(&permissions.schema)]
     });
-    Listing::new(["GROUP", "READ", "WRITE", "SCHEMA"]).wrapping(&[1, 2, 3]).with_rows(rows)
+    Listing::new(["GROUP", "READ", "WRITE", "SCHEMA"]).with_rows(rows)
 }

@@ -1,0 +1,24 @@
+//! The ways out of a lost quorum, for errors and for `status`.
+
+use std::time::Duration;
+
+use microcluster_client::{Client, Error};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) const LOCAL_READS: &str =
+    "Without a quorum, `microctl sql --local QUERY` reads this member's replica, which may be stale.";
+pub(super) const RECOVERY: &str = "If a majority of the voters is permanently lost, recover with `microctl cluster \
+     edit`; read its help first, because recovery can lose acknowledged writes.";
+
+/// Adds the ways out to an error, if the daemon was unavailable and confirms that it has no quorum.
+pub(super) async fn added(client: impl FnOnce() -> Option<Client>, outcome: anyhow::Result<()>) -> anyhow::Result<()> {
+    let Err(mut error) = outcome else { return Ok(()) };
+    if let Some(Error::Status { code: 503 | 504, message, .. }) = error.downcast_mut()
+        && let Some(client) = client()
+        && client.timeout(PROBE_TIMEOUT).daemon_status().await.is_ok_and(|status| !status.quorum)
+    {
+        *message += &format!(". `microctl status` shows which members to start. {LOCAL_READS} {RECOVERY}");
+    }
+    Err(error)
+}

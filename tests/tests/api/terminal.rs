@@ -1,0 +1,37 @@
+//! What `microctl` shows on a terminal, and what scripts get instead.
+
+use cluster_tests::{TestCluster, eventually, microctl, on_terminal, status_says};
+
+#[tokio::test]
+async fn only_a_terminal_gets_fitted_tables_and_the_leader() {
+    let cluster = TestCluster::start(1).await;
+    let daemon = cluster.any();
+    let wide = "SELECT 100234 AS id, 1249.5 AS total, hex(zeroblob(35)) AS digest";
+    let shown = on_terminal(daemon, &format!("microctl sql '{wide}'")).await.done();
+    assert!(shown.contains(&format!("id     | 100234\ntotal  | 1249.5\ndigest | {}\n", "0".repeat(70))), "{shown}");
+    assert!(microctl(daemon, &["sql", wide]).await.done().contains("| 100234 | 1249.5 |"));
+    for (command, is_marked) in [("list", true), ("show c1", true), ("list -f csv", false), ("list | cat", false)] {
+        let shown = on_terminal(daemon, &format!("microctl cluster {command}")).await.done();
+        assert_eq!(shown.contains("voter (leader)"), is_marked, "{shown}");
+    }
+}
+
+#[tokio::test]
+async fn without_a_quorum_commands_name_the_ways_out() {
+    let mut cluster = TestCluster::start(3).await;
+    cluster.members[1..].iter_mut().for_each(|member| member.kill());
+    let daemon = &cluster.members[0];
+    eventually("the quorum is lost", async || (!daemon.status().await.unwrap().quorum).then_some(()).ok_or("not yet"))
+        .await;
+    let (status, read, removal, query) = tokio::join!(
+        status_says(daemon, "no quorum"),
+        on_terminal(daemon, "microctl sql 'SELECT * FROM sqlite_schema'"),
+        microctl(daemon, &["cluster", "remove", "c3", "--force"]),
+        microctl(daemon, &["query", "-d", r#"{"query": "CREATE TABLE t (a)"}"#, "/core/internal/sql"]),
+    );
+    assert!(read.stdout.contains("Waiting for the result: c1 has no quorum"), "{read:?}");
+    for text in [status, read.stdout, removal.failed(), query.failed()] {
+        assert!(["sql --local", "cluster edit", "can lose"].iter().all(|way| text.contains(way)), "{text}");
+    }
+    microctl(daemon, &["sql", "--local", "SELECT * FROM sqlite_schema"]).await.done();
+}
