@@ -99,7 +99,7 @@ pub(super) async fn import(
         if let Some(rows) = insert_atomically(client, statements).await? {
             return print_results(&SqlResults { results: Some(vec![SqlResult::exec(rows)]) }, form);
         }
-        let too_large = "the values exceed the 16 MiB of one transaction";
+        let too_large = "the rows do not fit into one transaction";
         ensure!(file.metadata()?.len() > ATOMIC_FILE_BYTES, "{too_large}; pass --pieces to import them in chunks");
         note(&format!("Importing in chunks, because {too_large}; after an error, the earlier chunks stay"));
     }
@@ -125,8 +125,14 @@ async fn insert_atomically(
             let Some((line, message)) = failure else { return Ok(None) };
             bail!("line {line} or one of the next {GROUP_ROWS} rows: {message}; nothing was imported");
         }
+        let is_large = script.len() as u64 > ATOMIC_FILE_BYTES;
         let error = match client.sql(&SqlRequest::new(String::from_utf8(script)?)).await {
             Ok(results) => return Ok(Some(results.into_iter().map(|result| result.rows_affected).sum())),
+            // A member with a small memory budget has a lower limit.
+            Err(error) if matches!(error.code(), Some(413 | 507)) && failure.is_none() && is_large => {
+                note(&format!("Warning: {error}"));
+                return Ok(None);
+            }
             Err(error) => error,
         };
         let text = error.to_string();
