@@ -4,6 +4,7 @@
 mod absent_flags;
 #[cfg(feature = "apiserver")]
 mod api_server;
+mod demo;
 mod environment;
 mod log;
 #[cfg(feature = "profiler")]
@@ -12,10 +13,9 @@ mod reference;
 mod size;
 mod switch;
 
-use std::fs;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
-use std::process::{self, ExitCode};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -28,6 +28,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::parse_duration;
 use crate::escape;
+pub(crate) use demo::DemoDaemon;
 pub use environment::parse;
 use log::{Log, LogFile, Queue};
 #[cfg(all(test, feature = "apiserver"))]
@@ -179,15 +180,6 @@ pub struct Options {
     log: Log,
 }
 
-/// A member of a demo. When its standard input closes, the member removes its state directory and ends.
-#[derive(Debug, Args)]
-pub(crate) struct DemoDaemon {
-    /// State directory of this member; removed on exit
-    dir: PathBuf,
-    #[command(flatten)]
-    options: Options,
-}
-
 impl Options {
     /// Sets up logging and runs the daemon until a signal or a shutdown request stops it. `describe` configures the
     /// application on the builder. On error, prints the error and returns a failure exit code.
@@ -321,30 +313,6 @@ async fn with_log(log: Option<LogFile>, run: impl Future<Output = Result<(), Run
 fn worker_threads() -> usize {
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     (processors / 2).clamp(1, 8)
-}
-
-impl DemoDaemon {
-    pub(crate) fn main(self) -> ExitCode {
-        let dir = self.dir.clone();
-        // No owner joins this thread, because it ends the process.
-        std::thread::spawn(move || {
-            // The demo never writes to this pipe, so the copy ends when the demo does.
-            let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
-            // The daemon still runs and may create a file during the removal, so a failed removal is repeated.
-            for _ in 0..50 {
-                if fs::remove_dir_all(&dir).is_ok() || !dir.exists() {
-                    break;
-                }
-                std::thread::sleep(Duration::from_millis(20));
-            }
-            // Succeeds only for the last member, because then the demo's own directory is empty.
-            if let Some(parent) = dir.parent() {
-                let _ = fs::remove_dir(parent);
-            }
-            process::exit(0);
-        });
-        self.options.run(self.dir, |builder| builder)
-    }
 }
 
 fn heartbeat(text: &str) -> Result<Duration, String> {

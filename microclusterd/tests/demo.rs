@@ -81,6 +81,16 @@ fn the_tour_goes_on_after_the_leader_was_killed() {
     for text in ["microctl init c1", "microctl cluster list", "ONLINE", "hello, cluster", "kill -9", "UNREACHABLE"] {
         assert!(output.contains(text), "{text:?} is missing in\n{output}");
     }
+    let application = [
+        "\"c2\": \"hello from c2",
+        "\"c3\": \"hello from c3",
+        "| c2     | c1 ",
+        "only certificates/dedicated.crt\n\"hello from c1",
+        "only cluster.crt\n\"hello from c1",
+    ];
+    for text in application {
+        assert!(output.contains(text), "{text:?} is missing in\n{output}");
+    }
     let end = demo.read_until("still here");
     assert!(end.contains("hello, cluster"), "the earlier row is missing in\n{end}");
     assert_eq!(demo.process.wait().unwrap().code(), Some(0));

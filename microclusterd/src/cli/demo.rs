@@ -94,7 +94,10 @@ async fn farewell(cluster: &Cluster, link: &str) -> String {
     let others = if names.len() > 1 { format!("   # or {}", names[1..].join(", ")) } else { String::new() };
     let first = cluster.dir.join(names[0]);
     text.push_str(&format!("  export MICROCLUSTER_STATE_DIR={}{others}\n", first.display()));
-    text.push_str(&format!("  {program} status\n  {program} cluster list\n  {program} sql\n  {program} --help\n\n"));
+    for command in ["status", "cluster list", "query /1.0/peers", "sql", "--help"] {
+        text.push_str(&format!("  {program} {command}\n"));
+    }
+    text.push('\n');
     if names.len() >= 3
         && let Ok(leader) = cluster.leader().await
         && let Some(id) = cluster.members[leader].process_id()

@@ -37,7 +37,7 @@ pub(super) struct Member {
 impl Cluster {
     /// Members `c1`, `c2`, … that do not run yet.
     pub fn new(program: PathBuf, dir: &Path, count: usize) -> anyhow::Result<Self> {
-        let addresses = free_addresses(count).context("cannot find free ports on loopback")?;
+        let addresses = free_addresses(count)?;
         let member = |(index, address)| {
             let name: Name = format!("c{}", index + 1).parse()?;
             let dir = dir.join(name.as_str());
@@ -150,8 +150,9 @@ impl Member {
 }
 
 /// Free addresses on loopback. All are bound at the same time, so that they differ.
-fn free_addresses(count: usize) -> anyhow::Result<Vec<Address>> {
-    let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
+pub(super) fn free_addresses(count: usize) -> anyhow::Result<Vec<Address>> {
+    let listeners: Result<Vec<_>, _> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect();
+    let listeners = listeners.context("cannot find free ports on loopback")?;
     let addresses: Vec<_> = listeners.iter().map(|l| l.local_addr().map(Address::from)).collect::<Result<_, _>>()?;
     Ok(addresses)
 }

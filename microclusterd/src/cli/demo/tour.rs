@@ -1,11 +1,14 @@
 //! The demo's guided tour: runs commands and shows their output.
 
+use std::fs;
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
+use microcluster::axum::http::Method;
+use microcluster_client::{Client, ServerTrust};
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, free_addresses};
 use crate::cli::output::print;
 
 /// The timeout for the first write after the leader is lost, and the pause between two tries.
@@ -20,6 +23,11 @@ pub(super) async fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     let dir = cluster.dir.display().to_string();
     print(&format!("Starting a local {count}-member cluster in {dir}.\n"))?;
     form(cluster).await?;
+    core_api(cluster).await?;
+    if count >= 2 {
+        peers_and_hook(cluster).await?;
+    }
+    additional_servers(cluster).await?;
     write_and_read(cluster).await?;
     if count >= 3 {
         lose_the_leader(cluster).await?;
@@ -48,6 +56,39 @@ async fn form(cluster: &mut Cluster) -> anyhow::Result<()> {
         capture(cluster, index, &["init", &name, &address, "--token", token]).await?;
     }
     show(cluster, 0, &["cluster", "list"]).await
+}
+
+async fn core_api(cluster: &Cluster) -> anyhow::Result<()> {
+    say("Every member serves the Core API: /core/control on its Unix socket, /core/1.0 for clients,\n\
+         # and /core/internal for its peers. The application adds its own resources, here below /1.0.")?;
+    show(cluster, 0, &["query", "/core/1.0/daemon/config"]).await?;
+    show(cluster, 0, &["query", "/1.0/hello"]).await
+}
+
+async fn peers_and_hook(cluster: &Cluster) -> anyhow::Result<()> {
+    say("This resource calls /1.0/hello on all peers, over mTLS.")?;
+    show(cluster, 0, &["query", "/1.0/peers"]).await?;
+    say("During each join, the existing members ran the application's hook on_new_member, which wrote a row.")?;
+    show(cluster, 0, &["sql", "SELECT * FROM welcome ORDER BY 1, 2"]).await
+}
+
+/// Opens both additional servers of the first member, and calls each with a client that accepts only its certificate.
+async fn additional_servers(cluster: &Cluster) -> anyhow::Result<()> {
+    say("Additional servers have their own addresses. One has a dedicated certificate,\n\
+         # and the other falls back to the cluster certificate.")?;
+    let addresses = free_addresses(2)?;
+    let settings = [format!("dedicated={}", addresses[0]), format!("fallback={}", addresses[1])];
+    show(cluster, 0, &["servers", "set", &settings[0], &settings[1]]).await?;
+    show(cluster, 0, &["servers", "list"]).await?;
+    for (address, file) in addresses.into_iter().zip(["certificates/dedicated.crt", "cluster.crt"]) {
+        print(&format!("GET https://{address}/1.0/hello, trusting only {file}\n"))?;
+        let path = cluster.members[0].dir.join(file);
+        let certificate = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        let client = Client::tls(address, None, &ServerTrust::pinned_pem(&certificate)?)?;
+        let greeting: String = client.query(Method::GET, "/1.0/hello", ()).await?;
+        print(&format!("{greeting:?}\n"))?;
+    }
+    Ok(())
 }
 
 /// SQL on several members.
@@ -85,8 +126,6 @@ async fn lose_the_leader(cluster: &mut Cluster) -> anyhow::Result<()> {
     show(cluster, other, &["cluster", "list"]).await?;
 
     say(&format!("{leader} restarts and catches up on the writes that it missed."))?;
-    let dir = cluster.members[lost].dir.display().to_string();
-    print(&format!("$ microclusterd --state-dir {dir} &\n"))?;
     cluster.start(lost).await?;
     show(cluster, lost, &["sql", "SELECT * FROM note"]).await
 }
