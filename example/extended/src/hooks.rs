@@ -8,6 +8,8 @@ use tracing::info;
 
 pub(crate) struct LoggingHooks;
 
+// The lint keeps this example complete. An application implements only the hooks that it needs.
+#[warn(clippy::missing_trait_methods)]
 impl Hooks for LoggingHooks {
     async fn pre_init(&self, _state: &State, bootstrap: bool, config: &InitConfig) -> Result<()> {
         info!(bootstrap, ?config, "pre_init: before a bootstrap or a join");
@@ -72,6 +74,11 @@ impl Hooks for LoggingHooks {
 
     async fn on_daemon_config_update(&self, _state: &State, config: &DaemonConfig) -> Result<()> {
         info!(?config, "on_daemon_config_update: the configuration was changed");
+        Ok(())
+    }
+
+    async fn on_upgrade_needed(&self, state: &State) -> Result<()> {
+        info!(version = state.version(), "on_upgrade_needed: another member runs a newer release");
         Ok(())
     }
 }

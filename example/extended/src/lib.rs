@@ -1,10 +1,11 @@
-//! The application: a route that fans out to all members, a table, API extensions, and hooks that log their calls.
+//! The application: a resource that calls all peers, a table, API extensions, additional servers and hooks.
 
 mod hooks;
+mod servers;
 
 use std::time::Duration;
 
-use http::Method;
+use microcluster::axum::http::Method;
 use microcluster::client::Address;
 use microcluster::{Builder, Endpoint, Error, Json, Notification, Resources, Result, Server, State};
 use serde::{Deserialize, Serialize};
@@ -29,7 +30,7 @@ pub struct Extended {
 /// Adds the application to a daemon builder.
 pub fn product(builder: Builder) -> Builder {
     let resources = Resources::at("1.0").endpoint(Endpoint::new("extended").post(extended_post));
-    builder
+    servers::add(builder)
         .version(env!("CARGO_PKG_VERSION"))
         .serves_sqlite_since(3_054_001)
         .schema(SCHEMA)

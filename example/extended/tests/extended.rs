@@ -2,9 +2,9 @@
 #![allow(clippy::unwrap_used)]
 
 use extended::Extended;
-use http::Method;
-use microcluster::client::Client;
-use microcluster::testing::Cluster;
+use microcluster::axum::http::Method;
+use microcluster::client::{Client, ServerConfig, ServerTrust};
+use microcluster::testing::{Cluster, address_free};
 
 async fn send(client: &Client, message: &str) -> String {
     let body = Extended { sender: "127.0.0.1:1".parse().unwrap(), message: message.into() };
@@ -46,6 +46,24 @@ async fn a_single_member_sends_no_message() {
     let wrong =
         one.client().query::<String>(Method::POST, "/1.0/extended", body_with_wrong_sender()).await.unwrap_err();
     assert!(wrong.code() == Some(400) && wrong.to_string().contains("sender"), "{wrong}");
+}
+
+#[tokio::test]
+async fn each_server_presents_its_kind_of_certificate() {
+    let cluster = Cluster::start(1, extended::product).await;
+    let member = cluster.member(0);
+    let (public, metrics) = (address_free(), address_free());
+    let servers = [("public", public), ("metrics", metrics)];
+    let servers = servers.map(|(name, address)| (name.parse().unwrap(), ServerConfig { address }));
+    member.client().set_daemon_servers(&servers.into()).await.unwrap();
+    let client = |address, file| {
+        let certificate = std::fs::read_to_string(member.dir().join(file)).unwrap();
+        Client::tls(address, None, &ServerTrust::pinned_pem(&certificate).unwrap()).unwrap()
+    };
+    assert_eq!(client(public, "cluster.crt").query::<String>(Method::GET, "/1.0/name", ()).await.unwrap(), "n1");
+    let scrape = client(metrics, "certificates/metrics.crt").query_raw(Method::GET, "/metrics", "").await.unwrap();
+    assert_eq!(scrape.status(), 200);
+    assert!(client(metrics, "cluster.crt").query_raw(Method::GET, "/metrics", "").await.is_err());
 }
 
 fn body_with_wrong_sender() -> std::collections::BTreeMap<&'static str, &'static str> {
