@@ -3,20 +3,30 @@
 //!
 //! Waking an idle CPU can take longer than handling the request, especially on virtual machines. Linux's `haltpoll`
 //! governor polls for the same reason. If no request arrives in time, the daemon polls less and less often.
+//!
+//! On a busy host, a poll gives its core away for a whole time slice, during which no request can wake the thread. A
+//! poll that takes that long therefore suspends the polling.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task;
+use tokio::time::{self, Instant};
 
 use crate::backoff::Backoff;
 
 /// How long one poll takes. Within this time a client on the same machine wakes up and sends its next request.
 const WINDOW: Duration = Duration::from_micros(100);
+/// A poll that takes this long has lost its core. Linux's shortest time slice is 0.7 ms.
+const PREEMPTED: Duration = Duration::from_micros(700);
+/// Polling is then suspended for this many times the lost time, which limits the loss to 1 %.
+const SUSPENSION_FACTOR: u32 = 100;
+/// The longest suspension, such as after the process was stopped.
+const SUSPENSION_MAX: Duration = Duration::from_secs(5);
 
 /// Counts the requests of a listener, and polls for the next one. Clones share the counts.
 #[derive(Clone, Debug, Default)]
@@ -59,8 +69,17 @@ impl BusyPoll {
         }
         loop {
             self.0.answered.notified().await;
-            let has_come = self.poll_once().await;
-            self.0.backoff.lock().note(has_come);
+            self.poll_and_back_off().await;
+        }
+    }
+
+    async fn poll_and_back_off(&self) {
+        let started = Instant::now();
+        let has_come = self.poll_once().await;
+        self.0.backoff.lock().note(has_come);
+        let elapsed = started.elapsed();
+        if elapsed >= PREEMPTED {
+            time::sleep(elapsed.saturating_mul(SUSPENSION_FACTOR).min(SUSPENSION_MAX)).await;
         }
     }
 
@@ -95,6 +114,19 @@ mod tests {
         assert!(has_come);
         poll.begin();
         assert!(poll.poll_once().await, "the request began before the poll");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_preempted_poll_suspends_polling_although_a_request_came() {
+        for (lost_ms, suspended_ms) in [(0, 0), (3, 300), (60_000, 5_000)] {
+            let (poll, started) = (BusyPoll::default(), Instant::now());
+            let preempt = async {
+                poll.begin();
+                time::advance(Duration::from_millis(lost_ms)).await;
+            };
+            tokio::join!(biased; poll.poll_and_back_off(), preempt);
+            assert_eq!(started.elapsed(), Duration::from_millis(lost_ms + suspended_ms));
+        }
     }
 
     #[tokio::test]
