@@ -30,7 +30,8 @@ type Cause = Box<dyn Error + Send + Sync>;
 /// An API server for tests, with the built-in Kubernetes kinds, webhooks, policies and quotas. Requires the
 /// `test-server` feature. The server stops when it is dropped.
 ///
-/// ```
+#[cfg_attr(feature = "kube", doc = "```")]
+#[cfg_attr(not(feature = "kube"), doc = "```ignore")]
 /// use k8s_openapi::api::apps::v1::Deployment;
 /// use microcluster_apiserver::TestServer;
 ///

@@ -25,7 +25,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// pagination and watches by listing the objects and comparing the results. While a watch is open, it lists every
 /// second, or whenever [`Source::changed`] returns:
 ///
-/// ```
+#[cfg_attr(feature = "kube", doc = "```")]
+#[cfg_attr(not(feature = "kube"), doc = "```ignore")]
 /// use kube::CustomResource;
 /// use microcluster::db::Consistency;
 /// use microcluster::{Result, State};
