@@ -1,38 +1,39 @@
-//! An embedded, highly available SQLite database and clustering SDK for Rust services: Raft replication, automatic
-//! failover, mTLS and join tokens, without an external etcd or PostgreSQL. The API follows Canonical's microcluster
-//! (Go); this is an independent implementation.
+//! A clustering daemon and SDK. Your application links this crate and becomes a highly available daemon, with a REST
+//! API over mTLS, joins by token, and an SQLite database that is replicated through Raft. It serves the Core API under
+//! `/core/control`, `/core/1.0` and `/core/internal`, and you add resources, additional servers and hooks. The API
+//! follows Canonical's microcluster (Go); this is an independent implementation.
 //!
-//! This is a complete service with a replicated table and ordinary axum handlers:
+//! This complete daemon has a replicated table, and adds the resource `/1.0/notes` to the Core API:
 //!
 //! ```no_run
-//! use microcluster::axum::{Json, Router, extract::State, routing::get};
-//! use microcluster::{Daemon, LazyDatabase, Result, RunError, db::Consistency};
+//! use microcluster::{Daemon, Endpoint, Json, Resources, Response, Result, RunError, Server, State, db::Consistency};
 //!
-//! async fn add(State(database): State<LazyDatabase>, text: String) -> Result<()> {
-//!     database.get()?.execute("INSERT INTO notes (text) VALUES (?1)", [text]).await?;
-//!     Ok(())
+//! async fn note_add(state: State, Json(text): Json<String>) -> Result<Response> {
+//!     state.database()?.execute("INSERT INTO notes (text) VALUES (?1)", [text]).await?;
+//!     Ok(Response::empty())
 //! }
 //!
-//! async fn list(State(database): State<LazyDatabase>) -> Result<Json<Vec<String>>> {
+//! async fn notes_list(state: State) -> Result<Json<Vec<String>>> {
 //!     // Sees every acknowledged write, whichever member received it.
 //!     let sql = "SELECT text FROM notes ORDER BY id";
-//!     Ok(Json(database.get()?.query_as(Consistency::Linearizable, sql, ()).await?))
+//!     Ok(Json(state.database()?.query_as(Consistency::Linearizable, sql, ()).await?))
 //! }
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), RunError> {
-//!     let daemon = Daemon::builder("notes-data")
+//!     let state_dir = std::env::args().nth(1).unwrap_or("m1".into());
+//!     let notes = Resources::at("1.0").endpoint(Endpoint::new("notes").get(notes_list).post(note_add));
+//!     Daemon::builder(state_dir)
 //!         .schema(["CREATE TABLE notes (id INTEGER PRIMARY KEY, text TEXT NOT NULL)"])
-//!         // The first start creates a cluster. Other members reach this one at this address.
-//!         .auto_init("127.0.0.1:9000");
-//!     let routes = Router::new().route("/notes", get(list).post(add)).with_state(daemon.lazy_database());
-//!     daemon.router("127.0.0.1:3000", routes).run().await
+//!         .server("notes", Server::core_api().serve_unix().resources(notes))
+//!         .run()
+//!         .await
 //! }
 //! ```
 //!
-//! Further members [join](Builder::join_token) with a token from `microctl`, in the crate `microclusterd`. Every member
-//! serves the routes and holds a full replica of the database. The handbook is in the repository's `doc/` directory;
-//! start with `doc/tutorial.md`.
+//! `microctl init`, from the crate `microclusterd`, then bootstraps a cluster or joins one. Every member serves the
+//! resource and holds a full replica of the database. The handbook is in the repository's `doc/` directory; start with
+//! `doc/concepts.md`.
 //!
 //! # Where to look
 //!

@@ -1,6 +1,10 @@
 //! Runs the handbook's Rust examples as doctests. They are tested here because the crates' packages do not include the
 //! handbook.
 
+#[doc = include_str!("../../README.md")]
+struct Readme;
+#[doc = include_str!("../../doc/concepts.md")]
+struct Concepts;
 #[doc = include_str!("../../doc/tutorial.md")]
 struct Tutorial;
 #[doc = include_str!("../../doc/porting.md")]

@@ -4,11 +4,18 @@ use std::fmt::Write;
 
 use serde_json::{Map, Value};
 
+const SCOPE: &str = "\
+    This page covers all routes under `/core/1.0` and `/core/control`. Of `/core/internal`, it covers only \
+    `/core/internal/sql`, which clients use. The other internal routes carry calls between members, such as Raft, the \
+    admission of joiners, heartbeats and hooks, and the sessions of `microctl sql`. \
+    [Concepts](concepts.md#the-core-api) explains the three prefixes.";
+
 /// The whole reference.
 pub(super) fn reference(document: &Value) -> String {
     let mut out = String::from("# REST API\n\n<!-- Generated from the code by a test. Do not edit. -->\n\n");
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     line(&mut out, &text(&document["info"]["description"]));
+    line(&mut out, SCOPE);
     line(&mut out, "Every daemon serves this reference as OpenAPI 3.1 at `/core/1.0/openapi.json`.");
     for tag in document["tags"].as_array().into_iter().flatten() {
         line(&mut out, &format!("## {}", capital(&text(&tag["name"]))));
