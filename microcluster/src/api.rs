@@ -5,6 +5,8 @@
 //!   between takes a `MemoryReservation` first.
 //! - **Revocation.** Handlers, bodies and WebSockets all wait for the request's `Revocation` (`api/revocation.rs`),
 //!   also on a member that it is forwarded to. Its writes carry a tag by which the leader cancels them.
+//! - **Authorization.** The caches that admit a request can be stale. The request's scope therefore carries what it
+//!   was admitted by, and `db` confirms that on each state that the request reads or writes.
 
 mod access_checks;
 mod admission_control;

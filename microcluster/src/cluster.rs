@@ -47,7 +47,8 @@ pub(crate) use operations::upgrade::{
 };
 pub use operations::users::User;
 pub(crate) use operations::users::{
-    Credential, GrantError, ModuleTables, Owner, Revoked, SESSION_TIME, TOKEN_PREFIX, UserError, includes, keep_users,
+    Credential, GrantError, GrantTable, ModuleTables, Owner, Revoked, SESSION_TIME, TOKEN_PREFIX, UserError, includes,
+    keep_users,
 };
 pub(crate) use operations::vacuum::keep_small;
 pub(crate) use operations::{certificates, divergence_check, fleet, join, member_config, recovery_members};

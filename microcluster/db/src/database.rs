@@ -44,7 +44,7 @@ use super::state::activity::{Kind, Listing};
 use super::state::operation::Operation;
 use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level};
 use super::timeouts::{Timings, WriteTimeouts};
-use super::write::{Caller, Fence, Forwarder, Transactions, client};
+use super::write::{AccessCheck, Authorization, Caller, Fence, Forwarder, Transactions, client};
 use crate::database::methods::*;
 use crate::support::opaque::Opaque;
 use crate::support::own_tasks::OwnTasks;
@@ -309,6 +309,9 @@ impl Database {
     ) -> Result<T, Error> {
         let Inner { reads, shared, .. } = &**self.inner;
         if let Some(result) = reads.inline(&shared.quotas, |operation| read(&shared.readers, operation)) {
+            if let Some(check) = self.check_read() {
+                check.await?;
+            }
             return result;
         }
         // Boxed, so that the future of a quick read stays small.
@@ -358,7 +361,16 @@ impl Database {
             let _entered = span.enter();
             read(&shared.readers, operation)
         };
-        reads.blocking(own_tasks, timings.read, start, read).await
+        let result = reads.blocking(own_tasks, timings.read, start, read).await;
+        if let Some(check) = self.check_read() {
+            check.await?;
+        }
+        result
+    }
+
+    /// Must follow every read, even a failed one, because its error can reveal data too.
+    fn check_read(&self) -> Option<AccessCheck> {
+        self.inner.forwarder.check_read(self.caller.scope)
     }
 }
 
@@ -382,6 +394,12 @@ pub impl Database {
     /// Executes an SQL script in one transaction.
     async fn script(&self, script: String) -> Result<Vec<QueryResult>, Error> {
         self.write(vec![Statement::new(script)], WriteOptions { is_checked: true, ..WriteForm::Script.into() }).await
+    }
+
+    /// The check that a request has to pass before it uses data that came from this replica in another way than by a
+    /// read of its own, for example from a cache. Usually there is none.
+    fn access_check(&self, authorization: &Arc<Authorization>) -> Option<AccessCheck> {
+        self.inner.forwarder.check_read_of(authorization, self.caller.scope)
     }
 
     /// Why Raft has stopped.

@@ -11,6 +11,7 @@ mod lock_messages;
 mod monotonic_clock;
 mod named_parameters;
 mod parameters;
+mod premise;
 mod raft_types;
 mod receipt;
 mod recovery_id;
@@ -40,6 +41,8 @@ pub(crate) use monotonic_clock::ClusterClock;
 pub use named_parameters::Named;
 pub(crate) use named_parameters::places;
 pub use parameters::{Parameters, Params};
+pub use premise::Premise;
+pub(crate) use premise::{AccessChanged, Premises};
 pub(crate) use raft_types::{
     Applied, Command, ERA_TERMS, Entry, LeaderId, LogId, Membership, NOBODY, Snapshot, SnapshotData, SnapshotMeta,
     StoredMembership, TypeConfig, Vote,

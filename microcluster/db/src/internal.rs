@@ -4,7 +4,7 @@ pub use crate::database::{
     ClockOffset, CopyError, DatabaseCopy, DeclaredTypes, Journal, JournalReport, LogChunk, ModuleSchemas, PingError,
     RestoreError, Restored, SchemaCheck, SentKey, StateSize, Upgrade, WriteForm, WriteOptions, level_in, written_rows,
 };
-pub use crate::entry::{KeyReused, Permissions, RestoreParameters};
+pub use crate::entry::{KeyReused, Permissions, Premise, RestoreParameters};
 pub use crate::point_in_time_replay::{Replay, ReplayError};
 pub use crate::pooled_session::{PooledSession, SessionPool};
 pub use crate::raft::{
@@ -26,7 +26,9 @@ pub use crate::support::disk_health::DiskHealth;
 pub use crate::support::progress;
 pub use crate::support::requester::{Requester, RevocableWrites};
 pub use crate::timeouts::Timings;
-pub use crate::write::{Fence, LockMetrics, periodic};
+pub use crate::write::{
+    AccessCheck, Authorization, Denial, Fence, LockMetrics, Requirement, Review, Revocable, periodic,
+};
 
 /// The internal methods of the public types.
 pub mod methods {

@@ -16,6 +16,7 @@ mod idempotency;
 pub(crate) mod local_queries;
 mod module_versions;
 pub(crate) mod operation;
+mod premises;
 mod read_scheduler;
 mod reader_pool;
 pub(crate) mod recovery_history;

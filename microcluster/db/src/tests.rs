@@ -1,5 +1,6 @@
 //! The database as an application uses it: SQL and closures. Tests of several members are in `members`.
 
+mod authorization;
 mod budgets;
 mod closures;
 mod crash_safety;

@@ -1,5 +1,6 @@
 //! Takes a write to the leader and into a log entry, and returns its outcome. `doc/write-path.md` has the design.
 
+mod authorization;
 mod caller;
 mod disk_reserve;
 mod durations;
@@ -11,9 +12,11 @@ mod order;
 mod sequencer;
 mod transaction;
 
+pub use authorization::{Authorization, Denial, Requirement, Review, Revocable};
 pub use caller::periodic;
 pub(crate) use caller::{Caller, client};
 pub use fencing::Fence;
+pub use forwarder::AccessCheck;
 pub(crate) use forwarder::{Forwarder, IN_FLIGHT_MAX};
 pub use lock_metrics::LockMetrics;
 pub(crate) use sequencer::Sequencer;

@@ -20,7 +20,7 @@ use super::body_limits;
 use super::caller::{Caller, PASSED_ON};
 use super::context::RequestContext;
 use super::envelope::EMPTY;
-use super::revocation::name_credential;
+use super::revocation::ForwardedCredential;
 use super::route::Route;
 use crate::cluster::Node;
 use crate::db::methods::*;
@@ -320,14 +320,14 @@ async fn send(
 pub(super) fn mark<B>(request: &mut http::Request<B>) {
     let context = RequestContext::of(request.extensions()).ok();
     let caller = context.map_or(Caller::Anonymous, RequestContext::caller);
-    let credential = context.and_then(|context| context.user.clone());
+    let credential = context.and_then(ForwardedCredential::of);
     let (headers, caller) = (request.headers_mut(), caller.to_header());
     // The groups in an issuer's token are in both headers, which together could exceed the receiver's limit.
     if caller.len() > CALLER_WITH_TOKEN_BYTES_MAX {
         headers.remove(AUTHORIZATION);
     }
     headers.insert(PASSED_ON, caller);
-    name_credential(credential.as_deref(), headers);
+    ForwardedCredential::write(credential, headers);
 }
 
 /// Removes the headers that are for one connection alone.

@@ -30,8 +30,13 @@ impl Caller {
 }
 
 /// The caller, for routes that need it and for forwarded requests. A member may name the caller for whom it forwards
-/// the request; from other clients that header is removed.
-pub(super) async fn find_caller(route: &Route, context: &RequestContext, headers: &mut HeaderMap) -> Option<Caller> {
+/// the request; from other clients that header is removed. Sets `unsure` if the caller may be a member.
+pub(super) async fn find_caller(
+    route: &Route,
+    context: &RequestContext,
+    headers: &mut HeaderMap,
+    unsure: &mut Option<Error>,
+) -> Option<Caller> {
     let forwarded_for = rare_headers::find(headers, &PASSED_ON).map(Caller::from_header);
     if forwarded_for.is_none() && route.check.is_none() && !route.leader && !route.target {
         return None;
@@ -45,7 +50,9 @@ pub(super) async fn find_caller(route: &Route, context: &RequestContext, headers
             || node.trust.trusted_as(&certificate) == Some(TrustedAs::Joiner))
     {
         // Updates the trust store, because the member may be new. After an error the certificate stays unknown.
-        Box::pin(node.trust_refresher.trusted_as(&certificate)).await.ok();
+        if let Err(error) = Box::pin(node.trust_refresher.trusted_as(&certificate)).await {
+            unsure.get_or_insert(error.into());
+        }
     }
     Some(match (context.connected(), forwarded_for) {
         (Caller::Member(_), Some(caller)) => caller,

@@ -4,15 +4,16 @@ use axum::Extension;
 
 use super::context::RequestContext;
 use super::envelope::ApiResponse;
+use super::rbac;
 use super::rbac::Users;
 use super::route::{Access, Route};
 use super::route_table::table;
-use super::{rbac, sql_access};
+use crate::error::Result;
 
 /// GET `/core/1.0/whoami/routes`
-pub(super) async fn routes_list(Extension(context): Extension<RequestContext>) -> ApiResponse<Vec<String>> {
+pub(super) async fn routes_list(Extension(context): Extension<RequestContext>) -> Result<ApiResponse<Vec<String>>> {
     let has_sql = match context.user.as_ref().filter(|credential| !credential.user.is_admin()) {
-        Some(credential) => sql_access::granted(&context.state, &credential.user).await.is_ok(),
+        Some(credential) => context.state.joined_node()?.users.cached_grants().await?.admits(&credential.user),
         None => true,
     };
     let is_permitted = |route: &Route| match (route.access, &context.user) {
@@ -24,5 +25,5 @@ pub(super) async fn routes_list(Extension(context): Extension<RequestContext>) -
     };
     let documented = table().into_iter().filter(|route| route.operation.is_some());
     let routes = documented.filter(is_permitted).filter_map(|route| Some(format!("{} {}", route.method?, route.path)));
-    ApiResponse(routes.collect())
+    Ok(ApiResponse(routes.collect()))
 }

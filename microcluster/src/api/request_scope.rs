@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use super::admission_control::Admitted;
 use super::revocation::Revocation;
-use crate::db::Requester;
+use crate::db::{Authorization, Requester};
 use crate::memory_budget::RequestMemory;
 
 tokio::task_local! {
@@ -43,18 +43,30 @@ impl RequestScope {
         CURRENT.try_with(|_| ()).is_ok()
     }
 
-    /// For a stream or a WebSocket, which outlive their handler: the request's memory, and the client that it counts
-    /// against by now. The description would keep the connection's read buffer alive.
+    /// For a stream or a WebSocket, which outlive their handler: the request's memory and authorization, and the
+    /// client that it counts against by now. The description would keep the connection's read buffer alive.
     pub fn after_handler() -> RequestScope {
         let RequestScope { requester, memory, grant } = RequestScope::current();
         let key = grant.slot.and_then(|slot| slot.lock().client()).or(requester.key);
-        RequestScope { requester: Requester::with_key(key), memory, grant: Grant::default() }
+        let requester = Requester { authorization: requester.authorization, ..Requester::with_key(key) };
+        RequestScope { requester, memory, grant: Grant::default() }
     }
 
     /// Ties the scope's writes and SQL permissions to this access.
     pub fn revoked_by(mut self, revocation: &Revocation) -> RequestScope {
         self.requester.writes = Some(Arc::clone(revocation.writes()));
         self.grant.revocation = Some(revocation.clone());
+        self.authorized_by(revocation)
+    }
+
+    /// Has the scope's reads and writes confirm this access, in addition to any that they confirm already.
+    pub(super) fn authorized_by(mut self, revocation: &Revocation) -> RequestScope {
+        let own = Arc::clone(revocation.authorization());
+        let both = match Authorization::of(&self.requester) {
+            Some(outer) if !Arc::ptr_eq(&outer, &own) => Authorization::within(vec![outer, own]),
+            _ => own,
+        };
+        self.requester.authorization = Some(both);
         self
     }
 

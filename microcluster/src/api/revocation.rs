@@ -1,28 +1,31 @@
 //! Stops a request, its stream and its transactions when the access that admitted it is revoked.
 
 mod abort;
+mod confirmation;
 mod disconnect;
+mod forwarded;
 
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use axum::extract::FromRequestParts;
 use futures_util::future::OptionFuture;
+use http::HeaderMap;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue};
-use microcluster_client::{CredentialKind, Fingerprint, SqlPermissions};
+use microcluster_client::{Fingerprint, SqlPermissions};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::caller::{Caller, PASSED_ON};
 use super::context::RequestContext;
 use super::request_scope::RequestScope;
+use super::route::{Access, Route};
 use super::user_authentication::invalid;
 use super::websocket_close::End;
 use crate::cluster::Credential;
-use crate::db::RevocableWrites;
 use crate::db::methods::*;
+use crate::db::{Authorization, Denial, Requirement, Revocable, RevocableWrites};
 use crate::error::Error;
 use crate::fair_share::ClientKey;
 use crate::memory_budget::{Bound, RequestMemory};
@@ -30,10 +33,10 @@ use crate::state::State;
 use crate::tasks::Tasks;
 
 pub(super) use abort::{cut_off_request, while_valid};
-pub(super) use disconnect::CancelOnDisconnect;
+pub(super) use disconnect::{CancelOnDisconnect, NoteDisconnect};
+pub(super) use forwarded::ForwardedCredential;
 
-/// Names the credential behind a forwarded request: its fingerprint, and its expiry in Unix seconds.
-const FORWARDED_CREDENTIAL: HeaderName = HeaderName::from_static("microcluster-credential");
+const UNCONFIRMED: &str = "this member cannot confirm the caller's access";
 /// The pause after each attempt to cancel the writes. A write that is on its way to the leader escapes one attempt.
 const CANCEL_PAUSES: [Duration; 3] = [Duration::from_millis(250), Duration::from_secs(1), Duration::ZERO];
 /// How often a check that has no change notification is repeated for an open request.
@@ -46,6 +49,9 @@ pub(super) const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// permission after [`Caller::database`]. The daemon then closes the response stream or WebSocket, and cancels the
 /// request's transactions, whether they hold the write lock or wait for it. It drops the handler of a `GET`. Other
 /// handlers continue, but cannot read more of the request body or write to the database.
+///
+/// Each read and write of a handler also confirms the caller's access on the state that it uses, so a member that has
+/// missed a revocation grants nothing by catching up.
 ///
 /// Work that a handler moves to another task is covered once it runs in [`Revocation::guard`]:
 ///
@@ -74,6 +80,7 @@ struct Admitted {
     members: [Option<Fingerprint>; 2],
     /// When the credential behind a forwarded request expires, if no table has it.
     expires_at: Option<tokio::time::Instant>,
+    authorization: Arc<Authorization>,
     writes: OnceLock<Arc<RevocableWrites>>,
     client: Mutex<Option<ClientKey>>,
     /// The SQL permissions that the request has used, and that are therefore checked again.
@@ -81,6 +88,8 @@ struct Admitted {
     end: OnceLock<End>,
     /// Cancelled on revocation, and when the request is over.
     over: OnceLock<CancellationToken>,
+    /// Cancelled when the client disconnects while its handler continues.
+    client_left: OnceLock<CancellationToken>,
 }
 
 impl Revocation {
@@ -111,36 +120,90 @@ impl Revocation {
     /// In a task of its own, its database calls and [memory](crate::MemoryReservation) count against the same client.
     ///
     /// # Errors
-    /// 401 or 403 if the access is revoked first.
+    /// 401 or 403 if the access is revoked first; 503 or 504 if it cannot be confirmed.
     pub async fn guard<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
-        self.until_ended(self.scope().enter(work)).await.map_err(rejection)
+        let done = self.until_ended(self.scope().enter(work)).await.map_err(|end| self.rejection(end))?;
+        // The work itself may have found the revocation.
+        self.verdict().map(|()| done)
     }
 
-    /// For a request that has passed the access checks.
-    pub(super) fn of(context: &RequestContext, headers: &HeaderMap, is_detached: bool) -> Revocation {
-        let (mut credential, mut members, mut expires_at) = (context.user.clone(), [None; 2], None);
-        if let (None, Some(certificate)) = (&credential, context.connection.certificate)
+    /// For a request that has passed the access checks. `forwarded_user` is the credential behind a forwarded one.
+    pub(super) fn of(
+        route: &Route,
+        context: &RequestContext,
+        headers: &HeaderMap,
+        forwarded_user: Option<Arc<Credential>>,
+    ) -> Revocation {
+        let (credential, mut members, mut expires_at) =
+            (forwarded_user.or_else(|| context.user.clone()), [None; 2], None);
+        let mut requirements = credential.as_ref().and_then(|it| it.requirement()).map_or_else(Vec::new, |it| vec![it]);
+        if let (None, Some(certificate)) = (&context.user, context.connection.certificate)
             && let Ok(node) = context.state.joined_node()
         {
-            // The member may have been removed since the checks.
-            let is_member = matches!(context.caller, Some(Caller::Member(_))) || node.trust.is_trusted(&certificate);
-            // A mutating request outlives the member that has only forwarded it: it may be what removes that member.
             let is_forwarded = headers.contains_key(PASSED_ON);
-            members[0] = (is_member && !(is_forwarded && is_detached)).then_some(certificate);
-            if let (true, Some(Caller::Member(name))) = (is_forwarded, &context.caller) {
-                members[1] = node.trust.current().named(name).map(|member| member.fingerprint);
+            // The member may have been removed since the checks.
+            let is_member = is_forwarded
+                || matches!(route.access, Access::Member | Access::Joiner)
+                || matches!(context.caller, Some(Caller::Member(_)))
+                || node.trust.is_trusted(&certificate);
+            // A mutating request outlives the member that has only forwarded it: it may be what removes that member.
+            let is_initial = is_forwarded && route.detached;
+            members[0] = (is_member && !is_initial).then_some(certificate);
+            let mut sender = None;
+            match (&context.caller, ForwardedCredential::read(headers)) {
+                (Some(Caller::Member(name)), named) if is_forwarded => {
+                    members[1] = node.trust.current().named(name).map(|member| member.fingerprint);
+                    // The name may have a new owner. 0.1.13 sends nothing else.
+                    sender = named.map(|named| named.fingerprint).or(members[1]);
+                }
+                (_, Some(named)) if credential.is_none() => {
+                    let seconds =
+                        u64::try_from(named.expires_at.saturating_sub(node.now().unix_seconds())).unwrap_or_default();
+                    expires_at = tokio::time::Instant::now().checked_add(Duration::from_secs(seconds));
+                }
+                _ => {}
             }
-            if let Some((fingerprint, expiry)) = forwarded_credential(headers) {
-                let kinds = [CredentialKind::Token, CredentialKind::Certificate, CredentialKind::Session];
-                credential = kinds.into_iter().find_map(|kind| node.users.cache.find(kind, &fingerprint, node.now()));
-                let seconds = u64::try_from(expiry.saturating_sub(node.now().unix_seconds())).unwrap_or_default();
-                let deadline = tokio::time::Instant::now().checked_add(Duration::from_secs(seconds));
-                expires_at = deadline.filter(|_| credential.is_none());
+            // Members find and diagnose each other with these reads, also while their member tables differ.
+            let is_internal =
+                route.is_core() && (!route.is_for_users() || route.works_without_quorum && !route.detached);
+            if is_member && !is_internal {
+                requirements.push(Requirement { is_initial, ..node.users.members.of(certificate) });
+                requirements.extend(sender.map(|sender| node.users.members.of(sender)));
             }
         }
         let (state, tasks) = (context.state.clone(), context.tasks.clone());
-        let (writes, client, sql, end, over) = Default::default();
-        Revocation(Arc::new(Admitted { state, tasks, credential, members, expires_at, writes, client, sql, end, over }))
+        Revocation(Arc::new_cyclic(|admitted: &Weak<Admitted>| {
+            let authorization = Authorization::new(admitted.clone(), requirements, route.is_operation());
+            let (writes, client, sql, end, over, client_left) = Default::default();
+            Admitted {
+                state,
+                tasks,
+                credential,
+                members,
+                expires_at,
+                authorization,
+                writes,
+                client,
+                sql,
+                end,
+                over,
+                client_left,
+            }
+        }))
+    }
+
+    pub(super) fn authorization(&self) -> &Arc<Authorization> {
+        &self.0.authorization
+    }
+
+    /// The error for a request that was stopped.
+    fn rejection(&self, end: End) -> Error {
+        if end == End::Unconfirmed && self.authorization().is_in_doubt() {
+            return Error::timeout(format!(
+                "{UNCONFIRMED}, and the request may have made changes; check before you retry"
+            ));
+        }
+        rejection(end)
     }
 
     /// Runs `work` until the access is revoked, and returns the cause then.
@@ -288,26 +351,30 @@ impl fmt::Debug for Revocation {
     }
 }
 
-/// Tells the member that handles a forwarded request which credential to follow. Older versions ignore the header.
-pub(super) fn name_credential(credential: Option<&Credential>, headers: &mut HeaderMap) {
-    headers.remove(FORWARDED_CREDENTIAL);
-    let text = credential.map(|known| format!("{} {}", known.fingerprint, known.expires_at.unix_seconds()));
-    if let Some(Ok(value)) = text.map(HeaderValue::try_from) {
-        headers.insert(FORWARDED_CREDENTIAL, value);
+impl Revocable for Admitted {
+    fn deny(&self, denial: Denial) {
+        self.revoke(denial.into());
     }
 }
 
-fn forwarded_credential(headers: &HeaderMap) -> Option<(Fingerprint, i64)> {
-    // The checks remove this mark unless a member has sent it.
-    headers.get(PASSED_ON)?;
-    let (fingerprint, expiry) = headers.get(FORWARDED_CREDENTIAL)?.to_str().ok()?.split_once(' ')?;
-    Some((fingerprint.parse().ok()?, expiry.parse().ok()?))
+impl From<Denial> for End {
+    fn from(denial: Denial) -> End {
+        match denial {
+            Denial::Credential => End::Revoked,
+            Denial::Member => End::Removed,
+            Denial::Permission => End::Forbidden,
+            Denial::Unconfirmed => End::Unconfirmed,
+        }
+    }
 }
 
 fn rejection(end: End) -> Error {
     match end {
         End::Revoked => invalid("the user's credential was revoked or has expired"),
         End::Removed => Error::forbidden("the calling member was removed from the cluster"),
+        End::Unconfirmed => {
+            Error::unavailable(format!("{UNCONFIRMED}; try again, or use another member")).retry_after(1)
+        }
         _ => Error::forbidden("the caller's access was revoked while the request was running"),
     }
 }

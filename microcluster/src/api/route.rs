@@ -198,6 +198,8 @@ pub(crate) struct Route {
     pub has_typed_body: bool,
     /// The handler continues when the client hangs up.
     pub detached: bool,
+    /// A core route that operators and members need during an outage, so its caller need not be confirmed first.
+    pub works_without_quorum: bool,
     /// How long the handler may take.
     pub timeout: Option<Duration>,
     /// Requests have a span in the log. Off for routes with a high rate.
@@ -220,6 +222,12 @@ pub(super) const UNIX: &[ListenerKind] = &[ListenerKind::Unix];
 impl Route {
     pub(super) fn is_core(&self) -> bool {
         self.owner == Owner::CoreApi
+    }
+
+    /// Whether the route is an operation of the cluster. It runs to completion, with its hooks, also if it revokes its
+    /// own caller.
+    pub(super) fn is_operation(&self) -> bool {
+        self.detached && self.is_core()
     }
 
     /// Whether users may do here what other clients may not.

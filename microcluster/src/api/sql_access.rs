@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
+use futures_util::future::BoxFuture;
 use http::request::Parts;
 use microcluster_client::SqlPermissions;
 
@@ -10,15 +11,22 @@ use super::caller::Caller;
 use super::context::RequestContext;
 use super::openapi::Describe;
 use super::revocation::{RECHECK_INTERVAL, Revocation};
-use crate::cluster::{ModuleTables, User, includes};
-use crate::db::Database;
+use crate::cluster::{GrantTable, ModuleTables, User, includes};
 use crate::db::methods::*;
+use crate::db::{self, Consistency, Database, Denial, Premise, Requirement, Review};
 use crate::error::Error;
 use crate::state::State;
 
 /// An extractor for the SQL routes: the handle with the caller's permissions. It also works while the member waits for
 /// an upgrade.
 pub(super) struct CallerDatabase(pub Database);
+
+/// The SQL permissions with which a request runs.
+struct UsedPermissions {
+    state: State,
+    user: User,
+    permissions: SqlPermissions,
+}
 
 impl Caller {
     /// Returns a database handle for SQL that this caller has written.
@@ -62,35 +70,65 @@ async fn restrict(state: &State, user: &User, database: Database) -> Result<Data
     if user.is_admin() {
         return Ok(database);
     }
-    let permissions = Box::pin(granted(state, user)).await?;
+    let grants = Box::pin(granted(state, user)).await?;
+    let permissions = grants.permissions(user);
+    let database = database.restricted(module_tables(state)?.restrict(&permissions));
     if let Some(revocation) = Revocation::on_first_use(&permissions) {
-        revocation.revoke_when(narrowed(state.clone(), user.clone(), permissions.clone()));
+        let used = Arc::new(UsedPermissions { state: state.clone(), user: user.clone(), permissions });
+        for premise in grants.premises(user) {
+            let review = Some(Arc::clone(&used) as _);
+            revocation.authorization().require(Requirement {
+                premise,
+                review,
+                denial: Denial::Permission,
+                is_initial: false,
+            });
+        }
+        revocation.revoke_when(used.narrowed());
     }
-    Ok(database.restricted(module_tables(state)?.restrict(&permissions)))
+    Ok(database)
 }
 
-/// Completes when the user has lost one of these permissions.
-async fn narrowed(state: State, user: User, admitted: SqlPermissions) {
-    loop {
-        tokio::time::sleep(RECHECK_INTERVAL).await;
-        if let Ok(node) = state.joined_node()
-            && node.users.sql_permissions(&user).await.is_ok_and(|current| !includes(&current, &admitted))
-        {
-            return;
+impl UsedPermissions {
+    /// Completes when the user has lost one of the permissions.
+    async fn narrowed(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+            if let Ok(node) = self.state.joined_node()
+                && node.users.sql_permissions(&self.user).await.is_ok_and(|now| !includes(&now, &self.permissions))
+            {
+                return;
+            }
         }
     }
 }
 
-/// The SQL permissions of a user who is not an admin; an error if there are none.
-pub(super) async fn granted(state: &State, user: &User) -> Result<SqlPermissions, Error> {
-    let permissions = state.joined_node()?.users.sql_permissions(user).await?;
-    if permissions.is_empty() {
+impl Review for UsedPermissions {
+    fn review(&self) -> BoxFuture<'_, Result<Option<Arc<Premise>>, db::Error>> {
+        Box::pin(async move {
+            let node = self.state.joined_node().map_err(|_| db::Error::ShuttingDown)?;
+            let grants = node.users.stored_grants(&self.user, Consistency::Local).await?;
+            Ok(includes(&grants.permissions(&self.user), &self.permissions).then(|| grants.premise(&self.user)))
+        })
+    }
+}
+
+/// The grants for a user who is not an admin; an error if there are none.
+pub(super) async fn granted(state: &State, user: &User) -> Result<GrantTable, Error> {
+    let node = state.joined_node()?;
+    let cached = node.users.cached_grants().await?;
+    if cached.admits(user) {
+        return Ok(cached);
+    }
+    // A client takes a rejection for final, so an old state must not decide.
+    let stored = Box::pin(node.users.stored_grants(user, Consistency::Linearizable)).await?;
+    if !stored.admits(user) {
         return Err(Error::forbidden(
             "this is for users in admins, or in a group with SQL permissions; an admin grants them with `microctl \
              users sql grant`",
         ));
     }
-    Ok(permissions)
+    Ok(stored)
 }
 
 pub(super) fn module_tables(state: &State) -> Result<Arc<ModuleTables>, Error> {

@@ -44,6 +44,8 @@ pub(crate) enum End {
     Revoked,
     /// A check of the application no longer admits the client.
     Forbidden,
+    /// The member cannot confirm that the client still has access.
+    Unconfirmed,
     /// The handler failed.
     Failed,
     /// A message did not fit into the memory budget.
@@ -92,6 +94,7 @@ impl End {
             End::Removed => (1008, "the member was removed from the cluster"),
             End::Revoked => (1008, "the credential was revoked or has expired"),
             End::Forbidden => (1008, "the client's access was revoked"),
+            End::Unconfirmed => (1001, "this member cannot confirm the client's access; connect to another one"),
             End::Failed => (1011, "internal error; see the daemon's log for details"),
             End::OverBudget => (1009, "a message exceeds this client's share of the memory budget (--memory-budget)"),
         }

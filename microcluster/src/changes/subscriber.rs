@@ -12,7 +12,8 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use super::history::History;
 use super::ring_buffer::{Head, Place};
 use super::topics::Subscription;
-use crate::db::{Database, Error};
+use crate::db::methods::*;
+use crate::db::{Authorization, Database, Error};
 
 pub use lag_and_gaps::FollowError;
 
@@ -96,6 +97,10 @@ impl<T: Send + Sync + 'static> Follower<T> {
         while self.page.is_empty() {
             match self.find().await? {
                 Place::Next(number, change) => {
+                    // Another task has read the change.
+                    if let Some(check) = Authorization::current().and_then(|it| self.database.access_check(&it)) {
+                        check.await?;
+                    }
                     self.after = number;
                     return Ok(Some(change));
                 }

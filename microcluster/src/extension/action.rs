@@ -238,6 +238,7 @@ impl Action {
             timeout: self.timeout,
             traced: self.traced,
             has_secrets: false,
+            works_without_quorum: false,
             handler: self.handler.clone(),
             errors: self.errors.clone(),
             operation: self.operation.clone(),

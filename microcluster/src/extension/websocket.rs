@@ -88,7 +88,14 @@ impl WebSocketUpgrade {
         Response::raw(upgrade.read_buffer_size(READ_BUFFER_BYTES).on_upgrade(move |socket| async move {
             let closing = stream_owner.begin_websocket();
             stream_owner.count_in(buffers);
-            let run = scope.revoked_by(&revocation).enter(async move { run(socket).await });
+            let run = scope.revoked_by(&revocation).enter(async {
+                // After a denial, the revocation closes the socket.
+                if Box::pin(revocation.try_confirm()).await.is_err() {
+                    std::future::pending::<()>().await;
+                }
+                revocation.confirm_in_background(true);
+                run(socket).await
+            });
             let run = AssertUnwindSafe(run).catch_unwind();
             let end = tokio::select! {
                 done = revocation.until_ended(run) => match done {

@@ -42,9 +42,17 @@ impl Database {
         self.reach(consistency).await?;
         let Inner { reads, shared, timings, .. } = &**self.inner;
         let probe = |operation: &Operation| query.count(&shared.readers, operation, INLINE_ROWS_MAX + 1);
-        if reads.inline(&shared.quotas, probe).transpose()?.is_some_and(|rows| rows <= INLINE_ROWS_MAX) {
-            let operation = Operation::new(timings.read).charged_to(&shared.quotas, self.caller.account());
-            return query.map_all(&shared.readers, &operation, &map);
+        let inline =
+            reads.inline(&shared.quotas, probe).filter(|rows| !matches!(rows, Ok(rows) if *rows > INLINE_ROWS_MAX));
+        if let Some(counted) = inline {
+            let rows = counted.and_then(|_| {
+                let operation = Operation::new(timings.read).charged_to(&shared.quotas, self.caller.account());
+                query.map_all(&shared.readers, &operation, &map)
+            });
+            if let Some(check) = self.check_read() {
+                check.await?;
+            }
+            return rows;
         }
         // Boxed, so that the future of a quick read stays small.
         Box::pin(async move {

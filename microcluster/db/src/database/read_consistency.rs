@@ -25,9 +25,14 @@ impl Database {
     ///
     /// # Errors
     /// [`Error::NoQuorum`], or [`Error::Busy`] if this member lags, after the request timeout. The time in which the
-    /// member applies a long write does not count.
+    /// member applies a long write does not count. In a handler, [`Error::Cancelled`] if the caller has lost its
+    /// access by then.
     pub async fn linearize(&self) -> Result<(), Error> {
-        self.reach_index(None).await
+        self.reach_index(None).await?;
+        if let Some(check) = self.check_read() {
+            check.await?;
+        }
+        Ok(())
     }
 
     /// Returns a log index that covers every write and read that this member has served. A later read with

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::premise::Premises;
 use super::request::{Outcome, Request};
 use crate::support::client_key::ClientKey;
 
@@ -33,6 +34,9 @@ pub(crate) struct Terms {
     /// Sent after the other fields, in a frame of another kind.
     #[serde(skip)]
     pub claimant: Claimant,
+    /// The write runs only if these are true. Sent like the claimant.
+    #[serde(skip)]
+    pub premises: Premises,
 }
 
 /// A member's call to the leader about the write lock.

@@ -262,6 +262,9 @@ pub enum Failure {
     },
     /// See [`KeyReused`].
     KeyReused,
+    /// A premise of the write was false. Only in a [`Body::Rejected`], from
+    /// [`Level::ACCESS_CHECKS`](crate::Level::ACCESS_CHECKS) on.
+    AccessChanged,
 }
 
 impl Failure {
@@ -291,6 +294,7 @@ impl From<Failure> for Error {
             Failure::TooManySteps { limit } => Error::TooManySteps { limit },
             // No caller waits for this answer, because the origin has given up the request.
             Failure::Stale => Error::Conflict { attempts: 1 },
+            Failure::AccessChanged => Error::Busy { detail: "the caller's permissions keep changing" },
             Failure::Conflict => Error::Conflict { attempts: 1 },
             Failure::ResultLost => Error::ResultLost,
             Failure::TooLong { limit } => Error::TooLong { what: "the write", limit },

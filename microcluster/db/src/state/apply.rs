@@ -19,10 +19,12 @@ use super::determinism::mend_checks;
 use super::executor::Executor;
 use super::idempotency;
 use super::operation::{self, without_depth_limit};
+use super::premises::AccessIndex;
 use super::replay::Rules;
 use super::written_tables::Written;
 use crate::entry::{
-    Batch, CompletedWrite, DecodeError, Entry, Execution, Failure, LogId, Outcome, Request, RequestId, StoredMembership,
+    Batch, CompletedWrite, DecodeError, Entry, Execution, Failure, LogId, Outcome, Request, RequestId, Scope,
+    StoredMembership,
 };
 use crate::support::errors::chain;
 use deferred_keys::DeferredKeys;
@@ -91,6 +93,7 @@ pub(crate) struct Applier {
     pending: Option<Pending>,
     /// The failure of the restricted request that is being executed, if it has run and failed.
     restricted_failure: Option<Failure>,
+    pub access_index: AccessIndex,
 }
 
 impl Applier {
@@ -122,6 +125,7 @@ impl Applier {
             needs_reopening: false,
             pending: None,
             restricted_failure: None,
+            access_index: AccessIndex::default(),
         })
     }
 
@@ -296,6 +300,9 @@ impl Applier {
         place: Place,
         in_any_order: bool,
     ) -> rusqlite::Result<Result<Outcome, Failure>> {
+        if request.scope == Scope::Core {
+            self.access_index.raise(place.log_id.index);
+        }
         self.executor.limit_steps(place.execution.is_none());
         let ran = self.executor.run(request, in_any_order)?;
         // If the attempt with rows in any order fails too, `run_request` chooses between the failures.
@@ -362,7 +369,8 @@ impl Applier {
         let opened = Applier::open(&self.path)?;
         // Also those that requests before this one have written.
         opened.executor.note_everything_written();
-        *self = Applier { group_ended_by: self.group_ended_by.take(), is_reopened: true, ..opened };
+        let access_index = self.access_index.clone();
+        *self = Applier { group_ended_by: self.group_ended_by.take(), is_reopened: true, access_index, ..opened };
         Ok(())
     }
 

@@ -17,6 +17,7 @@ use super::budgets::Budgets;
 use super::digest::{Digest, Digests};
 use super::file_lock::FileLock;
 use super::operation::{Quotas, vfs};
+use super::premises::AccessIndex;
 use super::reader_pool::Readers;
 use super::recovery_history::recoveries;
 use super::shortage::{Panicked, Shortage};
@@ -60,6 +61,7 @@ pub struct Replica {
     /// members that it is committed. Never lower than `applied`. Once a leader has applied an entry of its own
     /// term, this includes what earlier leaders have told other members.
     pub visible: Arc<AtomicU64>,
+    pub access_index: AccessIndex,
     /// The reason why this member's files must not be used any more; `None` if they may be used.
     pub corruption: watch::Sender<Option<String>>,
     /// The last recovery from a lost quorum in the history of the state; all zeros if there was none.
@@ -203,6 +205,7 @@ impl Writer {
         state_file::sync(&path, &disk)?;
         let position = applier.position().clone();
         let applied = position.last_applied.map_or(0, |log_id| log_id.index);
+        applier.access_index.raise(applied);
         let corruption = watch::Sender::new(None);
         let shared = Arc::new(Replica {
             quotas: Arc::new(Quotas::new(&budgets, dir)),
@@ -216,6 +219,7 @@ impl Writer {
             tables: Arc::default(),
             applied: watch::Sender::new(applied),
             visible: Arc::new(AtomicU64::new(applied)),
+            access_index: applier.access_index.clone(),
             corruption,
             recovery: watch::Sender::new(last_recovery(&applier)?),
             disk,

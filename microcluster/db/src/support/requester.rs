@@ -1,5 +1,6 @@
 //! The client on whose behalf a task uses the database.
 
+use std::any::Any;
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, OnceLock};
@@ -19,6 +20,8 @@ pub struct Requester {
     pub description: Option<Arc<dyn Display + Send + Sync>>,
     /// Ties the writes to the client's access.
     pub writes: Option<Arc<RevocableWrites>>,
+    /// The request's `Authorization`, whose type belongs to a higher layer.
+    pub authorization: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 /// The writes of one request or session.

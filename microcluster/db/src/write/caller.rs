@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::authorization::revoked;
 use super::fencing::Fence;
 use super::order::WriteOrder;
 use crate::entry::{Body, Claimant, Error, Permissions, Scope, Terms};
@@ -49,7 +50,7 @@ impl Caller {
     pub fn check_access(&self) -> Result<(), Error> {
         let is_admitted = || Requester::current(|requester| Some(requester.writes.as_ref()?.admit())).unwrap_or(true);
         if self.scope == Scope::User && !is_admitted() {
-            return Err(Error::Cancelled { reason: "the client's access was revoked".to_owned() });
+            return Err(revoked());
         }
         Ok(())
     }
@@ -84,7 +85,7 @@ impl Caller {
         let WriteTimeouts { execution, queue, .. } = self.timeouts;
         let claimant = self.claimant();
         let queue = if claimant == Claimant::Periodic { queue + UNCONTENDED_MAX } else { queue };
-        Terms { client: self.client(), execution, queue, claimant }
+        Terms { client: self.client(), execution, queue, claimant, premises: Vec::new() }
     }
 }
 

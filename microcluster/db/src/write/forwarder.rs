@@ -1,6 +1,7 @@
 //! The calls that a member makes to its leader: writes, the write lock and the read index. Each write gets an id that
 //! it keeps when it is sent again.
 
+mod access_checks;
 mod forward_to_leader;
 mod plain_write;
 mod read_index_batch;
@@ -25,6 +26,7 @@ use crate::entry::{
 use crate::raft::{Consensus, Peers, ReadIndex, Status};
 use crate::state::{DiskSpace, Level, Replica};
 use crate::support::own_tasks::OwnTasks;
+pub use access_checks::AccessCheck;
 pub(super) use forward_to_leader::BUSY;
 use forward_to_leader::{Leader, Locking, ReadingIndex};
 use read_index_batch::ReadIndexBatch;

@@ -72,7 +72,13 @@ impl Sequencer {
             let timings = &self.consensus.timings;
             let is_core = submission.request.scope == Scope::Core;
             let execution = if is_core { timings.writes.migration } else { timings.writes.execution };
-            Terms { client: String::new(), execution, queue: timings.request, claimant: Claimant::Unknown }
+            Terms {
+                client: String::new(),
+                execution,
+                queue: timings.request,
+                claimant: Claimant::Unknown,
+                premises: Vec::new(),
+            }
         });
         let response = self.queue.push_write(submission, terms, permit)?;
         response.await.unwrap_or(Err(SubmitError::Lost))

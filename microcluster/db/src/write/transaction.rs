@@ -178,13 +178,20 @@ impl Transactions {
                     // The closure may have failed, or found nothing to do, only because this member is behind.
                     let needs_proof = returned.depends_on_data && (start == Start::Confirmed || !returned.is_ok);
                     if is_confirmed || !needs_proof || self.catch_up(caller).await? <= index {
+                        if let Some(check) = self.forwarder.check_read(caller.scope) {
+                            check.await?;
+                        }
                         return Ok(returned);
                     }
                     is_confirmed = true;
                 }
             }
             // This task keeps the closure, so that Raft's thread does not have to run its destructor.
-            self.enqueue(caller, Work::Closure(Arc::clone(&body)))?.outcome().await
+            let start = |premises| {
+                let queued = self.enqueue(caller, premises, Work::Closure(Arc::clone(&body)));
+                async move { queued?.outcome().await }
+            };
+            self.forwarder.authorized(caller, start).await
         })
     }
 
@@ -263,7 +270,7 @@ impl Transactions {
             caller.settled().await;
             // The transaction returns rows before it commits, so they must not come from a deposed leader's state.
             self.catch_up(caller).await?;
-            AsyncTransaction::begin(self, caller).await
+            self.forwarder.authorized(caller, |premises| AsyncTransaction::begin(self, caller, premises)).await
         })
     }
 

@@ -15,7 +15,7 @@ use crate::api::context::{RequestContext, SqlClient};
 use crate::api::leader_forwarding::{self, Outcome};
 use crate::api::memory_metering::Metered;
 use crate::api::request_scope::{Grant, RequestScope};
-use crate::api::revocation::Revocation;
+use crate::api::revocation::{NoteDisconnect, Revocation};
 use crate::api::route::Route;
 use crate::api::target_proxy;
 use crate::db::Requester;
@@ -38,18 +38,28 @@ pub(super) async fn run(
         Err(e) => return e.into_response(),
     };
     let mut scope = RequestScope {
-        requester: Requester { key, description: Some(Arc::new(SqlClient::of(request))), writes: None },
+        requester: Requester { key, description: Some(Arc::new(SqlClient::of(request))), ..Requester::default() },
         memory: metered.as_ref().map(|metered| metered.memory.clone()),
         grant: Grant { slot: Some(Arc::new(Mutex::new(slot))), revocation: None },
     };
     if let Some(revocation) = revocation {
+        // The caches follow the replica with a delay. Other errors are left to the handler's own reads and writes.
+        if let Some(check) = revocation.check()
+            && check.await.is_err()
+            && let Err(e) = revocation.verdict()
+        {
+            return e.into_response();
+        }
         revocation.count_against(key);
-        scope = scope.revoked_by(revocation);
+        scope = if route.is_operation() { scope.authorized_by(revocation) } else { scope.revoked_by(revocation) };
     }
     if route.detached {
         let (route, state, span) = (route.clone(), context.state.clone(), Span::current());
-        let (mut request, revocation) = (std::mem::take(request), revocation.cloned());
-        let run = Box::pin(scope.enter(async move { forward_or_handle(&route, state, metered, &mut request).await }));
+        let (on_disconnect, access) = (NoteDisconnect(revocation), revocation.cloned());
+        let (mut request, revocation) = (std::mem::take(request), revocation.filter(|_| !route.is_core()).cloned());
+        let run = Box::pin(
+            scope.enter(async move { forward_or_handle(&route, state, metered, access.as_ref(), &mut request).await }),
+        );
         let run = async move {
             match revocation {
                 Some(revocation) => revocation.finish(run).await,
@@ -57,9 +67,10 @@ pub(super) async fn run(
             }
         };
         let done = context.tasks.detached("request", run.instrument(span)).await;
+        on_disconnect.disarm();
         return done.unwrap_or_else(|lost| Error::from(lost).into_response());
     }
-    let run = scope.enter(forward_or_handle(route, context.state.clone(), metered, request));
+    let run = scope.enter(forward_or_handle(route, context.state.clone(), metered, revocation, request));
     // A panic drops all that the handler held, so no half-changed value remains.
     let run = AssertUnwindSafe(run).catch_unwind();
     let done = if route.traced {
@@ -76,7 +87,13 @@ pub(super) async fn run(
     })
 }
 
-async fn forward_or_handle(route: &Route, state: State, metered: Option<Metered>, request: &mut Request) -> Response {
+async fn forward_or_handle(
+    route: &Route,
+    state: State,
+    metered: Option<Metered>,
+    access: Option<&Revocation>,
+    request: &mut Request,
+) -> Response {
     let response = 'response: {
         if let Err(e) = target_proxy::check_required(route, &state, request) {
             break 'response e.into_response();
@@ -88,13 +105,36 @@ async fn forward_or_handle(route: &Route, state: State, metered: Option<Metered>
                 Err(e) => break 'response e.into_response(),
             }
         }
+        if let Some(access) =
+            access.filter(|_| route.is_operation() || route.detached && (route.leader || route.target))
+            && let Err(e) = Box::pin(confirm_first(route, access, leader_forwarding::is_forwarded(request))).await
+        {
+            break 'response e.into_response();
+        }
         let usual = state.settings().request_timeout.filter(|_| !route.is_core());
-        within(route.timeout.or(usual), (route.handler)(std::mem::take(request), state)).await
+        let may_use_cache = !route.is_core() && request.method().is_safe();
+        let response = within(route.timeout.or(usual), (route.handler)(std::mem::take(request), state)).await;
+        match access.filter(|_| may_use_cache).and_then(Revocation::check) {
+            Some(check) => check.await.map_or_else(|e| Error::from(e).into_response(), |()| response),
+            None => response,
+        }
     };
     match metered {
         Some(metered) => metered.respond(response),
         None => response,
     }
+}
+
+/// An operation of the cluster has effects before its first write, so it starts with a read barrier.
+async fn confirm_first(route: &Route, access: &Revocation, is_forwarded: bool) -> Result<(), Error> {
+    if route.is_operation() {
+        return if route.works_without_quorum { access.try_confirm().await } else { access.confirm().await };
+    }
+    if is_forwarded {
+        // From then on, the handler may remove the member that has forwarded the request.
+        access.confirm_in_background(false);
+    }
+    Ok(())
 }
 
 async fn forward(route: &Route, state: &State, request: Request) -> Result<Outcome, Error> {

@@ -12,12 +12,13 @@ use crate::api::access_checks::{check, is_on_socket, repeat_check};
 use crate::api::admission_control::{self, Admitted};
 use crate::api::audited_requests::Audited;
 use crate::api::body_limits::{self, bound, drain_rejected};
+use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::custom_authenticator::Authenticator;
 use crate::api::leader_forwarding;
 use crate::api::member_authentication::find_caller;
 use crate::api::release_signal::ReleaseSignal;
-use crate::api::revocation::{CancelOnDisconnect, Revocation, cut_off_request, while_valid};
+use crate::api::revocation::{CancelOnDisconnect, ForwardedCredential, Revocation, cut_off_request, while_valid};
 use crate::api::route::{Access, AccessCheck, Head, Route, WhileStopping};
 use crate::api::stream_shutdown::{end_when, is_endless};
 use crate::api::user_authentication::{self, Authentication};
@@ -70,7 +71,7 @@ impl PathRoutes {
                 Err(e) => unsure = Some(e),
             }
         }
-        context.caller = find_caller(route, context, request.headers_mut()).await;
+        context.caller = find_caller(route, context, request.headers_mut(), &mut unsure).await;
         let audited = Audited::begin(route, context, request);
         let warning = context.user.as_ref().and_then(|credential| credential.warning);
         let mut response = self.check_and_respond(route, context, request, unsure, user_check).await;
@@ -118,6 +119,16 @@ impl PathRoutes {
             drain_rejected(request, !is_unknown).await;
             return e.into_response();
         }
+        let mut forwarded_user = None;
+        if context.user.is_none() && matches!(context.caller, Some(Caller::User(_))) {
+            match Box::pin(ForwardedCredential::authenticate(context, request.headers())).await {
+                Ok(credential) => forwarded_user = credential,
+                Err(e) => {
+                    drain_rejected(request, true).await;
+                    return e.into_response();
+                }
+            }
+        }
         let changes = *request.method() != Method::GET && *request.method() != Method::HEAD;
         if route.access == Access::Socket && changes && route.traced {
             // The span names the user and the process.
@@ -126,7 +137,7 @@ impl PathRoutes {
         context.body_max = route.body_max;
         context.forward_timeout = leader_forwarding::timeout(route, context.state.settings().hook_timeout);
         let unread = bound(request, route.body_max);
-        let revocation = Revocation::of(context, request.headers(), route.detached);
+        let revocation = Revocation::of(route, context, request.headers(), forwarded_user);
         // The calls between members are not stopped halfway: a removal consists of such calls.
         let is_revocable =
             !route.is_core() || context.user.is_some() || (route.is_for_users() && !is_on_socket(context));
@@ -149,9 +160,12 @@ impl PathRoutes {
         let on_disconnect = if route.detached { None } else { CancelOnDisconnect::of(request.headers(), &revocation) };
         let response = match admitted {
             Ok(slot) if is_revocable || on_disconnect.is_some() => {
-                // The cluster's own operations run to completion, with their hooks, also if they revoke their caller.
-                let of_writes = Some(&revocation).filter(|_| !(route.detached && route.is_core()));
-                while_valid(&revocation, route.detached, Box::pin(run(route, context, request, slot, of_writes))).await
+                while_valid(
+                    &revocation,
+                    route.detached,
+                    Box::pin(run(route, context, request, slot, Some(&revocation))),
+                )
+                .await
             }
             Ok(slot) => run(route, context, request, slot, None).await,
             Err(e) => e.into_response(),

@@ -64,11 +64,16 @@ pub async fn user_add(state: State, Body(request): Body<UserRequest>) -> Result<
 
 /// DELETE `/core/1.0/users/{name}`
 pub async fn user_remove(state: State, PathName(name): PathName, flags: Flags) -> Result<ApiResponse<UserRemoval>> {
-    let withdrawn = if flags.has("keep_access") { Vec::new() } else { state.withdraw_access(&name).await? };
-    match state.node()?.users.remove(name).await {
+    let withdraws = !flags.has("keep_access");
+    let mut withdrawn = if withdraws { state.withdraw_access(&name).await? } else { Vec::new() };
+    match state.node()?.users.remove(name.clone()).await {
         // A module can know a name that the cluster does not, for example from a certificate that it has signed.
         Err(UserError::NotFound { .. }) if !withdrawn.is_empty() => {}
         removed => removed?,
+    }
+    // Until its removal, the user could grant access to its own name, which the next owner of the name would inherit.
+    if withdraws {
+        withdrawn.extend(state.withdraw_access(&name).await?);
     }
     Ok(ApiResponse(UserRemoval::new(withdrawn)))
 }

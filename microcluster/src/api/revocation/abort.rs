@@ -34,12 +34,13 @@ pub(in crate::api) async fn while_valid(
     let response = response.and_then(|response| match (revocation.0.end.get(), response.status()) {
         // The handler reports a truncated body or a cancelled write. The client has to learn the cause.
         (Some(end), StatusCode::BAD_REQUEST | StatusCode::SERVICE_UNAVAILABLE) => Err(*end),
+        (None, StatusCode::SERVICE_UNAVAILABLE) if revocation.authorization().is_in_doubt() => Err(End::Unconfirmed),
         _ => Ok(response),
     });
     match response {
         Ok(response) if response.body().size_hint().exact().is_some_and(|bytes| bytes <= WHOLE_BYTES_MAX) => response,
-        Ok(response) => response.map(|body| cut_off(revocation, body)),
-        Err(end) => rejection(end).into_response(),
+        Ok(response) => response.map(|body| cut_off(revocation, revocation.confirmed(body))),
+        Err(end) => revocation.rejection(end).into_response(),
     }
 }
 

@@ -35,6 +35,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(410, "Events after that number are no longer retained."),
         // A joiner looks up the owners of unknown certificates here.
         get("/core/1.0/cluster", "List the members", cluster::members_list)
+            .without_quorum()
             .reserved()
             .groups(&[VIEWERS, APPROVERS])
             .access(Access::Joiner)
@@ -65,6 +66,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(404, "There is no member of that name.")
             .fails(409, "No other member may vote."),
         delete("/core/1.0/cluster/{name}", "Remove a member", cluster::member_remove)
+            .without_quorum()
             .since(Level::FLOOR)
             .leader()
             .details(
@@ -107,6 +109,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(400, "The number of voters is even, or no member is in the failure domain `leader_domain`.")
             .since(Level::FLOOR),
         get("/core/1.0/upgrade", "Show the status of a rolling upgrade", cluster::upgrade_show)
+            .without_quorum()
             .reserved()
             .groups(&[VIEWERS])
             .details(

@@ -23,6 +23,7 @@ pub(super) fn routes() -> Vec<Route> {
             .phase(Phase::Always)
             .details("Returns the path prefix of each API."),
         get("/core/1.0", "Show the daemon's name, address and version", daemon::server_show)
+            .without_quorum()
             .reserved()
             .on(EVERYWHERE)
             .access(Access::Open)
@@ -35,6 +36,7 @@ pub(super) fn routes() -> Vec<Route> {
             .details("The same on every daemon.")
             .answers(Success::Json("This description as OpenAPI 3.1, without the envelope.")),
         get("/core/1.0/ready", "Show whether the daemon is ready", daemon::ready_show)
+            .without_quorum()
             .reserved()
             .on(EVERYWHERE)
             .groups(&[VIEWERS])
@@ -45,6 +47,7 @@ pub(super) fn routes() -> Vec<Route> {
             .groups(&[VIEWERS])
             .target(),
         put("/core/1.0/daemon/config", "Replace the daemon's configuration", daemon::config_replace)
+            .without_quorum()
             .target()
             .details(
                 "Omitted fields are cleared. The configuration is applied and written to disk before the response.",
@@ -52,6 +55,7 @@ pub(super) fn routes() -> Vec<Route> {
             .query("restart", RESTART)
             .fails_with(CONFIG_ERRORS),
         patch("/core/1.0/daemon/config", "Change the daemon's configuration", daemon::config_change)
+            .without_quorum()
             .target()
             .details(
                 "Omitted fields are unchanged; `{}` or 0 clears a field. The name and address are ignored. The \
@@ -64,6 +68,7 @@ pub(super) fn routes() -> Vec<Route> {
             .target()
             .details("Returns their addresses by name."),
         put("/core/1.0/daemon/servers", "Replace the additional servers", daemon::servers_replace)
+            .without_quorum()
             .target()
             .details(
                 "The body lists the application's servers by name. An omitted server listens on its default address, \
@@ -71,6 +76,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .fails_with(CONFIG_ERRORS),
         get("/core/1.0/daemon/status", "Show the member's status", daemon::status_show)
+            .without_quorum()
             .reserved()
             .groups(&[VIEWERS])
             .target()
@@ -79,6 +85,7 @@ pub(super) fn routes() -> Vec<Route> {
                  its certificates expire.",
             ),
         get("/core/1.0/daemon/probe", "Test a write and the links to other members", diagnostics::probe_run)
+            .without_quorum()
             .reserved()
             .groups(&[VIEWERS])
             .target()
@@ -87,6 +94,7 @@ pub(super) fn routes() -> Vec<Route> {
                  seconds, and pings its peers. Failures are part of the response.",
             ),
         get("/core/1.0/daemon/debug", "Show the member's internal state", diagnostics::debug_show)
+            .without_quorum()
             .reserved()
             .target()
             .details(
@@ -108,11 +116,13 @@ pub(super) fn routes() -> Vec<Route> {
             .target()
             .fails_with(LOG_ERRORS),
         put("/core/1.0/daemon/log", "Change the daemon's log levels", log_levels::log_levels_set)
+            .without_quorum()
             .phase(Phase::Always)
             .target()
             .details("The levels apply until the daemon restarts.")
             .fails_with(LOG_ERRORS),
         get("/core/1.0/metrics", "Show daemon and application metrics", metrics::metrics_show)
+            .without_quorum()
             .groups(&[VIEWERS])
             .phase(Phase::Always)
             .target()

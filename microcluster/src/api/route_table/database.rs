@@ -90,6 +90,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(503, "Too few members are reachable.")
             .fails(504, "The comparison timed out."),
         get("/core/1.0/database/progress", "List the progress of long steps", database::progress_list)
+            .without_quorum()
             .reserved()
             .groups(&[VIEWERS])
             .phase(Phase::Always)
@@ -101,6 +102,7 @@ pub(super) fn routes() -> Vec<Route> {
                  lock. Reads are listed once they have run for a few milliseconds.",
             ),
         delete("/core/1.0/database/activity/{id}", "Cancel a statement or transaction", activity::statement_cancel)
+            .without_quorum()
             .admins()
             .details("Its client gets a 400, and nothing is changed.")
             .fails(404, "It has finished, or is already committed."),

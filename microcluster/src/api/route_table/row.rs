@@ -47,6 +47,7 @@ fn usual(method: Method, path: &'static str, handler: Handler) -> Route {
         timeout: None,
         traced: true,
         has_secrets: false,
+        works_without_quorum: false,
         handler,
         errors: None,
         operation: None,
@@ -119,6 +120,10 @@ impl Route {
 
     pub(super) fn target(self) -> Route {
         Route { target: true, ..self }
+    }
+
+    pub(super) fn without_quorum(self) -> Route {
+        Route { works_without_quorum: true, ..self }
     }
 
     pub(super) fn bounded(self) -> Route {

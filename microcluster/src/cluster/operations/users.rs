@@ -7,6 +7,7 @@ mod credential_cache;
 mod credential_expiry;
 mod first_admin;
 mod limits;
+mod member_requirements;
 mod pending_revocation;
 mod sql_grants;
 mod table;
@@ -35,8 +36,9 @@ pub use credential_cache::User;
 pub(crate) use credential_expiry::SESSION_TIME;
 use credential_expiry::{CERTIFICATE_TIME, INVITATION_TIME, TOKEN_TIME, until};
 pub(crate) use first_admin::Owner;
+use member_requirements::MemberRequirements;
 pub(crate) use pending_revocation::Revoked;
-pub(crate) use sql_grants::{GrantError, ModuleTables, includes};
+pub(crate) use sql_grants::{GrantError, GrantTable, ModuleTables, includes};
 use table::{CredentialRow, Grant};
 pub(crate) use token_hashing::TOKEN_PREFIX;
 use token_hashing::hash;
@@ -92,13 +94,15 @@ pub(crate) struct Users {
     local: Arc<LocalMember>,
     system_db: Database,
     pub cache: CredentialCache,
+    pub members: MemberRequirements,
     pending_revocations: tokio::sync::broadcast::Sender<Revoked>,
 }
 
 impl Users {
     pub fn new(local: Arc<LocalMember>) -> Users {
         let pending_revocations = tokio::sync::broadcast::Sender::new(16);
-        Users { system_db: local.system_db.clone(), local, cache: CredentialCache::default(), pending_revocations }
+        let (system_db, members) = (local.system_db.clone(), MemberRequirements::new(Arc::clone(&local)));
+        Users { system_db, members, local, cache: CredentialCache::default(), pending_revocations }
     }
 
     /// All users with their valid credentials.

@@ -2,6 +2,7 @@
 //! same encoding as in the log.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -273,6 +274,8 @@ pub(crate) mod kind {
     pub const SPEED: u8 = 24;
     /// A [`WRITE`] that names its claimant.
     pub const CLAIMED_WRITE: u8 = 25;
+    /// A [`CLAIMED_WRITE`] with premises. From [`Level::ACCESS_CHECKS`](crate::Level::ACCESS_CHECKS) on.
+    pub const AUTHORIZED_WRITE: u8 = 30;
     pub const PROGRESS: u8 = 40;
     pub const SNAPSHOT_AHEAD: u8 = 41;
     pub const DISCARD_RESTORE: u8 = 42;
@@ -348,6 +351,13 @@ impl Frame {
                 let (submission, terms, claimant) = self.decode()?;
                 Call::Write(submission, Terms { claimant, ..terms })
             }
+            kind::AUTHORIZED_WRITE => {
+                let (submission, terms, claimant, premises): (_, _, _, Vec<_>) = self.decode()?;
+                Call::Write(
+                    submission,
+                    Terms { claimant, premises: premises.into_iter().map(Arc::new).collect(), ..terms },
+                )
+            }
             kind::SPEED => Call::Speed,
             kind::LOCK => Call::Lock(self.decode()?),
             kind::ACTIVITY => Call::Activity,
@@ -399,6 +409,10 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Clock => put_frame(buffer, kind::CLOCK, number, &()),
         Call::Space => put_frame(buffer, kind::ROOM, number, &()),
         Call::Speed => put_frame(buffer, kind::SPEED, number, &()),
+        Call::Write(submission, terms) if !terms.premises.is_empty() => {
+            let premises: Vec<_> = terms.premises.iter().map(|premise| &**premise).collect();
+            put_frame(buffer, kind::AUTHORIZED_WRITE, number, &(submission, terms, terms.claimant, premises))
+        }
         Call::Write(submission, terms) if terms.claimant != Claimant::Unknown => {
             put_frame(buffer, kind::CLAIMED_WRITE, number, &(submission, terms, terms.claimant))
         }

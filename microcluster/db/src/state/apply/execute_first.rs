@@ -22,7 +22,8 @@ use super::isolated::catch_panic;
 use super::position::write_position;
 use super::{Applier, ApplyError, Place, Position, RESET};
 use crate::entry::{
-    Batch, Body, Command, CompletedWrite, Entry, Execution, Failure, LeaderId, LogId, NodeId, Outcome, Request, Scope,
+    Batch, Body, Command, CompletedWrite, Entry, Execution, Failure, LeaderId, LogId, NodeId, Outcome, Premises,
+    Request, Scope,
 };
 use crate::state::Rules;
 use crate::state::activity::{Activity, Kind, Listing};
@@ -39,6 +40,7 @@ pub(crate) const BATCH_TIME_MAX: Duration = Duration::from_millis(50);
 pub(crate) struct Candidate {
     pub request: Request,
     pub client: String,
+    pub premises: Premises,
     pub timeout: Duration,
 }
 
@@ -101,7 +103,14 @@ impl Applier {
         operation::check_running()?;
         while let Some(mut candidate) = candidates.pop_front() {
             let listing = start(&mut candidate);
-            let Candidate { request, timeout, .. } = candidate;
+            let Candidate { mut request, premises, timeout, .. } = candidate;
+            if !self.executor.upholds(&premises, self.access_index.current())? {
+                // Without its idempotency key, which stays unused. An earlier attempt with this ID keeps its outcome.
+                request.body = Body::Rejected(Failure::AccessChanged);
+            } else if !premises.is_empty() {
+                // In another term, the entry could follow a revocation.
+                request.only_in_term = Some(term);
+            }
             let mut request = if has_keys { request.with_key() } else { request };
             let (ran, is_isolated) = self.try_request(&request, place, requests.is_empty(), &listing.operation)?;
             execution.is_isolated = is_isolated;
@@ -110,7 +119,7 @@ impl Applier {
                 Ran::Last => is_kept = false,
                 Ran::NotFirst => {
                     is_kept = false;
-                    candidates.push_front(Candidate { request, client: listing.client(), timeout });
+                    candidates.push_front(Candidate { request, client: listing.client(), premises, timeout });
                     break;
                 }
                 Ran::Rejected(failure) => (is_kept, *request.body.sql_mut()) = (false, Body::Rejected(failure)),

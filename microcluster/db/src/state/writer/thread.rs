@@ -322,6 +322,7 @@ impl WriterThread {
     fn replace(&mut self, file: &Path, snapshot: u64) -> Result<(), WriterError> {
         let shared = Arc::clone(&self.shared);
         shared.visible.fetch_max(snapshot, Ordering::AcqRel);
+        shared.access_index.raise(snapshot);
         let _entered = shared.gate.enter_as_writer();
         self.applier.discard_pending()?;
         self.staged = Some(state_file::stage(&self.dir, Some(&self.path), file, snapshot)?);
@@ -337,6 +338,7 @@ impl WriterThread {
         let mut applier = Applier::open(&path)?;
         let recovery = last_recovery(&applier)?;
         self.checkpointer.follow(applier.connection_mut())?;
+        applier.access_index = self.shared.access_index.clone();
         (self.applier, self.staged) = (applier, None);
         self.checkpointer.close();
         let old = std::mem::replace(&mut self.path, path.clone());

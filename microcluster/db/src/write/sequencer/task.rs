@@ -188,7 +188,8 @@ impl SequencerTask {
         let candidates = writes.iter_mut().map(|Write { submission, terms, .. }| {
             let body = std::mem::replace(&mut submission.request.body, Body::Rejected(Failure::Conflict));
             let request = Request { body, ..submission.request };
-            Candidate { request, client: std::mem::take(&mut terms.client), timeout: terms.execution }
+            let (client, premises) = (std::mem::take(&mut terms.client), std::mem::take(&mut terms.premises));
+            Candidate { request, client, premises, timeout: terms.execution }
         });
         let (writer, leader) = (Arc::clone(&self.writer), (term, self.sequencer.consensus.node_id));
         let started = Instant::now();
@@ -203,8 +204,8 @@ impl SequencerTask {
             }
         };
         let mut later = writes.split_off(writes.len() - unexecuted.len());
-        for (write, Candidate { request, client, .. }) in later.iter_mut().zip(unexecuted) {
-            (write.submission.request, write.terms.client) = (request, client);
+        for (write, Candidate { request, client, premises, .. }) in later.iter_mut().zip(unexecuted) {
+            (write.submission.request, write.terms.client, write.terms.premises) = (request, client, premises);
         }
         self.sequencer.queue.put_back(later);
         let (time, metrics) = (started.elapsed(), &self.sequencer.metrics);

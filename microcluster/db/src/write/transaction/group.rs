@@ -25,7 +25,7 @@ use super::guard::Seen;
 use super::queue::{Job, Work};
 use super::run::{self, Run};
 use super::{Returned, Transaction, Transactions};
-use crate::entry::{Claimant, Error};
+use crate::entry::{Claimant, Error, Scope};
 use crate::state::activity::{Kind, Listing};
 use crate::state::operation::{Operation, Stopped};
 use crate::state::{Entered, Preemptible};
@@ -65,6 +65,8 @@ struct GroupJobs {
     bytes: usize,
     /// The log index of the committed state below the group.
     index: u64,
+    /// A job may have changed the cluster's own tables.
+    has_cluster_job: bool,
     /// No further transaction may start.
     is_closed: bool,
 }
@@ -242,6 +244,7 @@ impl Group {
         let mut job = queue.pop(state.first)?;
         self.metrics().waits.observe(job.queued_at.elapsed().as_secs_f64());
         state.first.get_or_insert((job.claimant, job.is_interactive()));
+        state.has_cluster_job |= job.caller.scope == Scope::Core;
         self.contention.reset();
         let work = match &mut job.work {
             Work::Closure(body) => Work::Closure(Arc::clone(body)),

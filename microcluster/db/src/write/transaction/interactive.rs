@@ -18,7 +18,7 @@ use super::prepared::{as_results, expect_one_row};
 use super::queue::{Queued, Work};
 use super::rows::{Rows, required};
 use super::run::{self, Run, affected, lock_lost};
-use crate::entry::{Error, Parameters, Statement};
+use crate::entry::{Error, Parameters, Premises, Statement};
 use crate::state::operation::{CancelOnDrop, Operation, Stopped};
 use crate::write::Caller;
 
@@ -74,10 +74,17 @@ pub struct AsyncPrepared<'a> {
 }
 
 impl AsyncTransaction {
-    pub(super) async fn begin(transactions: &Arc<Transactions>, caller: &Caller) -> Result<AsyncTransaction, Error> {
+    pub(super) async fn begin(
+        transactions: &Arc<Transactions>,
+        caller: &Caller,
+        premises: Premises,
+    ) -> Result<AsyncTransaction, Error> {
         let ((commands, receiver), (started, has_started)) = (mpsc::unbounded_channel(), oneshot::channel());
-        let mut queued =
-            transactions.enqueue(caller, Work::Interactive(Some(Commands { receiver, started: Some(started) })))?;
+        let mut queued = transactions.enqueue(
+            caller,
+            premises,
+            Work::Interactive(Some(Commands { receiver, started: Some(started) })),
+        )?;
         tokio::select! {
             biased;
             Ok(operation) = has_started => {

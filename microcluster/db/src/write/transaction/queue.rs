@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::interactive::Commands;
 use super::run::lock_lost;
 use super::{Body, CLOSURES_MAX, Returned, Transactions, group};
-use crate::entry::{Claimant, Error, Scope};
+use crate::entry::{Claimant, Error, Premises, Scope};
 use crate::raft::Lag;
 use crate::state::activity::has_tag;
 use crate::support::client_key::ClientKey;
@@ -50,6 +50,7 @@ pub(super) struct Job {
     pub client: String,
     pub account: Option<ClientKey>,
     pub claimant: Claimant,
+    pub premises: Premises,
     pub queued_at: Instant,
     done: oneshot::Sender<Result<Returned, Error>>,
     /// See [`Queued::note_commit`].
@@ -73,7 +74,7 @@ pub(super) struct Queued {
 }
 
 impl Transactions {
-    pub(super) fn enqueue(self: &Arc<Self>, caller: &Caller, work: Work) -> Result<Queued, Error> {
+    pub(super) fn enqueue(self: &Arc<Self>, caller: &Caller, premises: Premises, work: Work) -> Result<Queued, Error> {
         group::check_not_inside(self)?;
         caller.check_access()?;
         if caller.scope == Scope::User && self.group_threads.load(Ordering::Relaxed) > CLOSURES_MAX {
@@ -90,6 +91,7 @@ impl Transactions {
             work,
             account: caller.account(),
             claimant: caller.claimant(),
+            premises,
             caller,
             client,
             queued_at,

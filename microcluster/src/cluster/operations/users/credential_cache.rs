@@ -1,7 +1,7 @@
 //! An in-memory cache of all valid user credentials.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use microcluster_client::{CredentialKind, Fingerprint, Name, Timestamp};
@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::sql_grants::Grants;
-use super::table::CredentialRow;
+use super::table::{self, CredentialRow};
+use crate::db::{Denial, Premise, Requirement};
 use crate::oidc::Verified;
 
 /// The most letters and digits that the [`User::name`] of an issuer's user takes from the full name.
@@ -56,6 +57,8 @@ pub(crate) struct Credential {
     ended: CancellationToken,
     /// The end of an issuer's token, which no table has.
     ends_at: Option<Instant>,
+    /// That its row exists. Created on first use; `None` for a credential that no table has.
+    premise: Option<OnceLock<Arc<Premise>>>,
 }
 
 #[derive(Debug, Default)]
@@ -112,7 +115,21 @@ impl User {
 
 impl Credential {
     fn new(user: User, kind: CredentialKind, fingerprint: Fingerprint, expires_at: Timestamp) -> Self {
-        Self { user, kind, fingerprint, expires_at, warning: None, ended: CancellationToken::new(), ends_at: None }
+        let (ended, premise) = (CancellationToken::new(), Some(OnceLock::new()));
+        Self { user, kind, fingerprint, expires_at, warning: None, ended, ends_at: None, premise }
+    }
+
+    /// What a request with this credential depends on. `None` if the cluster cannot revoke the credential.
+    pub fn requirement(&self) -> Option<Requirement> {
+        let create = || Premise::of_cluster(table::belongs_to(self.fingerprint, &self.user.name, &self.user.groups));
+        let premise = Arc::clone(self.premise.as_ref()?.get_or_init(create));
+        Some(Requirement { premise, review: None, denial: Denial::Credential, is_initial: false })
+    }
+
+    /// Whether the cluster has made the credential of `user` that has this fingerprint, rather than an issuer or the
+    /// application.
+    pub fn is_stored(user: &User, fingerprint: Fingerprint) -> bool {
+        user.issued.is_none() && fingerprint != Fingerprint::of_der(user.full_name().as_bytes())
     }
 
     /// The credential that a valid token of an issuer is.
@@ -122,7 +139,7 @@ impl Credential {
         let user = User { name: substitute, groups, issued: Some(Box::new(issued)) };
         let credential = Credential::new(user, CredentialKind::Token, Fingerprint::of_der(token.as_bytes()), ends_at);
         let ends_at = Instant::now().checked_add(ends_at.since(now).unwrap_or_default());
-        Credential { warning, ends_at, ..credential }
+        Credential { warning, ends_at, premise: None, ..credential }
     }
 
     /// The credential of one request whose user the application has authenticated.
@@ -131,7 +148,7 @@ impl Credential {
         let expires_at = now.checked_add(EXTERNAL_LIFETIME).unwrap_or(now);
         // Not a token, which could be exchanged for a session that the application cannot revoke.
         let credential = Credential::new(user, CredentialKind::Certificate, fingerprint, expires_at);
-        Credential { ends_at: Instant::now().checked_add(EXTERNAL_LIFETIME), ..credential }
+        Credential { ends_at: Instant::now().checked_add(EXTERNAL_LIFETIME), premise: None, ..credential }
     }
 
     /// Completes when the credential expires or is revoked.

@@ -4,20 +4,35 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use microcluster_client::{Name, SqlGrant, SqlPermissions, TablePattern};
-use rusqlite::Connection;
+use rusqlite::{Connection, OptionalExtension as _, Row};
 
 use super::{ADMINS, Revoked, User, Users};
 use crate::cluster::tables::columns::bad_text;
 use crate::cluster::tables::schema;
 use crate::db::methods::*;
-use crate::db::{self, Consistency, ModuleSchemas, Permissions, Transaction, created_tables, is_reserved};
+use crate::db::{
+    self, Consistency, ModuleSchemas, Permissions, Premise, Statement, Transaction, created_tables, is_reserved,
+};
 
+const SELECT: &str = "SELECT group_name, permissions FROM core_cluster_sql_grants";
 const GRANTS_MAX: i64 = 1_000;
 const PATTERNS_MAX: usize = 256;
 const GROUP_BYTES_MAX: usize = 320;
 
 /// The permissions by group.
-pub(super) type Grants = BTreeMap<String, SqlPermissions>;
+pub(super) type Grants = BTreeMap<String, GroupGrant>;
+
+/// One row of the table.
+#[derive(Debug)]
+pub(crate) struct GroupGrant {
+    permissions: SqlPermissions,
+    json: String,
+    /// That the row is unchanged.
+    premise: Arc<Premise>,
+}
+
+/// The grants of all groups at one moment.
+pub(crate) struct GrantTable(Arc<Grants>);
 
 /// The patterns, in lower case, of the tables that belong to the daemon's modules.
 #[derive(Debug, Default)]
@@ -71,6 +86,42 @@ impl ModuleTables {
     }
 }
 
+impl GrantTable {
+    /// The union of the grants to the groups of `user`.
+    pub fn permissions(&self, user: &User) -> SqlPermissions {
+        self.of(user).fold(SqlPermissions::default(), |all, (_, grant)| {
+            let SqlPermissions { read, write, schema, .. } = &grant.permissions;
+            all.read(read.iter().cloned()).write(write.iter().cloned()).schema(schema.iter().cloned())
+        })
+    }
+
+    /// Whether `user` has any permission. No grant is empty.
+    pub fn admits(&self, user: &User) -> bool {
+        self.of(user).next().is_some()
+    }
+
+    /// For each grant to `user`, the premise that it is unchanged. All requests share these.
+    pub fn premises(&self, user: &User) -> impl Iterator<Item = Arc<Premise>> {
+        self.of(user).map(|(_, grant)| Arc::clone(&grant.premise))
+    }
+
+    /// The premise that all grants to `user` are unchanged.
+    pub fn premise(&self, user: &User) -> Arc<Premise> {
+        let rows: BTreeMap<_, _> = self.of(user).map(|(group, grant)| (group.as_str(), grant.json.as_str())).collect();
+        let (count, pairs) = (rows.len(), vec!["(?, ?)"; rows.len()].join(", "));
+        let sql = format!(
+            "SELECT count(*) = {count} FROM core_cluster_sql_grants WHERE (group_name, permissions) IN (VALUES {pairs})"
+        );
+        Premise::of_cluster(
+            rows.into_iter().fold(Statement::new(sql), |query, (group, json)| query.bind(group).bind(json)),
+        )
+    }
+
+    fn of(&self, user: &User) -> impl Iterator<Item = (&String, &GroupGrant)> {
+        user.all_groups().filter_map(|group| self.0.get_key_value(group))
+    }
+}
+
 impl User {
     pub(crate) fn is_admin(&self) -> bool {
         self.is_in(ADMINS)
@@ -80,24 +131,34 @@ impl User {
 impl Users {
     /// The union of the grants to the groups of `user`, according to the local replica.
     pub async fn sql_permissions(&self, user: &User) -> Result<SqlPermissions, db::Error> {
-        let mut all = SqlPermissions::default();
-        if !self.has_sql_permissions() {
-            return Ok(all);
+        Ok(self.cached_grants().await?.permissions(user))
+    }
+
+    /// The grants in this member's cache, which follows the local replica with a delay.
+    pub async fn cached_grants(&self) -> Result<GrantTable, db::Error> {
+        if self.cache.sql_grants.read().is_none() && self.has_sql_permissions() {
+            Box::pin(self.refresh()).await?;
         }
-        if self.cache.sql_grants.read().is_none() {
-            self.refresh().await?;
+        Ok(GrantTable(self.cache.sql_grants.read().clone().unwrap_or_default()))
+    }
+
+    /// Reads the grants to the groups of `user` from the table.
+    pub async fn stored_grants(&self, user: &User, consistency: Consistency) -> Result<GrantTable, db::Error> {
+        let groups: Vec<String> = user.all_groups().map(str::to_owned).collect();
+        if groups.is_empty() || !self.has_sql_permissions() {
+            return Ok(GrantTable(Arc::default()));
         }
-        let grants = self.cache.sql_grants.read().clone().unwrap_or_default();
-        for SqlPermissions { read, write, schema, .. } in user.all_groups().filter_map(|group| grants.get(group)) {
-            all = all.read(read.iter().cloned()).write(write.iter().cloned()).schema(schema.iter().cloned());
-        }
-        Ok(all)
+        let read = move |db: &Connection| -> rusqlite::Result<Grants> {
+            let mut query = db.prepare_cached(&format!("{SELECT} WHERE group_name = ?1"))?;
+            groups.iter().filter_map(|group| query.query_row([group], from_row).optional().transpose()).collect()
+        };
+        Ok(GrantTable(Arc::new(self.system_db.read(consistency, read).await?)))
     }
 
     /// All grants, by group.
     pub async fn sql_grants(&self) -> Result<Vec<SqlGrant>, GrantError> {
         let grants = self.system_db.read(Consistency::Linearizable, all).await?;
-        Ok(grants.into_iter().map(|(group, permissions)| SqlGrant::new(group, permissions)).collect())
+        Ok(grants.into_iter().map(|(group, grant)| SqlGrant::new(group, grant.permissions)).collect())
     }
 
     /// Replaces the SQL permissions of a group.
@@ -127,7 +188,7 @@ impl Users {
     /// What is revoked if `group` is left with `next`.
     fn narrowed(&self, group: &str, next: &SqlPermissions) -> Option<Revoked> {
         let grants = self.cache.sql_grants.read().clone()?;
-        (!includes(next, grants.get(group)?)).then(|| Revoked::Grant(group.to_owned()))
+        (!includes(next, &grants.get(group)?.permissions)).then(|| Revoked::Grant(group.to_owned()))
     }
 
     /// Whether the cluster has the table of SQL permissions.
@@ -187,9 +248,13 @@ fn put(tx: &Transaction<'_>, group: &str, json: &str) -> Result<(), db::Error> {
 }
 
 fn all(db: &Connection) -> rusqlite::Result<Grants> {
-    let grant = |row: &rusqlite::Row<'_>| {
-        let permissions = serde_json::from_str(&row.get::<_, String>(1)?).map_err(|e| bad_text(1, e))?;
-        Ok((row.get(0)?, permissions))
-    };
-    db.prepare_cached("SELECT group_name, permissions FROM core_cluster_sql_grants")?.query_map((), grant)?.collect()
+    db.prepare_cached(SELECT)?.query_map((), from_row)?.collect()
+}
+
+fn from_row(row: &Row<'_>) -> rusqlite::Result<(String, GroupGrant)> {
+    let (group, json): (String, String) = row.try_into()?;
+    let permissions = serde_json::from_str(&json).map_err(|e| bad_text(1, e))?;
+    let sql = "SELECT count(*) FROM core_cluster_sql_grants WHERE group_name = ?1 AND permissions = ?2";
+    let premise = Premise::of_cluster(Statement::new(sql).bind(&group).bind(&json));
+    Ok((group, GroupGrant { permissions, json, premise }))
 }

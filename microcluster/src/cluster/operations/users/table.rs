@@ -6,7 +6,7 @@ use rusqlite::{Connection, Row};
 use super::UserError;
 use super::limits::{self, CREDENTIALS_MAX, GROUPS_MAX, OWN_CREDENTIALS_MAX, check_count};
 use crate::cluster::tables::columns::{bad_text, parsed};
-use crate::db::{self, Transaction};
+use crate::db::{self, Statement, Transaction};
 
 pub(super) const TABLES: [&str; 3] = ["core_cluster_users", "core_cluster_credentials", "core_cluster_sql_grants"];
 
@@ -137,6 +137,13 @@ pub(super) fn is_valid(
     let sql = "SELECT count(*) FROM core_cluster_credentials WHERE fingerprint = ?1 AND kind = ?2 AND expires_at > ?3";
     let values = (fingerprint.to_string(), kind.as_str(), now.unix_seconds());
     Ok(db.prepare_cached(sql)?.query_row(values, |row| row.get::<_, i64>(0))? > 0)
+}
+
+/// A query that is true while the credential exists, and belongs to a user with this name and these groups.
+pub(super) fn belongs_to(fingerprint: Fingerprint, user: &Name, groups: &[Name]) -> Statement {
+    let sql = "SELECT count(*) FROM core_cluster_credentials JOIN core_cluster_users ON name = user \
+               WHERE fingerprint = ?1 AND name || ' ' || member_of = ?2";
+    Statement::new(sql).bind(fingerprint.to_string()).bind(format!("{user} {}", joined(groups)))
 }
 
 /// Whether there is such an invitation, or this certificate was accepted already. The rest is up to [`accept`].

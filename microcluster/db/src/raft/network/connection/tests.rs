@@ -102,6 +102,7 @@ fn submit(script: String) -> Call {
         Submission::new(request),
         crate::entry::Terms {
             claimant: Default::default(),
+            premises: Vec::new(),
             client: String::new(),
             execution: Duration::ZERO,
             queue: Duration::ZERO,

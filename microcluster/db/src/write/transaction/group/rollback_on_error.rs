@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Group, Ran};
-use crate::entry::{Error, Seed};
+use crate::entry::{AccessChanged, Error, Premises, Seed};
 use crate::state::operation::Operation;
 use crate::write::Caller;
 use crate::write::forwarder::Recorded;
@@ -20,8 +20,25 @@ impl Group {
     ) -> Result<Run, Error> {
         let (shared, permissions) = (&self.transactions.shared, caller.permissions.clone());
         let run = Run::start(&self.session, shared, operation, caller.scope, permissions, Access::Locked, replayed)?;
+        if replayed.is_none() {
+            self.check_premises(&run)?;
+        }
         run.with(|connection| Ok(connection.executor.engine_execute("SAVEPOINT job", ())?))?;
         Ok(run)
+    }
+
+    /// Checks the current job's premises on the state that it runs on, with the writes of its predecessors.
+    fn check_premises(&self, run: &Run) -> Result<(), Error> {
+        let state = self.state.lock();
+        let access_index =
+            if state.has_cluster_job { u64::MAX } else { self.transactions.shared.access_index.current() };
+        let all = state.current.iter().flat_map(|(job, _)| &job.premises);
+        let unknown: Premises = all.filter(|premise| !premise.is_known(access_index, u64::MAX)).cloned().collect();
+        drop(state);
+        if unknown.is_empty() || run.with(|connection| Ok(connection.executor.upholds(&unknown, access_index)?))? {
+            return Ok(());
+        }
+        Err(Error::other(AccessChanged))
     }
 
     /// Ends a transaction. Also returns whether another may follow on the same connection.

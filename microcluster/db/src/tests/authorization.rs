@@ -1,0 +1,199 @@
+//! Reads and writes confirm their request's premises on the state that they use.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+
+use super::virtual_time;
+use crate::database::methods::*;
+use crate::harness::{Cluster, number, script};
+use crate::internal::{Authorization, Denial, Premise, Requirement, Review, SentKey, WriteForm, WriteOptions};
+use crate::{Consistency, Database, Error, Level, Statement};
+
+const REVOKE: &str = "DELETE FROM core_cluster_example";
+const INSERT: &str = "INSERT INTO t VALUES (1)";
+const COUNT: &str = "SELECT count(*) FROM t";
+
+#[derive(Clone, Copy, Debug)]
+enum Use {
+    Plain,
+    Keyed,
+    Closure,
+    Interactive,
+    Query,
+    QueryAs,
+    Connection,
+    ReadingClosure,
+    Barrier,
+}
+
+const USES: [Use; 9] = {
+    use Use::*;
+    [Plain, Keyed, Closure, Interactive, Query, QueryAs, Connection, ReadingClosure, Barrier]
+};
+
+/// Finds that the caller has access for another reason, or has no verdict.
+struct Reviewer {
+    is_available: bool,
+}
+
+impl Review for Reviewer {
+    fn review(&self) -> BoxFuture<'_, Result<Option<Arc<Premise>>, Error>> {
+        let premise = Some(Premise::of_cluster(Statement::new("SELECT true")));
+        Box::pin(std::future::ready(self.is_available.then_some(premise).ok_or(Error::Busy { detail: "down" })))
+    }
+}
+
+impl Use {
+    async fn run(self, db: &Database) -> Result<(), Error> {
+        let (newest, first) = (Consistency::Linearizable, |row: &rusqlite::Row<'_>| row.get::<_, i64>(0));
+        match self {
+            Use::Plain => db.execute(INSERT, ()).await.map(drop),
+            Use::Keyed => {
+                let key = Some(SentKey { owner: "ann", name: "key", number: None });
+                db.write(vec![Statement::new(INSERT)], WriteOptions { key, ..WriteForm::Parts.into() }).await.map(drop)
+            }
+            Use::Closure => db.try_transaction(|tx| tx.execute(INSERT, ()).map(drop)).await,
+            Use::Interactive => {
+                let tx = db.begin().await?;
+                tx.execute(INSERT, ()).await?;
+                tx.commit().await
+            }
+            Use::Query => db.query(newest, COUNT, (), first).await.map(drop),
+            Use::QueryAs => db.query_as(newest, COUNT, ()).await.map(|_: Vec<i64>| ()),
+            Use::Connection => db.read(newest, move |db| db.query_row(COUNT, (), first)).await.map(drop),
+            Use::ReadingClosure => db.try_transaction(move |tx| tx.query_row(COUNT, (), first).map(drop)).await,
+            Use::Barrier => db.linearize().await,
+        }
+    }
+}
+
+async fn cluster(size: u64, level: u64) -> Cluster {
+    let cluster = Cluster::at_level(size, level).await;
+    script(&cluster.db(1), "CREATE TABLE t(a)").await.unwrap();
+    let keys = "CREATE TABLE core_cluster_idempotency_keys \
+                (id INTEGER PRIMARY KEY, name UNIQUE, number, statements, at, outcome); \
+                INSERT INTO core_cluster_example VALUES (1)";
+    script(&cluster.db(1).core(), keys).await.unwrap();
+    cluster.wait_same().await;
+    cluster
+}
+
+/// A request whose premise is true on the replica of `db`.
+async fn admit(db: &Database, review: Option<Reviewer>) -> Arc<Authorization> {
+    let premise = Premise::of_cluster(Statement::new("SELECT count(*) FROM core_cluster_example"));
+    let (request, review) = (Authorization::within(Vec::new()), review.map(|review| Arc::new(review) as _));
+    request.require(Requirement { premise, review, denial: Denial::Credential, is_initial: false });
+    db.access_check(&request).unwrap().await.unwrap();
+    request
+}
+
+/// Runs each use on a member that has missed the revocation, and catches up meanwhile.
+async fn on_stale_member(
+    cluster: &Cluster,
+    needs_snapshot: bool,
+    review: fn() -> Option<Reviewer>,
+) -> Vec<(Result<(), Error>, Option<Denial>)> {
+    let leader = cluster.leader().await;
+    let db = cluster.db(leader % 3 + 1);
+    cluster.isolate(leader % 3 + 1);
+    cluster.db(leader).core().execute(REVOKE, ()).await.unwrap();
+    if needs_snapshot {
+        cluster.shorten_log_now(leader).await;
+    }
+    let uses = join_all(USES.map(async |one| {
+        let request = admit(&db, review()).await;
+        (request.clone().scope(one.run(&db)).await, request.denial())
+    }));
+    let heal = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        cluster.heal();
+    };
+    tokio::join!(uses, heal).0
+}
+
+#[test]
+fn a_stale_member_grants_nothing_by_catching_up() {
+    virtual_time::run(async || {
+        for (level, needs_snapshot) in
+            [(Level::ACCESS_CHECKS, false), (Level::ACCESS_CHECKS, true), (Level::EXACT_COMMITS, false)]
+        {
+            let cluster = cluster(3, level).await;
+            for (one, result) in USES.iter().zip(on_stale_member(&cluster, needs_snapshot, || None).await) {
+                assert!(matches!(result, (Err(Error::Cancelled { .. }), Some(_))), "{one:?} at {level}: {result:?}");
+            }
+            assert_eq!(number(&cluster.db(1), COUNT).await, 0);
+            cluster.wait_same().await;
+        }
+    });
+}
+
+#[test]
+fn a_write_whose_access_has_only_changed_runs_once() {
+    virtual_time::run(async || {
+        let cluster = cluster(3, Level::ACCESS_CHECKS).await;
+        let results = on_stale_member(&cluster, false, || Some(Reviewer { is_available: true })).await;
+        assert!(results.iter().all(|result| matches!(result, (Ok(()), None))), "{results:?}");
+        assert_eq!(number(&cluster.db(1), COUNT).await, 4);
+    });
+}
+
+#[test]
+fn a_review_without_a_verdict_denies_nothing() {
+    virtual_time::run(async || {
+        let cluster = cluster(1, Level::ACCESS_CHECKS).await;
+        let db = cluster.db(1);
+        let requests = join_all([(); 2].map(|()| admit(&db, Some(Reviewer { is_available: false })))).await;
+        requests[1].clone().scope(Use::Plain.run(&db)).await.unwrap();
+        db.core().execute(REVOKE, ()).await.unwrap();
+        for (request, has_written) in requests.into_iter().zip([false, true]) {
+            let result = request.clone().scope(Use::Plain.run(&db)).await;
+            assert!(matches!(result, Err(Error::Busy { .. })), "{result:?}");
+            assert_eq!((request.denial(), request.is_in_doubt()), (None, has_written));
+        }
+    });
+}
+
+#[test]
+fn a_revocation_stops_a_write_that_waits_for_the_same_turn() {
+    virtual_time::run(async || {
+        for one in [Use::Plain, Use::Closure] {
+            let cluster = cluster(1, Level::ACCESS_CHECKS).await;
+            let (db, core) = (cluster.db(1), cluster.db(1).core());
+            let (request, lock) = (admit(&db, None).await, db.begin().await.unwrap());
+            let revoke = async {
+                match one {
+                    Use::Plain => core.execute(REVOKE, ()).await,
+                    _ => core.local_transaction(|tx| tx.execute(REVOKE, ())).await,
+                }
+            };
+            let release = async {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                drop(lock);
+            };
+            let nested = Authorization::within(vec![request]);
+            let (revoked, written, ()) = tokio::join!(revoke, nested.scope(one.run(&db)), release);
+            assert!(matches!((&revoked, &written), (Ok(1), Err(Error::Cancelled { .. }))), "{one:?}: {written:?}");
+        }
+    });
+}
+
+#[test]
+fn an_unrelated_change_costs_a_write_no_second_attempt_and_an_operation_outlives_its_caller() {
+    virtual_time::run(async || {
+        let cluster = cluster(1, Level::ACCESS_CHECKS).await;
+        let (db, core) = (cluster.db(1), cluster.db(1).core());
+        let request = admit(&db, None).await;
+        db.execute(INSERT, ()).await.unwrap();
+        assert!(db.access_check(&request).is_none(), "only the cluster's writes cause a query");
+        core.execute("INSERT INTO core_cluster_example VALUES (2)", ()).await.unwrap();
+        let before = db.seen_index();
+        request.clone().scope(Use::Plain.run(&db)).await.unwrap();
+        assert_eq!(db.seen_index(), before + 1);
+        for _ in 0..2 {
+            request.clone().scope(core.execute(REVOKE, ())).await.unwrap();
+        }
+        request.scope(Use::Plain.run(&db)).await.unwrap_err();
+    });
+}

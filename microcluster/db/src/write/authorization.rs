@@ -1,0 +1,209 @@
+//! Ties the reads and writes of a task to the reasons for which its request was admitted.
+//!
+//! A member admits a request by its own replica, which may be stale. Each reason is therefore recorded as a
+//! [`Requirement`], and has to hold on every state that the request uses: after each read, and under the write lock.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+
+use crate::entry::{Error, Premise, Premises, Scope};
+use crate::support::requester::Requester;
+
+/// The requirements of one request.
+#[derive(Default)]
+pub struct Authorization {
+    pub(super) requirements: Mutex<Vec<Requirement>>,
+    /// The requests within which this one runs. Their requirements apply too.
+    enclosing: Vec<Arc<Authorization>>,
+    request: Option<Weak<dyn Revocable>>,
+    denial: OnceLock<Denial>,
+    /// The request is an operation of the cluster as a whole, including its hooks.
+    is_operation: bool,
+    /// An operation of the cluster has made its first write. It finishes, even if it revokes its own caller.
+    is_operation_started: AtomicBool,
+    /// The requirements have held on a state with all writes that were acknowledged before the request.
+    is_settled: AtomicBool,
+    /// The request is a stream, which the owners of its requirements revoke when those change.
+    is_monitored: AtomicBool,
+    pub(super) is_unconfirmed: AtomicBool,
+    /// How many writes are or may yet be committed.
+    submitted: AtomicU32,
+}
+
+/// One reason for which a request was admitted.
+#[derive(Clone)]
+pub struct Requirement {
+    /// While this is true, the requirement is met.
+    pub premise: Arc<Premise>,
+    /// Decides once the premise is false. Without it, the request is denied then.
+    pub review: Option<Arc<dyn Review>>,
+    /// The cause to report.
+    pub denial: Denial,
+    /// Applies only until the request has written or is [settled](Authorization::settle), because the request itself
+    /// may go on to change the premise.
+    pub is_initial: bool,
+}
+
+/// Authorizes a request again.
+pub trait Review: Send + Sync {
+    /// Returns a new premise, or `None` if the request has lost its access. Runs outside of the request's scope.
+    fn review(&self) -> BoxFuture<'_, Result<Option<Arc<Premise>>, Error>>;
+}
+
+/// A request that can be stopped.
+pub trait Revocable: Send + Sync {
+    /// Stops the request.
+    fn deny(&self, denial: Denial);
+}
+
+/// Why a request may not continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Denial {
+    /// The user's credential was revoked.
+    Credential,
+    /// The calling member was removed.
+    Member,
+    /// The caller has lost a permission.
+    Permission,
+    /// It is unknown whether the caller still has access.
+    Unconfirmed,
+}
+
+impl Authorization {
+    /// For a request that a listener has received. Of a cluster operation, nothing is checked after its first write.
+    pub fn new(request: Weak<dyn Revocable>, requirements: Vec<Requirement>, is_operation: bool) -> Arc<Authorization> {
+        let (request, requirements) = (Some(request), Mutex::new(requirements));
+        Arc::new(Authorization { request, requirements, is_operation, ..Authorization::default() })
+    }
+
+    /// For work that is a part of all `enclosing` requests. Its own requirements do not affect them.
+    pub fn within(enclosing: Vec<Arc<Authorization>>) -> Arc<Authorization> {
+        Arc::new(Authorization { enclosing, ..Authorization::default() })
+    }
+
+    /// The authorization of the current task's request.
+    pub fn current() -> Option<Arc<Authorization>> {
+        Requester::current(Authorization::of)
+    }
+
+    /// The authorization that a requester carries.
+    pub fn of(requester: &Requester) -> Option<Arc<Authorization>> {
+        requester.authorization.clone()?.downcast().ok()
+    }
+
+    /// Runs `work` for the current requester, but with this authorization.
+    pub fn scope<F: Future>(self: Arc<Self>, work: F) -> impl Future<Output = F::Output> {
+        let requester = Requester::current(|requester| Some(requester.clone())).unwrap_or_default();
+        Requester { authorization: Some(self), ..requester }.scope(work)
+    }
+
+    /// Adds a requirement for all later reads and writes.
+    pub fn require(&self, requirement: Requirement) {
+        if !(requirement.is_initial && self.is_settled()) {
+            self.requirements.lock().push(requirement);
+        }
+    }
+
+    /// Whether nothing in the database can revoke the request.
+    pub fn is_unconditional(&self) -> bool {
+        self.requirements.lock().is_empty() && self.enclosing.iter().all(|outer| outer.is_unconditional())
+    }
+
+    /// Fails all later reads and writes, and stops the request. The first cause counts.
+    pub fn deny(&self, denial: Denial) {
+        let denial = *self.denial.get_or_init(|| denial);
+        if let Some(request) = self.request.as_ref().and_then(Weak::upgrade) {
+            request.deny(denial);
+        }
+    }
+
+    /// Why the request was denied, if it was.
+    pub fn denial(&self) -> Option<Denial> {
+        self.denial.get().copied()
+    }
+
+    /// Whether access could not be confirmed, and a write of the request is or may be committed.
+    pub fn is_in_doubt(&self) -> bool {
+        let is_unconfirmed = |denial| denial == Denial::Unconfirmed;
+        self.denial().map_or_else(|| self.is_unconfirmed.load(Ordering::Relaxed), is_unconfirmed)
+            && self.submitted.load(Ordering::Relaxed) > 0
+    }
+
+    /// Notes that the request has passed a read barrier or made a write.
+    pub fn settle(&self) {
+        self.is_settled.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Authorization::settle`] was called.
+    pub fn is_settled(&self) -> bool {
+        self.is_settled.load(Ordering::Relaxed)
+    }
+
+    /// For a stream that has passed a read barrier: its reads skip the premises that would cost a query for each event.
+    pub fn leave_to_monitors(&self) {
+        self.is_monitored.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a read of this scope may return without a query.
+    pub(super) fn is_current(&self, scope: Scope, is_known: impl Fn(&Premise) -> bool + Copy) -> bool {
+        let is_met = |requirement: &Requirement| {
+            is_known(&requirement.premise)
+                || !self.applies(requirement)
+                || !requirement.premise.is_of_cluster && self.is_monitored.load(Ordering::Relaxed)
+        };
+        (self.denial.get().is_none() && self.requirements.lock().iter().all(is_met) || self.exempts(scope))
+            && self.enclosing.iter().all(|outer| outer.is_current(scope, is_known))
+    }
+
+    pub(super) fn applies(&self, requirement: &Requirement) -> bool {
+        !(requirement.is_initial && self.is_settled())
+    }
+
+    /// Visits this authorization and the enclosing ones, except those that exempt calls of this scope.
+    pub(super) fn for_each<'a>(&'a self, scope: Scope, visit: &mut impl FnMut(&'a Authorization)) {
+        if !self.exempts(scope) {
+            visit(self);
+        }
+        self.enclosing.iter().for_each(|outer| outer.for_each(scope, visit));
+    }
+
+    /// Counts a write as submitted, and returns its premises.
+    pub(super) fn begin_write(&self, scope: Scope) -> Result<Premises, Error> {
+        let (mut premises, mut is_denied) = (Premises::new(), false);
+        self.for_each(scope, &mut |one| {
+            is_denied |= one.denial().is_some();
+            let requirements = one.requirements.lock();
+            premises.extend(requirements.iter().filter(|it| one.applies(it)).map(|it| Arc::clone(&it.premise)));
+        });
+        if is_denied {
+            return Err(revoked());
+        }
+        self.for_each(scope, &mut |one| _ = one.submitted.fetch_add(1, Ordering::Relaxed));
+        Ok(premises)
+    }
+
+    /// Notes the result of the write from [`Authorization::begin_write`].
+    pub(super) fn end_write(&self, scope: Scope, error: Option<&Error>) {
+        self.for_each(scope, &mut |one| match error {
+            None | Some(Error::ResultLost | Error::ResultMismatch { .. }) => {
+                one.settle();
+                if one.is_operation || scope == Scope::Core {
+                    one.is_operation_started.store(true, Ordering::Relaxed);
+                }
+            }
+            Some(Error::OutcomeUnknown { .. }) => {}
+            Some(_) => _ = one.submitted.fetch_sub(1, Ordering::Relaxed),
+        });
+    }
+
+    fn exempts(&self, scope: Scope) -> bool {
+        (self.is_operation || scope == Scope::Core) && self.is_operation_started.load(Ordering::Relaxed)
+    }
+}
+
+pub(super) fn revoked() -> Error {
+    Error::Cancelled { reason: "the client's access was revoked".to_owned() }
+}

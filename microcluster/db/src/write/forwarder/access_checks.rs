@@ -1,0 +1,135 @@
+//! Confirms a request's [`Authorization`] on the local replica: after a read, and before a write is sent again.
+
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, timeout};
+
+use super::Forwarder;
+use crate::entry::{AccessChanged, Error, Failure, Premise, Premises, Scope};
+use crate::support::requester::Requester;
+use crate::support::tasks;
+use crate::write::Caller;
+use crate::write::authorization::{Authorization, Requirement, revoked};
+use crate::write::durations::RETRY_DELAY;
+
+/// A premise that takes longer is evaluated on a blocking thread.
+const INLINE_MAX: Duration = Duration::from_millis(1);
+const LATE: Error = Error::Busy { detail: "the caller's access cannot be confirmed in time" };
+
+/// A check of a request's access that needs a query.
+pub type AccessCheck = BoxFuture<'static, Result<(), Error>>;
+
+impl Forwarder {
+    /// The check that the current task has to pass before it uses what it has just read. Usually there is none.
+    pub fn check_read(self: &Arc<Self>, scope: Scope) -> Option<AccessCheck> {
+        self.check_read_of(&Authorization::current()?, scope)
+    }
+
+    pub fn check_read_of(self: &Arc<Self>, authorization: &Arc<Authorization>, scope: Scope) -> Option<AccessCheck> {
+        if authorization.is_current(scope, |premise| self.is_known(premise)) {
+            return None;
+        }
+        let (this, authorization) = (Arc::clone(self), Arc::clone(authorization));
+        Some(Box::pin(async move { this.confirm(&authorization, scope).await }))
+    }
+
+    /// Starts a transaction with the current task's premises, and again for as long as one has changed but the request
+    /// still has access.
+    pub(in crate::write) async fn authorized<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        caller: &Caller,
+        start: impl Fn(Premises) -> F,
+    ) -> Result<T, Error> {
+        let (authorization, mut rejected_at) = (Authorization::current(), None);
+        loop {
+            let premises = authorization.as_ref().map(|it| it.begin_write(caller.scope)).transpose()?;
+            let result = start(premises.unwrap_or_default()).await;
+            let Some(authorization) = &authorization else { return result };
+            authorization.end_write(caller.scope, result.as_ref().err());
+            match result {
+                Ok(value) => return Ok(value),
+                Err(error) => error.downcast::<AccessChanged>()?,
+            };
+            self.reauthorize(authorization, caller, &mut rejected_at).await?;
+        }
+    }
+
+    /// Catches up with the leader, and confirms the authorization. `first_at` is when a write first needed that.
+    pub(super) fn reauthorize<'a>(
+        &'a self,
+        authorization: &'a Authorization,
+        caller: &'a Caller,
+        first_at: &'a mut Option<Instant>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let caught_up = async {
+                match *first_at {
+                    None => *first_at = Some(Instant::now()),
+                    Some(at) if at.elapsed() > self.timeout => return Err(Failure::AccessChanged.into()),
+                    Some(_) => tokio::time::sleep(RETRY_DELAY).await,
+                }
+                let index = self.read_index().await?;
+                self.consensus().applied(index, Instant::now() + self.timeout, caller.timeouts.queue).await
+            };
+            caught_up.await.inspect_err(|_| authorization.is_unconfirmed.store(true, Ordering::Relaxed))?;
+            self.confirm(authorization, caller.scope).await
+        })
+    }
+
+    /// Checks each requirement on the latest state, which is at least as new as any that the request has read.
+    async fn confirm(&self, authorization: &Authorization, scope: Scope) -> Result<(), Error> {
+        let mut all = Vec::new();
+        authorization.for_each(scope, &mut |one| all.push(one));
+        for one in all {
+            let requirements = one.requirements.lock().clone();
+            for (position, requirement) in requirements.into_iter().enumerate() {
+                if one.denial().is_some() || !one.applies(&requirement) || self.is_known(&requirement.premise) {
+                    continue;
+                }
+                let renewed = self.current_premise(&requirement).await;
+                match renewed.inspect_err(|_| one.is_unconfirmed.store(true, Ordering::Relaxed))? {
+                    // Requirements are never removed, so the position is still valid.
+                    Some(premise) => one.requirements.lock()[position].premise = premise,
+                    None => one.deny(requirement.denial),
+                }
+            }
+            if one.denial().is_some() {
+                return Err(revoked());
+            }
+        }
+        Ok(())
+    }
+
+    /// The premise under which the requirement is met now, if it is.
+    async fn current_premise(&self, requirement: &Requirement) -> Result<Option<Arc<Premise>>, Error> {
+        let Requirement { premise, review, .. } = requirement;
+        let applied = *self.shared.applied.borrow();
+        if self.evaluate(premise).await? {
+            premise.note_held(applied);
+            return Ok(Some(Arc::clone(premise)));
+        }
+        let Some(review) = review else { return Ok(None) };
+        let reviewed = Requester::with_key(Requester::current_key()).scope(review.review());
+        timeout(self.timeout, reviewed).await.unwrap_or(Err(LATE))
+    }
+
+    async fn evaluate(&self, premise: &Arc<Premise>) -> Result<bool, Error> {
+        let (shared, premise, limit) = (Arc::clone(&self.shared), Arc::clone(premise), self.timeout);
+        let within = move |limit| match shared.readers.with(limit, |reader| reader.upholds(&premise)) {
+            Err(Error::TooLong { .. }) => Ok(None),
+            result => result.map(Some),
+        };
+        if let Ok(Some(holds)) = within(INLINE_MAX) {
+            return Ok(holds);
+        }
+        tasks::caught(move || within(limit)).await.unwrap_or_else(|panic| resume_unwind(panic))?.ok_or(LATE)
+    }
+
+    fn is_known(&self, premise: &Premise) -> bool {
+        premise.is_known(self.shared.access_index.current(), self.shared.visible.load(Ordering::Acquire))
+    }
+}

@@ -1,0 +1,133 @@
+//! Confirms a request's access where no read or write of its own does: before the handler, before an operation of the
+//! cluster, and for responses and streams whose data comes from memory.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::body::{Body, Bytes, HttpBody};
+use futures_util::FutureExt;
+use hyper::body::Frame;
+
+use super::Revocation;
+use crate::db::methods::*;
+use crate::db::{self, AccessCheck, Authorization, Database, Denial};
+use crate::error::Error;
+
+/// How long a request that also works without a quorum waits for a read barrier.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// A response body whose frames wait until the access is confirmed on the state that they come from.
+struct Confirmed {
+    body: Body,
+    revocation: Revocation,
+    waiting: Option<(Frame<Bytes>, AccessCheck)>,
+}
+
+impl Revocation {
+    /// Confirms the access on the local replica. `None` if that is known to succeed.
+    pub(in crate::api) fn check(&self) -> Option<AccessCheck> {
+        self.0.state.joined_node().ok()?.app_db.access_check(self.authorization())
+    }
+
+    /// Confirms the access on the newest state of the cluster.
+    pub(in crate::api) async fn confirm(&self) -> Result<(), Error> {
+        let Some(database) = self.database() else { return Ok(()) };
+        Ok(barrier(&database, self.authorization()).await?)
+    }
+
+    /// The same, but succeeds if the cluster does not respond promptly.
+    pub(crate) async fn try_confirm(&self) -> Result<(), Error> {
+        if let Some(database) = self.database().filter(|database| database.status().has_quorum) {
+            let timeout = database.extend_timeout(BARRIER_TIMEOUT);
+            drop(tokio::time::timeout(timeout, barrier(&database, self.authorization())).await);
+        }
+        self.verdict()
+    }
+
+    /// Fails if the access has been denied.
+    pub(in crate::api) fn verdict(&self) -> Result<(), Error> {
+        self.authorization().denial().map_or(Ok(()), |denial| Err(self.rejection(denial.into())))
+    }
+
+    /// Confirms the access as soon as the cluster responds, without delaying the request.
+    pub(crate) fn confirm_in_background(&self, is_stream: bool) {
+        let Some(database) = self.database() else { return };
+        let (authorization, over, tasks) =
+            (Arc::clone(self.authorization()), self.0.over().clone(), self.0.tasks.clone());
+        let confirm = async move {
+            let mut status = database.status_watch();
+            while status.wait_for(|status| status.has_quorum).await.is_ok() {
+                if barrier(&database, &authorization).await.is_ok() {
+                    if is_stream {
+                        authorization.leave_to_monitors();
+                    }
+                    return;
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        self.0.tasks.spawn("access confirmation", async move {
+            tokio::select! {
+                biased;
+                () = over.cancelled() => {}
+                () = tasks.stopping() => {}
+                () = confirm => {}
+            }
+        });
+    }
+
+    /// Holds back each frame of a streamed body that the caller may no longer see. A body around it has to end the
+    /// stream after the revocation.
+    pub(super) fn confirmed(&self, body: Body) -> Body {
+        if self.authorization().is_unconditional() {
+            return body;
+        }
+        if body.size_hint().exact().is_some() {
+            return body;
+        }
+        self.confirm_in_background(true);
+        Body::new(Confirmed { body, revocation: self.clone(), waiting: None })
+    }
+
+    /// `None` if there is nothing to confirm.
+    fn database(&self) -> Option<Database> {
+        let node = self.0.state.joined_node().ok().filter(|_| !self.authorization().is_unconditional())?;
+        Some(node.app_db.clone())
+    }
+}
+
+async fn barrier(database: &Database, authorization: &Arc<Authorization>) -> Result<(), db::Error> {
+    Arc::clone(authorization).scope(database.linearize()).await?;
+    authorization.settle();
+    Ok(())
+}
+
+impl HttpBody for Confirmed {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let Confirmed { body, revocation, waiting } = self.get_mut();
+        let (_, check) = match waiting {
+            Some(waiting) => waiting,
+            None => match (ready!(Pin::new(body).poll_frame(context)), revocation.check()) {
+                (Some(Ok(frame)), Some(check)) => waiting.insert((frame, check)),
+                (frame, _) => return Poll::Ready(frame),
+            },
+        };
+        if ready!(check.poll_unpin(context)).is_err() {
+            *check = std::future::pending().boxed();
+            // Has no effect after a denial. Either wakes the body around this one.
+            revocation.authorization().deny(Denial::Unconfirmed);
+            return Poll::Pending;
+        }
+        Poll::Ready(waiting.take().map(|(frame, _)| Ok(frame)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.waiting.is_none() && self.body.is_end_stream()
+    }
+}
