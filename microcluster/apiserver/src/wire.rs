@@ -20,4 +20,5 @@ pub(crate) mod request;
 pub(crate) mod response;
 pub(crate) mod template;
 pub(crate) mod types;
+pub(crate) mod waiting_client;
 pub(crate) mod webhook;

@@ -7,6 +7,7 @@ mod delegated;
 mod escalation;
 mod loader;
 mod node_authorizer;
+mod premise;
 mod role_aggregation;
 mod role_evaluation;
 mod rule;
@@ -14,6 +15,7 @@ mod sharded_map;
 mod wildcard_roles;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
@@ -34,14 +36,16 @@ pub(crate) use access_reviews::{REVIEWS, Review, ReviewKind, complete_review, us
 pub(crate) use attributes::{Action, On};
 pub(crate) use built_in_roles::{BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, CustomKinds, KINDS, ROLES, built_in_roles};
 pub(crate) use escalation::check_grant;
+pub(crate) use premise::roles_unchanged;
 pub(crate) use role_aggregation::{Outdated, check_selectors, overwrite_warning};
 pub(crate) use role_evaluation::Roles;
 pub(crate) use rule::Rule;
 
 /// The version of the last change of a role, a binding or a CRD. After a restore, the roles can be others although none
-/// has changed since, so the jump of the versions counts too.
+/// has changed since, so the jump of the versions counts too. Then the newest version of all.
 const VERSION: &str = "SELECT max(version, \
-                       ifnull((SELECT version FROM apiserver_changes_lost WHERE resource = ''), 0)) \
+                       ifnull((SELECT version FROM apiserver_changes_lost WHERE resource = ''), 0)), \
+                       (SELECT max(version) FROM apiserver_changes) \
                        FROM apiserver_newest WHERE kinds = 'rights'";
 
 /// Decides with the roles of the cluster, as this member has read them last.
@@ -49,6 +53,7 @@ const VERSION: &str = "SELECT max(version, \
 pub(crate) struct Rbac {
     known: Mutex<Option<Known>>,
     loader: Arc<Loader>,
+    seen_version: AtomicI64,
     /// The application's own check, which comes first.
     own: Option<Authorize>,
     /// In aggregated mode, decides for its own users.
@@ -67,7 +72,13 @@ struct Known {
 
 impl Rbac {
     pub fn new(builtin: Builtin, own: Option<Authorize>, host: Option<Arc<Host>>) -> Rbac {
-        Rbac { own, host, loader: Arc::new(Loader::new(builtin)), known: Mutex::default() }
+        Rbac {
+            own,
+            host,
+            loader: Arc::new(Loader::new(builtin)),
+            known: Mutex::default(),
+            seen_version: AtomicI64::new(0),
+        }
     }
 
     /// Sets the application's namespaced kinds, before the first request.
@@ -79,6 +90,16 @@ impl Rbac {
     /// Whether the answers can change although the roles do not.
     pub fn has_own(&self) -> bool {
         self.own.is_some()
+    }
+
+    /// A recent resource version. All checks that start after this call see at least the roles of that version.
+    pub fn seen_version(&self) -> i64 {
+        self.seen_version.load(Ordering::Acquire)
+    }
+
+    /// Notes a resource version that the local replica has.
+    pub fn note_version(&self, version: i64) {
+        self.seen_version.store(version, Ordering::Release);
     }
 
     /// Lets the action through, or says who lacks which right.
@@ -133,10 +154,11 @@ impl Rbac {
     /// The roles and bindings, with all writes that this member has answered.
     pub async fn roles(&self, database: &Database) -> Result<Arc<Roles>> {
         let (consistency, checked_at) = (Consistency::AtLeast(database.seen_index()), Instant::now());
-        let version: Option<i64> = database.query_row(consistency, VERSION, (), |row| row.get(0)).await?;
+        let version: Option<(i64, i64)> = database.query_row(consistency, VERSION, (), |row| row.try_into()).await?;
         // Without a version, no later change of the roles would be noticed.
-        let version =
+        let (version, newest) =
             version.ok_or_else(|| ApiError::internal("the version of the roles is missing from the database"))?;
+        self.note_version(newest);
         let roles = {
             let mut known = self.known.lock();
             known.take_if(|known| known.version != version || matches!(known.roles.peek(), Some(Err(_))));

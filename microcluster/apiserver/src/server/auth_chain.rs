@@ -1,6 +1,7 @@
 //! The authenticators and authorizers, in the order in which they are tried for a new or an open request.
 
 mod reauthorization;
+mod requirement;
 
 use std::sync::Arc;
 
@@ -16,10 +17,11 @@ use crate::auth::rbac::{Action, Rbac};
 use crate::auth::requester::Requester;
 use crate::kind::crd::Builtin;
 use crate::store::objects::{ADMISSION_SINCE, ObjectEvent, Store};
-use crate::store::service_accounts::{self, bearer_token};
+use crate::store::service_accounts::{self, TokenObjects, bearer_token};
 use crate::wire::api_error::{ApiError, Result};
 
 pub(crate) use reauthorization::Admitted;
+pub(crate) use requirement::{CheckedAt, explain_denial};
 
 /// How the tokens of the cluster's users begin. They are never sent to a host cluster.
 const USER_TOKEN_PREFIX: &str = "mcu_";
@@ -54,7 +56,7 @@ pub(crate) enum Proof {
     /// The application's authenticator.
     Application,
     /// The signing key, and the objects with these history topics. The expiry is in Unix seconds.
-    Token { topics: Vec<String>, expires_at: i64 },
+    Token { topics: Vec<String>, objects: Arc<TokenObjects>, expires_at: i64 },
     /// A row of the signed certificates.
     Certificate { expires_at: i64 },
     /// The client CA or the host cluster, with the certificates of the connection. Neither reports its changes.
@@ -99,9 +101,9 @@ impl Checks {
             let wrong = "the token is invalid or for another audience, has expired, or its service account is gone; \
                          `microctl kubeconfig` creates a user token, and `kubectl create token` a token for a service \
                          account";
-            let service_accounts::Owner { user, topics, expires_at, .. } =
+            let service_accounts::Owner { user, topics, objects, expires_at, .. } =
                 owner.ok_or_else(|| ApiError::unauthorized(wrong))?;
-            return Ok(Identity { user, proof: Proof::Token { topics, expires_at } });
+            return Ok(Identity { user, proof: Proof::Token { topics, objects, expires_at } });
         }
         if let Caller::Certificate(certificate) = caller
             && self.builtin == Builtin::Kubernetes

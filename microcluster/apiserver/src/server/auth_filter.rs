@@ -10,6 +10,7 @@ use microcluster::axum::http::request::Parts;
 use microcluster::axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use microcluster::axum::response::{IntoResponse as _, Response};
 use microcluster::{Caller, ClientAddress, ClientCertificates, Revocation, State};
+use microcluster_db::internal::Authorization;
 use serde::Deserialize as _;
 use serde_json::Value;
 
@@ -23,7 +24,7 @@ use crate::auth::non_resource_action::NonResourceAction;
 use crate::auth::rbac::{Action, Rbac, Review, Roles, complete_review};
 use crate::auth::requester::Requester;
 use crate::server::application_kinds::ApplicationKinds;
-use crate::server::auth_chain::{Admitted, Checks, Identity, Proof};
+use crate::server::auth_chain::{Admitted, CheckedAt, Checks, Identity, Proof, explain_denial};
 use crate::server::dispatch::{self, Service};
 use crate::server::health::health;
 use crate::server::websocket::Socket;
@@ -36,6 +37,7 @@ use crate::wire::request::{
     Encoding, Parameters, Path, ResourcePath, check_plain, media_type, parse_object, read_body,
 };
 use crate::wire::response::{ApiResponse, add_warnings, respond};
+use crate::wire::waiting_client::WaitingClient;
 
 /// Clients that find these headers know that the server limits requests itself, and send theirs without delay. In
 /// Kubernetes, their values name the rules that limit a request.
@@ -114,6 +116,11 @@ impl AuthFilter {
             let parameters = Parameters::parse(parts.uri.query(), &parts.headers);
             let response = health(&state, caller, parts.uri.path(), &parameters).await;
             return respond(Ok(response), Encoding::Json, &parts.headers);
+        }
+        parts.extensions.insert(CheckedAt::recently(&state, &self.rbac));
+        if !parts.method.is_safe() {
+            let revocation = Revocation::from_request_parts(&mut parts, &()).await.ok();
+            parts.extensions.insert(WaitingClient::new(revocation));
         }
         let known = parts.extensions.get::<Authenticated>().map(|user| Requester::clone(&user.0));
         let own = match known {
@@ -215,22 +222,65 @@ impl AuthFilter {
         mut parts: Parts,
         body: Body,
     ) -> Response {
-        let own_action = parts.extensions.remove::<NonResourceAction>();
-        // Other reads answer from one snapshot and finish.
-        let can_last = own_action.is_some() || action.verb == "watch" || !parts.method.is_safe();
-        let mut in_process = None;
-        if can_last && !self.checks.is_permanent(caller, &own, &parts.headers) {
-            let (checks, state, headers) = (self.checks.clone(), state.clone(), parts.headers.clone());
-            let admitted =
-                Admitted { checks, state, caller: caller.clone(), headers, identity: own, action: action.clone() };
-            let revoked = Box::pin(admitted.revoked());
-            match Revocation::from_request_parts(&mut parts, &()).await {
-                Ok(revocation) => revocation.revoke_when(revoked),
-                // No listener of the daemon has received this request.
-                Err(_) => in_process = Some(revoked),
-            }
+        let own_action = parts.extensions.get::<NonResourceAction>().map(|own| own.is_elsewhere);
+        if self.checks.is_permanent(caller, &own, &parts.headers) {
+            return self.handle(state, user, action, path, parts, body).await;
         }
-        if let Some(own_action) = own_action {
+        let is_watch = action.verb == "watch";
+        // Other reads answer from one snapshot and finish.
+        let can_last = own_action.is_some() || is_watch || !parts.method.is_safe();
+        // Missing if no listener of the daemon has received this request.
+        let revocation = Revocation::from_request_parts(&mut parts, &()).await.ok();
+        let authorization = match (Authorization::current(), &revocation) {
+            (Some(authorization), Some(_)) => authorization,
+            (enclosing, _) => Authorization::within(enclosing.into_iter().collect()),
+        };
+        let (checks, headers, caller) = (self.checks.clone(), parts.headers.clone(), caller.clone());
+        let admitted =
+            Admitted { checks, state: state.clone(), caller, headers, identity: own, action: action.clone() };
+        let mut revoked = can_last.then(|| Box::pin(admitted.clone().revoked()));
+        if let Some(requirement) = admitted.requirement(parts.extensions.get().copied().unwrap_or_default()) {
+            authorization.require(requirement);
+        }
+        if let Some(revocation) = revocation
+            && let Some(revoked) = revoked.take()
+        {
+            let authorization = authorization.clone();
+            revocation.revoke_when(async move { authorization.deny(revoked.await) });
+        }
+        // The daemon does not see the events of an in-process watch, so it cannot confirm them.
+        let in_process_watch = revoked.filter(|_| is_watch);
+        let needs_barrier = in_process_watch.is_some();
+        let handled = Box::pin(async {
+            if needs_barrier
+                && let Ok(database) = state.database()
+                && let Err(error) = database.linearize().await
+            {
+                return reject(error.into(), &parts);
+            }
+            self.handle(state, user, action, path, parts, body).await
+        });
+        let response = authorization.clone().scope(handled).await;
+        if let Some(failure) = explain_denial(&authorization, response.status()).filter(|_| own_action != Some(true)) {
+            return respond(Err(failure), Encoding::Json, &HeaderMap::new());
+        }
+        match in_process_watch.filter(|_| response.status() == StatusCode::OK) {
+            Some(revoked) => response.map(|body| Body::from_stream(body.into_data_stream().take_until(revoked))),
+            None => response,
+        }
+    }
+
+    /// Passes an authorized request to the application or to its verb.
+    async fn handle(
+        &self,
+        state: State,
+        user: Requester,
+        action: Action,
+        path: Path,
+        mut parts: Parts,
+        body: Body,
+    ) -> Response {
+        if let Some(own_action) = parts.extensions.remove::<NonResourceAction>() {
             parts.extensions.insert(user);
             return dispatch::run(&self.service, &state, own_action, parts, body).await;
         }
@@ -269,16 +319,12 @@ impl AuthFilter {
         });
         parts.extensions.insert(admission.clone());
         let mut response = dispatch::serve(&self.service, &state, path, parts, body).await;
-        let Admission { action, remarks, .. } = &*admission;
-        let remarks = std::mem::take(&mut *remarks.lock());
+        let remarks = std::mem::take(&mut *admission.remarks.lock());
         add_warnings(response.headers_mut(), &remarks.warnings);
         if !remarks.annotations.is_empty() {
             response.extensions_mut().insert(remarks);
         }
-        match in_process.filter(|_| action.verb == "watch" && response.status() == StatusCode::OK) {
-            Some(revoked) => response.map(|body| Body::from_stream(body.into_data_stream().take_until(revoked))),
-            None => response,
-        }
+        response
     }
 
     async fn review(

@@ -3,7 +3,7 @@
 mod discover;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use microcluster::State;
 use microcluster::axum::body::Body;
@@ -40,6 +40,7 @@ use crate::wire::request::{
     media_type, parse_object, read_body,
 };
 use crate::wire::response::{ApiResponse, Content, Written, respond};
+use crate::wire::waiting_client::WaitingClient;
 
 /// What the requests of a daemon share.
 #[derive(Debug)]
@@ -88,9 +89,10 @@ impl Service {
         &self,
         method: &Method,
         user: Option<(bool, String)>,
+        timeout: Option<Duration>,
         work: impl Future<Output = T>,
     ) -> Result<T> {
-        let time = self.limits.request_time;
+        let time = self.limits.request_time.min(timeout.unwrap_or(Duration::MAX));
         let late = |_| {
             let outcome = if method.is_safe() { "" } else { " and may still be applied; check before you retry" };
             ApiError::timeout(format!("the request took more than {} s{outcome}", time.as_secs_f64()))
@@ -168,10 +170,11 @@ async fn answer(
     if is_watch {
         return request.answer(path, body).await;
     }
-    request.parameters.check_timeout()?;
+    // Whether a write stops at its timeout depends on its kind.
+    let timeout = request.parameters.timeout()?.filter(|_| parts.method.is_safe());
     let user = parts.extensions.get::<Arc<Admission>>().map(|admission| &admission.user);
     let user = user.or(parts.extensions.get::<Requester>()).map(Requester::share);
-    service.limit(&parts.method, user, request.answer(path, body)).await?
+    service.limit(&parts.method, user, timeout, request.answer(path, body)).await?
 }
 
 /// Runs an action of the application on a path that is no object. The caller may use it.
@@ -187,7 +190,7 @@ pub(crate) async fn run(
     }
     let (begun, method, headers) = (Instant::now(), parts.method.clone(), parts.headers.clone());
     let user = parts.extensions.get::<Requester>().map(Requester::share);
-    let answer = service.limit(&method, user, action.next.run(http::Request::from_parts(parts, body))).await;
+    let answer = service.limit(&method, user, None, action.next.run(http::Request::from_parts(parts, body))).await;
     let response = answer.unwrap_or_else(|failure| respond(Err(failure), Encoding::Json, &headers));
     let subject = Subject::new(&method, &Path::Unknown, false, |_| false);
     service.requests.note(state.metrics(), subject, response.status(), begun);
@@ -211,7 +214,6 @@ impl Request<'_> {
         let kind = self.service.registry.find(&self.store, &path.group, &path.plural).await?;
         let served = kind.and_then(|kind| Served::new(kind, &path.version));
         let ResourcePath { namespace, name, subresource, .. } = path;
-        let namespace = namespace.clone();
         let Some(served) = served else { return Ok(self.no_kind(path)) };
         if path.is_watch && !self.parts.method.is_safe() {
             return Err(self.wrong_method());
@@ -235,9 +237,31 @@ impl Request<'_> {
             let message = format!("{} is not allowed: the application provides these objects", self.parts.method);
             return Err(ApiError::method_not_allowed(message));
         }
+        // The application's own code always finishes.
+        let is_stored_write = write.is_some() && served.kind.computed.is_none();
+        let Some(client) = is_stored_write.then(|| self.parts.extensions.get::<WaitingClient>()).flatten() else {
+            return self.served(path, served, write, self.store.clone(), body).await;
+        };
+        let client = client.with_timeout(self.parameters.timeout()?);
+        // Nothing else would complete the steps that follow the deletion of a CRD, or of its last object.
+        let has_later_steps = served.kind.is_definition() || served.kind.is_deleting;
+        let work =
+            Box::pin(self.served(path, served, write, self.store.clone().for_client(Some(client.clone())), body));
+        if has_later_steps { work.await } else { client.limit(work).await }
+    }
+
+    /// A request that its kind accepts.
+    async fn served(
+        &self,
+        path: &ResourcePath,
+        served: Served,
+        write: Option<Write>,
+        store: Store,
+        body: Body,
+    ) -> Result<ApiResponse> {
+        let (ResourcePath { name, subresource, .. }, namespace) = (path, path.namespace.clone());
         let objects = self.service.registry.computed(&served.kind.resource);
-        let store =
-            objects.into_iter().fold(self.store.clone(), |store, objects| store.with_computed(objects, self.state));
+        let store = objects.into_iter().fold(store, |store, objects| store.with_computed(objects, self.state));
         // Reading an object is what clients do most, and its future is small. Larger ones are on the heap, so that each
         // request does not copy the room for them.
         let admitter = if write.is_some() { self.admitter().await? } else { None };

@@ -32,6 +32,7 @@ use crate::kind::crd::DEFINITIONS;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::nesting_limit::readable;
 use crate::wire::offload;
+use crate::wire::waiting_client::WaitingClient;
 
 pub(crate) use certificates::SignedCertificate;
 pub(crate) use computed::{Computed, Writer};
@@ -86,6 +87,8 @@ pub(crate) struct Store {
     pub admission: Option<Arc<Admission>>,
     /// The objects of the requested kind, if the application answers for them.
     computed: Option<(Arc<Computed>, State)>,
+    /// No write of an object starts after this client has given up.
+    client: Option<Arc<WaitingClient>>,
 }
 
 /// The key of an object.
@@ -181,7 +184,7 @@ impl Condition {
 
 impl Store {
     pub fn new(database: Database) -> Store {
-        Store { database, admission: None, computed: None }
+        Store { database, admission: None, computed: None, client: None }
     }
 
     /// The time of the cluster. The clock of one member may be wrong.
@@ -191,6 +194,10 @@ impl Store {
 
     pub fn with_admission(self, admission: Option<Arc<Admission>>) -> Store {
         Store { admission, ..self }
+    }
+
+    pub fn for_client(self, client: Option<WaitingClient>) -> Store {
+        Store { client: client.map(Arc::new), ..self }
     }
 
     /// Uses the objects that the application answers for, in place of the stored ones of the kind.
@@ -252,7 +259,7 @@ impl Store {
              ON CONFLICT DO NOTHING RETURNING version"
         );
         let statement = at(&sql, place).bind(uid).bind(body);
-        Ok(version(self.database.batch(quota_enforcement::charged(statement, place, charge)).await?))
+        Ok(version(self.submit(quota_enforcement::charged(statement, place, charge)).await?))
     }
 
     /// Replaces an object that still has the version `from`, and returns its new version. `None` if it has changed.
@@ -281,7 +288,7 @@ impl Store {
             condition.to_sql() + &quota_enforcement::condition(charge.as_ref(), 7)
         );
         let statement = at(&sql, place).bind(from as i64).bind(body).bind(i64::from(deleting));
-        Ok(version(self.database.batch(quota_enforcement::charged(statement, place, charge)).await?))
+        Ok(version(self.submit(quota_enforcement::charged(statement, place, charge)).await?))
     }
 
     /// Deletes an object that still has the version `from`. `false` if it has changed. With the last object of a kind
@@ -307,7 +314,7 @@ impl Store {
             .map(|(namespace, name, version)| at(sql, Place { resource, namespace, name }).bind(*version as i64))
             .collect();
         statements.push(finish_definition(resource));
-        let mut results = self.database.batch(statements).await?;
+        let mut results = self.submit(statements).await?;
         results.pop();
         Ok(results.iter().filter(|result| has_row(result)).count())
     }
@@ -341,6 +348,11 @@ impl Store {
         let sql = "SELECT max(version) FROM apiserver_changes";
         let version: Option<i64> = self.database.query_row(Consistency::Local, sql, (), |row| row.get(0)).await?;
         Ok(version.unwrap_or_default() as u64)
+    }
+
+    async fn submit(&self, statements: Vec<Statement>) -> Result<Vec<QueryResult>> {
+        self.client.as_deref().map_or(Ok(()), WaitingClient::check)?;
+        Ok(self.database.batch(statements).await?)
     }
 
     /// The newest change of a kind that the history has lost.

@@ -4,10 +4,12 @@ mod controller;
 mod jwt;
 mod root_ca;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster::axum::http::HeaderMap;
 use microcluster::axum::http::header::AUTHORIZATION;
+use microcluster::db::Statement;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -29,6 +31,8 @@ const TIME_MIN: Duration = Duration::from_secs(600);
 const TIME_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// By how many seconds the clocks of two members may differ.
 const CLOCKS_DIFFER: i64 = 60;
+/// So much of a signing key tells it from its successor.
+const KEY_START_BYTES: usize = 8;
 const KIND: &str = "TokenRequest";
 const GROUP: &str = "authentication.k8s.io";
 
@@ -55,8 +59,35 @@ pub(crate) struct Owner {
     pub audiences: Vec<String>,
     /// The history topics of the objects that the token needs.
     pub topics: Vec<String>,
+    pub objects: Arc<TokenObjects>,
     /// In Unix seconds.
     pub expires_at: i64,
+}
+
+/// The signing key and the objects that a valid token needs.
+#[derive(Debug)]
+pub(crate) struct TokenObjects {
+    key_start: Vec<u8>,
+    objects: Objects,
+}
+
+impl TokenObjects {
+    /// Appends the condition that all of them still exist to a query with three parameters.
+    pub fn and_exist(&self, mut query: Statement) -> Statement {
+        let Objects { namespace, serviceaccount, secret } = &self.objects;
+        query.sql.push_str(" AND ?4 IS (SELECT substr(key, 1, length(?4)) FROM apiserver_keys ORDER BY id LIMIT 1)");
+        query = query.bind(self.key_start.as_slice()).bind(namespace);
+        for (resource, object) in
+            [(ACCOUNTS, serviceaccount)].into_iter().chain(secret.iter().map(|it| ("secrets", it)))
+        {
+            query.sql.push_str(
+                " AND EXISTS (SELECT 1 FROM apiserver_objects \
+                 WHERE namespace = ?5 AND resource = ? AND name = ? AND uid = ? AND deleting = 0)",
+            );
+            query = query.bind(resource).bind(&object.name).bind(&object.uid);
+        }
+        query
+    }
 }
 
 /// Answers a `TokenRequest` for a service account.
@@ -178,7 +209,11 @@ pub(crate) async fn owner(store: &Store, token: &str, audiences: &[String]) -> R
     user.extra.insert("authentication.kubernetes.io/credential-id".into(), vec![format!("JTI={}", claims.jti)]);
     let objects = [(ACCOUNTS, serviceaccount)].into_iter().chain(secret.as_ref().map(|secret| ("secrets", secret)));
     let topics = objects.map(|(resource, object)| topic(resource, Some(namespace), Some(&object.name))).collect();
-    Ok(Some(Owner { user, audiences, topics, expires_at: claims.exp }))
+    let objects = Arc::new(TokenObjects {
+        key_start: account.key.into_iter().take(KEY_START_BYTES).collect(),
+        objects: claims.objects,
+    });
+    Ok(Some(Owner { user, audiences, topics, objects, expires_at: claims.exp }))
 }
 
 /// The audiences of a review that this server belongs to, if it names any.

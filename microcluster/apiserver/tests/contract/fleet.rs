@@ -214,8 +214,7 @@ impl Client {
         }
     }
 
-    /// Repeats a request after a lost connection or a server error, but not after a 409 or a 429. It also repeats one
-    /// after a 403, which a member sends if it cannot confirm the access of a running write in time.
+    /// Repeats a request after a lost connection or a server error, but not after a 409 or a 429.
     async fn send(&self, method: &str, path: &str, body: &Value) -> Response<Body> {
         let content_type = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
@@ -224,7 +223,7 @@ impl Client {
             let request = Request::builder().method(method).uri(path).header("Content-Type", content_type);
             let request = request.body(body.clone()).expect("a request");
             let failure = match self.members[current % self.members.len()].client().forward(request).await {
-                Ok(response) if matches!(response.status().as_u16(), 403 | 500..) => response.status().to_string(),
+                Ok(response) if response.status().is_server_error() => response.status().to_string(),
                 Ok(response) => return Ok(response.map(Body::new)),
                 Err(error) => error.to_string(),
             };

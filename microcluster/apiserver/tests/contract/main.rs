@@ -39,6 +39,7 @@ mod send;
 mod sequences;
 mod service_accounts;
 mod shares;
+mod stale_access;
 mod stored_forms;
 mod unready_members;
 mod watches;

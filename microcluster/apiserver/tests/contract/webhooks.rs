@@ -209,3 +209,29 @@ async fn a_webhook_can_change_a_binding() {
     let (_, pod) = api.call("GET", "/api/v1/namespaces/a/pods/p", Value::Null).await;
     assert_eq!(pod["metadata"]["annotations"]["zone"], "a");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_stops_when_its_client_gives_up() {
+    let ((_cluster, api), server) = (start().await, WebhookServer::start(respond).await);
+    api.create(MAPS, map("m", "first")).await;
+    let mut slow = webhook(&server, "/check", "configmaps");
+    (slow["timeoutSeconds"], slow["rules"][0]["operations"]) = (json!(30), json!(["UPDATE", "DELETE"]));
+    api.create(VALIDATING, configuration([slow])).await;
+    let (path, held) = (format!("{MAPS}/m"), server.hold().await);
+    tokio::select! {
+        response = patch(&api, &path, MERGE, map("m", "abandoned")) => panic!("{response:?}"),
+        _ = eventually("the webhook is called", async || server.requests("/check").pop().ok_or("it is not")) => {}
+    }
+    eventually("the server drops the patch", async || {
+        let (.., metrics) = api.exchange("GET", "/metrics", ["text/plain"; 2], "").await;
+        String::from_utf8_lossy(&metrics).contains(r#"code="504""#).then_some(()).ok_or("it has not")
+    })
+    .await;
+    let limited = format!("{path}?timeout=200ms");
+    assert_eq!(patch(&api, &limited, MERGE, map("m", "late")).await.0, 504);
+    assert_eq!(api.call("PUT", &limited, map("m", "late")).await.0, 504);
+    assert_eq!(api.call("DELETE", &limited, Value::Null).await.0, 504);
+    drop(held);
+    let (status, last) = patch(&api, &format!("{path}?timeout=0s"), MERGE, map("m", "last")).await;
+    assert_eq!((status, &last["data"]), (200, &json!({"first": "1", "last": "1"})));
+}

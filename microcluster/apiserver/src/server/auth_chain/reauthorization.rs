@@ -12,6 +12,7 @@ use microcluster::axum::http::{HeaderMap, StatusCode};
 use microcluster::changes::Follower;
 use microcluster::db::Watch;
 use microcluster::{Caller, ClientCertificates, State};
+use microcluster_db::internal::Denial;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Checks, Identity, Proof};
@@ -32,6 +33,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const EXPIRY_SLEEP_MAX: Duration = Duration::from_secs(60);
 
 /// A request that has passed the checks, with everything that they need to run again.
+#[derive(Clone)]
 pub(crate) struct Admitted {
     pub checks: Arc<Checks>,
     pub state: State,
@@ -81,22 +83,24 @@ impl Checks {
 }
 
 impl Admitted {
-    /// Completes when the request would no longer be admitted.
-    pub async fn revoked(mut self) {
+    /// Completes when the request would no longer be admitted, or when that cannot be ruled out in time.
+    pub async fn revoked(mut self) -> Denial {
         let (mut subscription, mut cause) = (None, Cause::Gap);
         loop {
             if cause == Cause::Poll || (cause == Cause::Roles && self.identity.user.is_from_host) {
                 // The application's checks may depend on a service that is down. That revokes nothing.
                 let checked = timeout(CONFIRM_TIMEOUT, self.check(true, None)).await;
                 if checked.is_ok_and(|checked| checked.is_err_and(|failure| is_rejection(&failure))) {
-                    return;
+                    return Denial::Permission;
                 }
             } else {
                 let changed_at = Instant::now();
                 sleep(DELAY.mul_f64(1.0 + 2.0 * rand::random::<f64>())).await;
                 let confirm = Box::pin(self.confirm(&mut subscription, cause, changed_at));
-                if timeout(CONFIRM_TIMEOUT, confirm).await != Ok(true) {
-                    return;
+                match timeout(CONFIRM_TIMEOUT, confirm).await {
+                    Ok(true) => {}
+                    Ok(false) => return Denial::Permission,
+                    Err(_) => return Denial::Unconfirmed,
                 }
             }
             cause = match &mut subscription {
@@ -130,7 +134,7 @@ impl Admitted {
         }
     }
 
-    async fn check(&mut self, authenticates: bool, as_of: Option<Instant>) -> Result<()> {
+    pub(super) async fn check(&mut self, authenticates: bool, as_of: Option<Instant>) -> Result<()> {
         let Admitted { checks, state, caller, headers, identity, action } = self;
         if authenticates && !matches!(identity.proof, Proof::Given) {
             let chain = match &identity.proof {
@@ -214,6 +218,6 @@ impl Subscription {
     }
 }
 
-fn is_rejection(failure: &ApiError) -> bool {
+pub(super) fn is_rejection(failure: &ApiError) -> bool {
     matches!(failure.code, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
 }

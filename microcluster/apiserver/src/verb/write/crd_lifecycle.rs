@@ -33,6 +33,7 @@ pub(super) async fn check_finalizer(target: &Target, old: &Value, new: &Value) -
 
 /// Accepts definitions of a group whose names have become free.
 pub(super) async fn accept_again(store: &Store, group: &str) -> Result<()> {
+    let store = &store.clone().for_client(None);
     for rejected in store.definitions_in_conflict(group).await? {
         let place = Place { resource: crd::DEFINITIONS, namespace: "", name: &rejected };
         for _ in 0..ATTEMPTS_MAX {

@@ -276,7 +276,7 @@ pub(super) async fn delete_objects(store: &Store, resource: &str) -> Result<()> 
 async fn mark_all(store: &Store, kind: Arc<Kind>) -> Result<()> {
     let Some(served) = Served::stored(kind) else { return Ok(()) };
     // The objects go with their definition, whatever the rules for them say.
-    let store = store.clone().with_admission(None);
+    let store = store.clone().with_admission(None).for_client(None);
     let mut target = Target::new(store, served, "");
     let mut after = None;
     loop {

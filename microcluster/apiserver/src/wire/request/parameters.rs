@@ -1,6 +1,9 @@
 //! Parses query parameters into request options.
 
+use std::time::Duration;
+
 use form_urlencoded::parse;
+use jiff::SignedDuration;
 use microcluster::axum::http::HeaderMap;
 use microcluster::axum::http::header::USER_AGENT;
 use microcluster_rules::formats;
@@ -111,14 +114,16 @@ impl Parameters {
         self.all(name).next().is_some_and(|value| value != "0" && !value.eq_ignore_ascii_case("false"))
     }
 
-    /// Clients can name a time for the request, such as `30s`. The server has its own one.
-    pub fn check_timeout(&self) -> Result<()> {
+    /// How long the client waits for the response. `None` if it sets no limit.
+    pub fn timeout(&self) -> Result<Option<Duration>> {
         let is_duration = formats::by_name("duration");
         match self.get("timeout") {
             Some(time) if is_duration.is_some_and(|is_duration| !is_duration(time)) => {
                 Err(ApiError::bad_request(format!("invalid timeout specified in the request URL: {time:?}")))
             }
-            _ => Ok(()),
+            time => Ok(time
+                .and_then(|time| Duration::try_from(time.parse::<SignedDuration>().ok()?).ok())
+                .filter(|time| !time.is_zero())),
         }
     }
 
