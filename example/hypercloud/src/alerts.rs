@@ -14,6 +14,7 @@ use crate::answer::{Refusal, Result};
 use crate::body::{self, one_or_more};
 use crate::parameters::Parameters;
 use crate::person::Person;
+use crate::tenancies;
 
 /// The schema of the table.
 pub(crate) const SCHEMA: &str = "CREATE TABLE alerts (
@@ -82,11 +83,14 @@ pub(crate) async fn alerts_list(state: State, person: Person, parameters: Parame
     if !person.may("get", "namespaces", Some(namespace)) {
         return Ok(Json(Vec::new()));
     }
-    let sql = "SELECT id, name, alert, message, labels, at, subject FROM alerts
-               WHERE namespace = ?1 AND (?2 IS NULL OR name = ?2) ORDER BY id DESC LIMIT 1000";
+    let since = if person.may("list", "namespaces", None) { "0".to_owned() } else { tenancies::visible_from("?1") };
+    let sql = format!(
+        "SELECT id, name, alert, message, labels, at, subject FROM alerts
+         WHERE namespace = ?1 AND (?2 IS NULL OR name = ?2) AND unixepoch(at) >= {since} ORDER BY id DESC LIMIT 1000"
+    );
     let database = state.database()?;
     let consistency = Consistency::AtLeast(database.seen_index());
-    let stored: Vec<Stored> = database.query_as(consistency, sql, (namespace, parameters.text("name"))).await?;
+    let stored: Vec<Stored> = database.query_as(consistency, &sql, (namespace, parameters.text("name"))).await?;
     let alerts = stored.into_iter().filter_map(|stored| {
         let Stored { id, name, alert, message, labels, at, subject } = stored;
         let labels: Value = serde_json::from_str(&labels).unwrap_or_default();
@@ -121,6 +125,7 @@ pub(crate) async fn alerts_add(state: State, body: Bytes) -> Result<()> {
     let sql = "INSERT INTO alerts (namespace, name, alert, message, labels, subject) VALUES (?1, ?2, ?3, ?4, ?5, ?2)";
     let database = state.database()?;
     let added = database.try_transaction(move |tx| {
+        tenancies::update(tx, &alerts.iter().map(|alert| alert.namespace.clone()).collect())?;
         alerts.iter().try_for_each(|alert| {
             let labels = json!(alert.labels).to_string();
             tx.execute(sql, (&alert.namespace, &alert.name, &alert.alert, &alert.message, labels)).map(drop)

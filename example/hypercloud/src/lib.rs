@@ -11,6 +11,7 @@ mod namespaces;
 mod page;
 mod parameters;
 mod person;
+mod tenancies;
 mod trials;
 mod usages;
 mod users;
@@ -52,8 +53,8 @@ pub struct Settings {
 
 /// The schema migrations, oldest first. New releases append to the list.
 #[must_use]
-pub fn schema() -> [String; 3] {
-    [metering::schema(), alerts::SCHEMA.to_owned(), alerts::SUBJECT.to_owned()]
+pub fn schema() -> [String; 4] {
+    [metering::schema(), alerts::SCHEMA.to_owned(), alerts::SUBJECT.to_owned(), tenancies::SCHEMA.to_owned()]
 }
 
 /// Adds the application to a daemon builder.

@@ -86,7 +86,7 @@ struct NewSample {
 }
 
 /// What a namespace used in a minute.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Sample {
     namespace: String,
     /// The start of the minute, in seconds since 1970.

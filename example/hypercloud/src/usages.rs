@@ -7,6 +7,8 @@ use microcluster_apiserver::Source;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::tenancies;
+
 const MEBIBYTE: f64 = 1_048_576.0;
 
 /// The averages of the newest hour.
@@ -28,8 +30,12 @@ pub(crate) struct Usages;
 impl Source<Usage> for Usages {
     async fn list(&self, state: &State) -> Result<Vec<Usage>> {
         // SQLite takes the other columns from the row with the largest time.
-        let sql = "SELECT namespace, cpu, memory, max(at) FROM metering_hours GROUP BY namespace";
-        let rows: Vec<(String, f64, f64, i64)> = state.database()?.query_as(Consistency::Linearizable, sql, ()).await?;
+        let sql = format!(
+            "SELECT * FROM (SELECT namespace, cpu, memory, max(at) AS at FROM metering_hours GROUP BY namespace) AS hour
+             WHERE at >= {}",
+            tenancies::visible_from("hour.namespace"));
+        let rows: Vec<(String, f64, f64, i64)> =
+            state.database()?.query_as(Consistency::Linearizable, &sql, ()).await?;
         let usage = |(namespace, cpu, memory, _): (String, f64, f64, i64)| {
             let spec = UsageSpec { cpu, memory_mebibytes: (memory / MEBIBYTE).round() as i64 };
             let mut usage = Usage::new("now", spec);

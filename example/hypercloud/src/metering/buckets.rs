@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::tz::TimeZone;
-use microcluster::db::{Consistency, Database};
+use microcluster::db::{Consistency, Database, Transaction, TransactionBehavior};
 use microcluster::{Error, Result, State};
 use serde_json::{Value, json};
 
 use super::Sample;
 use super::unit::Unit;
+use crate::tenancies;
 
 /// The columns with amounts.
 pub(super) const AMOUNTS: [&str; 8] =
@@ -58,6 +59,22 @@ pub(super) async fn add(database: &Database, zone: &TimeZone, samples: &[Sample]
     if samples.is_empty() {
         return Ok(());
     }
+    let (zone, samples) = (zone.clone(), samples.to_vec());
+    let added = database.transaction_with_behavior(TransactionBehavior::Immediate, move |tx| {
+        tenancies::update(tx, &samples.iter().map(|sample| sample.namespace.clone()).collect())?;
+        let (changes, mut samples) = (tenancies::recent_changes(tx, SECONDS_MINUTES_KEPT)?, samples.clone());
+        for sample in &mut samples {
+            if let Some((_, predecessor)) = changes.get(&sample.namespace).filter(|(since, _)| sample.at + 60 <= *since)
+            {
+                sample.namespace.clone_from(predecessor);
+            }
+        }
+        store(tx, &zone, &samples)
+    });
+    added.await
+}
+
+fn store(tx: &Transaction<'_>, zone: &TimeZone, samples: &[Sample]) -> Result<()> {
     let columns = AMOUNTS.join(", ");
     let replaced = AMOUNTS.map(|column| format!("{column} = excluded.{column}")).join(", ");
     let upsert = format!("ON CONFLICT (at, namespace) DO UPDATE SET {replaced}");
@@ -66,7 +83,7 @@ pub(super) async fn add(database: &Database, zone: &TimeZone, samples: &[Sample]
         "INSERT INTO metering_minutes (at, namespace, {columns}) SELECT {values} FROM json_each(?1) WHERE true {upsert}"
     );
     let rows: Vec<Value> = samples.iter().map(Sample::row).collect();
-    let (rows, mut buckets) = (json!(rows).to_string(), Vec::new());
+    tx.execute(&minutes, [json!(rows).to_string()])?;
 
     let averages = AMOUNTS.map(|column| format!("avg({column})")).join(", ");
     for unit in Unit::ALL {
@@ -80,19 +97,11 @@ pub(super) async fn add(database: &Database, zone: &TimeZone, samples: &[Sample]
         for sample in samples {
             touched.entry(unit.start(sample.at, zone)).or_default().insert(&sample.namespace);
         }
-        buckets.extend(touched.into_iter().map(|(start, namespaces)| {
-            let parts = json!(unit.parts(start, zone)).to_string();
-            (sql.clone(), start, parts, json!(namespaces).to_string())
-        }));
-    }
-    let added = database.try_transaction(move |tx| {
-        tx.execute(&minutes, [&rows])?;
-        for (sql, start, parts, namespaces) in &buckets {
-            tx.execute(sql, (start, parts, namespaces))?;
+        for (start, namespaces) in touched {
+            tx.execute(&sql, (start, json!(unit.parts(start, zone)).to_string(), json!(namespaces).to_string()))?;
         }
-        Ok(())
-    });
-    added.await
+    }
+    Ok(())
 }
 
 /// The job that deletes old buckets.

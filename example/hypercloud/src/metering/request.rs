@@ -6,6 +6,7 @@ use super::buckets::AMOUNTS;
 use super::unit::Unit;
 use crate::answer::{Refusal, Result};
 use crate::parameters::Parameters;
+use crate::tenancies;
 
 const LIMIT: i64 = 100;
 /// The answer is in memory at once.
@@ -60,6 +61,7 @@ impl Request {
         }
         if let Some(visible) = visible {
             and("namespace IN (SELECT value FROM json_each(?))", serde_json::json!(visible).to_string());
+            conditions += &format!(" AND at >= {}", tenancies::visible_from(&format!("{table}.namespace")));
         }
         let order = self.order.iter().map(String::as_str).chain(["at DESC", "namespace"]).collect::<Vec<_>>();
         let sql = format!(
