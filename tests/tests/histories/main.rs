@@ -15,6 +15,7 @@
 //! |---|---|---|
 //! | `sql` | list appends as scripts, closures and `begin()`; transfers; backups | no cycle, as in [Elle](https://github.com/jepsen-io/elle) |
 //! | `keys` | reads, lists, compare-and-set and watches | every response fits the version order |
+//! | `access` | clients with revoked credentials; clients that give up | no write or newer read after a revocation |
 //! | `leases` | client-go's leader election | never two leaders |
 //! | `jobs` | a job that ignores cancellation; agent heartbeats | runs do not interleave; no false absence |
 //!
@@ -31,6 +32,7 @@ mod porcupine;
 mod test_bed;
 
 // The workloads.
+mod access;
 mod jobs;
 mod keys;
 mod leases;

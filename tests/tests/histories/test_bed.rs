@@ -80,7 +80,13 @@ impl Bed {
     }
 
     /// A client for an address on the host of a member. No fault of the network touches this way either.
-    pub fn client_at(&mut self, host: usize, mut address: Address) -> Client {
+    pub fn client_at(&mut self, host: usize, address: Address) -> Client {
+        let (address, member) = (self.relay_to(host, address), &self.cluster.members[host]);
+        Client::tls(address, Some(&member.identity()), &member.trust()).unwrap()
+    }
+
+    /// The address at which the test reaches an address on the host of a member.
+    pub fn relay_to(&mut self, host: usize, mut address: Address) -> Address {
         if let Some(network) = &self.network {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let mut relay = network.command(host, env!("CARGO_BIN_EXE_relay"));
@@ -88,8 +94,7 @@ impl Bed {
             address = listener.local_addr().unwrap().into();
             self.relays.push(relay.stdin(OwnedFd::from(listener)).spawn().expect("the relay"));
         }
-        let member = &self.cluster.members[host];
-        Client::tls(address, Some(&member.identity()), &member.trust()).unwrap()
+        address
     }
 }
 

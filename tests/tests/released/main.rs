@@ -14,3 +14,4 @@ mod programs;
 mod rolling_upgrade;
 mod state;
 mod transactions;
+mod users;
