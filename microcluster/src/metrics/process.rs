@@ -1,6 +1,7 @@
 //! Process metrics, with the standard Prometheus names.
 
 use std::fs;
+use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::param::{clock_ticks_per_second, page_size};
@@ -8,6 +9,9 @@ use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::{Metrics, number, seconds};
+
+/// Computed once, because alerts treat every change of the start time as a restart.
+static BOOT_TIME_SECONDS: LazyLock<Option<u64>> = LazyLock::new(boot_time_seconds);
 
 /// Adds what the system tells of this process. Elsewhere than on Linux that is the processor time alone.
 pub(crate) fn measure(into: &Metrics) {
@@ -28,7 +32,7 @@ pub(crate) fn measure(into: &Metrics) {
     into.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes").set(number(virtual_bytes));
     let resident = resident_pages * page_size() as u64;
     into.gauge("process_resident_memory_bytes", "Resident memory size (RSS) in bytes").set(number(resident));
-    if let Some(since_boot) = boot_time_seconds() {
+    if let Some(since_boot) = *BOOT_TIME_SECONDS {
         let started = since_boot + started_ticks / clock_ticks_per_second().max(1);
         into.gauge("process_start_time_seconds", "Start time of the daemon, as Unix time in seconds")
             .set(number(started));
@@ -81,6 +85,21 @@ mod tests {
         let expected = Stat { threads: 9, started_ticks: 4711, virtual_bytes: 1_000_448, resident_pages: 250 };
         assert_eq!(Stat::parse(text), Some(expected));
         assert_eq!(Stat::parse("7 (a) S 1"), None);
+    }
+
+    /// The samples span a second, in which the wall clock and the boot clock each pass a whole second.
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn the_start_time_is_constant() {
+        let sample = |_| {
+            std::thread::sleep(std::time::Duration::from_millis(20));
+            let metrics = Metrics::default();
+            measure(&metrics);
+            let text = Metrics::text(&[&metrics]).unwrap();
+            text.lines().find(|line| line.starts_with("process_start_time_seconds ")).unwrap().to_owned()
+        };
+        let values: std::collections::BTreeSet<String> = (0..50).map(sample).collect();
+        assert_eq!(values.len(), 1, "{values:?}");
     }
 
     #[cfg(target_os = "linux")]
