@@ -5,6 +5,7 @@ mod busy_poll;
 mod connection_drain;
 mod connection_slots;
 mod control_socket;
+mod handshake_failures;
 mod idle_eviction;
 mod limits;
 mod movable_socket;
@@ -71,9 +72,11 @@ impl Listener {
         }
     }
 
-    /// A server without TLS. It skips the PROXY header of these proxies.
-    pub fn plain(tcp: TcpListener, proxies: Arc<Proxies>, api: Api) -> Listener {
-        Listener::plain_within(Limits::within(files_max()), tcp, proxies, api)
+    /// Serves health checks without TLS. It skips the PROXY header of these proxies.
+    pub fn health(tcp: TcpListener, proxies: Arc<Proxies>, api: Api) -> Listener {
+        // `nc` and `socat` close their sending side after the request.
+        let limits = Limits { allows_half_close: true, ..Limits::within(files_max()) };
+        Listener::plain_within(limits, tcp, proxies, api)
     }
 
     /// Accepts no more connections, and waits for running requests up to `drain`. Then it cancels them, and their

@@ -98,7 +98,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let control_socket =
         Listener::unix(socket.clone(), group, api).map_err(|source| StartError::Socket { path: socket, source })?;
     let proxies = state.shared::<Proxies>().unwrap_or_default();
-    let health = health.map(|tcp| Listener::plain(tcp, proxies, Api::of([], &state, &Tasks::new("health checks"))));
+    let health = health.map(|tcp| Listener::health(tcp, proxies, Api::of([], &state, &Tasks::new("health checks"))));
     let shared = Arc::new(CoreShared {
         state: state.clone(),
         servers: Arc::new(Servers::new(additional, state.clone())),

@@ -15,12 +15,12 @@ use tokio_util::sync::CancellationToken;
 use super::busy_poll::BusyPoll;
 use super::connection_drain::Running;
 use super::connection_slots::{Class, ConnectionSlots, Slot};
+use super::handshake_failures::{FailureLog, reject_plain_http};
 use super::idle_eviction::EvictingPool;
 use super::movable_socket::Movable;
 use super::proxy_protocol::Proxies;
 use super::reserved_descriptors::SpareFiles;
 use super::serve::Server;
-use super::warning_limit::WarningLimit;
 use crate::api::{ClientCertificates, Connection, ConnectionUser, ListenerKind, Peer, StreamOwner, user_key};
 use crate::fair_share::ClientKey;
 use crate::tasks::Tasks;
@@ -58,10 +58,11 @@ pub(super) async fn unix_loop(listener: UnixListener, server: Server) {
 
 pub(super) async fn tls_loop(listener: TcpListener, acceptor: TlsAcceptor, kind: ListenerKind, server: Server) {
     let (slots, handshakes) = (ConnectionSlots::new(server.limits), EvictingPool::new(server.limits.handshakes));
-    let (tasks, mut is_failing, warning) = (&server.tasks, false, Arc::<WarningLimit>::default());
+    let (tasks, mut is_failing) = (&server.tasks, false);
+    let failures = Arc::new(FailureLog::new(listener.local_addr().ok()));
     while !tasks.is_stopping() {
         let Some((tcp, address)) = accept(listener.accept(), &mut is_failing, tasks).await else { continue };
-        let (acceptor, server, slots, warning) = (acceptor.clone(), server.clone(), slots.clone(), warning.clone());
+        let (acceptor, server, slots, failures) = (acceptor.clone(), server.clone(), slots.clone(), failures.clone());
         let (running, evicted) = (Running::default(), CancellationToken::new());
         let lease = handshakes.take(&running, &evicted);
         tasks.spawn("TLS connection", async move {
@@ -69,7 +70,7 @@ pub(super) async fn tls_loop(listener: TcpListener, acceptor: TlsAcceptor, kind:
             let listening = tcp.local_addr().ok();
             let (stream, address) = match handshake(acceptor, tcp, address, &evicted, &server).await {
                 Ok(accepted) => accepted,
-                Err(e) => return log_failed_handshake(address, &e, &warning),
+                Err(e) => return failures.log(address, &e),
             };
             drop(lease);
             let certificate = certificate(&stream);
@@ -182,6 +183,7 @@ async fn handshake(
     tcp.set_nodelay(true)?;
     let accepted = async move {
         let client = server.api.shared::<Proxies>().unwrap_or_default().client_of(&mut tcp, peer).await?;
+        reject_plain_http(&mut tcp).await?;
         io::Result::Ok((acceptor.accept(Movable::new(tcp)).await?, client))
     };
     tokio::select! {
@@ -190,19 +192,6 @@ async fn handshake(
         done = tokio::time::timeout(server.limits.handshake, accepted) => {
             done.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         }
-    }
-}
-
-/// The client sees only a TLS alert, so an unusable certificate is worth a warning.
-fn log_failed_handshake(peer: SocketAddr, error: &io::Error, warning: &WarningLimit) {
-    match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-        Some(rustls::Error::InvalidCertificate(_)) if warning.allows() => tracing::warn!(
-            %peer,
-            %error,
-            "rejected a client certificate; it needs an ECDSA, Ed25519 or RSA key (2,048 to 8,192 bits), and no custom \
-             critical extensions"
-        ),
-        _ => tracing::debug!(%peer, %error, "a TLS handshake failed"),
     }
 }
 

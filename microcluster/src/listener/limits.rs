@@ -36,6 +36,9 @@ pub(super) struct Limits {
     pub streams: u32,
     /// How many unauthenticated requests of one connection are handled at once. The others wait.
     pub unauthenticated_streams: usize,
+    /// Whether an HTTP/1 client that has closed its sending side still gets its response. Otherwise that cancels the
+    /// request, which frees the resources of long requests whose clients are gone.
+    pub allows_half_close: bool,
 }
 
 impl Limits {
@@ -87,6 +90,7 @@ impl Default for Limits {
             unauthenticated_age: Duration::from_secs(60),
             streams: 256,
             unauthenticated_streams: 8,
+            allows_half_close: false,
         }
     }
 }

@@ -92,6 +92,7 @@ impl Server {
         let stream = OwnedStream::new(stream, connection.stream_owner.clone());
         let mut builder = Builder::new(placement.clone());
         builder.http1().timer(TokioTimer::new()).header_read_timeout(limits.head).max_buf_size(HEAD_BYTES_MAX);
+        builder.http1().half_close(limits.allows_half_close);
         builder
             .http2()
             .timer(TokioTimer::new())

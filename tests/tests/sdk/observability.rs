@@ -117,6 +117,20 @@ async fn get(address: &str, path: &str) -> String {
 }
 
 #[tokio::test]
+async fn a_health_check_that_closes_its_sending_side_gets_a_response() {
+    let address = address_free();
+    let _cluster = Cluster::start(1, move |builder| builder.health_listen(address.to_string())).await;
+    for _ in 0..20 {
+        let mut stream = TcpStream::connect(address.socket_addr()).await.unwrap();
+        stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").await.unwrap();
+        stream.shutdown().await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        assert!(response.starts_with("HTTP/1.0 "), "{response:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_load_balancer_learns_whether_a_daemon_can_take_requests() {
     let address = address_free().to_string();
     let (is_full, own) = (Arc::new(AtomicBool::new(true)), address.clone());
