@@ -44,6 +44,7 @@ mod backoff;
 mod client;
 mod error;
 mod invitation;
+mod key_formats;
 mod names;
 #[cfg(feature = "schema")]
 mod schema;
@@ -63,6 +64,8 @@ pub use client::{
 pub use client::{Message, WebSocket};
 pub use error::{Error, NOT_INITIALIZED, Server};
 pub use invitation::{Invitation, InvitationError};
+#[doc(hidden)]
+pub use key_formats::key_format_advice;
 pub use names::{
     Address, AddressError, CertificateName, CertificateNameError, ClusterName, ClusterNameError, Fingerprint,
     FingerprintError, HostAddress, HostAddressError, LabelError, LabelText, Name, NameError, TablePattern,

@@ -14,7 +14,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
-use crate::{Fingerprint, FingerprintError, Secret};
+use crate::{Fingerprint, FingerprintError, Secret, key_format_advice};
 
 pub use ca_verification::{verify_client_certificate, verify_server_certificate};
 pub use certificate_forms::as_version_3;
@@ -48,11 +48,24 @@ pub enum TlsError {
         name: String,
     },
     /// Any other error from rustls.
-    #[error("TLS: {0}")]
+    #[error("TLS: {}{}", .0, handshake_advice(.0))]
     Rustls(rustls::Error),
     /// [`install_crypto_provider`] was called too late, or twice.
     #[error("a TLS crypto provider is already in use; install yours once, before creating any client or daemon")]
     ProviderInUse,
+}
+
+/// The likely cause of a failed handshake, where the message of rustls does not show it.
+fn handshake_advice(error: &rustls::Error) -> &'static str {
+    match error {
+        rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType) => {
+            "; the server does not use TLS on this port, so check the address"
+        }
+        rustls::Error::AlertReceived(rustls::AlertDescription::ProtocolVersion) => {
+            "; the server, or a proxy in front of it, does not support TLS 1.3"
+        }
+        _ => "",
+    }
 }
 
 /// The certificate and key that a client presents for mTLS.
@@ -158,7 +171,9 @@ pub fn client_config_with_verifier(
     // The error omits the parser's message, which may quote the key.
     let key = PrivateKeyDer::from_pem_slice(identity.key_pem.expose().as_bytes()).map_err(|_| TlsError::Pem {
         what: "private key",
-        reason: "there is no private key in it that can be read without a password".into(),
+        reason: key_format_advice(identity.key_pem.expose())
+            .unwrap_or("there is no private key in it that can be read without a password")
+            .into(),
     })?;
     builder.with_client_auth_cert(chain, key).map_err(TlsError::Rustls)
 }

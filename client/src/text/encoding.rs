@@ -2,6 +2,8 @@
 
 use std::io;
 
+use crate::key_formats::binary_format_advice;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Encoding {
     Utf8,
@@ -10,6 +12,8 @@ pub(super) enum Encoding {
     },
     /// Detected only for the error message.
     Utf32,
+    /// A binary key or certificate, with the advice for its format.
+    KeyFile(&'static str),
 }
 
 impl Encoding {
@@ -19,7 +23,10 @@ impl Encoding {
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Encoding::Utf32,
             [0xff, 0xfe, ..] | [1..=0xff, 0, 1..=0xff, 0, ..] => Encoding::Utf16 { is_big_endian: false },
             [0xfe, 0xff, ..] | [0, 1..=0xff, 0, 1..=0xff, ..] => Encoding::Utf16 { is_big_endian: true },
-            _ => Encoding::Utf8,
+            _ => {
+                let is_binary = |_: &&str| str::from_utf8(start).is_err_and(|error| error.error_len().is_some());
+                binary_format_advice(start).filter(is_binary).map_or(Encoding::Utf8, Encoding::KeyFile)
+            }
         }
     }
 
@@ -41,7 +48,7 @@ impl Encoding {
                 bytes.drain(..units.len() * 2);
                 char::decode_utf16(units).all(|decoded| decoded.map(|character| text.push(character)).is_ok())
             }
-            Encoding::Utf32 => false,
+            Encoding::Utf32 | Encoding::KeyFile(_) => false,
         }
     }
 
@@ -56,6 +63,7 @@ impl Encoding {
                 format!("line {line}: the input starts as UTF-16 but contains invalid bytes; save it as UTF-8")
             }
             Encoding::Utf32 => "the input is UTF-32; convert it with iconv -f UTF-32 -t UTF-8".to_owned(),
+            Encoding::KeyFile(advice) => format!("the input is {advice}"),
         };
         io::Error::new(io::ErrorKind::InvalidData, message)
     }

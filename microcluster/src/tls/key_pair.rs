@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use microcluster_client::{CertificateName, Fingerprint, Identity, Secret, Timestamp};
-use rcgen::{CertificateParams, DnType, DnValue, ExtendedKeyUsagePurpose, KeyUsagePurpose, SanType};
+use microcluster_client::{CertificateName, Fingerprint, Identity, Secret, Timestamp, key_format_advice};
+use rcgen::{CertificateParams, CustomExtension, DnType, DnValue, ExtendedKeyUsagePurpose, KeyUsagePurpose, SanType};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::CertifiedKey;
@@ -68,6 +68,8 @@ pub(crate) enum CertificateError {
          private key separately"
     )]
     NotAlone(&'static str),
+    #[error("there is no certificate in the PEM text, but {0}")]
+    Format(&'static str),
     #[error(transparent)]
     Dates(#[from] DateError),
 }
@@ -88,6 +90,8 @@ pub(crate) enum KeyPairError {
     /// Without the parser's message, because it may quote the key.
     #[error("there is no private key in the PEM text that can be read without a password")]
     Key,
+    #[error("the private key cannot be read: {0}")]
+    KeyFormat(&'static str),
     #[error(
         "the private key cannot be used with the certificate: {0}; it must match, and by default be RSA, Ed25519, or \
          ECDSA with P-256 or P-384"
@@ -126,6 +130,7 @@ impl KeyPair {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let key = rcgen::KeyPair::generate()?;
+        identify_key(&mut params, &key);
         let certificate = params.self_signed(&key)?;
         KeyPair::parse(&certificate.pem(), &Secret::new(key.serialize_pem()))
     }
@@ -136,7 +141,8 @@ impl KeyPair {
         let chain = CertificateDer::pem_slice_iter(cert_pem.as_bytes())
             .collect::<Result<Vec<_>, _>>()
             .map_err(|e| CertificateError::Pem(e.to_string()))?;
-        let key = PrivateKeyDer::from_pem_slice(key_pem.expose().as_bytes()).map_err(|_| KeyPairError::Key)?;
+        let key = PrivateKeyDer::from_pem_slice(key_pem.expose().as_bytes())
+            .map_err(|_| key_format_advice(key_pem.expose()).map_or(KeyPairError::Key, KeyPairError::KeyFormat))?;
         let provider = microcluster_client::crypto_provider();
         let certified = CertifiedKey::from_der(chain, key, &provider).map_err(KeyPairError::Mismatch)?;
         Ok(KeyPair { certificate, key_pem: key_pem.clone(), certified: Arc::new(certified) })
@@ -242,10 +248,37 @@ impl Certificate {
     }
 }
 
+/// Lets clients tell generated certificates apart in one CA file. OpenSSL tries only the first one whose subject and key
+/// identifier fit. A certificate without an identifier fits every key, so the subject has to be unique too.
+fn identify_key(params: &mut CertificateParams, key: &rcgen::KeyPair) {
+    const SUBJECT_KEY_IDENTIFIER: &[u64] = &[2, 5, 29, 14];
+    /// The DER header of an octet string of 20 bytes, the length of rcgen's identifiers.
+    const OCTET_STRING: &[u8] = &[0x04, 20];
+    let identifier = params.key_identifier(key);
+    let unit: String = Fingerprint::of_der(&identifier).to_string().chars().take(16).collect();
+    params.distinguished_name.push(DnType::OrganizationalUnitName, unit);
+    params.use_authority_key_identifier_extension = true;
+    // rcgen adds this extension only together with basic constraints, and these certificates are their own trust
+    // anchors without being CAs.
+    let content = [OCTET_STRING, &identifier].concat();
+    params.custom_extensions.push(CustomExtension::from_oid_content(SUBJECT_KEY_IDENTIFIER, content));
+}
+
 /// Rejects a PEM text with sections other than certificates, above all with a private key. It searches the whole text,
 /// because a parser skips broken sections, and these may hold a key, too.
 pub(super) fn only_certificates(pem: &str) -> Result<(), CertificateError> {
     const BEGIN: &str = "-----BEGIN ";
+    const OTHER_FORMATS: [(&str, &str); 4] = [
+        ("PRIVATE KEY-----", "a private key; check whether the certificate and the key are swapped"),
+        ("CERTIFICATE REQUEST-----", "a signing request (CSR); give the certificate that your CA has issued for it"),
+        ("BEGIN PKCS7", "a PKCS #7 bundle; convert it with `openssl pkcs7 -in FILE -print_certs -out cert.pem`"),
+        ("BEGIN TRUSTED", "OpenSSL's trust format; convert it with `openssl x509 -in FILE -out cert.pem`"),
+    ];
+    if !pem.contains("BEGIN CERTIFICATE-----")
+        && let Some((_, advice)) = OTHER_FORMATS.into_iter().find(|(marker, _)| pem.contains(marker))
+    {
+        return Err(CertificateError::Format(advice));
+    }
     if pem.to_ascii_uppercase().contains("PRIVATE KEY") {
         return Err(CertificateError::NotAlone("a private key"));
     }
@@ -297,6 +330,23 @@ mod tests {
         assert_eq!(pair.certificate.all_names(), expected);
         let server_names: Vec<_> = pair.certificate.server_names().map(|name| name.to_str().into_owned()).collect();
         assert_eq!(server_names, ["cluster", "db.example", "any.db.example", "10.0.0.2", "fd00::1"]);
+    }
+
+    #[test]
+    fn a_generated_certificate_has_key_identifiers_and_a_unique_subject() {
+        use x509_parser::extensions::ParsedExtension::{AuthorityKeyIdentifier, SubjectKeyIdentifier};
+        let [one, two] = [generate("c1"), generate("c1")].map(|pair| {
+            let (_, parsed) = X509Certificate::from_der(&pair.chain()[0]).unwrap();
+            let identifiers = parsed.extensions().iter().filter_map(|extension| match extension.parsed_extension() {
+                SubjectKeyIdentifier(identifier) => Some(identifier.0.to_vec()),
+                AuthorityKeyIdentifier(authority) => Some(authority.key_identifier.as_ref()?.0.to_vec()),
+                _ => None,
+            });
+            let [authority, subject] = <[Vec<u8>; 2]>::try_from(identifiers.collect::<Vec<_>>()).unwrap();
+            assert_eq!(authority, subject);
+            (parsed.subject().to_string(), subject)
+        });
+        assert!(one.0 != two.0 && one.1 != two.1, "{one:?} {two:?}");
     }
 
     #[test]
