@@ -12,6 +12,7 @@ mod log;
 mod metrics;
 mod progress;
 mod repair;
+mod servers;
 mod sql;
 mod subscribe;
 mod transport;

@@ -14,7 +14,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
-use crate::{Fingerprint, FingerprintError, Secret, key_format_advice};
+use crate::{ClusterAuthority, Fingerprint, FingerprintError, Secret, key_format_advice};
 
 pub use ca_verification::{verify_client_certificate, verify_server_certificate};
 pub use certificate_forms::as_version_3;
@@ -120,6 +120,9 @@ pub enum ServerTrust {
         /// A DNS name or an IP address that the server's certificate must carry.
         name: String,
     },
+    /// Accepts the current cluster certificate like [`ServerTrust::Pinned`], even after it has expired, and its
+    /// successors like [`ServerTrust::Authority`]. [`Client::who_am_i`](crate::Client::who_am_i) returns the value.
+    PinnedOrAuthority(ClusterAuthority),
 }
 
 impl ServerTrust {
@@ -140,6 +143,10 @@ pub fn client_config(identity: Option<&Identity>, trust: &ServerTrust) -> Result
     let verifier: Arc<dyn ServerCertVerifier> = match trust {
         ServerTrust::Pinned(fingerprint) => Arc::new(PinnedVerifier::new(*fingerprint)),
         ServerTrust::Authority { certificate, name } => Arc::new(AuthorityVerifier::new(certificate, name)?),
+        ServerTrust::PinnedOrAuthority(ClusterAuthority { certificate, name, issued }) => {
+            let pinned = Some(PinnedVerifier::new(*issued));
+            Arc::new(AuthorityVerifier { pinned, ..AuthorityVerifier::new(certificate, name)? })
+        }
     };
     client_config_with_verifier(identity, verifier)
 }
@@ -183,6 +190,8 @@ pub fn client_config_with_verifier(
 struct AuthorityVerifier {
     roots: RootCertStore,
     name: ServerName<'static>,
+    /// Decides about the certificates that the authority does not vouch for.
+    pinned: Option<PinnedVerifier>,
 }
 
 impl AuthorityVerifier {
@@ -197,7 +206,7 @@ impl AuthorityVerifier {
             return Err(pem("there is no certificate in it".into()));
         }
         let name = ServerName::try_from(name.to_owned()).map_err(|_| TlsError::Name { name: name.into() })?;
-        Ok(AuthorityVerifier { roots, name })
+        Ok(AuthorityVerifier { roots, name, pinned: None })
     }
 }
 
@@ -206,12 +215,16 @@ impl ServerCertVerifier for AuthorityVerifier {
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        verify_server_certificate(end_entity, intermediates, &self.roots, &self.name, now)?;
-        Ok(ServerCertVerified::assertion())
+        match (verify_server_certificate(end_entity, intermediates, &self.roots, &self.name, now), &self.pinned) {
+            (Err(_), Some(pinned)) => {
+                pinned.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
+            }
+            (verified, _) => verified.map(|()| ServerCertVerified::assertion()),
+        }
     }
 
     fn verify_tls12_signature(

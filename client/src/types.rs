@@ -22,6 +22,7 @@ mod probe;
 mod progress;
 mod registrations;
 mod repair;
+mod servers;
 mod settings;
 mod sql;
 mod sql_permissions;
@@ -35,7 +36,7 @@ pub use activity::{RunningStatement, StatementKind};
 pub use backup::{
     BackupDescription, BackupGap, BackupIncident, BackupRange, BucketSettings, BucketStatus, RestoreReport,
 };
-pub use certificates::{BootstrapOptions, CertificateRenewal, RenewedCertificate};
+pub use certificates::{BootstrapOptions, CertificateRenewal, ClusterAuthority, RenewedCertificate};
 pub use change::{Change, ChangeKind};
 pub use cluster::{HeartbeatInfo, Member, MemberLocal, MemberReport, MemberStatus, Role};
 pub use control::{ControlRequest, TokenRecord, TokenRequest};
@@ -56,6 +57,7 @@ pub use probe::{MemberProbe, ProbeResult};
 pub use progress::StepProgress;
 pub use registrations::{Approval, RegistrationRecord, RegistrationState};
 pub use repair::{AddressRequest, HostRequest, ResetRequest};
+pub use servers::{CertificateKind, CertificateMismatch, ServerReport};
 pub use settings::{ClusterSettings, ClusterSettingsUpdate};
 pub use sql::{Consistency, SqlBatch, SqlDump, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement};
 pub use sql_permissions::{SqlGrant, SqlPermissions};

@@ -262,6 +262,10 @@ impl Core {
                         // Not in a task, so that no bootstrap or join begins with the old certificate.
                         answer.send(self.shared.set_server_certificate(new).await).ok();
                     }
+                    Command::SetServers { servers, answer } => {
+                        // Not in a task either, for the same reason.
+                        answer.send(self.shared.servers.set_pre_init(servers).await).ok();
+                    }
                     Command::SetAddress { to, on_rejection, span, answer } => {
                         self.begin_readdress(to, on_rejection, span, answer).await;
                     }

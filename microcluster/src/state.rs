@@ -9,6 +9,9 @@ mod lifecycle;
 mod log_levels;
 mod metrics_collectors;
 mod pending_rebuild;
+mod server_addresses;
+mod server_certificates;
+mod server_reports;
 mod shared_values;
 mod user_removal;
 mod versions;
@@ -47,6 +50,8 @@ pub(crate) use lifecycle::{Lifecycle, LifecycleError};
 pub(crate) use log_levels::LogLevels;
 pub(crate) use metrics_collectors::{Measurement, Measurements};
 pub(crate) use pending_rebuild::PendingRebuild;
+pub(crate) use server_addresses::ServerAddresses;
+pub(crate) use server_certificates::{ServerCertificateError, ServerCertificates};
 pub(crate) use shared_values::{PartError, SharedValues};
 pub(crate) use user_removal::UserCleanup;
 
@@ -91,6 +96,8 @@ struct DaemonParts {
     initialising: parking_lot::Mutex<Option<Arc<Node>>>,
     commands: mpsc::Sender<Command>,
     server_certificate: CertificateCell,
+    server_addresses: ServerAddresses,
+    server_certificates: ServerCertificates,
     metrics: Metrics,
     audit: Option<AuditLog>,
     /// A place for each request to the application and of SQL.
@@ -116,6 +123,8 @@ impl State {
         let shared = DaemonParts {
             request_slots: FairShare::new(settings.requests_max),
             budgets: settings.budgets.budgets(),
+            server_addresses: ServerAddresses::new(dir.clone()),
+            server_certificates: ServerCertificates::new(dir.clone(), server_certificate.clone()),
             settings,
             values,
             roots,
@@ -353,9 +362,9 @@ impl State {
     pub fn servers(&self) -> BTreeMap<Name, Address> {
         let usual = self.settings().servers.iter().filter_map(|(name, address)| Some((name.clone(), (*address)?)));
         let mut servers: BTreeMap<_, _> = usual.collect();
-        if let Ok(node) = self.node() {
-            servers.extend(node.config.current().servers.into_iter().map(|(name, server)| (name, server.address)));
-        }
+        let node = self.node().or_else(|_| self.joined_node());
+        let moved = node.map_or_else(|_| self.server_addresses().pre_init(), |node| node.config.current().servers);
+        servers.extend(moved.into_iter().map(|(name, server)| (name, server.address)));
         servers
     }
 
@@ -437,6 +446,15 @@ impl State {
 
     pub(crate) fn server_certificate(&self) -> &CertificateCell {
         &self.0.server_certificate
+    }
+
+    pub(crate) fn server_addresses(&self) -> &ServerAddresses {
+        &self.0.server_addresses
+    }
+
+    /// The certificates of the additional servers.
+    pub(crate) fn server_certificates(&self) -> &ServerCertificates {
+        &self.0.server_certificates
     }
 
     /// This daemon as a member. Hooks also get it while the daemon joins or leaves.

@@ -62,6 +62,14 @@ pub(crate) struct KeyPairPaths {
     pub shared: PathBuf,
 }
 
+impl KeyPairPaths {
+    /// Removes the files. The mark goes last, so that a removal that was interrupted finds the other files again.
+    pub fn remove(&self) -> Result<(), FileError> {
+        let KeyPairPaths { certificate, key, authority, pending, shared } = self;
+        [pending, certificate, key, authority, shared].into_iter().try_for_each(|file| remove_file(file))
+    }
+}
+
 impl StateDir {
     pub fn path(&self) -> &Path {
         &self.path
@@ -101,6 +109,11 @@ impl StateDir {
             }
             _ => Ok(()),
         }
+    }
+
+    /// The addresses that an operator has given to additional servers before bootstrap or join.
+    pub fn pre_init_servers(&self) -> PathBuf {
+        self.path.join("servers.yaml")
     }
 
     /// The record of a join that is under way.
@@ -163,6 +176,11 @@ impl StateDir {
     /// The names of the certificates in [`certificates`](Self::certificates).
     pub fn certificate_names(&self) -> Result<Vec<String>, FileError> {
         stems(&self.certificates(), "crt")
+    }
+
+    /// The names of the additional servers whose key pairs came from the cluster.
+    pub fn shared_key_pairs(&self) -> Result<Vec<String>, FileError> {
+        stems(&self.certificates(), SHARED)
     }
 
     /// The files of the key pair of that name: `server`, `server_next`, `cluster`, or that of an additional server.

@@ -4,12 +4,13 @@ mod former_pairs;
 mod key_pair;
 mod key_pair_files;
 mod key_pair_validation;
+pub(crate) mod listener_names;
 mod server;
 mod sni;
 
 pub(crate) use former_pairs::FormerPairs;
 pub(crate) use key_pair::{Certificate, CertificateError, DateError, Generate, KeyPair, KeyPairError, SharedPair};
-pub(crate) use key_pair_files::{LoadError, finish_installs, install, load};
+pub(crate) use key_pair_files::{LoadError, finish_installs, install, load, load_with_origin, remove};
 pub(crate) use key_pair_validation::{PairError, check};
 pub use server::TlsVersion;
 pub(crate) use server::{

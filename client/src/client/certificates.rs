@@ -44,6 +44,28 @@ impl Client {
         self.query(Method::POST, "/core/1.0/cluster/certificates/cluster", renewal).await
     }
 
+    /// Generates a new dedicated certificate for an additional server of the responding daemon, valid for the server's
+    /// current address. Clients that pin the old certificate reject the server afterwards.
+    ///
+    /// # Errors
+    /// See [`Error`]; 409 if the server presents an operator's certificate or the fallback.
+    pub async fn renew_dedicated_certificate(
+        &self,
+        server: &Name,
+        renewal: &CertificateRenewal,
+    ) -> Result<RenewedCertificate, Error> {
+        self.query(Method::POST, &format!("/core/1.0/cluster/certificates/{server}"), renewal).await
+    }
+
+    /// Undoes [`Client::set_certificate`]. An additional server returns to the fallback, or gets a new dedicated
+    /// certificate. `cluster` and `server` get a new generated one. Does nothing if no certificate was set.
+    ///
+    /// # Errors
+    /// See [`Error`]; 503 until all members have 0.1.14.
+    pub async fn unset_certificate(&self, name: &Name) -> Result<(), Error> {
+        self.empty(Method::DELETE, &format!("/core/1.0/cluster/certificates/{name}"), ()).await
+    }
+
     /// Rotates the responding member's own certificate without downtime.
     ///
     /// # Errors

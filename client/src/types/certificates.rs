@@ -63,13 +63,13 @@ impl BootstrapOptions {
     }
 }
 
-/// A request to rotate the cluster certificate. The new one lists the members' current addresses.
+/// A request to renew a generated certificate. The new one lists the current addresses of its listeners.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct CertificateRenewal {
-    /// Subject alternative names in addition to the members' addresses. If omitted, the current names are kept.
+    /// Subject alternative names in addition to those addresses. If omitted, the current names are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub names: Option<Vec<CertificateName>>,
 }
@@ -108,6 +108,27 @@ impl RenewedCertificate {
         names: Vec<CertificateName>,
     ) -> Self {
         RenewedCertificate { certificate, fingerprint, replaced, names }
+    }
+}
+
+/// The CA that has issued the cluster certificate. A client that stores it can verify that certificate's successors.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ClusterAuthority {
+    /// The CA certificates as PEM.
+    pub certificate: String,
+    /// The DNS name or IP address that distinguishes the cluster from the CA's other servers.
+    pub name: String,
+    /// The fingerprint of the current cluster certificate.
+    pub issued: Fingerprint,
+}
+
+impl ClusterAuthority {
+    /// Creates the description of a CA.
+    #[must_use]
+    pub fn new(certificate: String, name: String, issued: Fingerprint) -> Self {
+        ClusterAuthority { certificate, name, issued }
     }
 }
 

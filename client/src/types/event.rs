@@ -48,7 +48,7 @@ pub enum EventKind {
     MemberHangs,
     /// A member became the leader.
     Leader,
-    /// A cluster-wide certificate was created or replaced.
+    /// A cluster-wide certificate was created, replaced or removed.
     Certificate,
     /// The cluster was upgraded.
     Schema,

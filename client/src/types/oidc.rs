@@ -59,6 +59,9 @@ pub struct WhoAmI {
     /// The fingerprints of those members' own certificates, by address. Versions before 0.1.8 omit them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub member_certificates: BTreeMap<crate::Address, crate::Fingerprint>,
+    /// The CA of the cluster certificate, if an operator has installed one. Versions before 0.1.14 omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster_authority: Option<crate::ClusterAuthority>,
 }
 
 impl Issuer {

@@ -22,6 +22,9 @@ pub struct MemberProbe {
     /// Why the member cannot switch to its next certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub renewal_error: Option<String>,
+    /// The member's listeners whose certificates are not valid for their addresses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub certificate_mismatches: Vec<crate::CertificateMismatch>,
     /// What the member needs, if it cannot apply a committed write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shortage: Option<String>,

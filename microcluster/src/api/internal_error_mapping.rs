@@ -18,7 +18,7 @@ use crate::cluster::{
 };
 use crate::db;
 use crate::error::{Chain, Error};
-use crate::state::{InitError, SetServerError};
+use crate::state::{InitError, ServerCertificateError, SetServerError};
 use crate::tasks::TaskLost;
 use crate::tls::PairError;
 
@@ -337,6 +337,21 @@ impl From<RenewalError> for Error {
             RenewalError::Lost(lost) => lost.into(),
             RenewalError::Files(_) | RenewalError::File(_) => of_file(error),
             RenewalError::KeyPair(_) | RenewalError::Tls(_) => Error::internal(message).caused_by(error),
+        }
+    }
+}
+
+impl From<ServerCertificateError> for Error {
+    fn from(error: ServerCertificateError) -> Error {
+        use ServerCertificateError::{Custom, Fallback, File, Generate, Load, Lost, Missing, NoTls, NotGenerated};
+        match error {
+            NoTls(_) | Custom(_) | Fallback(..) | NotGenerated(_) | Missing(_) => Error::conflict(error.to_string()),
+            Load(_) => Error::conflict(format!(
+                "{}; to discard the files, run `microctl certificates unset NAME`",
+                Chain(&error)
+            )),
+            Generate(_) | File(_) => of_file(error),
+            Lost(lost) => lost.into(),
         }
     }
 }

@@ -73,6 +73,7 @@ mod tests {
             "GET /core/1.0/ready",
             "GET /core/1.0/daemon/config",
             "GET /core/1.0/daemon/servers",
+            "GET /core/1.0/daemon/servers/status",
             "GET /core/1.0/daemon/status",
             "GET /core/1.0/daemon/probe",
             "GET /core/1.0/database/progress",

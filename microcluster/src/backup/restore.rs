@@ -205,7 +205,11 @@ pub(super) async fn restore_file(
     // The daemon adds this value when it starts.
     let restores = state.shared::<Restores>().ok_or(RestoreError::Starting)?;
     let _running = restores.running.try_lock().map_err(|_| RestoreError::Running)?;
-    match replace_tables(node, &restores, takeover, versioning, fill).await {
+    let replaced = replace_tables(node, &restores, takeover, versioning, fill).await;
+    if takeover == Takeover::Users {
+        state.reload_server_certificates().await;
+    }
+    match replaced {
         Err(
             error @ (RestoreError::Source(_)
             | RestoreError::Application(_)

@@ -1,11 +1,10 @@
 //! Bootstrap, and the steps that it shares with a join: precondition checks, the response to the
 //! caller, and rollback.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster_client::{Address, CertificateName, MemberLocal, Timestamp};
+use microcluster_client::{Address, MemberLocal, Timestamp};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
@@ -27,7 +26,7 @@ use crate::listener;
 use crate::state::{InitError, InitRequest, Lifecycle, NewIdentity};
 use crate::tasks::blocking;
 use crate::test_breakpoints;
-use crate::tls::{KeyPair, SharedPair, install};
+use crate::tls::{KeyPair, SharedPair, install, listener_names};
 use crate::trust_store::{Trust, TrustedMember};
 
 /// The id of the member that begins a cluster.
@@ -113,15 +112,17 @@ impl CoreShared {
     async fn begin_initialisation(&self, request: &InitRequest) -> Result<KeyPair, InitError> {
         // Before anything is changed, so that there is nothing to undo if a hook rejects.
         self.run_pre_hooks(request).await?;
+        let names = listener_names::of_member(request.address, request.host.as_ref());
+        self.state.server_certificates().set_membership(names, None);
         // Without a member the servers reject requests. This only shows that they can be opened.
-        self.servers.open_all(&BTreeMap::new()).await?;
+        self.servers.open_all(&self.state.servers()).await?;
         ensure_server_carries(&self.state, &request.name).await
     }
 
     /// Rejects a listen address that overlaps with a server of the application. The pre-init address may overlap,
     /// because it is closed first.
     fn check_address(&self, address: Address) -> Result<(), InitError> {
-        let mut servers = self.state.settings().servers.iter().filter_map(|(name, at)| Some((name, (*at)?)));
+        let mut servers = self.state.servers().into_iter();
         let Some((name, at)) = servers.find(|(_, at)| at.overlaps(address)) else { return Ok(()) };
         Err(InitError::AddressTaken { address, taken: format!("the server {name} is configured to listen on {at}") })
     }
@@ -149,7 +150,8 @@ impl CoreShared {
 
     async fn bootstrap(&self, request: &InitRequest, tcp: TcpListener, server: &KeyPair) -> Result<(), InitError> {
         let InitRequest { name, address, host, mut certificate_names, .. } = request.clone();
-        certificate_names.extend(host.as_ref().and_then(|host| host.host().parse::<CertificateName>().ok()));
+        certificate_names.extend(listener_names::of_member(address, host.as_ref()));
+        certificate_names.extend(self.state.fallback_names());
         let dir = self.state.dir().clone();
         let cluster = blocking("cluster certificate", move || -> Result<KeyPair, InitError> {
             let pair = cluster_pair([address], certificate_names)?;
@@ -162,7 +164,9 @@ impl CoreShared {
         let trusted = TrustedMember::new(me.clone()).map_err(|e| InitError::BadResponse { reason: e.to_string() })?;
         let trust = Trust::new([trusted].into_iter().collect());
         let failure_domain = request.failure_domain.unwrap_or(self.application.failure_domain);
-        let config = MemberConfig { host, failure_domain, ..MemberConfig::new(FIRST_ID, name.clone(), address) };
+        let servers = self.state.server_addresses().pre_init();
+        let config =
+            MemberConfig { host, servers, failure_domain, ..MemberConfig::new(FIRST_ID, name.clone(), address) };
         let identity = Identity { config, is_member: false, trust, cluster };
         let node = self.open_node(identity).await?;
         self.reached("database opened");
@@ -222,6 +226,7 @@ impl CoreShared {
     pub(super) async fn become_member(&self, node: &Arc<Node>) {
         self.state.set_lifecycle(Lifecycle::Member(node.clone()));
         node.certificates.back_up_own().await;
+        self.servers.forget_pre_init().await;
         self.stop_pre_init().await;
         self.watch_membership(node).await;
         node.wake_reconciler();
@@ -266,7 +271,7 @@ pub(super) fn failure_of(request: &InitRequest) -> Event {
 
 impl From<NotOpened> for InitError {
     fn from(error: NotOpened) -> Self {
-        InitError::Server { is_taken: error.is_taken(), reason: error.to_string() }
+        InitError::Server { is_taken: error.is_taken(), reason: format!("{error}{}", error.advice()) }
     }
 }
 

@@ -3,6 +3,8 @@
 
 use std::path::Path;
 
+use microcluster_client::Address;
+
 use super::StartError;
 use super::identity_check::{self, StoredMember};
 use super::server_certificate::load_or_make_server;
@@ -23,8 +25,9 @@ pub(super) enum Stored {
     Member(Box<StoredMember>),
 }
 
-/// Reads the state directory, and finishes or removes what a crash has left half done.
-pub(super) fn load(path: &Path) -> Result<(StateDir, KeyPair, Stored), StartError> {
+/// Reads the state directory, and finishes or removes what a crash has left half done. The daemon's first certificate
+/// is valid for `pre_init_listeners`.
+pub(super) fn load(path: &Path, pre_init_listeners: &[Address]) -> Result<(StateDir, KeyPair, Stored), StartError> {
     let dir = StateDir::open(path)?;
     if dir.is_resetting() {
         tracing::info!("finishing an interrupted reset");
@@ -46,7 +49,7 @@ pub(super) fn load(path: &Path) -> Result<(StateDir, KeyPair, Stored), StartErro
         Stored::Member(member) => identity_check::load_certificate(&dir, member)?,
         // Not generated again, because the other members know this one by its certificate.
         Stored::Joiner(_) => load_required(&dir, "server")?,
-        Stored::Nothing => load_or_make_server(&dir, &machine_name())?,
+        Stored::Nothing => load_or_make_server(&dir, &machine_name(), pre_init_listeners)?,
     };
     match stored {
         Stored::Nothing => remove_interrupted_bootstrap(&dir)?,
@@ -132,7 +135,7 @@ mod tests {
     fn the_directory_says_what_the_daemon_is() {
         let parent = tempfile::tempdir().unwrap();
         let load_as = |expected: &str| {
-            let (dir, _, stored) = load(parent.path()).unwrap();
+            let (dir, _, stored) = load(parent.path(), &[]).unwrap();
             let name = match stored {
                 Stored::Nothing => "nothing",
                 Stored::Joiner(_) => "joiner",
@@ -161,18 +164,18 @@ mod tests {
         let dir = load_as("member");
         write_file(&dir.daemon_config(), b"id: x", MODE_PUBLIC).unwrap();
         drop(dir);
-        let rejected = load(parent.path()).map(|_| ()).unwrap_err();
+        let rejected = load(parent.path(), &[]).map(|_| ()).unwrap_err();
         assert!(matches!(rejected, StartError::Content { .. }), "{rejected}");
     }
 
     #[test]
     fn an_interrupted_reset_is_finished() {
         let parent = tempfile::tempdir().unwrap();
-        let (dir, first, _) = load(parent.path()).unwrap();
+        let (dir, first, _) = load(parent.path(), &[]).unwrap();
         write_file(&dir.path().join("resetting"), b"", MODE_PUBLIC).unwrap();
         write_file(&dir.daemon_config(), b"id: 1", MODE_PUBLIC).unwrap();
         drop(dir);
-        let (dir, second, stored) = load(parent.path()).unwrap();
+        let (dir, second, stored) = load(parent.path(), &[]).unwrap();
         assert!(matches!(stored, Stored::Nothing));
         assert!(!dir.daemon_config().exists());
         assert_eq!(first.fingerprint(), second.fingerprint(), "the identity stays");
@@ -214,7 +217,7 @@ mod tests {
                 std::fs::write(parent.path().join(file), content).unwrap();
             }
             std::fs::write(parent.path().join(name), content).unwrap();
-            if let Err(e) = load(parent.path()) {
+            if let Err(e) = load(parent.path(), &[]) {
                 let (message, stem) = (Chain(&e).to_string(), name.split('.').next().unwrap());
                 prop_assert!(message.contains(stem), "{} for {}", message, name);
                 let key = String::from_utf8(whole_member()[3].1.clone()).unwrap();

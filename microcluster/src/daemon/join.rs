@@ -207,6 +207,7 @@ impl Joining<'_> {
         let (dir, pair, cache) = (self.core.state.dir().clone(), cluster.clone(), trusted.clone());
         let fresh = MemberConfig {
             host: record.host.clone(),
+            servers: self.core.state.server_addresses().pre_init(),
             failure_domain: record.failure_domain,
             ..MemberConfig::new(record.id, record.name.clone(), record.address)
         };
@@ -341,6 +342,7 @@ impl Joining<'_> {
             sync_directory(dir.path())
         })
         .await??;
+        self.core.install_joined_certificates(&node).await;
         self.core.become_member(&node).await;
         tracing::info!(member = %node.name, id = node.id, "joined the cluster");
         Ok(())

@@ -153,6 +153,7 @@ impl CoreShared {
         tasks.spawn_until_stop("certificates", keep_certificates(node.certificates.clone()));
         let own_certificate = keep_own_certificate(node.certificates.clone(), node.upgrades.clone());
         tasks.spawn_until_stop("own certificate", own_certificate);
+        self.servers.attach(node);
         tasks.spawn("servers", keep_servers(self.servers.clone(), node.clone(), tasks.clone()));
         tasks.spawn("own row", keep_own_row(node.local.clone(), node.config.clone(), tasks.clone()));
         tasks.spawn("reconciler", keep_reconciled(node.membership.clone(), tasks.clone()));

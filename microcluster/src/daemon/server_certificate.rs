@@ -1,27 +1,28 @@
 //! Generates, replaces and reloads this daemon's own certificate.
 
-use microcluster_client::{Name, Timestamp};
+use microcluster_client::{Address, Name, Timestamp};
 
 use super::CoreShared;
+use crate::cluster::Node;
 use crate::error::Chain;
 use crate::state::{InitError, Lifecycle, SetServerError, State};
 use crate::state_dir::StateDir;
 use crate::tasks::blocking;
-use crate::tls::{Generate, KeyPair, LoadError, SharedPair, install, load};
+use crate::tls::{Generate, KeyPair, LoadError, SharedPair, install, listener_names, load};
 
 /// The name in the first certificate, if the machine's name cannot be used.
 const NAME_UNKNOWN: &str = "microcluster";
 
 /// Loads this daemon's own key pair, or makes it at the first start. If an operator's pair cannot be used, this fails:
-/// the pair is not replaced.
-pub(super) fn load_or_make_server(dir: &StateDir, machine: &str) -> Result<KeyPair, LoadError> {
+/// the pair is not replaced. `listeners` present it before bootstrap or join.
+pub(super) fn load_or_make_server(dir: &StateDir, machine: &str, listeners: &[Address]) -> Result<KeyPair, LoadError> {
     if let Some(pair) = load(dir, "server")? {
         return Ok(pair);
     }
     let name = if machine.parse::<Name>().is_ok() { machine } else { NAME_UNKNOWN };
     let path = dir.key_pair("server").certificate;
-    let pair =
-        KeyPair::generate(&Generate { name, addresses: &[] }).map_err(|source| LoadError::KeyPair { path, source })?;
+    let pair = KeyPair::generate_for(name, &listener_names::of_pre_init_listeners(listeners))
+        .map_err(|source| LoadError::KeyPair { path, source })?;
     install(dir, "server", &SharedPair::own(pair.clone()), false)?;
     Ok(pair)
 }
@@ -77,6 +78,15 @@ impl CoreShared {
         tracing::info!(fingerprint = %new.pair.fingerprint(), "the server certificate was replaced");
         self.state.server_certificate().set(new.pair);
         Ok(())
+    }
+
+    /// Presents the cluster's certificates by the time that a join returns.
+    pub(super) async fn install_joined_certificates(&self, node: &Node) {
+        if let Err(error) = node.certificates.install_all().await {
+            // The task `certificates` retries, and reports the failure in the status.
+            tracing::warn!(error = %Chain(&error), "cannot install the cluster-wide certificates yet");
+        }
+        self.state.reload_server_certificates().await;
     }
 
     /// Reads the daemon's own certificate again, and has a member look for its next one. If the certificate cannot be

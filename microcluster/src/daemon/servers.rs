@@ -1,6 +1,7 @@
 //! Opens, closes and moves the application's additional servers.
 
 mod certificate_selection;
+mod pre_init_moves;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,10 +20,9 @@ use crate::config::Settings;
 use crate::error::Chain;
 use crate::extension::Additional;
 use crate::listener::{self, Listener};
-use crate::state::{Lifecycle, State};
-use crate::state_dir::FileError;
-use crate::tasks::{TaskLost, Tasks};
-use crate::tls::{self, KeyPairError, LoadError};
+use crate::state::{Lifecycle, ServerCertificateError, State};
+use crate::tasks::Tasks;
+use crate::tls::{self, listener_names};
 
 use certificate_selection::{Resolver, ServerCertificate};
 
@@ -72,15 +72,9 @@ pub(super) enum OpenServerError {
     )]
     PlainHttp { name: Name, address: Address },
     #[error("the certificate of the server {name} cannot be used")]
-    Load { name: Name, source: LoadError },
-    #[error("cannot generate the certificate of the server {name}")]
-    Make { name: Name, source: KeyPairError },
-    #[error("cannot store the certificate of the server {name}")]
-    Store { name: Name, source: FileError },
+    Certificate { name: Name, source: ServerCertificateError },
     #[error("cannot set up TLS for the server {name}")]
     Tls { name: Name, source: rustls::Error },
-    #[error(transparent)]
-    Lost(#[from] TaskLost),
 }
 
 /// The servers that were not opened, with the error of each.
@@ -95,6 +89,16 @@ impl NotOpened {
         self.0.values().all(|e| matches!(e, OpenServerError::Listen { source, .. } if in_use(source)))
     }
 
+    /// The command that moves the servers that cannot listen, as a suffix for the message.
+    pub fn advice(&self) -> String {
+        let unbound = self.0.iter().filter(|(_, e)| matches!(e, OpenServerError::Listen { .. }));
+        let moves: Vec<String> = unbound.map(|(name, _)| format!("{name}=IP:PORT")).collect();
+        if moves.is_empty() {
+            return String::new();
+        }
+        format!("; to use another address, run `microctl servers set {}`", moves.join(" "))
+    }
+
     /// The errors as text.
     fn reasons(&self) -> BTreeMap<Name, String> {
         self.0.iter().map(|(name, e)| (name.clone(), Chain(e).to_string())).collect()
@@ -103,8 +107,17 @@ impl NotOpened {
 
 impl Servers {
     pub fn new(described: Vec<Additional>, state: State) -> Servers {
+        for server in described.iter().filter(|server| !server.without_tls) {
+            state.server_certificates().register(server.name.clone(), server.dedicated, server.pre_init);
+        }
         let (open, logged) = (Mutex::default(), Mutex::default());
         Servers { described, state, open, logged, moved: Tasks::new("servers that have moved") }
+    }
+
+    /// Makes the servers fall back to this node's cluster certificate.
+    pub fn attach(&self, node: &Node) {
+        let names = listener_names::of_member(node.address, node.config.current().host.as_ref());
+        self.state.server_certificates().set_membership(names, Some(node.cluster_certificate.clone()));
     }
 
     /// Opens the servers of a member like [`open_all`](Self::open_all), but goes on without those that fail. Logs their
@@ -113,10 +126,12 @@ impl Servers {
         self.report(self.open_all(moved).await).await
     }
 
-    /// The same for the servers that are open before bootstrap and join, at the application's addresses.
+    /// The same for the servers that are open before bootstrap and join.
     pub async fn open_each_pre_init(&self) -> BTreeMap<Name, String> {
         let pre_init = self.described.iter().filter(|server| server.pre_init);
-        let opened = self.open_at(pre_init.map(|server| (server, server.address)).collect()).await;
+        let addresses = self.state.servers();
+        let opened =
+            self.open_at(pre_init.map(|server| (server, addresses.get(&server.name).copied())).collect()).await;
         self.report(opened).await
     }
 
@@ -176,7 +191,7 @@ impl Servers {
         if failed.is_empty() { Ok(()) } else { Err(NotOpened(failed)) }
     }
 
-    /// Closes the servers that only a member has.
+    /// Closes the servers that only a member has. The others stop presenting the cluster's certificates.
     pub async fn close_members(&self) {
         let is_kept = |name: &Name| self.described.iter().any(|server| server.pre_init && server.name == *name);
         let mut open = self.open.lock().await;
@@ -184,6 +199,8 @@ impl Servers {
         let closing: Vec<_> = closing.into_iter().filter_map(|name| open.servers.remove_entry(&name)).collect();
         drop(open);
         join_all(closing.into_iter().map(|(name, server)| self.close(name, server))).await;
+        self.state.server_certificates().set_membership(Vec::new(), None);
+        self.state.reload_server_certificates().await;
     }
 
     /// Closes all servers permanently.
@@ -200,11 +217,12 @@ impl Servers {
         tokio::join!(closing, self.moved.shutdown(longest.saturating_add(CLOSE_MARGIN)));
     }
 
-    /// Reads the certificates of the open servers again.
+    /// Reads the certificates of the servers again.
     pub async fn reload_certificates(&self) {
+        self.state.reload_server_certificates().await;
         for server in self.open.lock().await.servers.values() {
             if let Some(certificate) = &server.certificate {
-                certificate.reload().await;
+                certificate.reload_named().await;
             }
         }
     }

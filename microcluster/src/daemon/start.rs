@@ -80,7 +80,11 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let settings = complete_settings(settings, &described, application.listen.as_deref())?;
     let health = application.health_listen.map(|text| parse_listen(&text, "for health checks")).transpose()?;
     let path = settings.state_dir.clone();
-    let (dir, server, stored) = blocking("state directory", move || load(&path)).await??;
+    let fallbacks =
+        described.additional.iter().filter(|server| server.pre_init && !server.dedicated && !server.without_tls);
+    let pre_init_listeners: Vec<Address> =
+        fallbacks.filter_map(|server| server.address).chain(described.pre_init).collect();
+    let (dir, server, stored) = blocking("state directory", move || load(&path, &pre_init_listeners)).await??;
     let group = socket_group_id(&settings)?;
     let (commands_in, commands) = mpsc::channel(COMMANDS_MAX);
     let (control, internal) = mpsc::channel(COMMANDS_MAX);
@@ -88,6 +92,8 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     values.insert(Arc::new(Description::new(&routes)));
     let audit = application.audit_log.map(open_audit_log).transpose()?;
     let state = State::new(settings, values, roots, dir, CertificateCell::new(server), commands_in, audit);
+    let loading = state.clone();
+    blocking("servers.yaml", move || loading.server_addresses().load()).await??;
     let health = match health.map(|address| address.socket_addr()) {
         Some(address) => Some(listener::bind(address).await.map_err(|source| StartError::Listen { address, source })?),
         None => None,

@@ -177,7 +177,9 @@ impl CoreApiServer {
 }
 
 impl AdditionalServer {
-    /// Generates a self-signed certificate for this server in `certificates/` at the first start.
+    /// Generates a self-signed certificate for this server in `certificates/` when it first listens, valid for the
+    /// addresses at which clients reach it. `microctl certificates renew NAME` replaces it. Without this option, the
+    /// server falls back to the cluster certificate.
     pub fn dedicated_certificate(mut self) -> AdditionalServer {
         self.listener.dedicated = true;
         self

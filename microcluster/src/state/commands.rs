@@ -1,10 +1,11 @@
 //! Commands that change the daemon's lifecycle: bootstrap, join, reset, address change and shutdown.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use microcluster_client::{Address, CertificateName, HostAddress, InitConfig, Name, TlsError};
+use microcluster_client::{Address, CertificateName, HostAddress, InitConfig, Name, ServerConfig, TlsError};
 use tokio::sync::oneshot;
 use tracing::Span;
 
@@ -52,6 +53,8 @@ pub(crate) enum Command {
     },
     /// Use an operator's key pair as the daemon's own, before initialisation.
     SetServerCertificate { new: SharedPair, answer: oneshot::Sender<Result<(), SetServerError>> },
+    /// Replace the addresses that an operator has given to additional servers, before initialisation.
+    SetServers { servers: BTreeMap<Name, ServerConfig>, answer: oneshot::Sender<Result<(), InitError>> },
     /// Stop. Answered at the beginning.
     Shutdown,
 }
@@ -121,6 +124,11 @@ impl State {
     /// Replaces the daemon's own certificate.
     pub(crate) async fn set_server_certificate(&self, new: SharedPair) -> Result<(), SetServerError> {
         self.send_and_wait(|answer| Command::SetServerCertificate { new, answer }).await
+    }
+
+    /// Replaces the addresses of the additional servers, before initialisation.
+    pub(crate) async fn set_pre_init_servers(&self, servers: BTreeMap<Name, ServerConfig>) -> Result<(), InitError> {
+        self.send_and_wait(|answer| Command::SetServers { servers, answer }).await
     }
 
     /// Begins to stop.

@@ -7,7 +7,7 @@ use super::files::{
     FileError, MODE_PUBLIC, create_directory, failed, read_file, remove_directory, remove_file, remove_temporary_files,
     stems, sync_directory, write_file,
 };
-use super::{BACKUP, BACKUP_PREFIX, KeyPairPaths, SERVER_TRUSTED, SHARED, StateDir};
+use super::{BACKUP, BACKUP_PREFIX, SERVER_TRUSTED, StateDir};
 use crate::test_breakpoints;
 
 /// Exists while a reset is decided and not finished.
@@ -94,13 +94,9 @@ impl StateDir {
     }
 
     fn remove_cluster_key_pairs(&self) -> Result<(), FileError> {
-        let shared = stems(&self.certificates(), SHARED)?;
+        let shared = self.shared_key_pairs()?;
         for name in shared.iter().map(String::as_str).chain(["cluster", SERVER_TRUSTED]) {
-            let KeyPairPaths { certificate, key, authority, pending, shared } = self.key_pair(name);
-            // The mark goes last, so that a reset that was interrupted finds the other files again.
-            for file in [&pending, &certificate, &key, &authority, &shared] {
-                remove_file(file)?;
-            }
+            self.key_pair(name).remove()?;
         }
         Ok(())
     }

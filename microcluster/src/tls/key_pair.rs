@@ -1,5 +1,6 @@
 //! A certificate with its private key, either generated or parsed from PEM and validated.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -108,7 +109,7 @@ impl KeyPair {
         KeyPair::generate_for(request.name, &addresses)
     }
 
-    /// The same with any names beside the first one, not only addresses.
+    /// The same with any names beside the first one, not only addresses. Repeated names are listed once.
     pub fn generate_for(name: &str, others: &[CertificateName]) -> Result<KeyPair, KeyPairError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
@@ -117,7 +118,8 @@ impl KeyPair {
             params.distinguished_name.push(DnType::CommonName, DnValue::Utf8String(name.into()));
         }
         params.subject_alt_names.push(SanType::DnsName(name.try_into()?));
-        for other in others {
+        let mut seen = BTreeSet::from([name.to_ascii_lowercase()]);
+        for other in others.iter().filter(|other| seen.insert(other.to_string())) {
             params.subject_alt_names.push(match other.ip() {
                 Some(ip) => SanType::IpAddress(ip),
                 None => SanType::DnsName(other.to_string().try_into()?),
@@ -224,6 +226,15 @@ impl Certificate {
     /// Whether the certificate was issued for that name.
     pub fn carries(&self, name: &str) -> bool {
         self.names.iter().any(|carried| carried.eq_ignore_ascii_case(name))
+    }
+
+    /// Whether a client that connects to this name or address accepts the certificate.
+    pub fn covers(&self, name: &CertificateName) -> bool {
+        if let Some(ip) = name.ip() {
+            return self.addresses.contains(&ip);
+        }
+        let name = name.to_string();
+        self.carries(&name) || name.split_once('.').is_some_and(|(_, domain)| self.carries(&format!("*.{domain}")))
     }
 
     /// The DNS names that the certificate was issued for.

@@ -38,13 +38,24 @@ struct Replacement {
 
 /// Reads the key pair of that name. `None` if it has no files.
 pub(crate) fn load(dir: &StateDir, name: &str) -> Result<Option<KeyPair>, LoadError> {
+    Ok(load_with_origin(dir, name)?.0)
+}
+
+/// Like [`load`], and returns whether the pair came from the cluster.
+pub(crate) fn load_with_origin(dir: &StateDir, name: &str) -> Result<(Option<KeyPair>, bool), LoadError> {
     let _locked = dir.lock_key_pairs();
-    let KeyPairPaths { certificate, key, .. } = dir.key_pair(name);
+    Ok((read(dir.key_pair(name))?, dir.key_pair(name).shared.exists()))
+}
+
+fn read(KeyPairPaths { certificate, key, .. }: KeyPairPaths) -> Result<Option<KeyPair>, LoadError> {
     match (read_file(&certificate)?, read_file(&key)?) {
         (None, None) => Ok(None),
-        (Some(cert_pem), Some(key_pem)) => KeyPair::parse(&cert_pem, &Secret::new(key_pem))
-            .map(Some)
-            .map_err(|source| LoadError::KeyPair { path: certificate, source }),
+        (Some(cert_pem), Some(key_pem)) => {
+            KeyPair::parse(&cert_pem, &Secret::new(key_pem)).map(Some).map_err(|source| {
+                let path = if matches!(source, KeyPairError::KeyFormat(_)) { key } else { certificate };
+                LoadError::KeyPair { path, source }
+            })
+        }
         (Some(_), None) => Err(LoadError::Half { present: certificate, missing: key }),
         (None, Some(_)) => Err(LoadError::Half { present: key, missing: certificate }),
     }
@@ -69,6 +80,13 @@ pub(crate) fn install(dir: &StateDir, name: &str, new: &SharedPair, from_cluster
     write_file(&paths.pending, &json, MODE_SECRET)?;
     replacement.carry_out(&paths)?;
     Ok(true)
+}
+
+/// Removes the key pair of an additional server.
+pub(crate) fn remove(dir: &StateDir, name: &str) -> Result<(), FileError> {
+    let _locked = dir.lock_key_pairs();
+    dir.key_pair(name).remove()?;
+    sync_directory(&dir.certificates())
 }
 
 /// Finishes the replacements that a crash interrupted.

@@ -1,4 +1,6 @@
-//! `microctl certificates`: replaces and renews TLS certificates.
+//! `microctl certificates`: installs, renews and removes TLS certificates.
+
+pub(super) mod mismatches;
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -7,10 +9,12 @@ use anyhow::{Context as _, bail, ensure};
 use clap::Subcommand;
 use microcluster::axum::http::Method;
 use microcluster_client::{
-    CertificateName, CertificateRenewal, Client, KeyPair, Name, RenewedCertificate, Secret, TokenRecord, text,
+    CertificateKind, CertificateName, CertificateRenewal, Client, KeyPair, Name, RenewedCertificate, Secret,
+    TokenRecord, text,
 };
 
-use super::output::{advise, print, tell};
+use super::output::{advise, note, print, tell};
+use super::servers;
 
 /// The limit for the bytes of a certificate file.
 const FILE_BYTES_MAX: usize = 128 << 10;
@@ -32,17 +36,30 @@ pub enum Command {
         #[arg(long, value_name = "FILE")]
         ca: Option<PathBuf>,
     },
-    /// Generate a new certificate for the cluster or for this member, or a new key for service account tokens
+    /// Remove your own certificate, and return to the fallback or to a generated one
+    ///
+    /// On all members, an additional server returns to the cluster certificate, or gets a new dedicated certificate if
+    /// the application asks for one. The removed certificate and its key are deleted from the state directories.
+    Unset {
+        /// Certificate to remove: `cluster`, `server` for this member's certificate, or the name of an additional
+        /// server
+        name: Name,
+    },
+    /// Generate a new certificate for the cluster, this member or an additional server, or a new signing key
     ///
     /// A new cluster certificate covers the members' current addresses. Clients that pin the old certificate cannot
     /// connect until they get the new one. Join tokens that were already issued also stop working; `microctl tokens
     /// list` shows their replacements.
     ///
+    /// A new dedicated certificate covers its server's current address. Each member has its own, so run the command on
+    /// the member whose server has moved.
+    ///
     /// A new key for the API server's service accounts revokes all of their tokens.
     Renew {
-        /// What to renew: `cluster`, `server` for this member's certificate, or `service-accounts` for the signing key
+        /// What to renew: `cluster`, `server` for this member's certificate, the name of an additional server, or
+        /// `service-accounts` for the signing key
         name: Name,
-        /// DNS names and IP addresses to include in addition to the member addresses; replaces the current list
+        /// DNS names and IP addresses to include in addition to the current addresses; replaces the current list
         #[arg(long, value_name = "NAME,IP…", value_delimiter = ',')]
         cert_names: Option<Vec<CertificateName>>,
     },
@@ -56,16 +73,57 @@ impl Command {
                 let ca = ca.as_deref().map(read).transpose()?.unwrap_or_default();
                 client.set_certificate(&name, &KeyPair { cert, key, ca }).await?;
                 tell(&format!("replaced the {name} certificate"));
+                match name.as_str() {
+                    "server" => {}
+                    "cluster" => {
+                        if let Some(advice) = token_advice(&client.tokens().await.unwrap_or_default()) {
+                            note(&advice);
+                        }
+                        mismatches::check_member(client).await;
+                    }
+                    _ => servers::warn(client.server_reports().await.unwrap_or_default().get(&name)),
+                }
                 Ok(())
             }
+            Command::Unset { name } => unset(client, &name).await,
             Command::Renew { name, cert_names } => renew(client, &name, cert_names).await,
         }
     }
 }
 
+async fn unset(client: &Client, name: &Name) -> anyhow::Result<()> {
+    let Some(servers_before) = servers::reports(client).await? else {
+        bail!("this member runs a version before 0.1.14, which cannot remove certificates; upgrade all members first");
+    };
+    if matches!(name.as_str(), "cluster" | "server") {
+        // Nothing is read afterwards, because a remote does not trust the new cluster certificate yet.
+        let tokens = if name.as_str() == "cluster" { client.tokens().await? } else { Vec::new() };
+        client.unset_certificate(name).await?;
+        let tokens = token_advice(&tokens).map(|advice| advice + "\n").unwrap_or_default();
+        return advise(&format!(
+            "The {name} certificate is a generated one. Clients that trusted yours need {name}.crt from the state \
+             directory.\n{tokens}"
+        ));
+    }
+    client.unset_certificate(name).await?;
+    let servers = client.server_reports().await.context("the certificate was removed, but its successor is unknown")?;
+    let server = servers.get(name);
+    print(
+        &match server.filter(|server| Some(*server) != servers_before.get(name)).and_then(|server| server.certificate) {
+            Some(CertificateKind::Dedicated) => format!(
+                "The server {name} has a new dedicated certificate. Its clients need certificates/{name}.crt from each \
+             member's state directory.\n"
+            ),
+            Some(_) => format!("The server {name} now presents the cluster certificate.\n"),
+            None => format!("The server {name} has no custom certificate.\n"),
+        },
+    )?;
+    servers::warn(server);
+    Ok(())
+}
+
 async fn renew(client: &Client, name: &Name, cert_names: Option<Vec<CertificateName>>) -> anyhow::Result<()> {
     match name.as_str() {
-        "cluster" => {}
         "service-accounts" => {
             ensure!(cert_names.is_none(), "a signing key has no names; omit --cert-names");
             return rotate_signing_key(client).await;
@@ -75,13 +133,20 @@ async fn renew(client: &Client, name: &Name, cert_names: Option<Vec<CertificateN
             let RenewedCertificate { replaced, fingerprint, .. } = client.renew_member_certificate().await?;
             return print(&format!("This member has a new certificate:\n  old  {replaced}\n  new  {fingerprint}\n"));
         }
-        _ => bail!(
-            "only the cluster and server certificates can be renewed; replace {name} with `microctl certificates \
-                 set {name}`"
-        ),
+        _ => {}
     }
     let mut renewal = CertificateRenewal::default();
     renewal.names = cert_names;
+    if name.as_str() != "cluster" {
+        let RenewedCertificate { names, replaced, fingerprint, .. } =
+            client.renew_dedicated_certificate(name, &renewal).await?;
+        return print(&format!(
+            "The server {name} has a new certificate on this member, for {}.\n\n\
+             Clients that pin the old certificate can no longer connect. Give them certificates/{name}.crt from this \
+             member's state directory, or its fingerprint:\n  old  {replaced}\n  new  {fingerprint}\n",
+            listed(&names)
+        ));
+    }
     let renewed = client.renew_cluster_certificate(&renewal).await?;
     // Ignores an error, because the certificate is already replaced.
     let tokens = client.tokens().await.unwrap_or_default();
@@ -100,24 +165,33 @@ async fn rotate_signing_key(client: &Client) -> anyhow::Result<()> {
 
 /// The next steps after the certificate of the cluster was replaced.
 fn consequences(renewed: &RenewedCertificate, tokens: &[TokenRecord]) -> String {
-    let names: Vec<_> = renewed.names.iter().map(ToString::to_string).collect();
     let mut text = format!(
         "The cluster has a new certificate, for {}.\n\n\
          Clients that pin the old certificate can no longer connect. Give them the new cluster.crt from any member's \
          state directory, or its fingerprint:\n  old  {}\n  new  {}\n",
-        names.join(", "),
+        listed(&renewed.names),
         renewed.replaced,
         renewed.fingerprint
     );
-    let tokens: Vec<_> = tokens.iter().map(|token| token.name.as_str()).collect();
-    if !tokens.is_empty() {
-        text += &format!(
-            "\nJoin tokens also pin the old certificate. Distribute the new tokens for {}: `microctl tokens list` \
-             shows them.\n",
-            tokens.join(", ")
-        );
+    if let Some(advice) = token_advice(tokens) {
+        text += &format!("\n{advice}\n");
     }
     text
+}
+
+/// What to do about the unused join tokens after the cluster certificate was replaced, if there are any.
+fn token_advice(tokens: &[TokenRecord]) -> Option<String> {
+    let names: Vec<_> = tokens.iter().map(|token| token.name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "Join tokens pin the old certificate. Distribute the new tokens for {}: `microctl tokens list` shows them.",
+            names.join(", ")
+        )
+    })
+}
+
+fn listed(names: &[CertificateName]) -> String {
+    names.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// Reads a file with a certificate or a key.

@@ -121,7 +121,9 @@ impl Command {
         match self {
             Command::Readdress { address } => {
                 let moved = context.app()?.readdress_to_host(address.clone()).await?;
-                print(&readdressed(&moved, &address))
+                print(&readdressed(&moved, &address))?;
+                super::certificates::mismatches::check_member(client).await;
+                Ok(())
             }
             Command::Edit => recovery::run(&context.app()?).await,
             Command::List(List { local: true, output, .. }) => list_local(context, output).await,

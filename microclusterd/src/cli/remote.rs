@@ -21,8 +21,8 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::{ArgGroup, Args, Subcommand};
 use microcluster::NewFile;
 use microcluster_client::{
-    Address, Client, Fingerprint, HostAddress, Identity, Invitation, Name, PinnedVerifier, Secret, ServerTrust,
-    Timestamp, TlsError, UserRequest, client_config, client_config_with_verifier,
+    Address, Client, ClusterAuthority, Fingerprint, HostAddress, Identity, Invitation, Name, PinnedVerifier, Secret,
+    ServerTrust, Timestamp, TlsError, UserRequest, client_config, client_config_with_verifier,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -125,7 +125,10 @@ pub(super) struct Remote {
     #[serde(flatten)]
     endpoints: Endpoints,
     /// The certificate of the cluster.
-    pub fingerprint: Fingerprint,
+    fingerprint: Fingerprint,
+    /// The operator's CA that has issued it. Its successors from that CA are trusted too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    authority: Option<ClusterAuthority>,
     /// The members' own certificates. They prove a new certificate of the cluster.
     #[serde(default)]
     members: Vec<(Address, Fingerprint)>,
@@ -197,6 +200,7 @@ impl Add {
             user: invitation.user.to_string(),
             endpoints: Endpoints::of(&invitation),
             fingerprint: invitation.fingerprint,
+            authority: None,
             members: Vec::new(),
             expires_at: Timestamp::ZERO,
             certificate: made.cert.pem(),
@@ -266,11 +270,23 @@ impl Remote {
 
     /// A client that tries one address after the other.
     pub fn client(&self) -> anyhow::Result<Client> {
-        let (addresses, trust) = (self.endpoints.resolve()?, ServerTrust::Pinned(self.fingerprint));
+        let (addresses, trust) = (self.endpoints.resolve()?, self.trust());
         Ok(match self.proof()? {
             Proof::Certificate(identity) => Client::any_as(addresses, &identity, &trust)?,
             Proof::Token(token) => Client::any(addresses, &trust)?.renewed_bearer(token),
         })
+    }
+
+    /// How this machine verifies the cluster certificate.
+    pub fn trust(&self) -> ServerTrust {
+        self.authority.clone().map_or(ServerTrust::Pinned(self.fingerprint), ServerTrust::PinnedOrAuthority)
+    }
+
+    /// Adopts the CA that a verified member has named. A member that names none may just have an earlier version.
+    fn follow_authority(&mut self, authority: Option<ClusterAuthority>) {
+        if let Some(authority) = authority {
+            (self.fingerprint, self.authority) = (authority.issued, Some(authority));
+        }
     }
 
     pub fn proof(&self) -> anyhow::Result<Proof> {
@@ -287,9 +303,10 @@ impl Remote {
             && let Ok(caller) = client.timeout(RESPONSE_TIMEOUT).who_am_i().await
         {
             self.endpoints.follow(&caller.members);
+            self.follow_authority(caller.cluster_authority);
         }
         let Ok(proof) = self.proof() else { return };
-        let trust = ServerTrust::Pinned(self.fingerprint);
+        let trust = self.trust();
         let mut members = Vec::new();
         for address in self.endpoints.members() {
             if let Ok(client) = proof.client(|identity| Ok(Client::tls(*address, identity, &trust)?))
@@ -316,17 +333,22 @@ impl Remote {
         certificate(&client.timeout(RESPONSE_TIMEOUT), "cluster").await
     }
 
-    /// Stores the members' current addresses and certificates.
+    /// Stores the members' current addresses and certificates, and the cluster's CA.
     async fn follow_members(self) -> anyhow::Result<()> {
         let caller = self.client()?.who_am_i().await?;
         // Read again, because another command may have changed or removed the remote meanwhile.
         let mut remote = Remote::read(&self.dir)?;
-        let before = (remote.endpoints.clone(), remote.members.clone());
+        let before = (remote.endpoints.clone(), remote.members.clone(), remote.trust());
+        remote.follow_authority(caller.cluster_authority);
         remote.endpoints.follow(&caller.members);
         if !caller.member_certificates.is_empty() {
             remote.members = caller.member_certificates.into_iter().collect();
         }
-        if remote.endpoints == before.0 && remote.members == before.1 { Ok(()) } else { remote.store() }
+        if remote.endpoints == before.0 && remote.members == before.1 && remote.trust() == before.2 {
+            Ok(())
+        } else {
+            remote.store()
+        }
     }
 
     fn read(dir: &Path) -> anyhow::Result<Remote> {
@@ -412,7 +434,7 @@ async fn renew(dir: &Path) -> anyhow::Result<()> {
     for (address, server_name) in current.chain(former) {
         match remote.ask_member(address, server_name).await {
             Ok(fingerprint) => {
-                remote.fingerprint = fingerprint;
+                (remote.fingerprint, remote.authority) = (fingerprint, None);
                 remote.learn_members().await;
                 remote.store()?;
                 tell(&format!("the cluster certificate is now {fingerprint}"));

@@ -2,16 +2,21 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::Context as _;
 use clap::Subcommand;
-use microcluster_client::{Address, Client, Name, ServerConfig};
+use microcluster_client::{Address, CertificateKind, Client, Name, ServerConfig, ServerReport};
 
-use super::output::{Listing, Output, tell};
+use super::certificates::mismatches;
+use super::output::{Format, Listing, Output, note, tell};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// List the additional servers that have a configured address
+    /// List the additional servers that have an address, with their certificates
     List(Output),
     /// Set server addresses; servers that you omit keep their current address
+    ///
+    /// This also works before `microctl init`. A server keeps its certificate, and the command warns if that is not
+    /// valid for the new address.
     Set {
         /// Server name and new address; NAME= restores the application's default address
         #[arg(required = true, value_name = "NAME=[ADDRESS]", value_parser = setting)]
@@ -22,28 +27,85 @@ pub enum Command {
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
-            Command::List(output) => {
-                let servers = client.daemon_servers().await?;
-                output.format.print(&servers, listing)
-            }
+            Command::List(output) => list(client, output.format).await,
             Command::Set { settings } => {
-                let mut servers = client.daemon_servers().await?;
-                for (name, address) in settings {
-                    match address {
-                        Some(address) => drop(servers.insert(name, ServerConfig { address })),
-                        None => drop(servers.remove(&name)),
-                    }
-                }
-                client.set_daemon_servers(&servers).await?;
-                tell("the servers are listening on their new addresses");
-                Ok(())
+                let moves = settings.into_iter().map(|(name, to)| (name, to.map(|address| ServerConfig { address })));
+                set(client, moves.collect()).await
             }
         }
     }
 }
 
-fn listing(servers: &BTreeMap<Name, ServerConfig>) -> Listing {
-    let rows = servers.iter().map(|(name, server)| [name.to_string(), server.address.to_string()]);
+/// The servers with their certificates; `None` from a daemon before 0.1.14.
+pub(super) async fn reports(client: &Client) -> anyhow::Result<Option<BTreeMap<Name, ServerReport>>> {
+    match client.server_reports().await {
+        Err(error) if error.code() == Some(404) => Ok(None),
+        reports => Ok(Some(reports?)),
+    }
+}
+
+/// Prints what keeps clients from using these servers.
+pub(super) fn warn<'a>(servers: impl IntoIterator<Item = &'a ServerReport> + Clone) {
+    for error in servers.clone().into_iter().filter_map(|server| server.error.as_ref()) {
+        note(&format!("Warning: {error}"));
+    }
+    mismatches::warn(servers.into_iter().filter_map(|server| server.mismatch.as_ref()));
+}
+
+async fn list(client: &Client, format: Format) -> anyhow::Result<()> {
+    let Some(servers) = reports(client).await? else {
+        let servers = client.daemon_servers().await?;
+        return format.print(&servers, |servers| address_listing(servers, |server| server.address));
+    };
+    match format {
+        // It has no header, so scripts rely on the number of its columns.
+        Format::Csv => format.print(&servers, |servers| address_listing(servers, |server| server.address))?,
+        _ => format.print(&servers, listing)?,
+    }
+    warn(servers.values());
+    Ok(())
+}
+
+async fn set(client: &Client, moves: BTreeMap<Name, Option<ServerConfig>>) -> anyhow::Result<()> {
+    if reports(client).await?.is_none() {
+        // Such a daemon can only replace the whole list.
+        let mut servers = client.daemon_servers().await?;
+        servers.retain(|name, _| !moves.contains_key(name));
+        servers.extend(moves.into_iter().filter_map(|(name, server)| Some((name, server?))));
+        client.set_daemon_servers(&servers).await?;
+        tell("the servers are listening on their new addresses");
+        return Ok(());
+    }
+    client.move_servers(&moves).await?;
+    let servers =
+        client.server_reports().await.context("the servers have moved, but their certificates are unknown")?;
+    for name in moves.keys() {
+        match servers.get(name) {
+            Some(server) => tell(&format!("the address of the server {name} is now {}", server.address)),
+            None => tell(&format!("no server named {name} has an address now")),
+        }
+    }
+    warn(moves.keys().filter_map(|name| servers.get(name)));
+    Ok(())
+}
+
+fn listing(servers: &BTreeMap<Name, ServerReport>) -> Listing {
+    let rows = servers.iter().map(|(name, server)| {
+        let certificate = match server.certificate {
+            None => "none (no TLS)",
+            Some(CertificateKind::Dedicated) => "dedicated",
+            Some(CertificateKind::Cluster) => "cluster (fallback)",
+            Some(CertificateKind::Member) => "member (fallback)",
+            Some(_) => "custom",
+        };
+        let expires_at = server.expires_at.map_or_else(|| "-".to_owned(), |at| at.to_string());
+        [name.to_string(), server.address.to_string(), certificate.to_owned(), expires_at]
+    });
+    Listing::new(["NAME", "ADDRESS", "CERTIFICATE", "EXPIRES AT"]).with_rows(rows)
+}
+
+fn address_listing<T>(servers: &BTreeMap<Name, T>, address: impl Fn(&T) -> Address) -> Listing {
+    let rows = servers.iter().map(|(name, server)| [name.to_string(), address(server).to_string()]);
     Listing::new(["NAME", "ADDRESS"]).with_rows(rows)
 }
 

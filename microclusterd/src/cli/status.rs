@@ -13,6 +13,7 @@ use microcluster_client::{Client, Error, ServerStatus, Timestamp};
 use self::details::Details;
 use self::evidence::Survey;
 use self::problems::Problem;
+use super::certificates::mismatches;
 use super::exit_code::advice;
 use super::output::{Format, Look, Rendered, note, tell};
 use super::program_name::named;
@@ -44,16 +45,21 @@ impl Arguments {
                     note(&format!("Running and failing snapshots are not shown: {error}"));
                 }
                 let problems = problems::of(&survey, now);
+                // They would distract from an outage.
+                let is_outage = problems.iter().any(Problem::stops_writes);
+                let warnings = if is_outage { Vec::new() } else { mismatches::of_cluster(&survey.probes) };
                 let text = match format {
                     Some(format) => {
                         cluster_health::ways_out(&problems).iter().for_each(|line| tell(line));
+                        warnings.iter().for_each(|warning| tell(warning));
                         let details = Details::new(&survey, &problems);
                         format.render(Look::of_stdout(), &details, |details| details.listing(now))?
                     }
                     None => {
                         let running = survey.steps.iter().filter(|step| step.error.is_none());
                         let steps: String = running.map(|step| format!("{step}\n")).collect();
-                        Rendered::message(&(named(&verdict(&survey, &problems)) + &steps))
+                        let warnings: String = warnings.iter().map(|warning| named(warning) + "\n").collect();
+                        Rendered::message(&(named(&verdict(&survey, &problems)) + &steps + &warnings))
                     }
                 };
                 (text, problems.is_empty())

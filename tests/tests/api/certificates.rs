@@ -292,5 +292,5 @@ async fn the_certificate_of_the_cluster_has_the_chosen_names() {
     let said = microctl(first, &["certificates", "renew", "cluster"]).await.failed();
     assert!(said.contains("certificates set cluster"), "{said}");
     let said = microctl(first, &["certificates", "renew", "metrics"]).await.failed();
-    assert!(said.contains("certificates set metrics"), "{said}");
+    assert!(said.contains("no certificate metrics; it has cluster, server"), "{said}");
 }

@@ -28,6 +28,8 @@ fn requests() -> Vec<(&'static str, &'static str, Value)> {
         ("put", "/core/1.0/daemon/config", json!({"name": "another"})),
         ("put", "/core/1.0/daemon/servers", json!({"metrics": {"address": "127.0.0.1:9443"}})),
         ("get", "/core/1.0/daemon/servers", Value::Null),
+        ("patch", "/core/1.0/daemon/servers", json!({"metrics": {"address": "127.0.0.1:9443"}})),
+        ("get", "/core/1.0/daemon/servers/status", Value::Null),
         ("get", "/core/1.0/cluster", Value::Null),
         ("get", "/core/1.0/cluster/c1", Value::Null),
         ("get", "/core/1.0/cluster/nobody", Value::Null),

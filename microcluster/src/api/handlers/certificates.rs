@@ -1,13 +1,14 @@
-//! Handlers that replace the daemon's own certificate and those shared by all members.
+//! Handlers that show, replace, renew and remove the certificates of the cluster, the member and its servers.
 
-use microcluster_client::{CertificateRenewal, Empty, KeyPair, Name, RenewedCertificate, Timestamp};
+use microcluster_client::{CertificateKind, CertificateRenewal, Empty, KeyPair, Name, RenewedCertificate, Timestamp};
 
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::cluster::certificates::{CLUSTER, SERVER};
 use crate::error::{Error, Result};
-use crate::state::State;
-use crate::tls::check;
+use crate::state::{ServerCertificateError, State};
+use crate::tasks::blocking;
+use crate::tls::{self, Certificate, SharedPair, check, listener_names};
 
 /// Longest name of a server with its own certificate, because files are named after the server.
 const NAME_LENGTH_MAX: usize = 200;
@@ -35,39 +36,75 @@ pub async fn certificate_set(
         (SERVER, Err(_)) => state.set_server_certificate(shared).await?,
         (name, node) => node?.certificates.set(name, &shared).await?,
     }
+    state.reload_server_certificates().await;
     Ok(EMPTY)
 }
 
-/// POST `/core/1.0/cluster/certificates/{name}`: the cluster, or this member, makes itself a new certificate.
+/// DELETE `/core/1.0/cluster/certificates/{name}`
+pub async fn certificate_unset(state: State, PathName(name): PathName) -> Result<ApiResponse<Empty>> {
+    check_name(&state, &name)?;
+    let node = state.node()?;
+    match name.as_str() {
+        CLUSTER => node.certificates.unset_cluster(state.fallback_names()).await?,
+        SERVER => node.certificates.unset_own().await?,
+        server => {
+            node.certificates.unset(server).await?;
+            state.server_certificates().unset(&name, state.servers().remove(&name)).await?;
+        }
+    }
+    Ok(EMPTY)
+}
+
+/// POST `/core/1.0/cluster/certificates/{name}`: generates a new certificate.
 pub async fn certificate_renew(
     state: State,
     PathName(name): PathName,
     Body(renewal): Body<CertificateRenewal>,
 ) -> Result<ApiResponse<RenewedCertificate>> {
     let (replaced, renewed) = match (name.as_str(), renewal.names) {
-        (CLUSTER, names) => state.node()?.certificates.renew_cluster(names).await?,
-        (SERVER, None) => state.node()?.certificates.renew_own().await?,
+        (CLUSTER, names) => state.node()?.certificates.renew_cluster(names, state.fallback_names()).await?,
+        (SERVER, None) => match state.node() {
+            Ok(node) => node.certificates.renew_own().await?,
+            Err(_) => renew_before_init(&state).await?,
+        },
         (SERVER, Some(_)) => {
             return Err(Error::bad_request(
                 "a member's own certificate has only the member's name; it cannot have additional names",
             ));
         }
-        _ => {
-            let message =
-                format!("only the certificates {CLUSTER} and {SERVER} can be regenerated; replace {name} with PUT");
-            return Err(Error::bad_request(message));
+        (_, names) => {
+            check_name(&state, &name)?;
+            state.server_certificates().renew(&name, state.servers().remove(&name), names).await?
         }
     };
     let names = renewed.all_names();
     Ok(ApiResponse(RenewedCertificate::new(renewed.pem, renewed.fingerprint, replaced.fingerprint, names)))
 }
 
-/// POST `/core/internal/certificates`: a certificate was replaced. This member installs it from the database.
+/// POST `/core/internal/certificates`: a certificate was replaced or removed. This member follows the database.
 pub async fn certificates_nudge(state: State) -> Result<ApiResponse<Empty>> {
     let node = state.node()?;
     node.system_db.linearize().await?;
     node.certificates.install_all().await?;
+    node.certificates.remove_unset().await?;
+    state.reload_server_certificates().await;
     Ok(EMPTY)
+}
+
+/// Renews the daemon's own certificate for the listeners that present it until bootstrap or join.
+async fn renew_before_init(state: &State) -> Result<(Certificate, Certificate)> {
+    let replaced = state.server_certificate().current().certificate;
+    let Some(name) = replaced.names().first().filter(|_| replaced.is_generated).cloned() else {
+        return Err(Error::conflict(
+            "this daemon did not generate its certificate; replace it with `microctl certificates set server`",
+        ));
+    };
+    let mut listeners = state.addresses_presenting(&[CertificateKind::Member]);
+    listeners.extend(state.settings().pre_init_listen);
+    let generate = move || tls::KeyPair::generate_for(&name, &listener_names::of_pre_init_listeners(&listeners));
+    let pair = blocking("server certificate", generate).await?.map_err(ServerCertificateError::from)?;
+    state.set_server_certificate(SharedPair::own(pair.clone())).await?;
+    Ok((replaced, pair.certificate))
 }
 
 /// Rejects names of servers that do not exist, because no server would use the certificate.

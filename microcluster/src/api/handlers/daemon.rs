@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use microcluster_client::{
     ClosedServer, DaemonConfig, DaemonConfigUpdate, DaemonReport, DaemonStatus, DatabaseStatus, Empty, Leader, Name,
-    ServerConfig, ServerStatus, UpgradeStatus,
+    ServerConfig, ServerReport, ServerStatus, UpgradeStatus,
 };
 
 use super::activity::slow_writes;
@@ -93,6 +93,25 @@ pub async fn servers_replace(
 ) -> Result<ApiResponse<Empty>> {
     let update = DaemonConfigUpdate { servers: Some(servers), ..DaemonConfigUpdate::default() };
     update_config(&state, update, Missing::Keep).await
+}
+
+/// PATCH `/core/1.0/daemon/servers`
+pub async fn servers_move(
+    state: State,
+    MapBody(moves): MapBody<BTreeMap<Name, Option<ServerConfig>>>,
+) -> Result<ApiResponse<Empty>> {
+    state.move_servers(moves).await?;
+    Ok(EMPTY)
+}
+
+/// GET `/core/1.0/daemon/servers/status`
+pub async fn servers_show(state: State) -> Result<ApiResponse<BTreeMap<Name, ServerReport>>> {
+    // In the other phases, the daemon may not have its configuration at hand.
+    if !matches!(state.lifecycle(), Lifecycle::Uninitialised) {
+        state.node()?;
+    }
+    state.reload_server_certificates().await;
+    Ok(ApiResponse(state.server_reports()))
 }
 
 /// GET `/core/1.0/daemon/status`

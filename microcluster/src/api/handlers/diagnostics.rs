@@ -25,6 +25,7 @@ pub async fn probe_run(state: State) -> Result<ApiResponse<MemberProbe>> {
     let mut probe = MemberProbe::default();
     (probe.write, probe.links) = (write, links?);
     (probe.settings, probe.renewal_error) = (uniform_settings(&state), node.certificates.renewal_error());
+    probe.certificate_mismatches = state.certificate_mismatches();
     (probe.shortage, probe.large_wal) = (node.shortage(), node.system_db.wal_report());
     (probe.storage_errors, probe.damage) = (node.system_db.disk().failures(), node.damage());
     probe.lag = node.system_db.lag().map(|lag| lag.to_string());

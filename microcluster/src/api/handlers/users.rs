@@ -44,6 +44,7 @@ pub async fn caller_show(Extension(context): Extension<RequestContext>) -> Resul
     caller.warning = context.user.as_ref().and_then(|credential| credential.warning).map(str::to_owned);
     if let Ok(node) = context.state.node() {
         caller.members = node.contact_addresses();
+        caller.cluster_authority = node.certificates.authority();
         let trusted = node.trust.current();
         let members = caller.members.iter().filter_map(|member| trusted.at(member.address()?));
         caller.member_certificates.extend(members.map(|member| (member.address, member.fingerprint)));

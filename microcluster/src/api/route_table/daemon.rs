@@ -75,6 +75,22 @@ pub(super) fn routes() -> Vec<Route> {
                  or is closed if the application gives it none.",
             )
             .fails_with(CONFIG_ERRORS),
+        patch("/core/1.0/daemon/servers", "Move additional servers", daemon::servers_move)
+            .phase(Phase::Always)
+            .target()
+            .details(
+                "The body lists the servers to move by name; `null` restores a default address. This also works \
+                 before bootstrap or join. A move never replaces a certificate.",
+            )
+            .fails_with(CONFIG_ERRORS),
+        get("/core/1.0/daemon/servers/status", "Show the additional servers' certificates", daemon::servers_show)
+            .groups(&[VIEWERS])
+            .phase(Phase::Always)
+            .target()
+            .details(
+                "Returns each server that has an address, the certificate that it presents, and whether that is \
+                 valid for the address. This also works before bootstrap or join.",
+            ),
         get("/core/1.0/daemon/status", "Show the member's status", daemon::status_show)
             .without_quorum()
             .reserved()

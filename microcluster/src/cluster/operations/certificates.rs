@@ -1,17 +1,19 @@
 //! Cluster-wide certificates: the cluster certificate and those of additional servers. The replicated
 //! table is authoritative; each member installs its rows as files.
 
+mod authority;
 mod cluster_rotation;
 mod expiry_warnings;
 mod install;
 mod member_rotation;
+mod removal;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
-use microcluster_client::{self as client, CertificateExpiry, Client, Secret, Timestamp};
+use microcluster_client::{self as client, CertificateExpiry, Client, ClusterAuthority, Secret, Timestamp};
 use rusqlite::Connection;
 use tokio::sync::Notify;
 
@@ -30,7 +32,7 @@ use crate::tls::{Certificate, CertificateCell, FormerPairs, KeyPair, KeyPairErro
 pub(crate) const CLUSTER: &str = "cluster";
 
 /// Timeout for telling another member to install a new certificate. Without an answer it follows the log.
-const TELL_TIMEOUT: Duration = Duration::from_secs(1);
+const TELL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Installs and renews the cluster-wide certificates and this member's own.
 pub(crate) struct Certificates {
@@ -48,6 +50,8 @@ pub(crate) struct Certificates {
     pub next_due: Notify,
     /// The rows of the table that are installed here.
     installed: tokio::sync::Mutex<Vec<CertificateRow>>,
+    /// The CA of the installed cluster certificate.
+    authority: parking_lot::Mutex<Option<ClusterAuthority>>,
     /// Wakes `keep_certificates` after another certificate was installed.
     changed: Notify,
 }
@@ -138,6 +142,7 @@ impl Certificates {
             renewal_error: parking_lot::Mutex::default(),
             next_due: Notify::new(),
             installed: tokio::sync::Mutex::default(),
+            authority: parking_lot::Mutex::default(),
             changed: Notify::new(),
         }
     }
@@ -145,6 +150,11 @@ impl Certificates {
     /// Why this member cannot switch to its next certificate.
     pub fn renewal_error(&self) -> Option<String> {
         self.renewal_error.lock().clone()
+    }
+
+    /// The CA of the cluster certificate, if an operator has installed one.
+    pub fn authority(&self) -> Option<ClusterAuthority> {
+        self.authority.lock().clone()
     }
 
     /// Replaces a certificate on all members. When this returns, the members that answered in time have installed it;
@@ -161,7 +171,8 @@ impl Certificates {
     pub async fn install_everywhere(&self) -> Result<(), InstallError> {
         self.system_db.linearize().await?;
         let (installed, ()) = tokio::join!(self.install_all(), self.notify_members());
-        installed.map(|_| ())
+        installed?;
+        self.remove_unset().await
     }
 
     /// Installs the certificates in the table that are not installed yet; returns whether a file changed.
@@ -221,6 +232,9 @@ impl Certificates {
         let shared = row.read()?;
         let (dir, name, installed) = (self.local.dir.clone(), row.name.clone(), shared.clone());
         let changed = blocking("certificate", move || install(&dir, &name, &installed, true)).await??;
+        if row.name == CLUSTER {
+            *self.authority.lock() = authority::describe(&shared);
+        }
         // Even if the files are unchanged, the listener may still have an older certificate.
         if row.name == CLUSTER && self.local.cluster_certificate.current().certificate != shared.pair.certificate {
             self.local.cluster_certificate.set(shared.pair);

@@ -310,16 +310,17 @@ fn changed(
         (changed.servers, changed.failure_domain) = (BTreeMap::new(), 0);
     }
     if let Some(servers) = update.servers {
-        check_servers(&servers, listens_on, known)?;
+        check_servers(&servers, Some(listens_on), known)?;
         changed.servers = servers;
     }
     changed.failure_domain = update.failure_domain.unwrap_or(changed.failure_domain);
     Ok(changed)
 }
 
-fn check_servers(
+/// Rejects unknown servers, and addresses that overlap each other or `own`, on which the member listens.
+pub(crate) fn check_servers(
     servers: &BTreeMap<Name, ServerConfig>,
-    own: Address,
+    own: Option<Address>,
     known: &BTreeMap<Name, Option<Address>>,
 ) -> Result<(), ConfigError> {
     let unmoved = known.iter().filter(|(name, _)| !servers.contains_key(*name));
@@ -331,7 +332,7 @@ fn check_servers(
         if address.port() == 0 {
             return Err(ConfigError::PortZero { name: name.clone() });
         }
-        if address.overlaps(own) {
+        if let Some(own) = own.filter(|own| address.overlaps(*own)) {
             return Err(ConfigError::AddressTaken { name: name.clone(), address, own });
         }
         if let Some((one, one_address)) = taken.iter().find(|(_, one)| one.overlaps(address)) {

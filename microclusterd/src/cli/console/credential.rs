@@ -21,7 +21,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) enum Credential {
     /// The certificate or the token of the user of `--remote`.
-    Remote { proof: Proof, cluster: Fingerprint },
+    Remote { proof: Proof, cluster: ServerTrust },
     /// The key of the member in this state directory.
     Member(PathBuf),
     /// The tokens of an admin that the console makes for itself. Users in the group of the control socket have all
@@ -33,7 +33,7 @@ impl Credential {
     pub fn of(context: &Context) -> anyhow::Result<Credential> {
         if let Some(remote) = Remote::at(context.state_dir.as_deref()) {
             let remote = remote?;
-            return Ok(Credential::Remote { proof: remote.proof()?, cluster: remote.fingerprint });
+            return Ok(Credential::Remote { proof: remote.proof()?, cluster: remote.trust() });
         }
         if let Some(dir) = context.local_dir().filter(|dir| member_identity(dir).is_ok()) {
             return Ok(Credential::Member(dir));
@@ -59,7 +59,7 @@ impl Credential {
     /// For a remote user, a client of an additional server that presents the cluster certificate.
     pub fn server_client(&self, address: Address) -> anyhow::Result<Option<Client>> {
         let Credential::Remote { proof, cluster } = self else { return Ok(None) };
-        proof.client(|identity| Ok(Client::tls(address, identity, &ServerTrust::Pinned(*cluster))?)).map(Some)
+        proof.client(|identity| Ok(Client::tls(address, identity, cluster)?)).map(Some)
     }
 
     /// Keeps a temporary credential valid; never returns. `client` gives a client of a member that answers.

@@ -31,6 +31,7 @@ pub(super) async fn add(
         user: String::new(),
         endpoints,
         fingerprint,
+        authority: None,
         members: Vec::new(),
         expires_at: Timestamp::ZERO,
         certificate: String::new(),
@@ -42,10 +43,11 @@ pub(super) async fn add(
 
 /// Signs in, and stores the tokens once the cluster has accepted them.
 pub(super) async fn login(mut remote: Remote, way: &LoginFlags) -> anyhow::Result<()> {
+    let trust = remote.trust();
     let Some(account) = &mut remote.account else {
         bail!("this remote cluster uses a client certificate, so there is no need to sign in");
     };
-    let client = Client::any(remote.endpoints.resolve()?, &ServerTrust::Pinned(remote.fingerprint))?;
+    let client = Client::any(remote.endpoints.resolve()?, &trust)?;
     // The operator may have changed the client, its secret or the scopes.
     if let Some(current) = client.issuers().await?.into_iter().find(|issuer| issuer.url == account.issuer.url) {
         account.issuer = current;

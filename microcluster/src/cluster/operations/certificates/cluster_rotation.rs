@@ -1,14 +1,20 @@
 //! Generates and rotates the cluster certificate, and chooses its subject alternative names (SANs).
 
-use microcluster_client::{Address, CertificateName};
+use std::time::Duration;
+
+use microcluster_client::{Address, CertificateKind, CertificateName};
 
 use super::{CLUSTER, Certificates, InstallError, all};
-use crate::cluster::tables::members;
-use crate::db::{self, Consistency};
-use crate::tls::{Certificate, KeyPair, KeyPairError, SharedPair};
+use crate::cluster::observation::fan_out;
+use crate::cluster::tables::members::{self, MemberRow};
+use crate::db::methods::*;
+use crate::db::{self, Consistency, Level};
+use crate::tls::{Certificate, KeyPair, KeyPairError, SharedPair, listener_names};
 
 /// The name in every generated certificate of a cluster. Tools that need a name can use it for any member.
 const CLUSTER_NAME: &str = "cluster.microcluster";
+/// How long a member may take to list its servers. Its status reports any address that a renewal has missed.
+const SERVERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why the cluster's certificate was not renewed.
 #[derive(Debug, thiserror::Error)]
@@ -30,37 +36,70 @@ pub(crate) fn cluster_pair(
     members: impl IntoIterator<Item = Address>,
     names: Vec<CertificateName>,
 ) -> Result<KeyPair, KeyPairError> {
-    let mut all: Vec<CertificateName> = Vec::new();
-    for name in members.into_iter().map(|address| address.ip().into()).chain(names) {
-        if !all.contains(&name) && name.to_string() != CLUSTER_NAME {
-            all.push(name);
-        }
-    }
+    let all: Vec<CertificateName> = members.into_iter().map(|address| address.ip().into()).chain(names).collect();
     KeyPair::generate_for(CLUSTER_NAME, &all)
 }
 
 impl Certificates {
-    /// Rotates the generated cluster certificate. The new one lists the members' current addresses, and
-    /// either `names` or the names in the old one. Returns the old and the new certificate.
+    /// Rotates the generated cluster certificate. The new one lists the current addresses of the members and of the
+    /// servers that fall back to it, and either `names` or the names in the old one. `local_names` are those of this
+    /// member's servers. Returns the old and the new certificate.
     pub async fn renew_cluster(
         &self,
         names: Option<Vec<CertificateName>>,
+        local_names: Vec<CertificateName>,
     ) -> Result<(Certificate, Certificate), RenewError> {
-        // From the table, because this member may not have installed the latest certificate yet.
-        let (members, certificates) =
-            self.system_db.read(Consistency::Linearizable, |db| Ok((members::all(db)?, all(db)?))).await?;
-        let replaced = match certificates.iter().find(|row| row.name == CLUSTER) {
-            Some(row) => row.read()?.pair.certificate,
-            None => self.local.cluster_certificate.current().certificate,
-        };
+        let replaced = self.committed_cluster().await?;
         if !replaced.is_generated {
             return Err(RenewError::Given);
         }
         let names = names.unwrap_or_else(|| replaced.all_names());
-        let members = members.into_iter().filter(|member| member.role.is_full());
-        let pair = cluster_pair(members.map(|member| member.identity.address), names)?;
-        let renewed = pair.certificate.clone();
+        Ok((replaced, self.generate_cluster([names, local_names].concat()).await?))
+    }
+
+    /// Replaces an operator's cluster certificate with a generated one that keeps its names.
+    pub async fn unset_cluster(&self, local_names: Vec<CertificateName>) -> Result<(), RenewError> {
+        let replaced = self.committed_cluster().await?;
+        if !replaced.is_generated {
+            self.generate_cluster([replaced.all_names(), local_names].concat()).await?;
+        }
+        Ok(())
+    }
+
+    /// The certificate in the table, which this member may not have installed yet.
+    async fn committed_cluster(&self) -> Result<Certificate, RenewError> {
+        let rows = self.system_db.read(Consistency::Linearizable, all).await?;
+        Ok(match rows.iter().find(|row| row.name == CLUSTER) {
+            Some(row) => row.read()?.pair.certificate,
+            None => self.local.cluster_certificate.current().certificate,
+        })
+    }
+
+    async fn generate_cluster(&self, mut names: Vec<CertificateName>) -> Result<Certificate, RenewError> {
+        let mut rows = self.system_db.read(Consistency::Local, members::all).await?;
+        rows.retain(|row| row.role.is_full());
+        for row in &rows {
+            names.extend(listener_names::of_member(row.identity.address, row.host.as_ref()));
+        }
+        let of_servers = fan_out::each(&rows, async |row| self.fallback_names_of(row).await).await;
+        names.extend(of_servers.into_values().flatten());
+        let pair = cluster_pair(rows.iter().map(|row| row.identity.address), names)?;
+        let generated = pair.certificate.clone();
         self.set(CLUSTER, &SharedPair::own(pair)).await?;
-        Ok((replaced, renewed))
+        Ok(generated)
+    }
+
+    /// The names of another member's servers that present the cluster certificate.
+    async fn fallback_names_of(&self, row: &MemberRow) -> Option<Vec<CertificateName>> {
+        if row.id == self.local.id || !self.system_db.has_version(Level::ACCESS_CHECKS) {
+            return None;
+        }
+        let client = self.local.peers.client(row.identity.address).timeout(SERVERS_TIMEOUT);
+        let servers = client.server_reports().await.inspect_err(|error| {
+            tracing::warn!(member = %row.identity.name, %error, "the new certificate may lack a member's servers");
+        });
+        let fallbacks =
+            servers.ok()?.into_values().filter(|server| server.certificate == Some(CertificateKind::Cluster));
+        Some(fallbacks.flat_map(|server| listener_names::of_address(server.address)).collect())
     }
 }

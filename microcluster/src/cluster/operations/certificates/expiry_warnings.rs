@@ -22,7 +22,7 @@ pub(super) fn warn(certificate: &Validity, now: Timestamp) {
     let CertificateExpiry { name, expires_at } = &certificate.expiry;
     let remedy = match name.as_str() {
         "server" => "the members still accept it from each other; replace it with `microctl certificates set server`",
-        _ => "replace it with `microctl certificates set`",
+        _ => "replace it with `microctl certificates set`, or a generated one with `microctl certificates renew`",
     };
     match expiry(certificate, now) {
         Some(Expiry::Over) => tracing::error!(name, %expires_at, "a certificate has expired; {remedy}"),

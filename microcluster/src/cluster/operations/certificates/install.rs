@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Certificates;
 use super::expiry_warnings::{DATES_INTERVAL, warn};
+use super::{Certificates, InstallError};
 use crate::db::methods::*;
 
 /// Pause after a change, so that a busy database does not cause a read for every write.
@@ -19,9 +19,14 @@ pub(crate) async fn keep_certificates(certificates: Arc<Certificates>) {
     loop {
         let installed = certificates.install_all().await;
         certificates.system_db.disk().note("install a cluster-wide certificate", &installed);
+        let removed = certificates.remove_unset().await;
+        // A missing quorum is no storage fault, and the status reports it anyway.
+        if !matches!(removed, Err(InstallError::Database(_))) {
+            certificates.system_db.disk().note("remove a cluster-wide certificate", &removed);
+        }
         tokio::time::sleep(PAUSE).await;
         tokio::select! {
-            () = tokio::time::sleep(RETRY_PAUSE), if installed.is_err() => {}
+            () = tokio::time::sleep(RETRY_PAUSE), if installed.is_err() || removed.is_err() => {}
             changed = changes.changed() => if changed.is_err() { return },
             () = certificates.changed.notified() => dates.reset_immediately(),
             _ = dates.tick() => for certificate in certificates.validities().await {

@@ -109,6 +109,11 @@ impl Certificates {
         Ok((replaced, renewed))
     }
 
+    /// Replaces an operator's certificate for this member with a generated one.
+    pub async fn unset_own(&self) -> Result<(), RenewalError> {
+        if self.server.current().certificate.is_generated { Ok(()) } else { self.set_own(self.generate()?).await }
+    }
+
     /// Replaces this member's certificate. If the cluster fails partway, the member finishes the
     /// rotation later.
     pub async fn set_own(&self, new: SharedPair) -> Result<(), RenewalError> {

@@ -1,0 +1,26 @@
+//! Calls that inspect and move additional servers, also before bootstrap or join.
+
+use std::collections::BTreeMap;
+
+use http::Method;
+
+use super::Client;
+use crate::{Error, Name, ServerConfig, ServerReport};
+
+impl Client {
+    /// Returns the additional servers that have an address, with the certificates that they present.
+    ///
+    /// # Errors
+    /// See [`Error`]; 404 from a daemon before 0.1.14.
+    pub async fn server_reports(&self) -> Result<BTreeMap<Name, ServerReport>, Error> {
+        self.query(Method::GET, "/core/1.0/daemon/servers/status", ()).await
+    }
+
+    /// Moves these servers, and leaves the others alone. `None` restores the application's default address.
+    ///
+    /// # Errors
+    /// See [`Error`]; 400 for an unknown server, 409 if an address cannot be used.
+    pub async fn move_servers(&self, moves: &BTreeMap<Name, Option<ServerConfig>>) -> Result<(), Error> {
+        self.with_hook_timeout().empty(Method::PATCH, "/core/1.0/daemon/servers", moves).await
+    }
+}

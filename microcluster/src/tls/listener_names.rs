@@ -1,0 +1,122 @@
+//! The names by which clients reach a listener, and which its generated certificate therefore needs.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use microcluster_client::{Address, CertificateName, HostAddress};
+
+use super::key_pair::Certificate;
+
+/// Bounds the certificate of a machine with very many addresses, such as a node with IPVS.
+const INTERFACE_ADDRESSES_MAX: usize = 32;
+
+/// The IP address of a member, and its DNS name if it has one.
+pub(crate) fn of_member(address: Address, host: Option<&HostAddress>) -> Vec<CertificateName> {
+    [address.ip().into()].into_iter().chain(host.and_then(|host| host.host().parse().ok())).collect()
+}
+
+/// The names that follow from a listener's address alone, so that any member can compute them.
+pub(crate) fn of_address(address: Address) -> Vec<CertificateName> {
+    let localhost = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
+    let ips = if address.ip().is_unspecified() { localhost.to_vec() } else { vec![address.ip()] };
+    let name = "localhost".parse().ok().filter(|_| ips.iter().any(|ip| localhost.contains(ip)));
+    ips.into_iter().map(CertificateName::from).chain(name).collect()
+}
+
+/// All names of a listener on this machine. `member` is the result of [`of_member`], or empty. Blocks.
+pub(crate) fn of_local_listener(address: Address, member: &[CertificateName]) -> Vec<CertificateName> {
+    let mut names = [required(address, member), of_address(address)].concat();
+    if address.ip().is_unspecified() {
+        names.extend(rustix::system::uname().nodename().to_string_lossy().parse::<CertificateName>().ok());
+        // Without these files, the certificate still has the member's address and loopback.
+        let read = |file: &str| fs::read_to_string(format!("/proc/self/net/{file}")).unwrap_or_default();
+        let ipv6 = if address.ip().is_ipv6() { read("if_inet6") } else { String::new() };
+        let interfaces = interface_addresses(&read("fib_trie"), &ipv6);
+        names.extend(interfaces.into_iter().take(INTERFACE_ADDRESSES_MAX).map(CertificateName::from));
+    }
+    names
+}
+
+/// All names of these listeners while the daemon is not a member. Blocks.
+pub(crate) fn of_pre_init_listeners(addresses: &[Address]) -> Vec<CertificateName> {
+    addresses.iter().flat_map(|address| of_local_listener(*address, &[])).collect()
+}
+
+/// The names of a certificate that its renewal keeps. Releases before 0.1.14 listed the wildcard address.
+pub(crate) fn kept(certificate: &Certificate) -> Vec<CertificateName> {
+    certificate.all_names().into_iter().filter(|name| !name.ip().is_some_and(|ip| ip.is_unspecified())).collect()
+}
+
+/// A name of the listener that its certificate lacks. An operator's certificate needs only one of them, and none if it
+/// lists no IP address: its clients then use DNS names that the daemon cannot know.
+pub(crate) fn missing(
+    certificate: &Certificate,
+    address: Address,
+    member: &[CertificateName],
+) -> Option<CertificateName> {
+    let (covered, missing): (Vec<_>, Vec<_>) =
+        required(address, member).into_iter().partition(|name| certificate.covers(name));
+    let has_addresses = certificate.all_names().iter().any(|name| name.ip().is_some());
+    missing.into_iter().next().filter(|_| certificate.is_generated || has_addresses && covered.is_empty())
+}
+
+/// The names that clients of a listener are known to use.
+fn required(address: Address, member: &[CertificateName]) -> Vec<CertificateName> {
+    let ip = CertificateName::from(address.ip());
+    if address.ip().is_unspecified() || member.contains(&ip) { member.to_vec() } else { vec![ip] }
+}
+
+/// The machine's addresses in the kernel's tables, without loopback and IPv6 link-local ones.
+fn interface_addresses(fib_trie: &str, if_inet6: &str) -> BTreeSet<IpAddr> {
+    let (mut addresses, mut leaf) = (BTreeSet::new(), None);
+    for line in fib_trie.lines().map(str::trim) {
+        if let Some(address) = line.strip_prefix("|-- ") {
+            leaf = address.parse::<IpAddr>().ok();
+        } else if line == "/32 host LOCAL" {
+            addresses.extend(leaf);
+        }
+    }
+    let ipv6 = if_inet6.lines().filter_map(|line| u128::from_str_radix(line.get(..32)?, 16).ok()).map(Ipv6Addr::from);
+    addresses.extend(ipv6.filter(|ip| !ip.is_unicast_link_local()).map(IpAddr::from));
+    addresses.retain(|ip| !ip.is_loopback());
+    addresses
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::tls::KeyPair;
+
+    #[test]
+    fn only_the_addresses_of_interfaces_are_read() {
+        let fib_trie = "Main:\n +-- 0.0.0.0/0 3 0 5\n  |-- 10.0.0.0\n   /24 link UNICAST\n  |-- 10.0.0.7\n   \
+                        /32 host LOCAL\n  |-- 10.0.0.255\n   /32 link BROADCAST\n  |-- 127.0.0.1\n   /32 host LOCAL\n";
+        let if_inet6 = "fe800000000000000000000000000001 04 40 20 80 eth0\n\
+                        fd000000000000000000000000000007 04 40 00 82 eth0\n";
+        let expected = ["10.0.0.7", "fd00::7"].map(|ip| ip.parse::<IpAddr>().unwrap());
+        assert_eq!(interface_addresses(fib_trie, if_inet6), BTreeSet::from(expected));
+    }
+
+    #[test]
+    fn a_certificate_needs_the_names_that_clients_are_known_to_use() {
+        let member = of_member("10.0.0.1:1".parse().unwrap(), Some(&"c1.db.example:1".parse().unwrap()));
+        for (names, is_generated, address, expected) in [
+            ("0.0.0.0", true, "0.0.0.0:2", Some("10.0.0.1")),
+            ("10.0.0.1", true, "10.0.0.1:2", Some("c1.db.example")),
+            ("10.0.0.1 *.db.example", true, "[::]:2", None),
+            ("10.0.0.2", true, "10.0.0.2:2", None),
+            ("10.0.0.1", false, "0.0.0.0:2", None),
+            ("10.0.0.1", false, "10.0.0.2:2", Some("10.0.0.2")),
+            ("lb.example", false, "10.0.0.2:2", None),
+        ] {
+            let listed: Vec<CertificateName> = names.split(' ').map(|name| name.parse().unwrap()).collect();
+            let mut certificate = KeyPair::generate_for("api", &listed).unwrap().certificate;
+            certificate.is_generated = is_generated;
+            let missing = missing(&certificate, address.parse().unwrap(), &member).map(|name| name.to_string());
+            assert_eq!(missing.as_deref(), expected, "{names} on {address}");
+            assert!(!kept(&certificate).contains(&"0.0.0.0".parse().unwrap()));
+        }
+    }
+}
