@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod app;
+mod certificates;
 mod compiler_messages;
 mod connect;
 mod embedding;

@@ -1,0 +1,149 @@
+//! Additional servers on wildcard addresses, before `init`, in `servers list`, and on a member that was away.
+
+use std::net::TcpListener;
+
+use cluster_tests::self_signed;
+use microcluster::testing::{Cluster, eventually};
+use microcluster_client::{Address, Fingerprint};
+use serde_json::Value;
+
+use super::{curl_accepts, distinct_addresses, file, microctl, openssl_accepts, server, set};
+
+#[tokio::test]
+async fn a_server_on_the_wildcard_address_is_valid_for_the_member_and_for_loopback() {
+    let sockets = [(); 2].map(|()| TcpListener::bind("0.0.0.0:0").unwrap());
+    let [dedicated, fallback] = sockets.map(|socket| Address::from(socket.local_addr().unwrap()));
+    let cluster = Cluster::start(1, move |builder| {
+        builder.server("api", server(dedicated).dedicated_certificate()).server("web", server(fallback))
+    })
+    .await;
+    let member = cluster.member(0);
+    for (address, trusted) in [(dedicated, "certificates/api.crt"), (fallback, "cluster.crt")] {
+        for host in [member.address().ip().to_string().as_str(), "127.0.0.1", "localhost"] {
+            assert!(
+                curl_accepts(format!("{host}:{}", address.port()), &file(member, trusted)).await,
+                "{trusted}: {host}"
+            );
+        }
+    }
+    assert_eq!(microctl(member, "servers list").await.stderr, "");
+}
+
+#[tokio::test]
+async fn a_server_whose_port_is_taken_is_moved_before_a_bootstrap_and_before_a_join() {
+    let [taken, first, second] = distinct_addresses();
+    let _other_process = TcpListener::bind(taken.socket_addr()).unwrap();
+    let mut cluster =
+        Cluster::start(0, move |builder| builder.server("api", server(taken).dedicated_certificate())).await;
+    let mut how = "--bootstrap".to_owned();
+    for (address, next) in [(first, "n2"), (second, "n3")] {
+        let member = cluster.add_uninitialised().await;
+        let init = format!("init {} {} {how}", member.name(), member.address());
+        let rejected = microctl(member, &init).await.failed();
+        assert!(rejected.contains("microctl servers set api=IP:PORT"), "{rejected}");
+        for (setting, reason) in [(format!("api={taken}"), "in use"), (format!("apj={address}"), "this daemon has api")]
+        {
+            let rejected = microctl(member, &format!("servers set {setting}")).await.failed();
+            assert!(rejected.contains(reason), "{rejected}");
+        }
+        microctl(member, &format!("servers set api={address}")).await.done();
+        for command in [init.as_str(), "waitready"] {
+            member.stop().await;
+            member.start().await;
+            microctl(member, command).await.done();
+            assert!(curl_accepts(address, &file(member, "certificates/api.crt")).await);
+        }
+        assert!(!member.dir().join("servers.yaml").exists());
+        how = format!("--token {}", microctl(member, &format!("tokens add {next}")).await.done().trim());
+    }
+}
+
+#[tokio::test]
+async fn pre_init_servers_are_verified_moved_and_renewed_without_a_cluster() {
+    let [core, api, web, api_moved, web_moved] = distinct_addresses();
+    let mut cluster = Cluster::start(0, move |builder| {
+        let builder = builder.pre_init_listen(core.to_string()).server("web", server(web).pre_init(true));
+        builder.server("api", server(api).pre_init(true).dedicated_certificate())
+    })
+    .await;
+    let member = cluster.add_uninitialised().await;
+    for (name, certificate, trusted, from, to) in
+        [("api", "api", "certificates/api.crt", api, api_moved), ("web", "server", "server.crt", web, web_moved)]
+    {
+        assert!(curl_accepts(from, &file(member, trusted)).await, "{name}");
+        let (moved, renew) =
+            (microctl(member, &format!("servers set {name}={to}")).await, format!("certificates renew {certificate}"));
+        assert!(moved.stderr.contains(&renew), "{moved:?}");
+        microctl(member, &renew).await.done();
+        assert!(curl_accepts(to, &file(member, trusted)).await, "{name}");
+        assert!(curl_accepts(core, &file(member, "server.crt")).await);
+    }
+    let dedicated = file(member, "certificates/api.crt");
+    microctl(member, &format!("init n1 {} --bootstrap", member.address())).await.done();
+    assert!(curl_accepts(api_moved, &dedicated).await && curl_accepts(web_moved, &file(member, "cluster.crt")).await);
+}
+
+#[tokio::test]
+async fn the_list_shows_each_certificate_and_its_expiry() {
+    let [a, b, c, d, moved] = distinct_addresses();
+    let cluster = Cluster::start(1, move |builder| {
+        let builder = builder.server("a", server(a).dedicated_certificate()).server("b", server(b));
+        builder.server("c", server(c)).server("d", server(d).without_tls())
+    })
+    .await;
+    let member = cluster.member(0);
+    set(member, "c", &self_signed("c.example")).await;
+    let json: Value = serde_json::from_str(&microctl(member, "servers list -f json").await.done()).unwrap();
+    let table = microctl(member, "servers list").await.done();
+    for (name, kind, path) in [
+        ("a", "dedicated", "certificates/a.crt"),
+        ("b", "cluster (fallback)", "cluster.crt"),
+        ("c", "custom", "certificates/c.crt"),
+    ] {
+        assert_eq!(json[name]["fingerprint"], Fingerprint::of_pem(&file(member, path)).unwrap().to_string());
+        let row = table.lines().find(|row| row.contains(json[name]["address"].as_str().unwrap())).unwrap();
+        assert!(row.contains(kind) && row.contains(json[name]["expires_at"].as_str().unwrap()), "{table}");
+    }
+    assert!(table.contains("none (no TLS)"), "{table}");
+    assert_eq!(microctl(member, "servers list -f csv").await.done(), format!("a,{a}\nb,{b}\nc,{c}\nd,{d}\n"));
+    for (name, advice) in
+        [("b", "certificates renew cluster"), ("c", "certificates unset c"), ("d", "does not use TLS")]
+    {
+        let rejected = microctl(member, &format!("certificates renew {name}")).await.failed();
+        assert!(rejected.contains(advice), "{rejected}");
+    }
+    microctl(member, &format!("servers set a={moved}")).await.done();
+    assert_eq!(member.client().daemon_config().await.unwrap().servers.len(), 1, "the others follow their defaults");
+}
+
+#[tokio::test]
+async fn a_renewal_keeps_added_names_and_replaces_lost_files() {
+    let [api] = distinct_addresses();
+    let cluster = Cluster::start(1, move |builder| builder.server("api", server(api).dedicated_certificate())).await;
+    let member = cluster.member(0);
+    microctl(member, "certificates renew api --cert-names api.example").await.done();
+    for name in ["api.crt", "api.key"] {
+        std::fs::remove_file(member.dir().join("certificates").join(name)).unwrap();
+    }
+    assert!(microctl(member, "servers list").await.stderr.contains("certificates renew api"));
+    microctl(member, "certificates renew api").await.done();
+    assert!(openssl_accepts(api, "-verify_hostname api.example", &file(member, "certificates/api.crt")).await);
+}
+
+#[tokio::test]
+async fn a_member_that_was_down_drops_a_certificate_that_was_unset() {
+    let addresses: [Address; 3] = distinct_addresses();
+    let mut cluster =
+        Cluster::start_each(3, move |index, builder| builder.server("web", server(addresses[index]))).await;
+    microctl(cluster.member(0), "certificates renew cluster").await.done();
+    set(cluster.member(0), "web", &self_signed("web.example")).await;
+    cluster.member_mut(2).stop().await;
+    microctl(cluster.member(0), "certificates unset web").await.done();
+    cluster.member_mut(2).start().await;
+    let trusted = file(cluster.member(0), "cluster.crt");
+    eventually("the member has caught up", async || {
+        curl_accepts(addresses[2], &trusted).await.then_some(()).ok_or("it presents the custom certificate")
+    })
+    .await;
+    assert!(!cluster.member(2).dir().join("certificates/web.key").exists());
+}
