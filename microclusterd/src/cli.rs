@@ -133,10 +133,10 @@ pub enum Command {
     /// Add, list and revoke join tokens
     #[command(subcommand)]
     Tokens(tokens::Command),
-    /// Replace or renew TLS certificates
+    /// Install, renew and remove TLS certificates
     #[command(subcommand)]
     Certificates(certificates::Command),
-    /// List and set the addresses of additional servers
+    /// List additional servers with their certificates, and move them
     #[command(subcommand)]
     Servers(servers::Command),
     /// Run SQL on the cluster's database
