@@ -259,7 +259,7 @@ impl Certificate {
     }
 }
 
-/// Lets clients tell generated certificates apart in one CA file. OpenSSL tries only the first one whose subject and key
+/// Lets clients tell generated certificates apart in one CA file. OpenSSL tries only the first whose subject and key
 /// identifier fit. A certificate without an identifier fits every key, so the subject has to be unique too.
 fn identify_key(params: &mut CertificateParams, key: &rcgen::KeyPair) {
     const SUBJECT_KEY_IDENTIFIER: &[u64] = &[2, 5, 29, 14];

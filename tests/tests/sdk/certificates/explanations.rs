@@ -42,7 +42,8 @@ async fn a_file_in_another_format_is_named_and_the_advised_command_converts_it()
         let dir = dir.path().display();
         microctl(cluster.member(0), &format!("certificates set cluster --cert {dir}/{cert} --key {dir}/{key}")).await
     };
-    run("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=a -keyout key.pem -out cert.pem").await;
+    run("openssl ecparam -name prime256v1 -genkey -out key.pem").await;
+    run("openssl req -x509 -key key.pem -subj /CN=a -out cert.pem").await;
     for (conversion, is_key, format) in [
         ("x509 -in cert.pem -outform der", false, "a DER certificate"),
         ("x509 -in cert.pem -trustout", false, "trust format"),

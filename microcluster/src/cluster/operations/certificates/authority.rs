@@ -11,7 +11,7 @@ pub(super) fn describe(SharedPair { pair, authority }: &SharedPair) -> Option<Cl
     if authority.is_empty() {
         return None;
     }
-    // A CA may put loopback names into the certificates of many servers, so any other name identifies the cluster better.
+    // A CA may put loopback names into many certificates, so any other name identifies the cluster better.
     let is_loopback = |name: &String| name == "localhost" || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     let name = pair.certificate.server_names().map(|name| name.to_str().into_owned()).min_by_key(is_loopback)?;
     Some(ClusterAuthority::new(authority.clone(), name, pair.fingerprint()))
