@@ -54,7 +54,7 @@ pub use clock_offset::ClockOffset;
 pub use declared_types::DeclaredTypes;
 pub use deserialize::from_row;
 pub use log_chunk::LogChunk;
-pub use migrations::{Journal, JournalReport, ModuleSchemas, SchemaUpdate, Upgrade, level_in};
+pub use migrations::{ChildRows, Journal, JournalReport, ModuleSchemas, SchemaUpdate, Upgrade, level_in};
 pub use open::OpenError;
 pub use ping::PingError;
 pub use read_consistency::Consistency;

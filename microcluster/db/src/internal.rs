@@ -25,7 +25,7 @@ pub use crate::state::{
 pub use crate::support::disk_health::DiskHealth;
 pub use crate::support::progress;
 pub use crate::support::requester::{Requester, RevocableWrites};
-pub use crate::timeouts::Timings;
+pub use crate::timeouts::{Timings, migration_timeouts};
 pub use crate::write::{
     AccessCheck, Authorization, Denial, Fence, LockMetrics, Requirement, Review, Revocable, periodic,
 };

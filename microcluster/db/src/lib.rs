@@ -38,8 +38,8 @@ mod harness;
 pub(crate) mod tests;
 
 pub use database::{
-    Consistency, Database, OpenError, RemainingRows, SchemaUpdate, Session, SessionError, Verdict, Verification,
-    from_row,
+    ChildRows, Consistency, Database, OpenError, RemainingRows, SchemaUpdate, Session, SessionError, Verdict,
+    Verification, from_row,
 };
 pub use entry::{
     Column, Counter, Description, Error, Named, NodeId, Parameters, Params, Peer, QueryResult, Statement,

@@ -20,8 +20,10 @@ pub use names::created_tables;
 pub(crate) use names::{
     Word, contains, implicitly_joined, listed_tables, names_last_write, virtual_table_sources, words,
 };
-pub(crate) use no_effect::{left_unused, unsupported_setting, unused_setting, unused_temporary};
-pub(crate) use removal::{Removal, after, object_name};
+pub(crate) use no_effect::{
+    is_bare_vacuum, left_unused, unsupported_setting, unsupported_vacuum, unused_setting, unused_temporary,
+};
+pub(crate) use removal::{CHILDREN, Removal, after, object_name};
 pub(crate) use script::{Script, expect_one, lacks_statement, prepare_one};
 pub(crate) use setting::Setting;
 pub(crate) use shape::{Shape, listed_rows};

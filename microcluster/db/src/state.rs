@@ -39,14 +39,16 @@ mod written_tables;
 
 pub use apply::KEY_PROBE_TABLE;
 pub(crate) use apply::{
-    Applier, ApplyError, BATCH_TIME_MAX, Candidate, Position, put_position, read_applied_index, read_position,
+    Applier, ApplyError, BATCH_TIME_MAX, Candidate, DeferredKeys, Position, put_position, read_applied_index,
+    read_position,
 };
 pub use budgets::Budgets;
 pub(crate) use corruption::{Standing, means_corruption};
 pub(crate) use digest::Digest;
 pub use dump::Contents;
 pub(crate) use executor::{
-    Analysis, ConnectionState, Effects, Executor, Footprint, KnownTables, Queried, query as run_query, reserve_row,
+    Analysis, ConnectionState, Effects, Executor, Footprint, KnownTables, Queried, query as run_query, rebuild_marker,
+    reserve_row,
 };
 pub use feature_level::Level;
 pub use feature_level::level;

@@ -62,6 +62,11 @@ impl Default for WriteTimeouts {
     }
 }
 
+/// The timeouts of a transaction in which a driver migrates. It may also have to wait for another member's.
+pub fn migration_timeouts(timeouts: WriteTimeouts) -> WriteTimeouts {
+    timeouts.execution(timeouts.migration).idle(timeouts.migration).queue(timeouts.migration)
+}
+
 impl WriteTimeouts {
     /// How long a write or a transaction may run before it fails with [`Error::TooLong`](crate::Error::TooLong).
     /// The default is 5 s.

@@ -1,6 +1,7 @@
 //! Schema migrations. They form append-only lists, and a list's length is the schema version. The cluster's version is
 //! stored in the replicated state, so it changes atomically with the migrations.
 
+mod child_rows;
 mod errors;
 pub(super) mod journal;
 mod pragmas;
@@ -21,6 +22,7 @@ use crate::state::feature_level::{SELECT, from_row};
 use crate::state::{Level, ModuleVersions, SchemaCopy};
 use crate::write::Transaction;
 
+pub use child_rows::ChildRows;
 pub use journal::{Journal, JournalReport};
 
 const TABLE: &str =
@@ -54,6 +56,7 @@ pub struct SchemaUpdate {
     name: Option<String>,
     /// The journal that records this migration, and the migration's index there.
     entry: Option<(Arc<dyn Journal>, usize)>,
+    child_rows: ChildRows,
 }
 
 type Function = dyn Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync;
@@ -67,14 +70,43 @@ enum Update {
 impl SchemaUpdate {
     /// Creates a migration from one or more SQL statements.
     pub fn sql(text: impl Into<String>) -> Self {
-        SchemaUpdate { update: Update::Sql(text.into().into()), name: None, entry: None }
+        SchemaUpdate {
+            update: Update::Sql(text.into().into()),
+            name: None,
+            entry: None,
+            child_rows: ChildRows::Protect,
+        }
     }
 
     /// Creates a migration from a function, for changes that SQL alone cannot express. The function runs in a
     /// transaction on the leader, possibly more than once, and its writes are replicated to all members. The [migration
     /// timeout](crate::WriteTimeouts::migration) applies.
     pub fn function(update: impl Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync + 'static) -> Self {
-        SchemaUpdate { update: Update::Function(Arc::new(update)), name: None, entry: None }
+        SchemaUpdate {
+            update: Update::Function(Arc::new(update)),
+            name: None,
+            entry: None,
+            child_rows: ChildRows::Protect,
+        }
+    }
+
+    /// Sets what happens to child rows if this migration drops a table in order to rebuild it. By default, the upgrade
+    /// fails if foreign keys would delete or change them. A table that is only dropped cascades as in SQLite.
+    ///
+    /// The option is not part of the migration's text, so you can add it to a released migration. It also applies when
+    /// the migration runs after an import or a restore.
+    ///
+    /// ```
+    /// # mod microcluster { pub use microcluster_db as db; }
+    /// use microcluster::db::{ChildRows, SchemaUpdate};
+    ///
+    /// let rebuild = "CREATE TABLE new (id INTEGER PRIMARY KEY, name TEXT NOT NULL);
+    ///     INSERT INTO new SELECT id, name FROM users; DROP TABLE users; ALTER TABLE new RENAME TO users";
+    /// let update = SchemaUpdate::sql(rebuild).child_rows(ChildRows::Keep);
+    /// ```
+    #[must_use]
+    pub fn child_rows(self, child_rows: ChildRows) -> Self {
+        SchemaUpdate { child_rows, ..self }
     }
 }
 
@@ -265,7 +297,7 @@ impl Upgrade<'_> {
         let internal = self.internal.get(index(self.from.internal)..index(self.to.internal)).unwrap_or_default();
         let internal = internal.iter().map(|text| SchemaUpdate::sql(*text));
         let [first, finally] = [self.first, self.finally].map(|sql| (!sql.is_empty()).then(|| SchemaUpdate::sql(sql)));
-        let pending = pragmas::confine(time_zones::admit_removed(pending));
+        let pending = child_rows::enforce(pragmas::confine(time_zones::admit_removed(pending)));
         first.into_iter().chain(internal).chain(pending).chain(finally).collect()
     }
 }

@@ -18,7 +18,7 @@ use std::num::NonZeroUsize;
 use super::scripts::without_end;
 use super::{Consistency, Database};
 use crate::entry::{Description, Error, Parameters, Statement, StatementResult, Value};
-use crate::sql::{Directive, Pragma, TransactionControl, Verb, tokens};
+use crate::sql::{Directive, Pragma, TransactionControl, Verb, is_bare_vacuum, tokens, unsupported_vacuum};
 use crate::state::local_queries::Limits;
 use crate::timeouts::WriteTimeouts;
 use counters::Counters;
@@ -130,6 +130,9 @@ impl Session {
             let message = "BEGIN, COMMIT and ROLLBACK are not allowed in a batch, which is atomic already".to_owned();
             return Err(SessionError::from(Error::Refused { message }).at(index));
         }
+        for (index, statement) in statements.iter().enumerate() {
+            self.check_may_set(&statement.sql).map_err(|error| SessionError::from(error).at(index))?;
+        }
         self.state.fail_unfinished_batch();
         match self.is_autocommit() {
             true => {
@@ -226,6 +229,7 @@ impl Session {
     }
 
     async fn run(&mut self, statement: Statement, limits: Limits) -> Result<StatementResult, SessionError> {
+        self.check_may_set(&statement.sql)?;
         let step = self.settings.step(statement)?;
         if self.is_autocommit() {
             self.settings.keep_foreign_keys_off(matches!(step, Step::Control(_)));
@@ -259,7 +263,11 @@ impl Settings {
         statement.sql.truncate(length);
         let step = match Verb::of(&statement.sql) {
             Verb::None => Some(Step::Nothing),
-            Verb::Other => parse_control(&statement.sql)?.map(Step::Control),
+            Verb::Other if is_bare_vacuum(&statement.sql) => Some(Step::Nothing),
+            Verb::Other => match unsupported_vacuum(&statement.sql) {
+                Some(message) => return Err(Error::Refused { message }),
+                None => parse_control(&statement.sql)?.map(Step::Control),
+            },
             Verb::Pragma => supported_pragma(&statement.sql)?.and_then(|pragma| self.pragma_step(&pragma)),
             verb => return Ok(Step::Run(statement, verb)),
         };
@@ -275,10 +283,10 @@ impl Settings {
         Some(match (Setting::named(&pragma.name), pragma.is_on()) {
             (Some(setting), Some(is_on)) => Step::Set(setting, is_on),
             (Some(setting), None) => query(format!("SELECT {} AS {}", u8::from(self.is_on(setting)), setting.name())),
-            (None, _) => match Directive::of_pragma(&pragma.name, pragma.value.as_deref())? {
-                Directive::Answered(sql) => query(sql.to_owned()),
-                _ => Step::Nothing,
-            },
+            (None, _) => {
+                Directive::of_pragma(&pragma.name, pragma.value.as_deref())?;
+                pragma.response().map_or(Step::Nothing, query)
+            }
         })
     }
 }

@@ -11,7 +11,7 @@ use super::Database;
 use super::scripts::{parts, without_end};
 use crate::database::methods::*;
 use crate::entry::{Body, ClientWrite, Error, IdempotencyKey, QueryResult, Statement};
-use crate::sql::{contains, unused_setting, unused_temporary};
+use crate::sql::{begins_with, contains, unsupported_vacuum, unused_setting, unused_temporary};
 use crate::state::NumberedWrite;
 
 /// What the texts of a write may contain.
@@ -134,11 +134,12 @@ fn check(texts: &[Statement], form: WriteForm) -> Result<(), Error> {
 /// Rejects a request whose sender expects a setting or a temporary table to outlast it.
 pub(super) fn check_effect<'a>(texts: impl Iterator<Item = &'a str> + Clone) -> Result<(), Error> {
     // Most requests need not be split.
-    if !texts.clone().any(|sql| contains(sql, "PRAGMA") || contains(sql, "TEMP")) {
+    if !texts.clone().any(|sql| contains(sql, "PRAGMA") || contains(sql, "TEMP") || begins_with(sql, &["VACUUM"])) {
         return Ok(());
     }
     let request = texts.flat_map(statements).map(|statement| statement.text);
-    let reason = unused_setting(request.clone()).or_else(|| unused_temporary(request));
+    let reason = request.clone().find_map(unsupported_vacuum);
+    let reason = reason.or_else(|| unused_setting(request.clone())).or_else(|| unused_temporary(request));
     reason.map_or(Ok(()), |message| Err(Error::Refused { message }))
 }
 

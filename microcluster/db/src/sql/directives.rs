@@ -42,6 +42,28 @@ impl Pragma {
         self.value.as_deref().map(is_on)
     }
 
+    /// If the cluster ignores the pragma: a query for the row that SQLite returns for it, if any.
+    pub(crate) fn response(&self) -> Option<String> {
+        let (name, value) = (self.name.to_ascii_lowercase(), self.value.as_deref());
+        let (column, least, most) = match (name.as_str(), Directive::of_pragma(&name, value)?) {
+            (_, Directive::Answered(sql)) => return Some(sql.to_owned()),
+            ("wal_checkpoint", _) => return Some("SELECT 0 AS busy, 0 AS log, 0 AS checkpointed".to_owned()),
+            ("busy_timeout", _) => ("timeout", 0, i64::MAX),
+            (name @ ("analysis_limit" | "soft_heap_limit" | "wal_autocheckpoint"), _) => (name, 0, i64::MAX),
+            (name @ "journal_size_limit", _) => (name, -1, i64::MAX),
+            // SQLite's default limits on 64-bit systems.
+            (name @ "mmap_size", _) => (name, 0, 64 << 30),
+            (name @ "threads", _) => (name, 0, 8),
+            (name @ "secure_delete", _) => (name, 0, 0),
+            _ => return None,
+        };
+        let number = match value?.split_once(['x', 'X']) {
+            Some(("0", digits)) => i64::from_str_radix(digits, 16),
+            _ => value?.parse(),
+        };
+        Some(format!("SELECT {} AS {column}", number.unwrap_or(0).clamp(least, most)))
+    }
+
     /// If the pragma switches a setting that lasts until it is switched back: whether it restores the default.
     pub fn sets_default(&self) -> Option<bool> {
         match Directive::of_pragma(&self.name, self.value.as_deref())? {
@@ -132,13 +154,13 @@ impl Directive {
             "writable_schema" => Directive::WritableSchema(is_on(value)),
             "journal_mode" if is(&["wal"]) => JOURNAL_MODE,
             "locking_mode" if is(&["normal"]) => Directive::Answered("PRAGMA locking_mode"),
-            "busy_timeout" => Directive::Answered("PRAGMA busy_timeout"),
             "encoding" if is(&["utf-8", "utf8"]) => Directive::Nothing,
             "recursive_triggers" if !is_on(value) => Directive::Nothing,
             // These settings change the speed of one connection, how it writes its files, or the form of new files.
             "analysis_limit"
             | "auto_vacuum"
             | "automatic_index"
+            | "busy_timeout"
             | "cache_size"
             | "cache_spill"
             | "cell_size_check"

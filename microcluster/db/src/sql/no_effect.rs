@@ -1,6 +1,8 @@
 //! Finds requests that would succeed without the effect that their sender expects: settings and temporary tables last
 //! only until the end of their request.
 
+use microcluster_client::sql::tokens::{statement_tokens, unquoted};
+
 use super::{Directive, Pragma, TransactionControl, Verb, begins_with, tokens};
 
 /// Why to reject a pragma whose value the cluster cannot have, with what to do instead.
@@ -18,6 +20,23 @@ pub(crate) fn unsupported_setting(pragma: &Pragma) -> Option<String> {
         _ => return None,
     };
     Some(format!("PRAGMA {name} = {value} is not allowed: {advice}"))
+}
+
+/// Whether the statement is a `VACUUM` that would only compact the file, which each member does by itself.
+pub(crate) fn is_bare_vacuum(sql: &str) -> bool {
+    begins_with(sql, &["VACUUM"])
+        && match statement_tokens(sql)[..] {
+            [_] => true,
+            [_, schema] => unquoted(schema).is_some_and(|name| name.eq_ignore_ascii_case("main")),
+            _ => false,
+        }
+}
+
+/// Why to reject a statement, if it is `VACUUM INTO`.
+pub(crate) fn unsupported_vacuum(sql: &str) -> Option<String> {
+    let is_copy =
+        begins_with(sql, &["VACUUM"]) && tokens(sql).take(3).any(|(_, word)| word.eq_ignore_ascii_case("INTO"));
+    is_copy.then(|| "VACUUM INTO is not allowed: SQL cannot write files on a member; use `microctl backup`".to_owned())
 }
 
 /// Why to reject these statements, if a setting would have no effect.

@@ -7,6 +7,18 @@ use super::Verb;
 /// Bounds the memory for a long statement, whose name comes much earlier.
 const TOKENS_MAX: usize = 10_000;
 
+/// Builds a query for a table whose rows a foreign key would delete or change with those of the table `?1`. NULL if
+/// there is no such key. `?2` says whether the table's keys to itself count.
+pub(crate) const CHILDREN: &str = r#"
+    SELECT 'SELECT CASE ' || group_concat(test, ' ') || ' END' FROM (
+        SELECT format('WHEN EXISTS (SELECT 1 FROM "%w" WHERE %s) AND EXISTS (SELECT 1 FROM "%w") THEN %Q',
+            child.name, group_concat(format('"%w" IS NOT NULL', link."from"), ' AND '), parent.name, child.name) AS test
+        FROM sqlite_schema parent, sqlite_schema child, pragma_foreign_key_list(child.name) link
+        WHERE parent.type = 'table' AND parent.name = ?1 COLLATE NOCASE
+            AND child.type = 'table' AND (?2 OR child.name <> parent.name)
+            AND link."table" = ?1 COLLATE NOCASE AND link.on_delete NOT IN ('NO ACTION', 'RESTRICT')
+        GROUP BY child.name, link.id)"#;
+
 /// What a statement removes. Each variant starts with the name of the table or trigger, without schema and quotes.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Removal {

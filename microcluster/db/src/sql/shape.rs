@@ -67,10 +67,11 @@ fn find(tokens: &[Token<'_>], words: &[&str]) -> Option<usize> {
     tokens.iter().position(|token| token.depth == 0 && token.is_any(words))
 }
 
-/// How many rows an `INSERT … VALUES` lists.
+/// How many rows an `INSERT … VALUES` lists. `None` if a query yields the rows.
 pub(crate) fn listed_rows(sql: &str) -> Option<u64> {
     let all = nested(sql);
-    let values = find(&all, &["VALUES"]).filter(|_| all[0].is("INSERT"))?;
+    let has_query = find(&all, &["SELECT", "UNION", "INTERSECT", "EXCEPT"]).is_some();
+    let values = find(&all, &["VALUES"]).filter(|_| all[0].is_any(&["INSERT", "REPLACE"]) && !has_query)?;
     let outer = all[values + 1..].iter().filter(|token| token.depth == 0);
     let rows = outer.take_while(|token| token.is_any(&["(", ")", ","])).filter(|token| token.is("("));
     // `DEFAULT VALUES` lists none.

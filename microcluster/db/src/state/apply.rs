@@ -27,11 +27,11 @@ use crate::entry::{
     StoredMembership,
 };
 use crate::support::errors::chain;
-use deferred_keys::DeferredKeys;
 use execute_first::Pending;
 use isolated::catch_panic;
 use position::{FORMAT, TABLE as POSITION_TABLE, write_position};
 
+pub(crate) use deferred_keys::DeferredKeys;
 pub use deferred_keys::KEY_PROBE_TABLE;
 pub(crate) use execute_first::{BATCH_TIME_MAX, Candidate};
 pub(crate) use isolated::is_sound;

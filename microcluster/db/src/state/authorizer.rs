@@ -24,6 +24,7 @@ use pragmas::WRITTEN_PRAGMAS;
 
 pub use catalog::is_reserved;
 pub(crate) use catalog::{covers_whole_schema, feed_of, readable_tables};
+pub(crate) use permissions::denied_directive;
 pub(crate) use visible_schema::may_query_schema;
 
 /// The names of the replication's own tables begin with this. SQL of requests cannot write to them.

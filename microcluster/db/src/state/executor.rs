@@ -10,6 +10,7 @@ mod foreign_keys;
 mod hazards;
 mod permissions;
 mod progress_handler;
+mod rebuilds;
 mod request_state;
 mod reserved_names;
 mod rows;
@@ -45,6 +46,7 @@ pub(crate) use closure::{Analysis, ConnectionState};
 pub(crate) use effects::Effects;
 pub(crate) use error_classification::{cut, is_of_machine};
 pub(crate) use footprint::{Footprint, KnownTables};
+pub(crate) use rebuilds::rebuild_marker;
 pub(crate) use reserved_names::rejected_key;
 pub(crate) use rows::{Limits, Queried, copy_row, fetch, query, reserve_row};
 

@@ -200,6 +200,11 @@ fn read_each(
             Some(Directive::Commit) if !is_open => return Err(refused()),
             Some(Directive::Commit) => is_open = false,
             Some(Directive::Answered(by)) => statement = connection.prepare(by).map_err(Unread::Compiled)?,
+            Some(Directive::Nothing) => {
+                if let Some(query) = Pragma::parse(script.sql()).and_then(|pragma| pragma.response()) {
+                    statement = connection.prepare(&query).map_err(Unread::Compiled)?;
+                }
+            }
             _ => {}
         }
         let result = read_rows(&mut statement, &[], size).map_err(Unread::Ran)?;

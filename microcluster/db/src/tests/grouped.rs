@@ -25,7 +25,9 @@ pub(super) async fn queue<const N: usize>(db: &Database) -> [JoinHandle<Result<A
 /// A transaction that runs on top of one that has executed `sql`, and the commit of that one.
 async fn successor(first: &Database, db: &Database, sql: &str) -> (AsyncTransaction, JoinHandle<Result<(), Error>>) {
     let first = first.begin().await.unwrap();
-    first.execute(sql, ()).await.unwrap();
+    for statement in sql.split(';') {
+        first.execute(statement, ()).await.unwrap();
+    }
     let ([second], commit) = (queue(db).await, tokio::spawn(first.commit()));
     (second.await.unwrap().unwrap(), commit)
 }
@@ -126,6 +128,13 @@ fn a_failure_affects_no_neighbour() {
         let cluster = Cluster::with_schema(2, SCHEMA).await;
         let (db, insert) = (cluster.db(2), "INSERT INTO history VALUES (1)");
         let fenced = db.fenced(Fence::new("false", vec![], "closed"));
+        // Adopting the old orphan as well leaves SQLite's count of violations negative.
+        script(&db, "PRAGMA foreign_keys = unchecked; INSERT INTO card VALUES (77)").await.unwrap();
+        let adoption = "INSERT INTO card VALUES (77); INSERT OR IGNORE INTO account VALUES (77, 0)";
+        let (tx, first) = successor(&db, &db, adoption).await;
+        tx.execute("UPDATE account SET balance = 0 WHERE id = 2", ()).await.unwrap();
+        tx.commit().await.unwrap();
+        first.await.unwrap().unwrap_err();
         for (doomed, sql) in [(&db, "INSERT INTO card VALUES (99)"), (&fenced, insert)] {
             let (tx, first) = successor(doomed, &db, sql).await;
             tx.execute(insert, ()).await.unwrap();
@@ -154,4 +163,24 @@ async fn an_endless_statement_delays_no_predecessor() {
         ended = tx.execute(endless, ()) => panic!("{ended:?}"),
         committed = first => committed.unwrap().unwrap(),
     }
+}
+
+#[test]
+fn a_limit_fails_the_statement_that_crosses_it() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(1, SCHEMA).await;
+        let (db, large) = (cluster.db(1), "INSERT INTO history VALUES (1) RETURNING zeroblob(6000000)");
+        let tx = db.begin().await.unwrap();
+        for sql in [large, "SAVEPOINT s", large, "ROLLBACK TO s", large] {
+            tx.execute(sql, ()).await.unwrap();
+        }
+        assert!(matches!(tx.execute(large, ()).await, Err(Error::TooLarge { .. })));
+        tx.commit().await.unwrap();
+        assert_eq!(number(&db, "SELECT count(*) FROM history").await, 2);
+
+        // It would fit without the statement of the fence.
+        let tx = db.fenced(Fence::new(&format!("true{:2000}", ""), vec![], "closed")).begin().await.unwrap();
+        let inserted = tx.execute("INSERT INTO history VALUES (length(?1))", (vec![0_u8; (16 << 20) - 1000],)).await;
+        assert!(matches!(inserted, Err(Error::TooLarge { .. })), "{inserted:?}");
+    });
 }

@@ -157,3 +157,54 @@ fn what_passes_a_trial_is_what_sqlite_gives_without_the_predecessor() {
         assert!(after_own_write > rounds / 3, "only {after_own_write} results have passed after an own write");
     });
 }
+
+/// Statements on the rows `ids`, each with the count that would tell its client only that it has succeeded.
+fn shapes(table: &str, ids: &[usize]) -> Vec<(String, Option<usize>)> {
+    let list = |item: fn(&usize) -> String, separator| ids.iter().map(item).collect::<Vec<_>>().join(separator);
+    let (values, keys, all) = (list(|id| format!("({id})"), ", "), list(usize::to_string, ", "), Some(ids.len()));
+    let (into, rows) = (format!("INTO {table} (id)"), format!("{table} WHERE id IN ({keys})"));
+    vec![
+        (format!("INSERT {into} VALUES {values}"), all),
+        (format!("REPLACE {into} VALUES {values}"), all),
+        (format!("INSERT OR IGNORE {into} VALUES {values}"), all),
+        (format!("INSERT OR IGNORE {into} VALUES {}", list(|id| format!("((SELECT {id}))"), ", ")), all),
+        (format!("INSERT OR IGNORE {into} {}", list(|id| format!("VALUES ({id})"), " UNION ALL ")), all),
+        (format!("INSERT {into} VALUES {values} ON CONFLICT DO NOTHING RETURNING id"), all),
+        (format!("INSERT {into} VALUES {values} ON CONFLICT DO UPDATE SET v = 1 WHERE v > 9"), all),
+        (format!("WITH n AS (VALUES {values}) INSERT OR IGNORE {into} SELECT * FROM n"), None),
+        (format!("INSERT {into} SELECT id + 1000 FROM {rows}"), None),
+        (format!("UPDATE {table} SET v = 5 WHERE id IN ({keys})"), Some(1)),
+        (format!("DELETE FROM {rows}"), Some(1)),
+        (format!("DELETE FROM {rows} RETURNING id"), None),
+        (format!("SELECT count(*) FROM {rows}"), None),
+    ]
+}
+
+#[test]
+#[ignore = "slow"]
+fn no_shape_or_size_of_statement_reveals_a_predecessor() {
+    virtual_time::run(async || {
+        let (cluster, plain) = (Cluster::with_schema(1, &schema()).await, Connection::open_in_memory().unwrap());
+        plain.execute_batch(&schema()).unwrap();
+        let (db, mut early) = (cluster.db(1), 0);
+        // The larger sizes exceed the limits on searched and on listed rows.
+        for (table, size) in [("t", 1), ("t", 2), ("t", 70), ("t", 300), ("keyed", 2), ("replacing", 3)] {
+            let ids: Vec<usize> = (1..=size).collect();
+            // The predecessor inserts one of the rows, all but one, or an unrelated one.
+            for theirs in [&ids[..1], &ids[1..], &[999]].into_iter().filter(|ids| !ids.is_empty()) {
+                let earlier = [shapes(table, theirs).remove(0).0];
+                for ((shape, success), padding) in shapes(table, &ids).iter().flat_map(|it| [(it, 0), (it, 9000)]) {
+                    script(&db, &format!("DELETE FROM {table}")).await.unwrap();
+                    let later = [format!("{shape} /*{:padding$}*/", "")];
+                    let Some(result) = on_top_of(&db, &earlier, &later).await.pop() else { continue };
+                    assert_eq!(padding, 0, "a statement that is too long to be analysed has not flushed: {shape}");
+                    plain.execute_batch(&format!("DELETE FROM {table}")).unwrap();
+                    let has_succeeded = success.is_some_and(|count| result == Some(vec![count.to_string()]));
+                    assert!(has_succeeded || result == run_plain(&plain, shape), "{shape} on {earlier:?}: {result:?}");
+                    early += 1;
+                }
+            }
+        }
+        assert!(early > 50, "only {early} statements have run on top of their predecessor");
+    });
+}

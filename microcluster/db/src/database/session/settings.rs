@@ -3,7 +3,8 @@
 use super::Session;
 use crate::entry::{Error, Statement};
 pub(super) use crate::sql::Setting;
-use crate::sql::{Pragma, UNCHECKED, unsupported_setting};
+use crate::sql::{Directive, Pragma, UNCHECKED, Verb, unsupported_setting};
+use crate::state::authorizer::denied_directive;
 
 /// The settings that differ from their defaults, one bit each.
 #[derive(Debug, Clone, Copy, Default)]
@@ -62,6 +63,16 @@ impl Settings {
 }
 
 impl Session {
+    /// Fails if `sql` turns on a setting that the caller may not use. The authorizer would see it only with a write.
+    pub(super) fn check_may_set(&self, sql: &str) -> Result<(), Error> {
+        if self.database.caller.permissions.is_none() || Verb::of(sql) != Verb::Pragma {
+            return Ok(());
+        }
+        let pragma = Pragma::parse(sql).filter(|pragma| pragma.is_on() == Some(true));
+        let directive = pragma.and_then(|pragma| Directive::of_pragma(&pragma.name, pragma.value.as_deref()));
+        directive.and_then(denied_directive).map_or(Ok(()), |message| Err(Error::Forbidden { message }))
+    }
+
     /// The lasting settings that differ from their defaults, one bit each.
     pub(crate) fn changed_settings(&self) -> u8 {
         self.settings.0 & !(Settings::FOREIGN_KEYS_KEPT_OFF | Setting::DeferForeignKeys.bit())

@@ -17,7 +17,7 @@ pub const KEY_PROBE_TABLE: &str = "CREATE TABLE IF NOT EXISTS core_cluster_key_p
 
 /// How the deferred foreign keys of a schema are checked between requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DeferredKeys {
+pub(crate) enum DeferredKeys {
     /// There are none.
     Absent,
     Probed,

@@ -286,9 +286,7 @@ impl Restriction {
 
     fn check_pragma(&self, name: &str, value: Option<&str>, is_altering: bool) -> Result<(), Denial> {
         match Directive::of_pragma(name, value) {
-            Some(Directive::WritableSchema(_)) => Err(for_admins("PRAGMA writable_schema is")),
-            Some(Directive::IgnoreChecks(true)) => Err(for_admins("PRAGMA ignore_check_constraints is")),
-            Some(_) => Ok(()),
+            Some(directive) => denied_directive(directive).map_or(Ok(()), Err),
             None if value.is_some() && is_in(WRITTEN_PRAGMAS, name) => match covers_whole_schema(&self.permissions) {
                 true => Ok(()),
                 false => Err(format!("permission denied: setting {name} needs the schema permission for all tables")),
@@ -377,6 +375,15 @@ fn is_recording(feed: &str, action: AuthAction<'_>) -> bool {
             table_name.strip_suffix(FEED_NOTES_SUFFIX) == Some(feed)
         }
         _ => false,
+    }
+}
+
+/// Why no restricted client may use a directive.
+pub(crate) fn denied_directive(directive: Directive) -> Option<String> {
+    match directive {
+        Directive::WritableSchema(_) => Some(for_admins("PRAGMA writable_schema is")),
+        Directive::IgnoreChecks(true) => Some(for_admins("PRAGMA ignore_check_constraints is")),
+        _ => None,
     }
 }
 

@@ -85,15 +85,17 @@ impl Executor {
     }
 
     /// Runs the `index`th writing statement of a closure, with the random values of `stream`. A failed statement
-    /// changes nothing. It also fails if it has a hazard that `accept` rejects.
+    /// changes nothing. It also fails if it has a hazard that `accept` rejects, or if its rows do not fit beside the
+    /// `results_bytes` of the earlier writes.
     pub fn run_in_closure(
         &self,
         (index, stream): (u64, u64),
+        results_bytes: usize,
         statement: &Statement,
         analysis: &Analysis,
         accept: impl FnOnce(Hazard) -> Result<(), Error>,
     ) -> Result<QueryResult, Error> {
-        self.try_in_closure((index, stream), statement, analysis, accept).unwrap_or_else(|error| {
+        self.try_in_closure((index, stream), results_bytes, statement, analysis, accept).unwrap_or_else(|error| {
             // A part of the statement may have stayed in the transaction.
             if self.is_in_transaction() && self.engine_execute("ROLLBACK", ()).is_err() {
                 operation::note_fault(Stopped::Io(rusqlite::ffi::SQLITE_IOERR));
@@ -106,6 +108,7 @@ impl Executor {
     fn try_in_closure(
         &self,
         (index, stream): (u64, u64),
+        results_bytes: usize,
         statement: &Statement,
         analysis: &Analysis,
         accept: impl FnOnce(Hazard) -> Result<(), Error>,
@@ -121,7 +124,7 @@ impl Executor {
         self.environment.begin_statement(stream);
         self.guard.take_touched();
         self.guard.set_mode(Mode::Write(self.scope.get()));
-        let mut collected = Collected::default();
+        let mut collected = Collected { results: Vec::new(), size: results_bytes };
         let ran = match self.prepare(&statement.sql) {
             Ok(prepared) => self.observe(analysis, || self.run_prepared(prepared, statement, &mut collected).map(drop)),
             Err(error) => Err(error.into()),

@@ -7,7 +7,7 @@ use rusqlite::{Connection, OptionalExtension, params_from_iter};
 
 use super::{Analysis, Executor};
 use crate::entry::Value;
-use crate::sql::{Shape, identifier, listed_rows, listed_tables, words};
+use crate::sql::{Shape, Verb, identifier, listed_rows, listed_tables, words};
 use crate::state::authorizer::BOOKKEEPING_PREFIX;
 
 /// How many names a connection remembers.
@@ -24,14 +24,16 @@ const DEFINITION: &str = "
 /// What is certain about a statement. Names are in lower case.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Footprint {
+    /// False for the default, which a statement keeps if it is too long or its schema is not committed.
+    pub is_analysed: bool,
     /// All tables of a query, if the authorizer reports every write to them.
     pub reads: Option<Vec<String>>,
     /// The only table of the statement, if it is simple enough that the update hook reports each row that it changes.
     pub table: Option<String>,
     /// Finds the rows on which the statement works there. `None` for an `INSERT`.
     pub search: Option<Search>,
-    /// How many rows an `INSERT` lists, if none of them comes from a table.
-    pub listed_rows: Option<u64>,
+    /// The count that tells only that a write has succeeded: all rows that an `INSERT` lists, or one changed row.
+    pub success_count: Option<u64>,
 }
 
 /// A query for rowids, with the condition of a statement.
@@ -61,7 +63,11 @@ impl Footprint {
 impl Executor {
     /// The footprint of an [ordinary](Analysis::is_ordinary) statement.
     pub fn footprint(&self, sql: &str, analysis: &Analysis, known: &mut KnownTables) -> rusqlite::Result<Footprint> {
-        let listed_rows = analysis.is_blind_insert.then(|| listed_rows(sql)).flatten();
+        let success_count = match Verb::of(sql) {
+            Verb::Insert => listed_rows(sql),
+            Verb::Change => Some(1),
+            _ => None,
+        };
         self.as_engine(|connection| {
             let reads = if analysis.is_reading { known.reads(connection, sql, analysis)? } else { None };
             // Otherwise a foreign key's action writes another table.
@@ -79,7 +85,7 @@ impl Executor {
                 }
                 _ => (None, None),
             };
-            Ok(Footprint { reads, table, search, listed_rows })
+            Ok(Footprint { is_analysed: true, reads, table, search, success_count })
         })
     }
 

@@ -103,7 +103,7 @@ impl Executor {
     }
 
     /// The first rejection is the worst hazard.
-    fn keep_hazard(&self, hazard: Hazard) {
+    pub(super) fn keep_hazard(&self, hazard: Hazard) {
         let mut worst = self.hazard.borrow_mut();
         if matches!(*worst, None | Some(Hazard::ConnectionState)) {
             *worst = Some(hazard);

@@ -7,6 +7,7 @@ use rusqlite::config::DbConfig;
 
 use super::autoincrement::Sequences;
 use super::foreign_keys::Orphans;
+use super::rebuilds::Rebuilds;
 use super::savepoints::Savepoint;
 use super::virtual_tables::VirtualTable;
 use super::{Executor, Stop};
@@ -36,6 +37,8 @@ pub(super) struct RequestState {
     orphans: Option<Orphans>,
     /// The violations from before a table was dropped with deferred foreign keys.
     old_orphans: Option<Orphans>,
+    /// Set in the first run of an upgrade that may drop tables.
+    pub rebuilds: Option<Rebuilds>,
     has_legacy_alter_table: bool,
     has_ignored_checks: bool,
     /// SQLite checks foreign keys at the end of the transaction, so the request needs its own transaction.

@@ -100,6 +100,7 @@ impl Executor {
         } else {
             self.run_one(&mut prepared, &statement.parameters, collected)
                 .and_then(|()| self.check_temporary(&prepared, &statement.sql))
+                .map(|()| self.check_rebuild(&statement.sql))
         };
         // SQLite may have compiled the statement again before it ran.
         let is_planned_again = self.environment.is_time_read() && prepared.get_status(StatementStatus::RePrepare) > 0;
@@ -178,6 +179,7 @@ impl Executor {
         self.note_hazard(script.sql());
         ran?;
         self.check_temporary(&prepared, script.sql())?;
+        self.check_rebuild(script.sql());
         self.request_state.borrow_mut().has_written |= !prepared.readonly();
         let touched = self.end_without_change(version)?.unwrap_or_else(|| self.end_compiling());
         self.note_written(&touched);
@@ -192,11 +194,13 @@ impl Executor {
             return Ok(Next::Run);
         }
         if let Some(directive) = self.guard.take_directive() {
+            self.note_rebuild_marker(sql);
             self.carry_out(directive, sql)?;
             return Ok(Next::Done);
         }
         time_zones::check_definition(sql)?;
         self.note_old_orphans(sql)?;
+        self.find_cascade(sql);
         if self.request_state.borrow().is_unordered && is_replacing(sql) {
             return Err(Stop::refused("what replaces rows has to follow the foreign keys"));
         }

@@ -10,7 +10,7 @@ use super::overlap::Changes;
 use crate::entry::{Error, Key, Permissions, Scope, Seed};
 use crate::sql::Verb;
 use crate::state::operation::{Operation, attempt, explain};
-use crate::state::{Analysis, Executor, KnownTables, Replica, Rules, read_applied_index};
+use crate::state::{Analysis, DeferredKeys, Executor, KnownTables, Replica, Rules, read_applied_index};
 
 /// How many idle connections are kept.
 const IDLE_MAX: usize = 8;
@@ -40,6 +40,8 @@ pub(super) struct Connection {
     /// The version of the schema that the analyses are valid for.
     schema: Option<i64>,
     tables: KnownTables,
+    /// `None` until a transaction needs it for this schema.
+    deferred_keys: Option<DeferredKeys>,
     pub changes: Changes,
     /// The connection has changed the schema, or was interrupted beyond recovery. No other transaction may use it.
     pub is_spent: bool,
@@ -59,10 +61,6 @@ impl ConnectionSlot {
             rusqlite::Result::Ok(index)
         });
         opened.map_err(|error| note_corruption(shared, explain(error)))
-    }
-
-    pub fn violates_deferred_keys(&self) -> bool {
-        self.0.lock().as_ref().is_some_and(|connection| connection.executor.violates_deferred_keys())
     }
 
     /// Rolls the transaction back, and keeps the connection if it can be used again.
@@ -99,6 +97,7 @@ impl Connections {
             analyses,
             schema,
             tables,
+            deferred_keys: None,
             changes,
             is_spent,
             has_definitions,
@@ -121,6 +120,7 @@ impl Connection {
             self.executor.set_rules(Rules::of(engine)?)?;
             self.analyses.clear();
             self.tables = KnownTables::default();
+            self.deferred_keys = None;
         }
         self.changes = Changes::default();
         Ok(index)
@@ -177,6 +177,15 @@ impl Connection {
             (self.is_spent, self.has_definitions) = (was_spent, true);
         }
         Ok(result)
+    }
+
+    /// Whether the deferred foreign keys would let the transactions so far commit. If not, no other may follow.
+    pub fn satisfies_deferred_keys(&mut self) -> Result<bool, Error> {
+        let keys = self.deferred_keys.map_or_else(|| DeferredKeys::of(self.executor.engine()), Ok)?;
+        Ok(match *self.deferred_keys.insert(keys) {
+            DeferredKeys::AtCommit => !self.executor.violates_deferred_keys(),
+            keys => keys.are_satisfied(&self.executor)?,
+        })
     }
 
     /// Whether the transaction may have changed the schema, including its temporary objects.

@@ -34,6 +34,7 @@ pub(super) struct Write {
     /// It changes a setting of the connection, which no rollback undoes.
     pub is_directive: bool,
     pub changes_schema: bool,
+    pub result_bytes: usize,
     stream: u64,
     seen: Seen,
 }
@@ -54,6 +55,8 @@ pub(super) struct Run {
     /// How many writes have started. Each gets the next stream of random values, also if it fails or is undone.
     attempts: Cell<u64>,
     pub writes_bytes: Cell<usize>,
+    /// The size of the results of the writes. They share one limit when they are applied.
+    pub results_bytes: Cell<usize>,
     pub savepoints: RefCell<Vec<Mark>>,
     /// Counts the savepoints, so that each has its own id.
     pub savepoints_made: Cell<u64>,
@@ -87,6 +90,7 @@ impl Run {
             writes: RefCell::default(),
             attempts: Cell::default(),
             writes_bytes: Cell::default(),
+            results_bytes: Cell::default(),
             savepoints: RefCell::default(),
             savepoints_made: Cell::default(),
             last_insert_rowid: Cell::default(),
@@ -208,13 +212,15 @@ impl Run {
         };
         let result = self.with(|connection| {
             let run = |executor: &Executor| {
-                executor.run_in_closure((index, stream), &statement, analysis, |hazard| match hazard {
-                    Hazard::ConnectionState => {
-                        self.is_isolated.set(true);
-                        Ok(())
+                executor.run_in_closure((index, stream), self.results_bytes.get(), &statement, analysis, |hazard| {
+                    match hazard {
+                        Hazard::ConnectionState => {
+                            self.is_isolated.set(true);
+                            Ok(())
+                        }
+                        Hazard::Random(message) => Err(Error::Refused { message }),
+                        Hazard::Unknown(message) => Err(Error::Sql { message }),
                     }
-                    Hazard::Random(message) => Err(Error::Refused { message }),
-                    Hazard::Unknown(message) => Err(Error::Sql { message }),
                 })
             };
             let result = if analysis.touched.schema { connection.define(sql, run) } else { run(&connection.executor) };
@@ -233,10 +239,12 @@ impl Run {
             self.digest.set(Some(crc32c::crc32c_append(digest, &seen)));
         }
         self.writes_bytes.set(bytes);
+        let result_bytes = result.size();
+        self.results_bytes.set(self.results_bytes.get() + result_bytes);
         self.operation.keep(statement.size());
         let (is_directive, changes_schema) = (analysis.is_directive, analysis.touched.schema);
         let seen = Seen::of(sql, &result, self.effects.get().rowid);
-        self.writes.borrow_mut().push(Write { statement, is_directive, changes_schema, stream, seen });
+        self.writes.borrow_mut().push(Write { statement, is_directive, changes_schema, result_bytes, stream, seen });
         Ok(result)
     }
 

@@ -138,6 +138,8 @@ impl Run {
             connection.executor.roll_back_closure_to(&format!("nested_{depth}"), mark.connection)?;
             // SQLite would keep planning with the statistics of an `ANALYZE` that no member applies.
             if writes[mark.writes..].iter().any(|write| write.changes_schema) {
+                // The final rollback then no longer removes the transaction's definitions from memory.
+                connection.is_spent = true;
                 connection.executor.forget_schema()?;
             }
             Ok(())
@@ -146,7 +148,10 @@ impl Run {
         for write in undone {
             match write.is_directive {
                 true => writes.push(write),
-                false => self.writes_bytes.set(self.writes_bytes.get() - write.statement.size()),
+                false => {
+                    self.writes_bytes.set(self.writes_bytes.get() - write.statement.size());
+                    self.results_bytes.set(self.results_bytes.get() - write.result_bytes);
+                }
             }
         }
         self.last_insert_rowid.set(mark.last_insert_rowid);

@@ -62,9 +62,11 @@ impl Run {
         self.trial.as_ref().is_some_and(|trial| trial.is_speculative)
     }
 
-    /// Ends a trial before a statement that is not an ordinary query or change of rows.
+    /// Ends a trial before a statement that is not an ordinary query or change of rows, or that the flush rule has not
+    /// analysed.
     pub(super) fn check_ordinary(&self, analysis: &Analysis) -> Result<(), Error> {
-        self.discard_if(!analysis.is_ordinary, Verdict::NeedsThread)
+        self.discard_if(!analysis.is_ordinary, Verdict::NeedsThread)?;
+        self.discard_if(self.is_speculative() && !analysis.footprint.is_analysed, Verdict::NeedsCommit)
     }
 
     /// Ends a trial whose query may give other rows without the predecessors.
@@ -103,7 +105,7 @@ impl Run {
         is_independent: bool,
     ) -> Result<(), Error> {
         let has_stored_rows = matches!(result, QueryResult::Rows { .. }) && !analysis.is_blind_insert;
-        let has_only_succeeded = !has_stored_rows && affected(result) == analysis.footprint.listed_rows.unwrap_or(1);
+        let has_only_succeeded = !has_stored_rows && Some(affected(result)) == analysis.footprint.success_count;
         self.discard_if(self.is_speculative() && !is_independent && !has_only_succeeded, Verdict::NeedsCommit)
     }
 

@@ -16,6 +16,7 @@ use crate::write::Caller;
 use crate::write::durations::DELAY_MAX;
 use crate::write::lock_metrics::Flush;
 use crate::write::transaction::Returned;
+use crate::write::transaction::connection::Connection;
 use crate::write::transaction::interactive::{Call, Command, Commands};
 use crate::write::transaction::queue::Work;
 use crate::write::transaction::run::{Run, lock_lost};
@@ -76,9 +77,11 @@ impl Group {
             }
             let (ran, is_reusable) = self.end_job(&ended, &current.caller, returned);
             // A transaction that can still fail when it is applied has no successor, because that could not run again.
-            let is_certain =
-                current.caller.fence.is_none() && !ran.is_isolated && !self.session.violates_deferred_keys();
-            let may_continue = self.finish_current(ran) && is_reusable && is_certain;
+            let is_certain = current.caller.fence.is_none()
+                && !ran.is_isolated
+                && is_reusable
+                && ended.with(Connection::satisfies_deferred_keys).unwrap_or(false);
+            let may_continue = self.finish_current(ran) && is_certain;
             let Some(next) = may_continue.then(|| self.start_successor()).flatten() else {
                 drop(guard.0.take());
                 return None;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Group, Ran};
-use crate::entry::{AccessChanged, Error, Premises, Seed};
+use crate::entry::{AccessChanged, Body, Error, Premises, Seed};
 use crate::state::operation::Operation;
 use crate::write::Caller;
 use crate::write::forwarder::Recorded;
@@ -24,6 +24,8 @@ impl Group {
             self.check_premises(&run)?;
         }
         run.with(|connection| Ok(connection.executor.engine_execute("SAVEPOINT job", ())?))?;
+        // The commit adds the statement of a fence, which must fit as well.
+        run.writes_bytes.set(caller.guard(Body::Statements(Vec::new())).size());
         Ok(run)
     }
 
