@@ -27,6 +27,7 @@ mod disk_space;
 mod file_retention;
 mod file_version;
 mod import;
+mod import_watch;
 mod offline_check;
 mod restore;
 mod restore_source;

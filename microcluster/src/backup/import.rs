@@ -10,6 +10,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OpenFlags, ffi};
 
 use super::file_version::FileVersion;
+use super::import_watch::{note_import, watch_imported_file};
 use super::restore::{RestoreError, Takeover, Versioning, restore_file};
 use crate::cluster::Node;
 use crate::state::State;
@@ -32,10 +33,18 @@ impl Import {
         exists
     }
 
+    /// Warns of changes to the file until the daemon stops.
+    pub async fn watch(self, state: State) {
+        if let Ok(file) = path_of(&self.file) {
+            watch_imported_file(state, file).await;
+        }
+    }
+
     /// Restores the file, and waits for its missing migrations.
     pub async fn run(&self, state: &State, node: &Node) -> Result<(), RestoreError> {
         let from = path_of(&self.file).map_err(RestoreError::Copy)?;
         let file = from.display().to_string();
+        note_import(state, &from).await;
         let copy = move |to: &Path| copy_sqlite_file(&from, to).map(|()| None).map_err(RestoreError::Copy);
         let versioning = Versioning { version: Some(self.version.clone()), may_assume: false };
         let report = restore_file(state, node, Takeover::Nothing, versioning, copy).await?;

@@ -295,5 +295,8 @@ impl CoreShared {
         self.changes.spawn_until_stop("unattended join", registration::keep_member(self.state.clone()));
         self.changes.spawn("server certificates", keep_certificates(self.servers.clone()));
         self.changes.spawn_until_stop("memory", keep_releasing(self.state.budgets().memory.clone()));
+        if let Some(import) = self.application.import.clone() {
+            self.changes.spawn_until_stop("imported file", import.watch(self.state.clone()));
+        }
     }
 }
