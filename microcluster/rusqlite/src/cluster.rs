@@ -4,6 +4,7 @@ use std::path::Path;
 
 use microcluster::{Builder, Handle, LazyDatabase, RunError};
 
+pub use crate::migration::migrate;
 use crate::{registry, runtime};
 
 /// Starts a daemon on threads of its own, and makes `path` name its database. Blocks until the daemon is

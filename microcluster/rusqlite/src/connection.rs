@@ -11,12 +11,14 @@ use std::time::Duration;
 
 use microcluster::db::{self, Consistency, Description, Session, SessionError, StatementResult, Value};
 use microcluster_db::internal::Verb;
-use rusqlite::{Error, OpenFlags, Params, Result, Row, TransactionBehavior};
+use rusqlite::{Error, Name, OpenFlags, Params, Result, Row, TransactionBehavior};
 use tokio::sync::Mutex;
 
-use crate::error::of_session;
+use crate::error::{of_session, unavailable};
+use crate::migration::Migration;
 use crate::mirror::Mirror;
-use crate::registry::Source;
+use crate::pragma::switch;
+use crate::registry::{Source, has_option};
 use crate::runtime::{CALLS, wait_for};
 use crate::statement::{CachedStatement, Statement};
 
@@ -33,7 +35,10 @@ pub struct Connection {
     source: Source,
     path: Option<String>,
     pub(crate) mirror: Mirror,
-    pub(crate) behavior: TransactionBehavior,
+    /// `None` unless the application has chosen one.
+    pub(crate) behavior: Option<TransactionBehavior>,
+    pub(crate) is_query_only: Cell<bool>,
+    pub(crate) migration: RefCell<Option<Migration>>,
     cached: RefCell<HashMap<String, Description>>,
     is_autocommit: Cell<bool>,
     last_insert_rowid: Cell<i64>,
@@ -55,28 +60,47 @@ impl Connection {
         Connection::open(":memory:")
     }
 
-    /// Like [`Connection::open`]. Only `SQLITE_OPEN_READ_ONLY` and `SQLITE_OPEN_MEMORY` have an effect.
+    /// Like [`Connection::open`]. Only `SQLITE_OPEN_READ_ONLY` and `SQLITE_OPEN_MEMORY` have an effect, and
+    /// `SQLITE_OPEN_CREATE` for a temporary cluster.
     pub fn open_with_flags<P: AsRef<Path>>(path: P, flags: OpenFlags) -> Result<Connection> {
         let is_file = |path: &&Path| !["", ":memory:"].iter().any(|name| path.as_os_str() == *name);
         let path = Some(path.as_ref()).filter(is_file).filter(|_| !flags.contains(OpenFlags::SQLITE_OPEN_MEMORY));
-        let source = Source::of(path)?;
-        let mut connection = Connection {
+        let is_read_only =
+            flags.contains(OpenFlags::SQLITE_OPEN_READ_ONLY) || path.is_some_and(|path| has_option(path, "mode=ro"));
+        let source = Source::of(path, flags.contains(OpenFlags::SQLITE_OPEN_CREATE) && !is_read_only)?;
+        let connection = Connection {
             session: Arc::new(Mutex::new(wait_for(&CALLS, source.database())?.session())),
             source,
             path: path.and_then(Path::to_str).map(str::to_owned),
             mirror: Mirror::new()?,
-            behavior: TransactionBehavior::Immediate,
+            behavior: None,
+            is_query_only: Cell::new(false),
+            migration: RefCell::default(),
             cached: RefCell::default(),
             is_autocommit: Cell::new(true),
             last_insert_rowid: Cell::new(0),
             changes: Cell::new(0),
             total_changes: Cell::new(0),
         };
-        if flags.contains(OpenFlags::SQLITE_OPEN_READ_ONLY) {
+        if is_read_only {
             connection.execute_batch("PRAGMA query_only = ON")?;
-            connection.behavior = TransactionBehavior::Deferred;
         }
         Ok(connection)
+    }
+
+    /// Like [`Connection::open_in_memory`], with flags.
+    pub fn open_in_memory_with_flags(flags: OpenFlags) -> Result<Connection> {
+        Connection::open_with_flags(":memory:", flags)
+    }
+
+    /// Always fails, because the daemon has its own VFS. Libraries that wrap every constructor need it to compile.
+    pub fn open_with_flags_and_vfs<P: AsRef<Path>, V: Name>(_path: P, _flags: OpenFlags, vfs: V) -> Result<Connection> {
+        Err(unavailable(format!("a replicated database cannot use the VFS {vfs:?}; open it without one")))
+    }
+
+    /// Always fails, like [`Connection::open_with_flags_and_vfs`].
+    pub fn open_in_memory_with_flags_and_vfs<V: Name>(flags: OpenFlags, vfs: V) -> Result<Connection> {
+        Connection::open_with_flags_and_vfs(":memory:", flags, vfs)
     }
 
     /// Runs the statements of a script one by one, until one fails.
@@ -179,7 +203,7 @@ impl Connection {
 
     /// Whether the connection is outside a transaction.
     pub fn is_autocommit(&self) -> bool {
-        self.is_autocommit.get()
+        !self.has_transaction() || self.migration.borrow().as_ref().is_some_and(Migration::is_autocommit)
     }
 
     /// Rolls an open transaction back, as dropping the connection does. Never fails.
@@ -188,13 +212,29 @@ impl Connection {
         Ok(())
     }
 
+    /// Whether the session is in a transaction, including the one around a migration.
+    pub(crate) fn has_transaction(&self) -> bool {
+        !self.is_autocommit.get()
+    }
+
+    /// Makes [`Connection::prepare_cached`] compile one statement again.
+    pub(crate) fn forget_cached(&self, sql: &str) {
+        self.cached.borrow_mut().remove(sql);
+    }
+
     /// Runs one statement. A read stops after `rows_max` rows.
     pub(crate) fn run(&self, sql: String, values: Vec<Value>, rows_max: Option<usize>) -> Result<StatementResult> {
-        let changes_rows = Verb::of(&sql).changes_rows();
+        if let Some(migration) = &mut *self.migration.borrow_mut()
+            && migration.intercept(self, &sql)?
+        {
+            return Ok(StatementResult::default());
+        }
+        let (changes_rows, is_query_only) = (Verb::of(&sql).changes_rows(), switch(&sql, "query_only"));
         let result = self.call(move |session| {
             session.set_row_limit(rows_max.and_then(NonZeroUsize::new));
             Box::pin(async move { session.execute(&sql, values).await })
         })?;
+        self.is_query_only.set(is_query_only.unwrap_or(self.is_query_only.get()));
         if changes_rows {
             self.changes.set(result.rows_affected);
             self.total_changes.set(self.total_changes.get() + result.rows_affected);
@@ -210,7 +250,10 @@ impl Connection {
         self.call(move |session| Box::pin(async move { session.describe(&sql).await }))
     }
 
-    fn call<T: Send + 'static>(&self, call: impl FnOnce(&mut Session) -> Call<'_, T> + Send + 'static) -> Result<T> {
+    pub(crate) fn call<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&mut Session) -> Call<'_, T> + Send + 'static,
+    ) -> Result<T> {
         let (session, database) = (Arc::clone(&self.session), self.source.database());
         let (result, is_autocommit, rowid) = wait_for(&CALLS, async move {
             let mut session = session.lock().await;

@@ -23,6 +23,7 @@
 pub mod cluster;
 mod connection;
 mod error;
+mod migration;
 mod mirror;
 mod pragma;
 mod registry;
@@ -32,7 +33,7 @@ mod transaction;
 
 pub use connection::Connection;
 pub use rusqlite::{
-    AndThenRows, BindIndex, DropBehavior, Error, ErrorCode, MappedRows, OpenFlags, OptionalExtension, Params,
+    AndThenRows, BindIndex, DropBehavior, Error, ErrorCode, MappedRows, Name, OpenFlags, OptionalExtension, Params,
     ParamsFromIter, Result, Row, RowIndex, Rows, ToSql, TransactionBehavior, fallible_iterator,
     fallible_streaming_iterator, ffi, named_params, params, params_from_iter, types, version, version_number,
 };

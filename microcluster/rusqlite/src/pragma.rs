@@ -1,5 +1,6 @@
 //! Pragmas, and questions about the schema.
 
+use microcluster_db::internal::{Pragma, Verb};
 use rusqlite::types::FromSql;
 use rusqlite::{Result, Row, ToSql, ffi};
 
@@ -62,6 +63,12 @@ impl Connection {
     fn assignment(&self, schema: Option<&str>, pragma: &str, value: impl ToSql) -> Result<String> {
         Ok(format!("{} = {}", statement(schema, pragma)?, self.mirror.literal(value)?))
     }
+}
+
+/// If `sql` sets the pragma `name`: whether it turns it on.
+pub(crate) fn switch(sql: &str, name: &str) -> Option<bool> {
+    let pragma = (Verb::of(sql) == Verb::Pragma).then(|| Pragma::parse(sql))?;
+    pragma.filter(|pragma| pragma.name.eq_ignore_ascii_case(name))?.is_on()
 }
 
 fn statement(schema: Option<&str>, pragma: &str) -> Result<String> {

@@ -1,6 +1,8 @@
 //! Finds the database that a path names. A path without a daemon is an error, so that two files never become one.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +10,7 @@ use std::time::Duration;
 use microcluster::LazyDatabase;
 use microcluster::db::Database;
 use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
 use rusqlite::Result;
 
 use crate::error::unavailable;
@@ -30,20 +33,39 @@ pub(crate) fn insert(path: &Path, daemon: LazyDatabase) {
     SOURCES.lock().insert(key(path), Source { daemon, temporary: None });
 }
 
+/// The absolute path of the file that a path or a URI names. The URI of a shared database in memory names itself.
 fn key(path: &Path) -> PathBuf {
-    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+    let file = match split_uri(path).filter(|_| !has_option(path, "mode=memory")) {
+        Some((location, _)) => OsString::from_vec(percent_decode_str(location).collect()).into(),
+        None => path.to_owned(),
+    };
+    std::path::absolute(&file).unwrap_or(file)
+}
+
+/// Whether `path` is a URI with this option.
+pub(crate) fn has_option(path: &Path, option: &str) -> bool {
+    split_uri(path).is_some_and(|(_, options)| options.split('&').any(|given| given == option))
+}
+
+/// The location and the options of a `file:` URI.
+fn split_uri(path: &Path) -> Option<(&str, &str)> {
+    let uri = path.to_str()?.strip_prefix("file:")?;
+    let local =
+        ["//localhost", "//"].iter().find_map(|host| uri.strip_prefix(host)).filter(|rest| rest.starts_with('/'));
+    let uri = local.unwrap_or(uri);
+    Some(uri.split_once('?').unwrap_or((uri, "")))
 }
 
 impl Source {
     /// `None` stands for a database in memory.
-    pub fn of(path: Option<&Path>) -> Result<Source> {
+    pub fn of(path: Option<&Path>, may_create: bool) -> Result<Source> {
         let path = path.map(key);
         let known = path.as_ref().and_then(|path| SOURCES.lock().get(path).cloned());
-        known.map_or_else(|| Source::missing(path), Ok)
+        known.map_or_else(|| Source::missing(path, may_create), Ok)
     }
 
     #[cfg(not(feature = "test-util"))]
-    fn missing(path: Option<PathBuf>) -> Result<Source> {
+    fn missing(path: Option<PathBuf>, _may_create: bool) -> Result<Source> {
         let cause = match path {
             Some(path) => format!("no daemon has the path {}: pass it to `rusqlite::cluster::start`", path.display()),
             None => "a database in memory cannot be replicated".to_owned(),
@@ -55,12 +77,19 @@ impl Source {
 
     /// Starts a temporary cluster. That of a path lasts until its directory is deleted.
     #[cfg(feature = "test-util")]
-    fn missing(path: Option<PathBuf>) -> Result<Source> {
+    fn missing(path: Option<PathBuf>, may_create: bool) -> Result<Source> {
         use microcluster::db::WriteTimeouts;
         use microcluster::testing::Cluster;
 
         let has_directory = |path: &Path| path.parent().is_some_and(Path::exists);
-        if let Some(path) = path.as_ref().filter(|path| !has_directory(path)) {
+        if let Some(path) = path.as_ref().filter(|path| path.metadata().is_ok_and(|file| file.len() > 0)) {
+            return Err(unavailable(format!(
+                "{} exists, but a temporary cluster would start empty: pass it to `Builder::import` and \
+                 `rusqlite::cluster::start`, or open the file itself with `microcluster::db::rusqlite`",
+                path.display()
+            )));
+        }
+        if let Some(path) = path.as_ref().filter(|path| !(path.exists() || may_create && has_directory(path))) {
             return Err(unavailable(format!("unable to open database file: {}", path.display())));
         }
         // Parallel tests overload the machine, which must not roll their transactions back.

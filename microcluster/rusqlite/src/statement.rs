@@ -179,7 +179,10 @@ impl<'conn> Statement<'conn> {
     fn rows<P: Params>(&mut self, params: P, rows_max: Option<usize>) -> Result<Rows<'_>> {
         let values = values(self.input.query(params)?)?;
         let result = self.connection.run(self.sql.clone(), values, rows_max)?;
-        self.description.columns = result.columns;
+        if self.description.columns != result.columns {
+            self.connection.forget_cached(&self.sql);
+            self.description.columns = result.columns;
+        }
         self.output.rows(&self.description.columns, result.rows)
     }
 }

@@ -28,7 +28,7 @@ struct Scope<'conn> {
 
 impl Connection {
     /// Starts a transaction. Unlike in rusqlite it is immediate by default: it takes the cluster's write lock, and so
-    /// never fails because another member has changed what it read.
+    /// never fails because another member has changed what it read. On a read-only connection, it is deferred.
     pub fn transaction(&mut self) -> Result<Transaction<'_>> {
         self.unchecked_transaction()
     }
@@ -40,12 +40,14 @@ impl Connection {
 
     /// Like [`Connection::transaction`], but fails at run time if a transaction is open.
     pub fn unchecked_transaction(&self) -> Result<Transaction<'_>> {
-        Transaction::new_unchecked(self, self.behavior)
+        let default =
+            if self.is_query_only.get() { TransactionBehavior::Deferred } else { TransactionBehavior::Immediate };
+        Transaction::new_unchecked(self, self.behavior.unwrap_or(default))
     }
 
     /// Sets how [`Connection::transaction`] starts.
     pub fn set_transaction_behavior(&mut self, behavior: TransactionBehavior) {
-        self.behavior = behavior;
+        self.behavior = Some(behavior);
     }
 
     /// Starts a savepoint, which outside a transaction starts a deferred one.

@@ -1,11 +1,12 @@
 //! What the differential tests do not cover: rusqlite's methods, finding the daemon, threads, and errors of the cluster.
 #![allow(clippy::unwrap_used)]
 
+use std::sync::Barrier;
 use std::time::Duration;
 
-use microcluster::db::WriteTimeouts;
+use microcluster::db::{ChildRows, WriteTimeouts};
 use microcluster::testing::{Cluster, address_free};
-use microcluster::{Builder, Daemon};
+use microcluster::{Builder, Daemon, SchemaUpdate};
 use microcluster_rusqlite::{Connection, ErrorCode, OpenFlags, cluster, ffi};
 
 fn patient(daemon: Builder) -> Builder {
@@ -76,6 +77,14 @@ macro_rules! observations {
         let mut columns = Vec::new();
         db.pragma(None, "table_info", "t", |row| row.get::<_, String>("name").map(|name| columns.push(name))).unwrap();
         note(&(columns, db.table_exists(None, "T"), db.table_exists(None, "u"), db.is_autocommit()));
+        note(&db.execute_batch("VACUUM"));
+        for change in ["", "ALTER TABLE t DROP COLUMN b"] {
+            db.execute_batch(change).unwrap();
+            db.prepare_cached("SELECT * FROM t").unwrap().exists([]).unwrap();
+            note(&db.prepare_cached("SELECT * FROM t").unwrap().column_names().collect::<Vec<_>>());
+        }
+        db.pragma_update(None, "query_only", true).unwrap();
+        note(&db.transaction().and_then(|reader| reader.query_row("SELECT count(*) FROM t", [], first)));
         seen
     }};
 }
@@ -100,6 +109,9 @@ fn a_path_names_its_daemon_in_a_service_without_a_runtime() {
     assert_eq!(reader.execute("DELETE FROM t", ()).unwrap_err().sqlite_error_code(), Some(ErrorCode::ReadOnly));
     assert!(!Connection::open(dir.path().join("other.db")).unwrap().table_exists(None, "t").unwrap());
     assert!(!path.exists());
+    let by_uri = Connection::open(format!("file://{}/%73ervice.db?mode=ro", dir.path().display())).unwrap();
+    assert_eq!(count(&by_uri), 1);
+    by_uri.execute("DELETE FROM t", ()).unwrap_err();
 
     cluster::block_on(async move {
         daemon.shutdown().await;
@@ -144,4 +156,90 @@ async fn a_commit_with_an_unknown_outcome_is_not_busy() {
     };
     assert_eq!(error.sqlite_extended_error_code(), Some(expected), "{error}");
     assert!(connection.is_autocommit());
+}
+
+const FAMILY: &str = "CREATE TABLE p (id INTEGER PRIMARY KEY, price); INSERT INTO p VALUES (1, 1);
+    CREATE TABLE t (p REFERENCES p ON DELETE CASCADE); INSERT INTO t VALUES (1)";
+const REBUILD: &str = "PRAGMA foreign_keys = ON; CREATE TABLE new (id INTEGER PRIMARY KEY, price NOT NULL);
+    INSERT INTO new SELECT * FROM p; DROP TABLE p; ALTER TABLE new RENAME TO p";
+
+/// Reads the version before its transaction, as migration libraries do.
+fn to_latest(connection: &mut Connection, scripts: &[&str]) -> rusqlite::Result<()> {
+    let version: u8 = connection.pragma_query_one(None, "user_version")?;
+    // Without the lock, the other members would read the same version meanwhile.
+    std::thread::sleep(Duration::from_millis(100));
+    let transaction = connection.transaction()?;
+    scripts[version.into()..].iter().try_for_each(|script| transaction.execute_batch(script))?;
+    transaction.pragma_update(None, "user_version", u8::try_from(scripts.len()).unwrap())?;
+    transaction.commit()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_start_together_migrate_once() {
+    let (members, together) = (Cluster::start(3, |daemon| daemon.schema([FAMILY])).await, &Barrier::new(3));
+    std::thread::scope(|scope| {
+        for (index, member) in members.members().enumerate() {
+            let path = format!("together-{index}.db");
+            cluster::attach(&path, member.state());
+            let mut connection = Connection::open(path).unwrap();
+            connection.pragma_update(None, "foreign_keys", false).unwrap();
+            scope.spawn(move || {
+                together.wait();
+                let scripts = ["UPDATE p SET price = price * 100", REBUILD];
+                cluster::migrate(&mut connection, |connection| to_latest(connection, &scripts)).unwrap();
+                assert_eq!(connection.query_row("SELECT price FROM p", (), |row| row.get(0)), Ok(100));
+                assert_eq!((count(&connection), connection.pragma_query_one(None, "foreign_keys")), (1, Ok(false)));
+            });
+        }
+    });
+}
+
+#[test]
+fn a_migration_has_its_own_transactions_and_commits_as_a_whole() {
+    let mut connection = Connection::open_in_memory().unwrap();
+    connection.execute_batch(FAMILY).unwrap();
+    for (script, is_ok) in [
+        (&*format!("PRAGMA foreign_keys = OFF; BEGIN; {REBUILD}; COMMIT; PRAGMA foreign_keys = ON"), true),
+        ("BEGIN; DELETE FROM t; SAVEPOINT s; ROLLBACK", true),
+        ("SAVEPOINT s; DELETE FROM t; ROLLBACK TO s; RELEASE s; VACUUM", true),
+        ("BEGIN; PRAGMA foreign_keys = OFF; COMMIT; INSERT INTO t VALUES (9)", false),
+        ("BEGIN; DELETE FROM t; COMMIT; DELETE FROM missing", false),
+        ("BEGIN; DELETE FROM t", false),
+        ("DELETE FROM t; COMMIT", false),
+    ] {
+        let result = cluster::migrate(&mut connection, |connection| connection.execute_batch(script));
+        assert_eq!(
+            (result.is_ok(), count(&connection), connection.is_autocommit()),
+            (is_ok, 1, true),
+            "{script}: {result:?}"
+        );
+    }
+    let unlocked = cluster::migrate(&mut connection, |connection| {
+        connection.execute("INSERT OR ROLLBACK INTO p VALUES (1, 1)", ()).unwrap_err();
+        connection.execute("DELETE FROM t", ())
+    });
+    assert_eq!((unlocked.unwrap_err().sqlite_error_code(), count(&connection)), (Some(ErrorCode::OperationAborted), 1));
+}
+
+#[test]
+fn an_existing_file_loses_no_rows() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("old.db");
+    Connection::open_with_flags(&path, OpenFlags::SQLITE_OPEN_READ_WRITE).unwrap_err();
+    rusqlite::Connection::open(&path).unwrap().execute_batch(FAMILY).unwrap();
+    assert!(Connection::open(&path).unwrap_err().to_string().contains("Builder::import"));
+
+    let start = |rows| {
+        let schema = [FAMILY.into(), SchemaUpdate::sql(REBUILD).child_rows(rows)];
+        let daemon = Daemon::builder(dir.path().join("state")).schema(schema).import(&path, 1);
+        cluster::start(&path, daemon.auto_init(address_free().to_string()))
+    };
+    let error = format!("{:?}", start(ChildRows::default()).unwrap_err());
+    assert!(error.contains("rebuilding p would delete or change rows of t"), "{error}");
+    let daemon = start(ChildRows::Keep).unwrap();
+    assert_eq!(count(&Connection::open(&path).unwrap()), 1);
+    cluster::block_on(async move {
+        daemon.shutdown().await;
+        daemon.wait().await.unwrap();
+    });
 }
