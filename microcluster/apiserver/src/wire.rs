@@ -2,6 +2,7 @@
 
 pub(crate) mod admission_error;
 pub(crate) mod api_error;
+pub(crate) mod fair_queue;
 pub(crate) mod field_error;
 pub(crate) mod field_path;
 #[cfg_attr(not(feature = "kube"), allow(dead_code))]

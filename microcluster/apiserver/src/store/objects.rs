@@ -40,7 +40,7 @@ pub(crate) use event_view::{EventView, ObjectView, TextKey, ViewKey};
 pub(crate) use list::{BYTES_MAX as PAGE_BYTES_MAX, Key, Page, Query};
 pub(crate) use owner_references::{Collectable, Dependent, Found, Left};
 pub(crate) use quota_enforcement::{Charge, QUOTAS, Snapshot};
-pub(crate) use service_account_queries::{ACCOUNTS, AccountState};
+pub(crate) use service_account_queries::{ACCOUNT_NAME, ACCOUNTS, AccountState, TOKEN_TYPE};
 pub(crate) use watch_history::{ObjectEvent, ObjectHistory, follow_topics, history, topic};
 pub(crate) use watch_source::Changes;
 

@@ -3,6 +3,7 @@
 mod controller;
 mod jwt;
 mod root_ca;
+mod token_secrets;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -139,20 +140,9 @@ pub(crate) async fn create_token(
     let audiences = audiences.unwrap_or_else(|| vec![AUDIENCE.into()]);
     let (now, time) = (store.now().unix_timestamp(), lifetime.min(TIME_MAX));
     let expires = now + time.as_secs() as i64;
-    let claims = Claims {
-        iss: AUDIENCE.into(),
-        sub: user_name(namespace, name),
-        aud: audiences.clone(),
-        exp: expires,
-        iat: now,
-        nbf: now,
-        jti: uid(),
-        objects: Objects {
-            namespace: namespace.into(),
-            serviceaccount: Reference { name: name.into(), uid: account },
-            secret,
-        },
-    };
+    let serviceaccount = Reference { name: name.into(), uid: account };
+    let objects = Objects { namespace: namespace.into(), serviceaccount, secret };
+    let claims = claims(objects, audiences.clone(), now..expires);
     let token = if is_dry { String::new() } else { claims.sign(&found.key) };
     let expires = OffsetDateTime::from_unix_timestamp(expires).map(timestamp).unwrap_or_default();
     let spec = map(&mut request, "spec");
@@ -222,8 +212,18 @@ pub(crate) fn own_audiences(audiences: &[String]) -> Vec<String> {
     if is_own { vec![AUDIENCE.into()] } else { Vec::new() }
 }
 
-fn user_name(namespace: &str, name: &str) -> String {
-    format!("system:serviceaccount:{namespace}:{name}")
+/// The claims of a new token. `validity` is in Unix seconds.
+fn claims(objects: Objects, audiences: Vec<String>, validity: std::ops::Range<i64>) -> Claims {
+    Claims {
+        iss: AUDIENCE.into(),
+        sub: format!("system:serviceaccount:{}:{}", objects.namespace, objects.serviceaccount.name),
+        aud: audiences,
+        exp: validity.end,
+        iat: validity.start,
+        nbf: validity.start,
+        jti: uid(),
+        objects,
+    }
 }
 
 fn invalid(name: &str, field: &str, cause: Cause, message: String) -> ApiError {

@@ -11,6 +11,10 @@ use microcluster::{FairShare, Share};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::wire::api_error::{ApiError, Result};
+use crate::wire::fair_queue::ClientId;
+
+/// How often a request that has freed its place tries to get one again, while its user has no share left.
+const RETURN_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Concurrency, size and time limits. See [`ApiServer::limits`](crate::ApiServer::limits).
 ///
@@ -56,58 +60,76 @@ impl Default for Limits {
 #[derive(Debug)]
 pub(crate) struct Slots {
     limits: Limits,
-    reads: Arc<Semaphore>,
-    writes: Arc<Semaphore>,
-    /// Keep one user from taking all places.
-    read_shares: FairShare,
-    write_shares: FairShare,
+    reads: Pool,
+    writes: Pool,
+}
+
+#[derive(Clone, Debug)]
+struct Pool {
+    /// Counts the places. The shares keep one user from taking all of them.
+    places: Arc<Semaphore>,
+    shares: FairShare,
+}
+
+/// The request that a task answers.
+struct Holder {
+    user: ClientId,
+    pool: Pool,
+    place: Cell<Option<(OwnedSemaphorePermit, Share)>>,
 }
 
 tokio::task_local! {
-    /// The place of the request that this task answers.
-    static PLACE: Cell<Option<(OwnedSemaphorePermit, Option<Share>)>>;
+    static HOLDER: Holder;
 }
 
 impl Slots {
     pub fn new(limits: &Limits) -> Slots {
         let most = |count: usize| count.min(Semaphore::MAX_PERMITS);
         let limits = Limits { reads: most(limits.reads), writes: most(limits.writes), ..*limits };
-        Slots {
-            limits,
-            reads: Semaphore::new(limits.reads).into(),
-            writes: Semaphore::new(limits.writes).into(),
-            read_shares: FairShare::new(limits.reads),
-            write_shares: FairShare::new(limits.writes),
-        }
+        let pool = |count| Pool { places: Semaphore::new(count).into(), shares: FairShare::new(count) };
+        Slots { limits, reads: pool(limits.reads), writes: pool(limits.writes) }
     }
 
     /// How many requests read, and how many write.
     pub fn taken(&self) -> (usize, usize) {
-        let Slots { limits, reads, writes, .. } = self;
-        (limits.reads - reads.available_permits(), limits.writes - writes.available_permits())
+        let Slots { limits, reads, writes } = self;
+        (limits.reads - reads.places.available_permits(), limits.writes - writes.places.available_permits())
     }
 
     /// Takes a place for as long as the work on a request takes.
     pub async fn hold<T>(&self, method: &Method, user: impl Hash, work: impl Future<Output = T>) -> Result<T> {
-        let (places, shares, what) = match method.is_safe() {
-            true => (&self.reads, &self.read_shares, "read"),
-            false => (&self.writes, &self.write_shares, "write"),
-        };
+        let (pool, what) = if method.is_safe() { (&self.reads, "read") } else { (&self.writes, "write") };
         let full = || ApiError::too_many(format!("too many concurrent {what} requests; try again"));
-        let share = shares.try_take(user).ok_or_else(full)?;
-        let place = places.clone().try_acquire_owned().map_err(|_| full())?;
-        Ok(PLACE.scope(Cell::new(Some((place, Some(share)))), work).await)
+        let user = ClientId::of(user);
+        let place = pool.try_take(user).ok_or_else(full)?;
+        Ok(HOLDER.scope(Holder { user, pool: pool.clone(), place: Cell::new(Some(place)) }, work).await)
     }
 }
 
+impl Pool {
+    fn try_take(&self, user: ClientId) -> Option<(OwnedSemaphorePermit, Share)> {
+        let share = self.shares.try_take(user)?;
+        Some((self.places.clone().try_acquire_owned().ok()?, share))
+    }
+}
+
+/// The user of the request that this task answers. Watches share their work, so it counts as the server's.
+pub(crate) fn current_user() -> ClientId {
+    HOLDER.try_with(|holder| holder.user).unwrap_or_default()
+}
+
 /// Frees the place of the request while it waits for another program, so that a slow webhook blocks no other requests.
+/// The request then returns within its user's share.
 pub(crate) async fn without_place<T>(wait: impl Future<Output = T>) -> T {
-    let places = PLACE.try_with(Cell::take).ok().flatten().map(|(place, _)| place.semaphore().clone());
+    let had_place = HOLDER.try_with(|holder| holder.place.take().is_some()).unwrap_or(false);
     let result = wait.await;
-    if let Some(places) = places {
-        let place = places.acquire_owned().await.ok().map(|place| (place, None));
-        // A watch outside of a request can finish a conversion that another one has started.
-        PLACE.try_with(|slot| slot.set(place)).unwrap_or_default();
+    let try_return = |holder: &Holder| {
+        let place = holder.place.take().or_else(|| holder.pool.try_take(holder.user));
+        place.map(|place| holder.place.set(Some(place))).is_some()
+    };
+    // A watch outside of a request can finish a conversion that another one has started.
+    while had_place && !HOLDER.try_with(try_return).unwrap_or(true) {
+        Box::pin(tokio::time::sleep(RETURN_INTERVAL)).await;
     }
     result
 }
@@ -117,6 +139,18 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
+
+    #[tokio::test]
+    async fn requests_return_from_a_wait_within_their_share() {
+        let (places, webhook) = (Slots::new(&Limits { writes: 18, ..Limits::default() }), Semaphore::new(0));
+        let work = || without_place(webhook.acquire()).then(|_| std::future::pending::<()>());
+        let mut requests: Vec<_> = (0..30).map(|_| Box::pin(places.hold(&Method::POST, "busy", work()))).collect();
+        for taken in [0, 16] {
+            assert!(requests.iter_mut().all(|request| request.now_or_never().is_none()));
+            assert_eq!(places.taken(), (0, taken));
+            webhook.close();
+        }
+    }
 
     #[test]
     fn a_busy_user_leaves_places_for_others() {

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use microcluster::Web;
 use microcluster::axum::body::{Body, Bytes, to_bytes};
 use microcluster::axum::http::header::{ACCEPT, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use microcluster::axum::http::{HeaderMap, Request, StatusCode, Uri};
+use microcluster::{FairShare, Web};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
-use tokio::sync::Semaphore;
 
-use crate::wire::limits::without_place;
+use crate::wire::fair_queue::FairQueue;
+use crate::wire::limits::{current_user, without_place};
 use crate::wire::object::text;
 use crate::wire::offload;
 use crate::{Cause, FieldError};
@@ -33,14 +33,14 @@ pub(crate) struct Endpoint {
     /// The certificates to trust, in PEM and Base64. Empty for those of the system.
     bundle: String,
     client: OnceLock<Result<Web, String>>,
-    calls: Semaphore,
-    connections: Semaphore,
+    calls: FairShare,
+    connections: FairQueue,
 }
 
 /// Why a call has no result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CallError {
-    #[error("{CALLS_MAX} requests are already waiting for this webhook; try again")]
+    #[error("too many requests are already waiting for this webhook; try again")]
     Busy,
     #[error("{0}")]
     Failed(String),
@@ -56,13 +56,13 @@ enum Repetition {
 impl Endpoint {
     pub fn new(config: &Value) -> Endpoint {
         let bundle = text(config, "/caBundle").to_owned();
-        let [calls, connections] = [CALLS_MAX; 2].map(Semaphore::new);
+        let (calls, connections) = (FairShare::new(CALLS_MAX), FairQueue::new(CALLS_MAX));
         Endpoint { url: url(config), bundle, client: OnceLock::new(), calls, connections }
     }
 
     /// Sends at most `count` calls at a time.
     pub fn with_connections(self, count: usize) -> Endpoint {
-        Endpoint { connections: Semaphore::new(count), ..self }
+        Endpoint { connections: FairQueue::new(count), ..self }
     }
 
     /// What is wrong with the `clientConfig`. Other programs often fill in the certificates later, so any will do.
@@ -78,7 +78,7 @@ impl Endpoint {
     /// Posts a review, and returns the answer.
     pub async fn call(&self, review: &Value, timeout: Duration) -> Result<Value, CallError> {
         let url = self.url.as_ref().map_err(|error| CallError::Failed(format!("clientConfig.{error}")))?;
-        let _call = self.calls.try_acquire().map_err(|_| CallError::Busy)?;
+        let _call = self.calls.try_take(current_user()).ok_or(CallError::Busy)?;
         let response = without_place(tokio::time::timeout(timeout, self.post(url, review, timeout))).await;
         // Programs look for the words of Go.
         let late = |_| Err(format!("context deadline exceeded: no response within {} s", timeout.as_secs()));
@@ -88,7 +88,7 @@ impl Endpoint {
     async fn post(&self, url: &Uri, review: &Value, timeout: Duration) -> Result<Value, String> {
         let client =
             self.client.get_or_init(|| Web::trusting(certificates(&self.bundle)?)).as_ref().map_err(Clone::clone)?;
-        let _connection = self.connections.acquire().await;
+        let _connection = self.connections.take(current_user()).await;
         let (mut url, review) = (format!("{url}?timeout={}s", timeout.as_secs()), Bytes::from(review.to_string()));
         let mut repetitions = 0;
         let body = loop {

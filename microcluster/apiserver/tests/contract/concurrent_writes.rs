@@ -1,4 +1,4 @@
-//! Concurrent writes to one object.
+//! Concurrent writes to one object, and to objects that compete for something.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -120,4 +120,32 @@ async fn a_write_that_runs_out_of_time_gets_a_timeout_without_an_invitation_to_r
     let (status, failure) = api.call("POST", crate::selectors::OLD, crate::selectors::host("h", "n")).await;
     assert_eq!((status, &failure["reason"]), (504, &json!("Timeout")), "{failure}");
     assert_eq!(failure["details"]["retryAfterSeconds"], Value::Null);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_that_compete_for_a_group_or_a_budget_all_succeed() {
+    const CLIENTS: usize = 24;
+    let limits = Limits { request_time: LONG, ..Limits::default() };
+    let server = move || ApiServer::new().kubernetes_kinds().listen(address_free().to_string()).limits(limits);
+    let cluster = Cluster::start(1, move |builder| builder.module(server())).await;
+    let api = Api::new(cluster.member(0), cluster.member(0).server_address("apiserver")).with_timeout(LONG);
+    join_all((0..CLIENTS).map(|n| api.create(DEFINITIONS, definition(&format!("k{n}s"), &format!("K{n}"))))).await;
+
+    let (pods, budgets) = ("/api/v1/namespaces/a/pods", "/apis/policy/v1/namespaces/a/poddisruptionbudgets");
+    api.create(budgets, json!({"metadata": {"name": "b"}, "spec": {"selector": {}, "minAvailable": 1}})).await;
+    let allowed = json!({"status": {"observedGeneration": 1, "disruptionsAllowed": CLIENTS - 1}});
+    assert_eq!(patch(&api, &format!("{budgets}/b/status"), MERGE, allowed).await.0, 200);
+    let names: Vec<String> = (0..CLIENTS).map(|n| format!("p{n}")).collect();
+    for name in &names {
+        api.create(pods, json!({"metadata": {"name": name}, "spec": {"containers": [{"name": "c", "image": "i"}]}}))
+            .await;
+        let running = json!({"status": {"phase": "Running"}});
+        assert_eq!(patch(&api, &format!("{pods}/{name}/status"), MERGE, running).await.0, 200);
+    }
+    let evict = async |name: &String| {
+        let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}});
+        api.call("POST", &format!("{pods}/{name}/eviction"), eviction).await.0
+    };
+    let statuses = join_all(names.iter().map(evict)).await;
+    assert_eq!(statuses.iter().filter(|status| **status == 201).count(), CLIENTS - 1, "{statuses:?}");
 }

@@ -1,5 +1,7 @@
 //! Service accounts and token authentication.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster_apiserver::ApiServer;
 use serde_json::{Value, json};
@@ -82,4 +84,42 @@ async fn a_service_account_signs_in_with_its_token() {
     assert_eq!(program.call("GET", MAPS, Value::Null).await.0, 401);
     assert_ne!(account().await, uid);
     assert_eq!(program.call("GET", MAPS, Value::Null).await.0, 401);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_secret_has_a_token_for_as_long_as_it_and_its_account_exist() {
+    let (cluster, api) = crate::workloads::start().await;
+    let [secrets, accounts] = ["secrets", "serviceaccounts"].map(|kind| format!("/api/v1/namespaces/shop/{kind}"));
+    let secret = |name: &str, account: &str, data: Value| {
+        let metadata = json!({"name": name, "annotations": {"kubernetes.io/service-account.name": account}});
+        json!({"metadata": metadata, "type": "kubernetes.io/service-account-token", "data": data})
+    };
+    let call = async |method: &str, name: &str| api.call(method, &format!("{secrets}/{name}"), Value::Null).await;
+    assert_eq!(api.call("POST", &secrets, secret("nameless", "", json!({}))).await.0, 422);
+    api.create(&secrets, secret("copied", "robot", json!({"token": "eA=="}))).await;
+    api.create(&secrets, secret("early", "robot", json!({}))).await;
+    api.create(&accounts, json!({"metadata": {"name": "robot"}})).await;
+    api.create(&secrets, secret("late", "robot", json!({}))).await;
+
+    for (name, revoking) in [("early", format!("{secrets}/early")), ("late", format!("{accounts}/robot"))] {
+        let data = eventually("the secret is filled", async || match call("GET", name).await.1["data"].take() {
+            data if data["token"].is_string() => Ok(data),
+            data => Err(data),
+        })
+        .await;
+        let value =
+            |key: &str| String::from_utf8(STANDARD.decode(data[key].as_str().expect(key)).expect(key)).expect(key);
+        assert!(value("ca.crt").contains("BEGIN CERTIFICATE") && value("namespace") == "shop");
+        let robot = Api::with_token(cluster.member(0), cluster.member(0).server_address("apiserver"), &value("token"));
+        let (_, who) = robot.call("POST", "/apis/authentication.k8s.io/v1/selfsubjectreviews", json!({})).await;
+        assert_eq!(who["status"]["userInfo"]["username"], "system:serviceaccount:shop:robot");
+        assert_eq!(api.call("DELETE", &revoking, Value::Null).await.0, 200);
+        assert_eq!(robot.call("GET", MAPS, Value::Null).await.0, 401);
+    }
+    eventually("the secret is deleted with its account", async || match call("GET", "late").await {
+        (404, _) => Ok(()),
+        (_, secret) => Err(secret),
+    })
+    .await;
+    assert_eq!(call("GET", "copied").await.1["data"], json!({"token": "eA=="}));
 }

@@ -10,10 +10,11 @@ use microcluster::axum::http::{Method, Request, StatusCode};
 use microcluster::client::Backoff;
 use parking_lot::RwLock;
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::credentials::{Connection, Source};
+use crate::wire::fair_queue::{ClientId, FairQueue};
+use crate::wire::limits::current_user;
 use crate::wire::object::text;
 
 /// The time for a request, including its wait for a slot and its retries.
@@ -45,7 +46,7 @@ pub(super) struct Client {
 
 #[derive(Debug)]
 struct Lane {
-    slots: Semaphore,
+    slots: FairQueue,
     is_failing: AtomicBool,
 }
 
@@ -60,7 +61,7 @@ struct Failure {
 
 impl Client {
     pub fn new(source: Source, connection: Arc<Connection>) -> Client {
-        let lanes = std::array::from_fn(|_| Lane { slots: Semaphore::new(REQUESTS_MAX), is_failing: false.into() });
+        let lanes = std::array::from_fn(|_| Lane { slots: FairQueue::new(REQUESTS_MAX), is_failing: false.into() });
         Client { source, connection: connection.into(), is_source_failing: false.into(), lanes }
     }
 
@@ -83,7 +84,7 @@ impl Client {
 
     /// An object; `None` if it does not exist.
     pub async fn get(&self, purpose: Purpose, path: &str) -> Result<Option<Value>, String> {
-        self.call(purpose, Method::GET, path, Bytes::new()).await
+        self.call(purpose, current_user(), Method::GET, path, Bytes::new()).await
     }
 
     /// Creates a `TokenReview` or a `SubjectAccessReview`, and returns its status.
@@ -93,15 +94,23 @@ impl Client {
             _ => ("authorization.k8s.io/v1", "SubjectAccessReview"),
         };
         let path = format!("/apis/{version}/{}s", kind.to_lowercase());
+        let client = ClientId::of((text(&spec, "/user"), text(&spec, "/token")));
         let body = json!({"apiVersion": version, "kind": kind, "spec": spec}).to_string();
-        let review = self.call(purpose, Method::POST, &path, body.into()).await?;
+        let review = self.call(purpose, client, Method::POST, &path, body.into()).await?;
         Ok(review.unwrap_or_default()["status"].clone())
     }
 
-    async fn call(&self, purpose: Purpose, method: Method, path: &str, body: Bytes) -> Result<Option<Value>, String> {
+    async fn call(
+        &self,
+        purpose: Purpose,
+        client: ClientId,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Option<Value>, String> {
         let (lane, deadline) = (&self.lanes[purpose as usize], Instant::now() + TIMEOUT);
         let sent = timeout_at(deadline, async {
-            let _slot = lane.slots.acquire().await;
+            let _slot = lane.slots.take(client).await;
             let mut backoff = BACKOFF;
             // The authentication settings are polled anyway.
             let mut retries = if purpose == Purpose::Authentication { 0 } else { ATTEMPTS_MAX - 1 };

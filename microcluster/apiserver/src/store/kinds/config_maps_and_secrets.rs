@@ -5,6 +5,7 @@ use base64::alphabet::STANDARD as ALPHABET;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
 use serde_json::Value;
 
+use crate::store::objects::{ACCOUNT_NAME, TOKEN_TYPE};
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::object::{as_map, map, text};
 use crate::{Cause, FieldError};
@@ -69,6 +70,13 @@ pub(super) fn check_secret(object: &Value, old: Option<&Value>) -> Vec<FieldErro
     let needed = NEEDED.iter().find(|(name, _)| *name == secret_type).map_or(&[][..], |(_, keys)| keys);
     for key in needed.iter().filter(|key| object["data"].get(**key).is_none()) {
         errors.push(FieldError::new(format!("data[{key}]"), Cause::Required, "is required for secrets of this type"));
+    }
+    // Earlier versions have stored such secrets, which must remain writable.
+    let lacks_account =
+        |secret: &Value| secret["metadata"]["annotations"][ACCOUNT_NAME].as_str().is_none_or(str::is_empty);
+    if secret_type == TOKEN_TYPE && lacks_account(object) && !old.is_some_and(lacks_account) {
+        let field = format!("metadata.annotations[{ACCOUNT_NAME}]");
+        errors.push(FieldError::new(field, Cause::Required, "is required for secrets of this type"));
     }
     errors
 }

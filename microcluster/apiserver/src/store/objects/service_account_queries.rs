@@ -8,6 +8,9 @@ use crate::wire::api_error::Result;
 
 /// The kind of service accounts.
 pub(crate) const ACCOUNTS: &str = "serviceaccounts";
+/// The type of a Secret that holds a token, and its annotation that names the account.
+pub(crate) const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
+pub(crate) const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 
 /// The objects behind a token, as they are now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,6 +55,22 @@ impl Store {
         let insert = Statement::new("INSERT INTO apiserver_keys (key) VALUES (?1)").bind(key.to_vec());
         self.database.batch(vec![Statement::new("DELETE FROM apiserver_keys"), insert]).await?;
         Ok(())
+    }
+
+    /// The namespaces and names of the Secrets for tokens. With a version, only those that have changed after it, or
+    /// in whose namespace an account has.
+    pub async fn token_secrets(&self, after: Option<i64>) -> Result<Vec<(String, String)>> {
+        let all = "SELECT namespace, name FROM apiserver_objects WHERE resource = 'secrets' AND instr(body, ?1) > 0";
+        let changed = "FROM apiserver_changes NOT INDEXED WHERE version > ?2 AND resource";
+        let sql = match after {
+            None => format!("{all} AND ?2 IS NULL"),
+            Some(_) => format!(
+                "{all} AND (namespace, name) IN (SELECT namespace, name {changed} = 'secrets') \
+                 UNION {all} AND namespace IN (SELECT namespace {changed} = '{ACCOUNTS}')"
+            ),
+        };
+        let consistency = self.reach(Freshness::Own).await?;
+        Ok(self.database.query(consistency, &sql, (TOKEN_TYPE, after), |row| row.try_into()).await?)
     }
 
     /// Wakes up with every change of an object.

@@ -1,12 +1,12 @@
-//! Creates the `default` service account and the root certificates' config map in each namespace. Runs on one
-//! member.
+//! Creates the `default` service account and the root certificates' config map in each namespace, and fills token
+//! Secrets. Runs on one member.
 
 use std::time::Duration;
 
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::root_ca;
+use super::{root_ca, token_secrets};
 use crate::store::objects::{ACCOUNTS, Condition, NAMESPACES, Place, Store};
 use crate::wire::api_error::Result;
 use crate::wire::object::{timestamp, uid};
@@ -25,7 +25,12 @@ where
     let (mut changed, mut seen, mut provided) = (store.watch_objects(), 0, None);
     loop {
         let ((newest, changes), certificate) = (store.changed_after(seen).await?, certificates().await);
-        let among: Option<Vec<String>> = changes.filter(|_| certificate == provided).map(|changes| {
+        let changes = changes.filter(|_| certificate == provided);
+        let concerns_tokens = |(resource, _): &(String, String)| [ACCOUNTS, "secrets"].contains(&resource.as_str());
+        if changes.as_ref().is_none_or(|changes| changes.iter().any(concerns_tokens)) {
+            token_secrets::provide(store, changes.is_some().then_some(seen), certificate.as_deref()).await?;
+        }
+        let among: Option<Vec<String>> = changes.map(|changes| {
             let is_relevant = |resource: &String| [NAMESPACES, ACCOUNTS, "configmaps"].contains(&resource.as_str());
             changes
                 .into_iter()

@@ -9,7 +9,7 @@ use super::delete::{delete, delete_stored};
 use super::disruption_budgets::{self, Disruption};
 use super::pipeline::{Current, Origin, Pipeline};
 use super::subresource::Subresource;
-use super::target::{ATTEMPTS_MAX, Target};
+use super::target::Target;
 use crate::kind::metadata_validation;
 use crate::store::kinds::pods;
 use crate::wire::api_error::{ApiError, Result};
@@ -76,7 +76,8 @@ pub(crate) async fn evict(
     deletion.dry_run |= options.dry_run;
     deletion.is_eviction = true;
     let target = &Target { admitter: None, ..target.clone() };
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = Attempts::across_objects(target);
+    while attempts.next().await {
         let Current { stored, object } = Current::read(target, name).await?;
         match disruption_budgets::charge(target, &object, deletion.dry_run).await? {
             Disruption::Charged => return delete(target, name, &deletion).await.map(|_| done()),

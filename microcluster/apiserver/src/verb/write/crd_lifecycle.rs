@@ -17,6 +17,13 @@ pub(super) async fn accept(store: &Store, object: &mut Value) -> Result<u64> {
     Ok(newest)
 }
 
+/// Whether the CRD of the target's kind exists and is not being deleted.
+pub(super) async fn is_defined(target: &Target) -> Result<bool> {
+    let place = Place { resource: crd::DEFINITIONS, namespace: "", name: &target.served.kind.resource };
+    let stored = target.store.read(Freshness::Newest, place).await?;
+    Ok(stored.is_some_and(|stored| serde_json::from_str(&stored.body).is_ok_and(|crd: Value| !is_deleting(&crd))))
+}
+
 /// Rejects the removal of the finalizer by which a CRD waits for its objects. Nobody could reach them without the CRD.
 pub(super) async fn check_finalizer(target: &Target, old: &Value, new: &Value) -> Result<()> {
     if !is_emptying(target, old) || is_emptying(target, new) {

@@ -2,10 +2,11 @@
 
 use microcluster::axum::http::StatusCode;
 
+use super::attempts::Attempts;
 use super::decode::{check_type, complete_type, drop_unknown, set_namespace};
 use super::pipeline::{Origin, Outcome, Pipeline, contended};
 use super::subresource::Subresource;
-use super::target::{ATTEMPTS_MAX, Target};
+use super::target::Target;
 use crate::kind::metadata_validation;
 use crate::store::kinds;
 use crate::wire::api_error::{ApiError, Result};
@@ -27,7 +28,8 @@ pub(crate) async fn create(target: &Target, options: WriteParameters, document: 
     warnings.extend(kinds::warning(&served.kind));
     set_namespace(&target.namespace, &mut object)?;
     let steps = Pipeline { target, part: Subresource::Object, options: &options, current: None, origin: &origin };
-    for _ in 0..ATTEMPTS_MAX {
+    let mut attempts = Attempts::across_objects(target);
+    while attempts.next().await {
         match steps.run(object.clone()).await? {
             Outcome::Done(written) => {
                 return Ok(ApiResponse { status: StatusCode::CREATED, warnings, ..ApiResponse::written(written) });

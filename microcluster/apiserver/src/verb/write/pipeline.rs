@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use microcluster::axum::http::StatusCode;
 use serde_json::Value;
 
+use super::attempts::Attempts;
 use super::decode::{apply_defaults, check_depth};
 use super::subresource::Subresource;
-use super::target::{ATTEMPTS_MAX, Target};
+use super::target::Target;
 use super::{admission, admission_plugins, crd_lifecycle, delete};
 use crate::kind::crd::{self, Trait};
 use crate::kind::metadata_validation;
@@ -303,7 +304,8 @@ impl Pipeline<'_> {
         let name = name(&object).to_owned();
         let place = self.target.place(&name);
         let is_taken = async || store.read(Freshness::Newest, place).await.map(|stored| stored.is_some());
-        for attempt in 0..ATTEMPTS_MAX {
+        let mut attempts = Attempts::across_objects(self.target);
+        while attempts.next().await {
             if served.kind.is_definition() {
                 condition = Condition::DefinitionsAt(crd_lifecycle::accept(store, &mut object).await?);
             }
@@ -325,7 +327,10 @@ impl Pipeline<'_> {
                 return Ok(Outcome::NameTaken(name.clone()));
             }
             namespaces::provide(store, self.target.subject(&name), namespace, false).await?;
-            if attempt > 0 && matches!(condition, Condition::AddressesFree) {
+            if matches!(condition, Condition::Defined) && !crd_lifecycle::is_defined(self.target).await? {
+                break;
+            }
+            if attempts.is_retry() && matches!(condition, Condition::AddressesFree) {
                 return Ok(Outcome::Stale);
             }
         }
@@ -412,7 +417,7 @@ impl Current {
     }
 }
 
-/// The error of a creation that has used up its attempts.
+/// The error of a creation that has lost its CRD, or has used up its attempts.
 pub(super) fn contended(target: &Target) -> ApiError {
     let resource = &target.served.kind.resource;
     ApiError::unavailable(format!("the CRD of {resource}, the namespace or its quotas changed concurrently; try again"))

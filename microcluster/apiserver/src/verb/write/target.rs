@@ -18,7 +18,7 @@ use crate::wire::object::{name, text};
 use crate::wire::response::{ApiResponse, Content, Written};
 use crate::wire::{memory, offload};
 
-/// The most attempts of a creation, and of a change that the server makes itself.
+/// The most attempts of a change that the server makes itself, or that the application stores.
 pub(super) const ATTEMPTS_MAX: usize = 10;
 /// To check an object by rules, or a definition, takes so many times as long as other work on it.
 const RULES_FACTOR: usize = 16;
