@@ -30,10 +30,21 @@ async fn adjust_all(client: &Client) -> kube::Result<()> {
     let sets = Api::<ReplicaSet>::all(client.clone()).list(&Default::default()).await?;
     let pods = Api::<Pod>::all(client.clone()).list(&Default::default()).await?;
     for hpa in &hpas {
-        let Some(set) = sets.iter().find(|set| is_workload(set, hpa, &pods.items)) else { continue };
-        adjust(client, hpa, set, &pods.items).await?;
+        match sets.iter().find(|set| is_workload(set, hpa, &pods.items)) {
+            Some(set) => adjust(client, hpa, set, &pods.items).await?,
+            None => report_unscalable(client, hpa).await?,
+        }
     }
     Ok(())
+}
+
+async fn report_unscalable(client: &Client, hpa: &Hpa) -> kube::Result<()> {
+    let name = &hpa.spec.workload.metadata.name;
+    let message = format!("{name} is neither a ReplicaSet nor a pod of one; create a ReplicaSet to scale it");
+    if hpa.status.as_ref().and_then(|status| status.message.as_ref()) == Some(&message) {
+        return Ok(());
+    }
+    set_status(client, hpa, json!({"message": message})).await
 }
 
 /// Whether the Hpa names this set, or one of its pods.
@@ -63,9 +74,13 @@ async fn adjust(client: &Client, hpa: &Hpa, set: &ReplicaSet, pods: &[Pod]) -> k
         current_replicas: set.spec.replicas,
         cur_cpu_percent: load.cpu_percent,
         cur_mem_percent: load.mem_percent,
+        message: None,
     };
     if hpa.status.as_ref() != Some(&status) {
-        set_status(client, hpa, json!(status)).await?;
+        // Only null removes an earlier message.
+        let mut patch = json!(status);
+        patch["message"] = json!(null);
+        set_status(client, hpa, patch).await?;
     }
     let replicas = wanted(hpa, set.spec.replicas, &load);
     if replicas != set.spec.replicas && is_due(hpa) {

@@ -59,6 +59,9 @@ pub struct HpaStatus {
     pub cur_cpu_percent: f64,
     /// Their mean memory usage.
     pub cur_mem_percent: f64,
+    /// Why the workload cannot be scaled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
 }
 
 impl Kind for Hpa {

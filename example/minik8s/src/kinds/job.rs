@@ -22,7 +22,7 @@ pub struct JobSpec {
     pub n_tasks: i64,
     /// The number of tasks per node.
     pub n_tasks_per_node: i64,
-    /// The directory for its files.
+    /// The client's directory with its files. If set, the job waits for its `JobFile`.
     pub submit_directory: String,
     /// The commands that run first.
     pub compile_commands: Vec<String>,
@@ -54,7 +54,7 @@ pub struct JobStatus {
     /// The number of CPUs allocated.
     #[serde(rename = "allocCPUS")]
     pub alloc_cpus: String,
-    /// Empty, `RUNNING`, `COMPLETED` or `FAILED`.
+    /// Empty, `PENDING` while it waits for its files, `RUNNING`, `COMPLETED` or `FAILED`.
     pub state: String,
     /// The exit code and the terminating signal, such as `0:0`.
     pub exit_code: String,

@@ -26,8 +26,8 @@ const LINES_MAX: usize = 100;
 /// How much of an output the file has, in bytes.
 const OUTPUT_MAX: u64 = 4 << 20;
 /// The largest sum of all files of a job, unpacked.
-const UNPACKED_MAX: u128 = 1 << 30;
-/// The pause before a result is sent again.
+const UNPACKED_MAX: u64 = 1 << 30;
+/// The pause before a request is sent again.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The jobs that run here.
@@ -90,12 +90,13 @@ impl Job {
     async fn run(self) {
         let (job, file) =
             (path_of("/apis/v1", "jobs", &self.metadata), path_of("/apis/v1", "jobfiles", &self.metadata));
+        let upload = self.wait_for_upload(&job, &file).await;
         let running = json!({
             "state": "RUNNING", "jobID": self.metadata.uuid, "allocCPUS": "1",
             "partition": self.spec.partition, "account": self.spec.username,
         });
         self.tell(&format!("{job}/status"), running).await;
-        let (state, code, output, errors) = match self.commands(&file).await {
+        let (state, code, output, errors) = match self.commands(upload).await {
             Ok((code, output, errors)) if code == "0:0" => ("COMPLETED", code, output, errors),
             Ok((code, output, errors)) => ("FAILED", code, output, errors),
             Err(error) => ("FAILED", "127:0".into(), Vec::new(), format!("{error}\n").into_bytes()),
@@ -109,23 +110,40 @@ impl Job {
         let _ = fs::remove_dir_all(&self.dir);
     }
 
+    /// A job that names a directory has files, which its client may upload after the job.
+    async fn wait_for_upload(&self, job: &str, file: &str) -> io::Result<Upload> {
+        let mut is_reported = false;
+        loop {
+            match self.api.read(file).await {
+                Err(ApiError::Refused { code: 404, .. }) if self.spec.submit_directory.is_empty() => {
+                    return Ok(Upload::default());
+                }
+                Err(ApiError::Refused { code: 404, .. } | ApiError::Silent { .. }) => {}
+                upload => return upload.map_err(io::Error::other),
+            }
+            if !std::mem::replace(&mut is_reported, true) {
+                self.tell(&format!("{job}/status"), json!({"state": "PENDING"})).await;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
     /// Runs the commands one after another, up to the first that fails. The result is the exit code with the signal,
     /// the output, and the errors.
-    async fn commands(&self, file: &str) -> io::Result<(String, Vec<u8>, Vec<u8>)> {
-        let upload = match self.api.read::<Upload>(file).await {
-            Err(ApiError::Refused { code: 404, .. }) => Upload::default(),
-            upload => upload.map_err(io::Error::other)?,
-        };
-        let dir = self.dir.clone();
+    async fn commands(&self, upload: io::Result<Upload>) -> io::Result<(String, Vec<u8>, Vec<u8>)> {
+        let (upload, dir) = (upload?, self.dir.clone());
         tokio::task::spawn_blocking(move || unpack(&upload.user_upload_file, &dir)).await??;
+        // The original client packs the directory itself, not only its contents.
+        let submitted = Path::new(&self.spec.submit_directory).file_name().map(|name| self.dir.join(name));
+        let dir = submitted.filter(|dir| dir.is_dir()).unwrap_or_else(|| self.dir.clone());
         let path = |given: &str, other: &str| {
             let name = Path::new(given).file_name().unwrap_or(other.as_ref());
-            self.dir.join(name)
+            dir.join(name)
         };
         let (output, errors) = (path(&self.spec.output_file, "out"), path(&self.spec.error_file, "err"));
         let commands = [self.spec.compile_commands.as_slice(), &self.spec.run_commands].concat().join("\n");
         let mut process = Process::command(&self.program, "sh");
-        process.args(["-ec", &commands]).current_dir(&self.dir);
+        process.args(["-ec", &commands]).current_dir(&dir);
         process.stdout(File::create(&output)?).stderr(File::create(&errors)?);
         let ended = Process::start(&mut process)?.wait().await?;
         let code = format!("{}:{}", ended.code().unwrap_or_default(), ended.signal().unwrap_or_default());
@@ -148,8 +166,13 @@ fn unpack(file: &str, dir: &Path) -> io::Result<()> {
     }
     let content = BASE64_STANDARD.decode(file).map_err(io::Error::other)?;
     let mut archive = ZipArchive::new(Cursor::new(content))?;
-    if archive.decompressed_size().is_none_or(|size| size > UNPACKED_MAX) {
-        return Err(io::Error::other(format!("the job's files exceed {UNPACKED_MAX} bytes")));
+    // A streamed archive does not declare its sizes in advance.
+    let mut size = 0;
+    for index in 0..archive.len() {
+        size += io::copy(&mut archive.by_index(index)?.take(UNPACKED_MAX - size + 1), &mut io::sink())?;
+        if size > UNPACKED_MAX {
+            return Err(io::Error::other(format!("the job's files exceed {UNPACKED_MAX} bytes")));
+        }
     }
     Ok(archive.extract(dir)?)
 }

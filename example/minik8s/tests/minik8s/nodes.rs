@@ -14,6 +14,9 @@ use crate::{ask, product, settings};
 /// An archive with the file `numbers`, which has the lines 1, 2 and 3.
 const ARCHIVE: &str = "UEsDBBQAAAAIAAAAIVzYVF93CAAAAAYAAAAHAAAAbnVtYmVyczPkMuIy5gIAUEsBAhQDFAAAAAgAAAAhXNhUX3cIAAAABgAAAAcAAAAAAAAAAAAAAKQBAAAAAG51bWJlcnNQSwUGAAAAAAEAAQA1AAAALQAAAAAA";
 
+/// A streamed archive with the file `work/a`, which says hello.
+const STREAMED: &str = "UEsDBBQACAAAAAAAIQAAAAAAAAAAAAAAAAAGAAAAd29yay9haGVsbG9QSwcIhqYQNgUAAAAFAAAAUEsBAhQDFAAIAAAAAAAhAIamEDYFAAAABQAAAAYAAAAAAAAAAAAAAIABAAAAAHdvcmsvYVBLBQYAAAAAAQABADQAAAA5AAAAAAA=";
+
 const SETS: &str = "/apis/v1/namespaces/default/replicasets";
 
 /// A node that is killed at the end of the test.
@@ -127,6 +130,21 @@ async fn pods_keep_their_number_while_a_node_and_the_leader_are_killed() {
     let status = read(&client, "/apis/v1/namespaces/default/jobs/sum/status").await;
     assert_eq!((&status["output"], &status["error"]), (&json!(["1", "2", "3"]), &json!(["no"])));
     assert_eq!(read(&client, "/apis/v1/namespaces/default/jobfiles/sum").await["outputFile"], "MQoyCjMK");
+
+    // The original client sends the job first, and then its directory.
+    let spec = json!({"submitDirectory": "/home/me/work", "runCommands": ["cat a"]});
+    write(&client, "POST", "/apis/v1/namespaces/default/jobs", json!({"metadata": {"name": "late"}, "spec": spec}))
+        .await;
+    has(&client, "/apis/v1/namespaces/default/jobs/late", "/status/state", json!("PENDING")).await;
+    let file = json!({"metadata": {"name": "late"}, "userUploadFile": STREAMED});
+    write(&client, "POST", "/apis/v1/namespaces/default/jobfiles", file).await;
+    has(&client, "/apis/v1/namespaces/default/jobs/late", "/status/output", json!(["hello"])).await;
+
+    // An autoscaler explains why it cannot scale a plain pod.
+    let spec = json!({"minReplicas": 2, "maxReplicas": 3, "workload": {"kind": "Pod", "metadata": {"name": "once"}}});
+    write(&client, "POST", "/apis/v1/namespaces/other/hpa", json!({"metadata": {"name": "h"}, "spec": spec})).await;
+    let message = "once is neither a ReplicaSet nor a pod of one; create a ReplicaSet to scale it";
+    has(&client, "/apis/v1/namespaces/other/hpa/h", "/status/message", json!(message)).await;
 
     drop(first);
     let pods = running(&client, 3, |_, node| node == "n2").await;
