@@ -140,6 +140,7 @@ fn owner_role() -> ClusterRole {
         rule(&everything, "", &kinds),
         rule(&everything, "coordination.k8s.io", &["leases"]),
         rule(&everything, RBAC, &["roles", "rolebindings"]),
+        rule(&["get", "list", "watch"], "metering.hypercloud", &["usages"]),
     ];
     ClusterRole { metadata: named(OWNER_ROLE), rules: Some(rules), ..ClusterRole::default() }
 }
