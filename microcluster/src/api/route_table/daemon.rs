@@ -76,6 +76,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .fails_with(CONFIG_ERRORS),
         patch("/core/1.0/daemon/servers", "Move additional servers", daemon::servers_move)
+            .without_quorum()
             .phase(Phase::Always)
             .target()
             .details(
