@@ -22,7 +22,7 @@ use crate::cluster::recovery_members::{check, listed, membership, rewrite};
 use crate::cluster::{MembersError, RaftMember, jump_ahead};
 use crate::config::MemberConfig;
 use crate::db::offline_recovery::{Draft, Outline, look};
-use crate::state_dir::{FileError, StateDir, read_file};
+use crate::state_dir::{FileError, StateDir, read_file, reject_go_directory};
 use crate::tasks::blocking;
 
 use archive::Meta;
@@ -235,6 +235,7 @@ fn unfinished(FileError { action, path, source }: FileError) -> RecoverError {
 
 /// Reads the configuration of a member from its state directory, or from the copy if `daemon.yaml` is lost.
 fn member_config(path: &Path) -> Result<MemberConfig, RecoverError> {
+    reject_go_directory(path)?;
     let not_member = |reason: String| RecoverError::NotMember { path: path.to_owned(), reason };
     let text = match read_file(&path.join("daemon.yaml"))? {
         Some(text) => Some(text),

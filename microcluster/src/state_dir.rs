@@ -15,7 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::config::MemberConfig;
 use crate::error::Chain;
 
-pub(crate) use exclusive_lock::OpenError;
+pub(crate) use exclusive_lock::{GO_ADVICE, OpenError, reject_go_directory};
 use files::stems;
 pub(crate) use files::{
     FileError, MODE_PUBLIC, MODE_SECRET, failed, ignore_missing, read_file, remove_directory, remove_file,

@@ -170,6 +170,9 @@ impl From<state_dir::OpenError> for StartError {
     fn from(error: state_dir::OpenError) -> Self {
         match error {
             state_dir::OpenError::Held { path } => StartError::Held { path },
+            state_dir::OpenError::OfGoDaemon { path } => {
+                StartError::Content { path, reason: state_dir::GO_ADVICE.to_owned() }
+            }
             state_dir::OpenError::Io { path, source } => {
                 StartError::File { action: "use the state directory", path, source }
             }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::RegenerateError;
 use crate::cluster::MembersError;
 use crate::db::offline_recovery::OfflineError;
-use crate::state_dir::{FileError, OpenError};
+use crate::state_dir::{FileError, GO_ADVICE, OpenError};
 use crate::tasks::TaskLost;
 
 /// Why a recovery failed. Nothing was changed, except in the case of [`RecoverError::Unfinished`].
@@ -93,6 +93,7 @@ impl From<OpenError> for RecoverError {
     fn from(error: OpenError) -> Self {
         match error {
             OpenError::Held { path } => RecoverError::Held { path },
+            OpenError::OfGoDaemon { path } => RecoverError::NotMember { path, reason: GO_ADVICE.to_owned() },
             OpenError::Io { path, source } => RecoverError::File { action: "use the state directory", path, source },
         }
     }

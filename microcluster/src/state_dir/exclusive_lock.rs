@@ -12,6 +12,11 @@ use super::StateDir;
 use super::files::{MODE_SECRET, create_directory, remove_temporary_files};
 
 const LOCK: &str = "daemon.lock";
+/// Files that only dqlite creates in the directory of the database.
+const DQLITE_FILES: [&str; 4] = ["info.yaml", "cluster.yaml", "dqlite-lock", "metadata1"];
+/// What to do with the state directory of a Go daemon.
+pub(crate) const GO_ADVICE: &str = "it belongs to a Go microcluster daemon, whose dqlite database this daemon cannot \
+    read. Nothing was changed. Use a new state directory, and import the data as doc/from-go.md describes";
 
 /// Why a state directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -21,6 +26,8 @@ pub(crate) enum OpenError {
         .path.display()
     )]
     Held { path: PathBuf },
+    #[error("{} cannot be used: {GO_ADVICE}", .path.display())]
+    OfGoDaemon { path: PathBuf },
     #[error("cannot use the state directory {}", .path.display())]
     Io { path: PathBuf, source: io::Error },
 }
@@ -28,6 +35,7 @@ pub(crate) enum OpenError {
 impl StateDir {
     /// Creates the directory if it is missing, locks it, and removes files that a crash has left half written.
     pub fn open(path: &Path) -> Result<StateDir, OpenError> {
+        reject_go_directory(path)?;
         let io = |source| OpenError::Io { path: path.into(), source };
         create_directory(path).map_err(io)?;
         // Absolute, because the working directory may change.
@@ -54,4 +62,13 @@ impl StateDir {
         }
         Ok(StateDir { path: Arc::new(path), _lock: Arc::new(lock), key_pairs: Arc::default() })
     }
+}
+
+/// Fails for the state directory of a Go daemon. Its keys have the same file names, so a reset would delete them.
+pub(crate) fn reject_go_directory(path: &Path) -> Result<(), OpenError> {
+    let has = |name: &str| path.join("database").join(name).exists();
+    if DQLITE_FILES.into_iter().any(has) && !has("log") {
+        return Err(OpenError::OfGoDaemon { path: path.into() });
+    }
+    Ok(())
 }
