@@ -319,6 +319,14 @@ impl Builder {
         self
     }
 
+    /// For tests: lengthens the 500 ms after which an unresponsive member counts as down. The leader skips the hooks of
+    /// such a member, so a test of exact hook calls needs more time on a busy machine. Elections are not affected.
+    #[cfg(feature = "test-util")]
+    pub fn extra_response_time(mut self, extra: Duration) -> Self {
+        self.application.settings.extra_response_time = extra.min(HOOK_TIMEOUT_MAX);
+        self
+    }
+
     /// For tests: makes this daemon report a different SQLite version number.
     #[cfg(feature = "test-util")]
     pub fn sqlite_version(mut self, number: u64) -> Self {

@@ -117,6 +117,8 @@ pub(crate) struct Settings {
     pub broadcasts_config: bool,
     /// How long an admitted joiner may take to ask for its confirmation.
     pub pending_timeout: Duration,
+    /// Added to the time after which an unresponsive member counts as down. Only tests set it.
+    pub extra_response_time: Duration,
     /// The version number of the SQLite that applies statements.
     pub sqlite: u64,
     /// How many schema updates each module has; `None` for a module that the application has given up.

@@ -43,6 +43,8 @@ pub(crate) struct LocalMember {
     pub cluster_certificate: CertificateCell,
     /// Wakes the membership reconciler.
     pub reconcile_due: Notify,
+    /// Added to the time after which an unresponsive member counts as down.
+    pub extra_response_time: Duration,
 }
 
 impl LocalMember {

@@ -23,6 +23,7 @@ impl Settings {
             drain_timeout: Duration::from_secs(5),
             hook_timeout: Duration::from_secs(60),
             pending_timeout: Duration::from_secs(60),
+            extra_response_time: Duration::ZERO,
             sqlite: u64::from(rusqlite::version_number().unsigned_abs()),
             ..Settings::default()
         }

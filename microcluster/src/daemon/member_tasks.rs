@@ -111,6 +111,7 @@ impl CoreShared {
             peers,
             cluster_certificate: CertificateCell::new(cluster),
             reconcile_due: Notify::new(),
+            extra_response_time: state.settings().extra_response_time,
         });
         let parts = |hooks| NodeParts {
             local,

@@ -57,9 +57,14 @@ impl LocalMember {
         join_all(calls).await;
     }
 
+    /// A timeout after which a member counts as down, with the extra time of a test.
+    pub fn lengthened(&self, ResponseTimeout { silence, least }: ResponseTimeout) -> ResponseTimeout {
+        ResponseTimeout { silence: silence + self.extra_response_time, least: least + self.extra_response_time }
+    }
+
     /// Whether a member answers a new ping.
     pub async fn responds(&self, row: &MemberRow) -> bool {
-        self.system_db.is_there(row.id, &row.identity.address.to_string(), ALIVE).await.is_ok()
+        self.system_db.is_there(row.id, &row.identity.address.to_string(), self.lengthened(ALIVE)).await.is_ok()
     }
 
     /// Runs `work`, which needs another member. Returns `None` as soon as that member stops answering.
@@ -73,7 +78,7 @@ impl LocalMember {
         tokio::select! {
             biased;
             done = work => Some(done),
-            () = self.system_db.gone(row.id, &address, patience) => None,
+            () = self.system_db.gone(row.id, &address, self.lengthened(patience)) => None,
         }
     }
 }

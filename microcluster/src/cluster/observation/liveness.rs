@@ -158,9 +158,9 @@ impl Liveness {
     /// Whether a member answers now. There is no new ping if the member is known to be silent, so that the steps of a
     /// change do not each wait for it.
     pub async fn is_alive(&self, row: &MemberRow) -> bool {
-        let address = row.identity.address.to_string();
+        let (address, silence) = (row.identity.address.to_string(), self.local.lengthened(ALIVE).silence);
         // It has missed several heartbeats, and all of Raft's requests since.
-        if self.unreachable().contains(&row.id) && self.system_db.is_unresponsive(row.id, &address, ALIVE.silence) {
+        if self.unreachable().contains(&row.id) && self.system_db.is_unresponsive(row.id, &address, silence) {
             return false;
         }
         self.local.responds(row).await

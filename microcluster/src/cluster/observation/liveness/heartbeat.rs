@@ -41,8 +41,9 @@ impl Liveness {
     pub async fn heartbeat(&self, is_periodic: bool) -> Result<RoleChanges, db::Error> {
         let rows = self.system_db.read(Consistency::Local, members::all).await?;
         let (stored, last) = (self.system_db.stored(), self.system_db.status().last_log_index);
+        let patience = self.local.lengthened(ALIVE);
         let applied_index = async |row: &MemberRow| {
-            Some(self.system_db.is_there(row.id, &row.identity.address.to_string(), ALIVE).await.ok()?.applied_index)
+            Some(self.system_db.is_there(row.id, &row.identity.address.to_string(), patience).await.ok()?.applied_index)
         };
         let applied = fan_out::each(&rows, applied_index).await;
         let alive: Vec<NodeId> = applied.keys().copied().collect();

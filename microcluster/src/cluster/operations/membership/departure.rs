@@ -77,7 +77,8 @@ impl MembershipChanges {
             );
             return;
         }
-        let client = self.local.peers.client(*address).timeout(TELL_TIMEOUT).notification();
+        let client =
+            self.local.peers.client(*address).timeout(TELL_TIMEOUT + self.local.extra_response_time).notification();
         // With the id, because a member of the same name may have joined before this request arrives.
         let delete_data = if delete_data { "&delete-data=1" } else { "" };
         let path = format!("/core/internal/cluster/{name}?force={}&id={}{delete_data}", u8::from(force), row.id);
