@@ -14,11 +14,13 @@ use crate::tasks::blocking;
 
 /// How long a leader tries to hand over before it stops.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Pause before another attempt to transfer the vote.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How long a stop waits for a bootstrap or a join to reach a step at which it can be interrupted.
 const INIT_STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Core {
-    /// Hands over the leadership, drains the requests, and stops each part before those that it needs.
+    /// Transfers the vote and the leadership, drains the requests, and stops each part before those that it needs.
     pub(super) async fn stop(self) {
         let shared = self.shared;
         // Later commands are answered that the daemon stops.
@@ -38,6 +40,7 @@ impl Core {
             if let Some(shipping) = &shipping {
                 shipping.flush_before_stop(&node).await;
             }
+            transfer_vote(&node).await;
             transfer_leadership(&node).await;
         }
         // The drain time counts once for all listeners, not once for each.
@@ -85,6 +88,29 @@ impl CoreShared {
         if let Err(e) = self.application.hooks.run_within(&self.state, None, Event::OnStop, limit).await {
             tracing::error!(error = %Chain(&e), "a hook failed during shutdown");
         }
+    }
+}
+
+/// If this member votes and another can take over, has the leader swap them. A failure does not prevent the shutdown.
+async fn transfer_vote(node: &Node) {
+    let membership = &node.membership;
+    let transfer = async {
+        while membership.has_successor().await {
+            if node.system_db.status().is_leader() {
+                // First the others that are stopping, so that the next leader is a member that stays.
+                if let Err(e) = membership.replace_stopping_voters().await {
+                    tracing::debug!(error = %e, "cannot replace the other stopping voters");
+                }
+                transfer_leadership(node).await;
+            }
+            if membership.request_vote_transfer().await {
+                return;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    };
+    if tokio::time::timeout(membership.vote_transfer_timeout(), Box::pin(transfer)).await.is_err() {
+        tracing::warn!("this member may stop with its vote, because the leader has not replaced it in time");
     }
 }
 

@@ -110,6 +110,8 @@ pub(super) const ROUTES: &[Row] = &[
     ("POST /core/internal/certificates", "", [200, 200, 403, 403, 403, 503]),
     ("POST /core/internal/heartbeat", "{}", [200, 200, 403, 403, 403, 503]),
     ("POST /core/internal/hooks/nobody", "{}", [404, 404, 403, 403, 403, 503]),
+    ("GET /core/internal/votes", "", [200, 200, 403, 403, 403, 503]),
+    ("POST /core/internal/votes", "", [200, 200, 403, 403, 403, 503]),
     ("GET /core/internal/jobs", "", [200, 200, 403, 403, 403, 503]),
     ("GET /core/internal/backup", "", [200, 200, 403, 403, 403, 503]),
     ("POST /core/internal/presence", r#"{"group":"a","names":[]}"#, [200, 200, 403, 403, 403, 503]),

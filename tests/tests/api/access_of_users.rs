@@ -99,6 +99,8 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("POST /core/internal/certificates", [403, 403, 403, 403, 403]),
     ("POST /core/internal/heartbeat", [403, 403, 403, 403, 403]),
     ("POST /core/internal/hooks/nobody", [403, 403, 403, 403, 403]),
+    ("GET /core/internal/votes", [403, 403, 403, 403, 403]),
+    ("POST /core/internal/votes", [403, 403, 403, 403, 403]),
     ("GET /core/internal/jobs", [403, 403, 403, 403, 403]),
     ("GET /core/internal/backup", [403, 403, 403, 403, 403]),
     ("POST /core/internal/presence", [403, 403, 403, 403, 403]),

@@ -43,6 +43,11 @@ pub impl Database {
         self.change(move |raft| async move { raft.set_voters(voters).await }).await
     }
 
+    /// Whether this leader is sending a snapshot, which a change of the voters would restart.
+    fn is_sending_snapshot(&self) -> bool {
+        self.inner.consensus.transfers.is_running()
+    }
+
     /// Removes a voter or a learner.
     async fn remove_node(&self, id: NodeId) -> Result<(), Error> {
         self.change(move |raft| async move { raft.remove_node(id).await }).await

@@ -11,7 +11,7 @@ use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName};
 use crate::api::leader_forwarding::{self, Outcome};
 use crate::backup::{BackupPhase, Backups};
-use crate::cluster::HookError;
+use crate::cluster::{Candidacy, HookError, Votes};
 use crate::error::{Error, Result};
 use crate::jobs::{Progress, Running};
 use crate::presence::{Memory, PresenceQuery, PresenceReport};
@@ -57,6 +57,18 @@ pub async fn hook_run(
     };
     state.node()?.hooks.run_here(hook, flags.number("join")?).await?;
     Ok(EMPTY)
+}
+
+/// GET `/core/internal/votes`: whether this member can take a vote. With `index`, it first waits for that entry.
+pub async fn candidacy_show(state: State, flags: Flags) -> Result<ApiResponse<Candidacy>> {
+    let node = state.joined_node()?;
+    let is_serving = state.is_member() && node.upgrades.check_serving().is_ok();
+    Ok(ApiResponse(node.membership.own_candidacy(is_serving, flags.number("index")?).await))
+}
+
+/// POST `/core/internal/votes`: the leader replaces the voters that are stopping.
+pub async fn votes_transfer(state: State) -> Result<ApiResponse<Votes>> {
+    Ok(ApiResponse(state.node()?.membership.replace_stopping_voters().await?))
 }
 
 /// GET `/core/internal/jobs`: the jobs that run on this member. The next member waits for their end.

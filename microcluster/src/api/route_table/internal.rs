@@ -34,6 +34,8 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::POST, "/core/internal/certificates", certificates::certificates_nudge),
         Route::new(Method::POST, "/core/internal/heartbeat", internal::heartbeat_run),
         Route::new(Method::POST, "/core/internal/hooks/{hook}", internal::hook_run).target(),
+        Route::new(Method::GET, "/core/internal/votes", internal::candidacy_show).phase(Phase::Joining).reserved(),
+        Route::new(Method::POST, "/core/internal/votes", internal::votes_transfer).leader(),
         Route::new(Method::GET, "/core/internal/jobs", internal::jobs_show),
         Route::new(Method::GET, "/core/internal/backup", internal::backup_phase_show),
         Route::new(Method::POST, "/core/internal/presence", internal::presence_show),

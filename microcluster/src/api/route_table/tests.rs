@@ -108,6 +108,8 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/internal/certificates", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/heartbeat", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/hooks/{hook}", "POST", "ut", Access::Member, Phase::Member, Done::Target),
+    ("/core/internal/votes", "GET", "ut", Access::Member, Phase::Joining, Done::Here),
+    ("/core/internal/votes", "POST", "ut", Access::Member, Phase::Member, Done::Leader),
     ("/core/internal/jobs", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/backup", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/presence", "POST", "ut", Access::Member, Phase::Member, Done::Here),

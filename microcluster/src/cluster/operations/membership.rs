@@ -8,10 +8,11 @@ mod quorum;
 mod reconcile;
 mod removal;
 pub mod role_assignment;
+mod vote_transfer;
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
@@ -20,6 +21,7 @@ pub(crate) use self::announce::{Announcer, keep_address};
 pub(crate) use self::reconcile::keep_reconciled;
 use self::removal::RunningRemovals;
 pub(crate) use self::removal::{Removal, RemoveError};
+pub(crate) use self::vote_transfer::{Candidacy, Votes};
 use crate::cluster::hooks::calls::HookCalls;
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
@@ -46,6 +48,8 @@ pub(crate) struct MembershipChanges {
     /// Joiners that have asked since the reconciler last ran. Their timeout begins again.
     pub waiting: Mutex<HashSet<NodeId>>,
     removals: RunningRemovals,
+    /// When a leader last considered this member for a vote.
+    vote_offered_at: Mutex<Option<Instant>>,
     /// How long an admitted joiner may take to ask for its confirmation while this member leads.
     pending_timeout: Duration,
 }
@@ -70,6 +74,7 @@ impl MembershipChanges {
             confirming: Mutex::default(),
             waiting: Mutex::default(),
             removals: RunningRemovals::default(),
+            vote_offered_at: Mutex::default(),
             pending_timeout,
         }
     }

@@ -16,6 +16,11 @@ pub(in crate::cli) enum Problem {
     #[error("{}", no_quorum(unresponsive))]
     NoQuorum { unresponsive: String },
     #[error(
+        "Votes move when members shut down, so this member may not know the last voters. Before you consider a \
+         recovery, also start: {members}"
+    )]
+    PossibleVoters { members: String },
+    #[error(
         "Too few voters have data: the database is missing or corrupt on {members}. Follow the disaster recovery \
          guide: stop all daemons, and run on a member that has its data: microctl cluster edit"
     )]
@@ -222,6 +227,7 @@ mod tests {
             Problem::Damaged { member: text(), reason: text() },
             Problem::AwaitsRebuild { member: text(), reason: text() },
             Problem::Storage { member: text(), failure: text() },
+            Problem::PossibleVoters { members: text() },
             Problem::CutOff,
             Problem::NoWrites { reason: text() },
             Problem::Unconfirmed { members: text(), reason: text() },

@@ -68,6 +68,11 @@ impl SnapshotTransfers {
         let (count, ended) = *self.0.lock();
         count > 0 || ended.is_some_and(|ended| ended.elapsed() < CATCH_UP)
     }
+
+    /// Whether a snapshot is being sent.
+    pub fn is_running(&self) -> bool {
+        self.0.lock().0 > 0
+    }
 }
 
 impl SnapshotTransfer {

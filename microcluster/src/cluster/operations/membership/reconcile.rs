@@ -165,12 +165,12 @@ impl MembershipChanges {
         })
     }
 
-    /// Whether a new voter does not answer. Such a member is not chosen again until it answers. A new leader has no
-    /// heartbeats to judge by, and a recovered cluster would lose its quorum again with a dead voter.
+    /// Whether a new voter is unresponsive or stopping. It is not chosen again until it answers a heartbeat. A new
+    /// leader has no heartbeats to judge by, and a recovered cluster would lose its quorum again with a dead voter.
     async fn has_unresponsive_new_voter(&self, voters: &BTreeSet<NodeId>, rows: &[MemberRow]) -> bool {
         let present = self.system_db.status().voters;
         let new_voters = rows.iter().filter(|row| voters.contains(&row.id) && !present.contains(&row.id));
-        let unresponsive = fan_out::each(new_voters, async |row| (!self.local.responds(row).await).then_some(())).await;
+        let unresponsive = fan_out::each(new_voters, async |row| (!self.is_staying_up(row).await).then_some(())).await;
         unresponsive.keys().for_each(|id| self.liveness.mark_unreachable(*id));
         !unresponsive.is_empty()
     }

@@ -78,6 +78,21 @@ pub(crate) fn next_voters(
     next
 }
 
+/// The members that may take the vote of the voter `stopping`, the best first. The failure domain in which the leader
+/// should be keeps its last voter.
+pub(crate) fn successors(members: &Candidates, stopping: NodeId, leader_domain: u64) -> Vec<NodeId> {
+    let Some(voter) = members.get(&stopping) else { return Vec::new() };
+    let votes = |id: &NodeId| members[id].role == Some(FullRole::Voter);
+    let remaining: BTreeSet<NodeId> = members.keys().copied().filter(|id| votes(id) && *id != stopping).collect();
+    let is_last =
+        leader_domain != 0 && voter.failure_domain == leader_domain && neighbours(members, &remaining, stopping) == 0;
+    let is_eligible =
+        |id: &NodeId| !votes(id) && members[id].may_vote && (!is_last || members[id].failure_domain == leader_domain);
+    let mut successors: Vec<NodeId> = members.keys().copied().filter(is_eligible).collect();
+    successors.sort_by_key(|id| preference(members, &remaining, *id));
+    successors
+}
+
 /// How the members for one role are chosen.
 struct Choice {
     role: FullRole,
@@ -133,17 +148,13 @@ impl Choice {
         }
     }
 
-    /// The next member to choose. The order is: members that answer, members that keep up, domains with the fewest
-    /// chosen members, the present role, the lowest id.
+    /// The next member to choose.
     fn best(&self, pool: &Candidates, chosen: &BTreeSet<NodeId>) -> Option<NodeId> {
         // A silent spare stays spare: after a recovery, an operator has given this role to the lost members.
         let may_be_unresponsive = |member: &Candidate| !self.needs_answer && member.role != Some(FullRole::Spare);
         let is_able = |member: &Candidate| member.is_reachable || may_be_unresponsive(member);
         let free = pool.iter().filter(|(id, member)| !chosen.contains(id) && is_able(member));
-        let key = |id: NodeId, member: &Candidate| {
-            (!member.is_reachable, member.is_lagging, neighbours(pool, chosen, id), rank(member.role), id)
-        };
-        free.map(|(id, member)| key(*id, member)).min().map(|(.., id)| id)
+        free.map(|(id, _)| *id).min_by_key(|id| preference(pool, chosen, *id))
     }
 
     /// The next chosen member to drop. The order is: silent members, domains with the most chosen members, the highest
@@ -153,6 +164,13 @@ impl Choice {
         free.max_by_key(|id| (!pool[*id].is_reachable, neighbours(pool, chosen, **id), pool[*id].is_lagging, **id))
             .copied()
     }
+}
+
+/// The order in which members get a role: those that respond, those that keep up, domains with the fewest chosen
+/// members, the present role, the lowest ID.
+fn preference(pool: &Candidates, chosen: &BTreeSet<NodeId>, id: NodeId) -> (bool, bool, usize, u8, NodeId) {
+    let member = &pool[&id];
+    (!member.is_reachable, member.is_lagging, neighbours(pool, chosen, id), rank(member.role), id)
 }
 
 /// How many other chosen members are in the failure domain of this member.
@@ -198,6 +216,17 @@ mod tests {
 
     fn candidate(role: Option<FullRole>, failure_domain: u64) -> Candidate {
         Candidate { role, failure_domain, is_reachable: true, may_vote: true, is_lagging: false }
+    }
+
+    #[test]
+    fn a_vote_goes_to_a_free_domain_unless_the_leader_domain_needs_it() {
+        let roles = [(Voter, 1), (Voter, 2), (Voter, 3), (StandBy, 2), (Spare, 1), (Spare, 1)];
+        let mut members: Candidates = (1..).zip(roles.map(|(role, domain)| candidate(Some(role), domain))).collect();
+        members.entry(6).and_modify(|member| member.may_vote = false);
+        assert_eq!(successors(&members, 1, 0), [5, 4]);
+        assert_eq!(successors(&members, 1, 1), [5]);
+        assert_eq!(successors(&members, 3, 1), [4, 5]);
+        assert!(successors(&members, 3, 3).is_empty());
     }
 
     fn unresponsive(mut members: Candidates, ids: &[NodeId]) -> Candidates {

@@ -34,7 +34,15 @@ pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
         let others_write =
             survey.probes.iter().any(|(name, probe)| *name != report.status.name && probe.write.error.is_none());
         let is_cut_off = others_write && !running.is_empty();
-        problems.push(if is_cut_off { Problem::CutOff } else { Problem::NoQuorum { unresponsive: list(down) } });
+        let down = || unreachable(survey).filter(|report| down.contains(&&report.member.name));
+        let voters = list(down().filter(|it| it.member.role == Role::Voter).map(|it| &it.member.name));
+        let may_vote = |it: &&MemberReport| !matches!(it.member.role, Role::Voter | Role::Pending) && !it.never_votes;
+        let members = list(down().filter(may_vote).map(|it| &it.member.name));
+        problems.push(if is_cut_off { Problem::CutOff } else { Problem::NoQuorum { unresponsive: voters } });
+        // A member that has missed a recovery must not be started.
+        if !is_cut_off && !members.is_empty() && !report.is_recovered {
+            problems.push(Problem::PossibleVoters { members });
+        }
     }
     problems
 }
