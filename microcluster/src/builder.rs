@@ -290,7 +290,7 @@ impl Builder {
         self
     }
 
-    /// Sets the timeout for a hook, including the time it waits for other hooks. Default: 60 s. The daemon's own
+    /// Sets the timeout for a hook. Default: 60 s. A hook may first wait as long for other hooks. The daemon's own
     /// timeouts allow for this time. A client without its own timeout waits ten minutes for a bootstrap, join, removal
     /// or configuration change.
     pub fn hook_timeout(mut self, timeout: Duration) -> Self {
@@ -299,7 +299,8 @@ impl Builder {
     }
 
     /// Sets a separate timeout for [`Hooks::on_start`], for an application that takes long to start its services.
-    /// `Duration::MAX` disables it. Default: the [timeout of all hooks](Builder::hook_timeout).
+    /// `Duration::MAX` disables it. Default: the [timeout of all hooks](Builder::hook_timeout), not counting the time
+    /// for which `on_start` blocks its thread.
     pub fn on_start_timeout(mut self, timeout: Duration) -> Self {
         self.application.settings.on_start_timeout = Some(timeout.min(HOOK_TIMEOUT_MAX));
         self

@@ -1,5 +1,6 @@
 //! Lifecycle hooks: application code that runs when the daemon or its cluster changes.
 
+mod execution;
 mod order_and_failures;
 mod reconciler;
 mod runner;
@@ -46,9 +47,11 @@ pub(crate) use runner::Runner;
 ///   remaining hooks do not run.
 /// - **Concurrency.** A member runs one hook at a time, so a hook must not wait for a request that runs a hook on the
 ///   same member.
-/// - **Timeout.** [`Builder::hook_timeout`](crate::Builder::hook_timeout) covers both waiting for other hooks and
-///   running. When it expires, [`State::cancelled`] completes; half a second later the hook is dropped and counts as
-///   failed.
+/// - **Timeout.** [`Builder::hook_timeout`](crate::Builder::hook_timeout) limits the wait for other hooks, and then the
+///   hook itself. When it expires, [`State::cancelled`] completes; half a second later the hook is dropped and counts
+///   as failed.
+/// - **Blocking.** With a multi-threaded runtime, hooks have their own thread. One that blocks it still fails at its
+///   timeout, and no other hook starts until it returns. On a current-thread runtime, it stalls the application.
 /// - **Failure.** A hook fails if it returns an error, panics or times out. Unless its documentation says otherwise,
 ///   this rolls back the event on every member, but not the hooks' own side effects.
 /// - **Idempotency.** Hooks must be idempotent, because they run again after a retry, and after a crash that

@@ -40,6 +40,12 @@ pub struct MemberProbe {
     /// Why the member does not keep up with the log: it is catching up, applies a long write, or has a slow disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag: Option<String>,
+    /// The late hooks that are failing on the member, by the name of the member that they are about, with the reasons.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub failed_hooks: BTreeMap<Name, String>,
+    /// The hook that is blocking its thread, if that stalls the application or has outlasted the hook's timeout.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocked_hook: Option<String>,
 }
 
 /// The result of a test write or a ping.

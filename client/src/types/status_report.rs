@@ -75,6 +75,9 @@ pub struct DaemonReport {
     /// keeps retrying.
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub failed_hooks: BTreeMap<Name, String>,
+    /// The hook that is blocking its thread, if that stalls the application or has outlasted the hook's timeout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked_hook: Option<String>,
 }
 
 /// The status of a member's scheduled backups.
@@ -157,6 +160,7 @@ impl DaemonReport {
             divergences: Vec::new(),
             is_recovered: false,
             failed_hooks: BTreeMap::new(),
+            blocked_hook: None,
         }
     }
 }

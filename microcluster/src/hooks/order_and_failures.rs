@@ -138,6 +138,10 @@ impl ApplicationHooks {
         all
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
     /// Adds hooks after the present ones.
     pub fn add(&mut self, hooks: impl Hooks) {
         self.all.push(Arc::new(hooks));

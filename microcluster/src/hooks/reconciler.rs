@@ -104,7 +104,7 @@ impl Runner {
         is_done
     }
 
-    /// Runs the hooks that are due for one member, within one hook timeout.
+    /// Runs the hooks that are due for one member, as far as they can start within one hook timeout.
     async fn deliver(
         &self,
         state: &State,
@@ -118,7 +118,10 @@ impl Runner {
         let rows = timeout_at(deadline, node.system_db.read(Consistency::Linearizable, members::all)).await;
         let rows = rows.unwrap_or(Err(db::Error::Busy { detail: "this member cannot catch up with the leader" }))?;
         let run = async |event| {
-            self.run_within(state, Some(node.clone()), event, deadline.saturating_duration_since(Instant::now())).await
+            if Instant::now() >= deadline {
+                return Err(DeliveryError::Busy);
+            }
+            Ok(self.start_by(state, node.clone(), event, deadline).await?)
         };
         for change in record.changes(&rows, join, announces) {
             match change {

@@ -8,13 +8,18 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use microcluster_client::Hook;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
+use super::execution::{Call, HookThread, Stopwatch};
 use super::order_and_failures::{ApplicationHooks, Event};
 use crate::cluster::members::JoinId;
 use crate::cluster::{HookError, Node, NodeHooks, RoleChanges};
-use crate::error::Chain;
+use crate::db::{Requester, RevocableWrites};
+use crate::error::{Chain, Error};
+use crate::runtimes::Runtimes;
 use crate::state::State;
 use crate::tasks::panic_message;
 
@@ -28,16 +33,22 @@ pub(crate) struct Runner(Arc<HookQueue>);
 struct HookQueue {
     hooks: ApplicationHooks,
     timeout: Duration,
-    /// Held by the running hook.
-    turn: tokio::sync::Mutex<()>,
-    /// The hook that started last, for the error of a hook that waits too long.
-    latest: Mutex<&'static str>,
+    /// Held by a hook until it returns or is dropped, which is after its timeout if it blocks.
+    turn: Arc<tokio::sync::Mutex<()>>,
+    /// The hook that started last.
+    latest: Mutex<Option<Arc<Stopwatch>>>,
+    thread: HookThread,
 }
 
 impl Runner {
     pub fn new(hooks: ApplicationHooks, timeout: Duration) -> Self {
-        let latest = Mutex::new("another hook");
-        Runner(Arc::new(HookQueue { hooks, timeout, turn: tokio::sync::Mutex::default(), latest }))
+        Runner(Arc::new(HookQueue {
+            hooks,
+            timeout,
+            turn: Arc::default(),
+            latest: Mutex::default(),
+            thread: HookThread::default(),
+        }))
     }
 
     /// Runs the hook of an event. `node` is this daemon as a member, if the lifecycle does not have it.
@@ -62,9 +73,18 @@ impl Runner {
         event: Event,
         timeout: Duration,
     ) -> Result<(), HookError> {
-        let hook = event.hook();
-        let span = tracing::info_span!("hook", hook, member = state.name().as_ref().map(|name| name.as_str()));
-        self.0.run(state, node, event, timeout).instrument(span).await
+        self.0.run(state, node, event, timeout, timeout).await
+    }
+
+    /// As [`Runner::run`], for a caller that has used some of the time to wait for other hooks.
+    pub(super) async fn start_by(
+        &self,
+        state: &State,
+        node: Arc<Node>,
+        event: Event,
+        deadline: Instant,
+    ) -> Result<(), HookError> {
+        self.0.run(state, Some(node), event, deadline.saturating_duration_since(Instant::now()), self.0.timeout).await
     }
 
     pub(super) fn is_reconciling(&self) -> bool {
@@ -82,53 +102,99 @@ impl Runner {
 }
 
 impl HookQueue {
+    /// Waits up to `patience` for other hooks, and then up to `timeout` for this one.
     async fn run(
         &self,
         state: &State,
         node: Option<Arc<Node>>,
         event: Event,
+        patience: Duration,
         timeout: Duration,
     ) -> Result<(), HookError> {
         let hook = event.hook();
-        let deadline = tokio::time::Instant::now() + timeout;
-        let Ok(_turn) = tokio::time::timeout_at(deadline, self.turn.lock()).await else {
-            let running = *self.latest.lock();
-            return Err(HookError::NoTurn { hook, running, waited: timeout });
-        };
-        if state.stopping().is_cancelled() && !matches!(event, Event::OnStop) {
-            return Err(HookError::Stopped { hook });
-        }
-        *self.latest.lock() = hook;
-        tracing::debug!("running a hook");
         // The stop of the daemon cancels all hooks except `on_stop`.
         let cancelled = match event {
             Event::OnStop => CancellationToken::new(),
             _ => state.stopping().child_token(),
         };
+        let turn = cancelled.run_until_cancelled(tokio::time::timeout(patience, self.turn.clone().lock_owned())).await;
+        let turn = turn.filter(|_| !cancelled.is_cancelled()).ok_or(HookError::Stopped { hook })?.map_err(|_| {
+            let running = self.latest.lock().as_ref().map_or("another hook", |latest| latest.hook);
+            HookError::NoTurn { hook, running, waited: patience }
+        })?;
+        if self.hooks.is_empty() {
+            return Ok(());
+        }
+        let Runtimes { app, control, .. } = state.runtimes();
+        let stopwatch = Arc::new(Stopwatch::new(&app, hook, timeout));
+        *self.latest.lock() = Some(stopwatch.clone());
+        let warning = AbortOnDropHandle::new(control.spawn(stopwatch.clone().warn_of_blocking()));
+        // A timeout of `on_start` stops the daemon, so blocking counts only if the application has asked for that.
+        let may_block = matches!(event, Event::OnStart) && state.settings().on_start_timeout.is_none();
         let _open = node.clone().filter(|_| event.is_during_init()).map(|node| state.open_for_hook(node));
         let state = state.for_hook(node, event.new_identity(), event.departure(), cancelled.clone());
-        // Unwind safe: the future is dropped after a panic. The application has to keep its shared values consistent.
-        let call = AssertUnwindSafe(self.hooks.call(&state, &event)).catch_unwind();
-        let mut call = std::pin::pin!(call);
+        let writes = Arc::new(RevocableWrites::default());
+        let mut abandoned = RevokeOnDrop(Some(writes.clone()));
+        let hooks = self.call(state, event, writes);
+        let mut call = stopwatch.clone().measure(Box::pin(async move {
+            let _held = (turn, warning);
+            hooks.await
+        }));
+        if !stopwatch.is_inline {
+            let no_thread = |e| Error::internal(format!("cannot use the thread for hooks: {e}"));
+            call = self.thread.start(&app, hook, call).map_err(|e| HookError::Failed { hook, error: no_thread(e) })?;
+        }
+        let deadline = Instant::now() + timeout;
+        let expired = async {
+            tokio::time::sleep_until(deadline).await;
+            while may_block && Instant::now() < deadline + stopwatch.blocked_time() {
+                tokio::time::sleep(GRACE).await;
+            }
+        };
         let ended = tokio::select! {
-            ended = &mut call => Ok(ended),
-            () = tokio::time::sleep_until(deadline) => Err(HookError::TooLong { hook, limit: timeout }),
+            biased;
+            outcome = &mut call => Ok(outcome),
+            () = expired => Err(HookError::TooLong { hook, limit: timeout }),
             () = cancelled.cancelled() => Err(HookError::Stopped { hook }),
         };
-        let ended = match ended {
-            Ok(ended) => ended,
+        let outcome = match ended {
+            Ok(outcome) => outcome,
             Err(cut_off) => {
                 cancelled.cancel();
                 tokio::time::timeout(GRACE, call).await.map_err(|_| cut_off)?
             }
         };
-        match ended {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(HookError::Failed { hook, error }),
-            Err(panic) => {
-                tracing::error!(panic = panic_message(&*panic), "a hook panicked");
-                Err(HookError::Panicked { hook })
+        abandoned.0 = None;
+        outcome
+    }
+
+    /// The application's code for an event.
+    fn call(&self, state: State, event: Event, writes: Arc<RevocableWrites>) -> Call {
+        let (hooks, hook) = (self.hooks.clone(), event.hook());
+        let span = tracing::info_span!("hook", hook, member = state.name().as_ref().map(|name| name.as_str()));
+        let requester = Requester { writes: Some(writes), ..Requester::described_as(format!("hook {hook}")) };
+        let call = async move {
+            tracing::debug!("running a hook");
+            // Unwind safe: the future is dropped after a panic. The application keeps its shared values consistent.
+            match AssertUnwindSafe(hooks.call(&state, &event)).catch_unwind().await {
+                Ok(outcome) => outcome.map_err(|error| HookError::Failed { hook, error }),
+                Err(panic) => {
+                    tracing::error!(panic = panic_message(&*panic), "a hook panicked");
+                    Err(HookError::Panicked { hook })
+                }
             }
+        };
+        Box::pin(requester.scope(call).instrument(span))
+    }
+}
+
+/// Rejects the writes of a hook that continues after its caller has given up on it.
+struct RevokeOnDrop(Option<Arc<RevocableWrites>>);
+
+impl Drop for RevokeOnDrop {
+    fn drop(&mut self) {
+        if let Some(writes) = &self.0 {
+            writes.revoke();
         }
     }
 }
@@ -183,6 +249,10 @@ impl NodeHooks for ForNode {
         })
     }
 
+    fn blocked(&self) -> Option<String> {
+        self.runner.0.latest.lock().as_ref()?.report()
+    }
+
     fn is_stopping(&self) -> bool {
         self.state.stopping().is_cancelled()
     }
@@ -199,7 +269,7 @@ mod tests {
 
     use super::super::Hooks;
     use super::*;
-    use crate::error::{Error, Result as Done};
+    use crate::error::Result as Done;
 
     const TIMEOUT: Duration = Duration::from_millis(200);
 

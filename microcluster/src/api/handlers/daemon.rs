@@ -166,6 +166,7 @@ pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<Dae
     }
     (report.slow_writes, report.lag) = (slow_writes, lag);
     report.failed_hooks = node.known_members.failures.lock().clone();
+    report.blocked_hook = node.hooks.runner.blocked();
     report.not_reached_by = node.liveness.not_reached_by();
     report.cluster_name = node.settings.cluster_name().await?;
     report.backups = state.shared::<Backups>().and_then(|backups| backups.status(&state));

@@ -24,6 +24,8 @@ pub async fn probe_run(state: State) -> Result<ApiResponse<MemberProbe>> {
     let (write, links) = tokio::join!(node.health_probe.test_write(), node.health_probe.ping_peers());
     let mut probe = MemberProbe::default();
     (probe.write, probe.links) = (write, links?);
+    (probe.failed_hooks, probe.blocked_hook) =
+        (node.known_members.failures.lock().clone(), node.hooks.runner.blocked());
     (probe.settings, probe.renewal_error) = (uniform_settings(&state), node.certificates.renewal_error());
     probe.certificate_mismatches = state.certificate_mismatches();
     (probe.shortage, probe.large_wal) = (node.shortage(), node.system_db.wal_report());

@@ -39,6 +39,8 @@ pub(crate) trait NodeHooks: Send + Sync {
     fn announce(&self, hook: Hook, join: JoinId) -> BoxFuture<'_, Result<(), HookError>>;
     /// Runs `on_heartbeat`.
     fn heartbeat(&self, roles: RoleChanges) -> BoxFuture<'_, Result<(), HookError>>;
+    /// Describes the running hook, if it blocks its thread in a way that needs attention.
+    fn blocked(&self) -> Option<String>;
     /// Whether the daemon is stopping, so that no further hook starts.
     fn is_stopping(&self) -> bool;
     /// The timeout of a hook, which is the same on all members because they run the same application.
@@ -186,7 +188,7 @@ impl HookCalls {
                 }
             }
         };
-        tokio::time::timeout(self.runner.timeout() + RESPONSE_TIMEOUT, finished).await.ok();
+        tokio::time::timeout(self.call_timeout(), finished).await.ok();
     }
 
     /// As [`HookCalls::run_on`], but a member that has begun to leave counts as down.
@@ -221,6 +223,11 @@ impl HookCalls {
         })
     }
 
+    /// How long a member may take for a hook: it waits for other hooks, runs this one, and responds.
+    fn call_timeout(&self) -> Duration {
+        self.runner.timeout() * 2 + RESPONSE_TIMEOUT
+    }
+
     /// Asks twice, because a member that is going down can still answer a ping after it has closed another connection.
     async fn stays_alive(&self, row: &MemberRow) -> bool {
         if !self.liveness.is_alive(row).await {
@@ -232,7 +239,7 @@ impl HookCalls {
 
     async fn call(&self, row: &MemberRow, hook: &Hook, join: Option<JoinId>) -> Result<HookCall, HookError> {
         let client = self.local.peers.client_of(&row.identity.name, row.identity.address);
-        let client = client.timeout(self.runner.timeout() + RESPONSE_TIMEOUT).notification();
+        let client = client.timeout(self.call_timeout()).notification();
         let (begun, mut was_up) = (Instant::now(), false);
         let join = join.map(|join| format!("&join={join}")).unwrap_or_default();
         let path = format!("/core/internal/hooks/{}?target={}{join}", hook.name(), row.identity.name);

@@ -5,6 +5,7 @@ mod connectivity;
 mod diagnosis;
 mod disks;
 mod expiry;
+mod hooks;
 mod probes;
 mod shortages;
 
@@ -126,6 +127,8 @@ pub(in crate::cli) enum Problem {
     Job { name: String, reason: String },
     #[error("A late hook for the member {member} is failing: {reason}")]
     Hook { member: String, reason: String },
+    #[error("A hook is blocking on {member}: {what}. End the program that it waits for, or restart the daemon.")]
+    BlockedHook { member: String, what: String },
     /// `None`: it has expired.
     #[error(
         "The certificate {name} {}. To replace it, see: microctl certificates --help",
@@ -260,6 +263,7 @@ mod tests {
             Problem::Lagging { member: text(), lag: text() },
             Problem::Check { name: text(), reason: text() },
             Problem::Job { name: text(), reason: text() },
+            Problem::BlockedHook { member: text(), what: text() },
             Problem::Hook { member: text(), reason: text() },
             Problem::Certificate { name: text(), left: Some(text()) },
             Problem::Certificate { name: text(), left: None },

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use microcluster_client::{Member, MemberReport, MemberStatus, Role, RunningStatement, StatementKind, Timestamp};
 
 use super::disks::{disk, has_space};
-use super::{Problem, backups, connectivity, expiry, probes, shortages};
+use super::{Problem, backups, connectivity, expiry, hooks, probes, shortages};
 use crate::cli::status::details::upgrade;
 use crate::cli::status::evidence::Survey;
 
@@ -82,8 +82,7 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     problems.extend(failed(&report.failed_checks).map(|(name, reason)| Problem::Check { name, reason }));
     let jobs = report.jobs.iter().filter_map(|(name, job)| Some((name.clone(), job.error.clone()?)));
     problems.extend(jobs.map(|(name, reason)| Problem::Job { name, reason }));
-    let hooks = report.failed_hooks.iter();
-    problems.extend(hooks.map(|(name, reason)| Problem::Hook { member: name.to_string(), reason: reason.clone() }));
+    problems.extend(hooks::of(survey));
     problems.extend(expiry::of(survey, now));
     problems.extend(backups::of(survey, now));
     let issuers = report.failed_issuers.iter();
