@@ -2,6 +2,7 @@
 
 mod execution;
 mod order_and_failures;
+mod own_removal;
 mod reconciler;
 mod runner;
 
@@ -81,7 +82,8 @@ pub trait Hooks: Send + Sync + 'static {
     }
 
     /// Runs on a joining daemon once it has the database, before the other members run `on_new_member`, which therefore
-    /// sees its writes. If this hook fails, the join is rolled back, but not the writes.
+    /// sees its writes. If this hook fails, the join is rolled back, but not the writes. With
+    /// [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks), the members then run `post_remove` to undo them.
     #[doc(alias = "PreJoin")]
     fn on_joining(&self, state: &State, config: &InitConfig) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
@@ -127,6 +129,10 @@ pub trait Hooks: Send + Sync + 'static {
     /// left the cluster, where [`State::name`] is `None`. A failure is reported but rolls nothing back.
     /// [`State::departure`] returns the member that left.
     ///
+    /// A removal does not wait for the removed member's own call. With
+    /// [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks), that call is repeated until it succeeds, also
+    /// after a restart, and the daemon cannot bootstrap or join before.
+    ///
     /// With [`Builder::restart_hooks`](crate::Builder::restart_hooks), the removed member also runs `on_stop` before it
     /// leaves and `on_start` afterwards.
     fn post_remove(&self, state: &State, force: bool) -> impl Future<Output = Result<()>> + Send {
@@ -136,6 +142,18 @@ pub trait Hooks: Send + Sync + 'static {
     /// Runs concurrently on all members when another daemon joins, after that daemon's `pre_join` and before it can
     /// vote. Simultaneous joins take turns, so each joiner is told of those after it. Unresponsive members are skipped.
     fn on_new_member(&self, state: &State, member: &MemberLocal) -> impl Future<Output = Result<()>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Runs after another member's address or certificate has changed, with
+    /// [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks). `before` is what the last hook for that member
+    /// reported, so one call can cover several changes. A failure rolls nothing back; the call is retried.
+    fn on_member_update(
+        &self,
+        state: &State,
+        before: &MemberLocal,
+        after: &MemberLocal,
+    ) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
 
@@ -234,6 +252,15 @@ impl<H: Hooks> Hooks for Arc<H> {
 
     fn on_new_member(&self, state: &State, member: &MemberLocal) -> impl Future<Output = Result<()>> + Send {
         H::on_new_member(self, state, member)
+    }
+
+    fn on_member_update(
+        &self,
+        state: &State,
+        before: &MemberLocal,
+        after: &MemberLocal,
+    ) -> impl Future<Output = Result<()>> + Send {
+        H::on_member_update(self, state, before, after)
     }
 
     fn on_heartbeat(

@@ -414,6 +414,7 @@ impl From<InitError> for Error {
             InitError::StillJoining => Error::timeout(message),
             InitError::Database(source) => source.into(),
             InitError::Hook(hook) => hook.into(),
+            InitError::EarlierRemoval(hook) => Error::new(hook_status(&hook), message),
             InitError::NotTakenIn { code, .. } => relayed(code, message, None),
             InitError::Open(_) | InitError::File(_) => of_file(error),
             InitError::Config(_)

@@ -1,5 +1,6 @@
 //! The system tables: their schema, rows and SQL statements. Nothing here uses the network or holds a lock.
 
+pub mod abandoned_joins;
 pub mod columns;
 pub mod data_deletion;
 pub mod departures;

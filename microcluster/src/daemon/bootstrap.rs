@@ -92,6 +92,7 @@ impl CoreShared {
 
     /// Checks a request, and listens on its address.
     async fn listen_for(&self, request: &InitRequest) -> Result<TcpListener, InitError> {
+        self.application.hooks.finish_own_removal(&self.state).await?;
         let address = self.state.settings().listens_on(request.address);
         self.check_address(address)?;
         check_server_can_carry(&self.state, &request.name)?;

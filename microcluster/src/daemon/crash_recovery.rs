@@ -31,6 +31,10 @@ pub(super) fn load(path: &Path, pre_init_listeners: &[Address]) -> Result<(State
     let dir = StateDir::open(path)?;
     if dir.is_resetting() {
         tracing::info!("finishing an interrupted reset");
+        if dir.known_members().exists() && dir.daemon_config().exists() && dir.pending_post_remove()?.is_none() {
+            // The member crashed before it recorded the hook, so it counts as one that missed its removal.
+            dir.set_pending_post_remove(Some(true))?;
+        }
         dir.reset()?;
     }
     recovery::finish(&dir)?;
@@ -45,6 +49,10 @@ pub(super) fn load(path: &Path, pre_init_listeners: &[Address]) -> Result<(State
         other => StartError::Content { path: archive, reason: other.to_string() },
     })?;
     let stored = find(&dir)?;
+    if !matches!(stored, Stored::Nothing) {
+        // An earlier version ignores the file when it joins.
+        dir.set_pending_post_remove(None)?;
+    }
     let server = match &stored {
         Stored::Member(member) => identity_check::load_certificate(&dir, member)?,
         // Not generated again, because the other members know this one by its certificate.

@@ -9,7 +9,7 @@ use super::{Core, CoreShared};
 use crate::cluster::HookError;
 use crate::error::{Chain, Fatal};
 use crate::hooks::Event;
-use crate::state::{Lifecycle, LifecycleError};
+use crate::state::{InitError, Lifecycle, LifecycleError};
 use crate::tasks::blocking;
 
 impl Core {
@@ -63,11 +63,16 @@ impl CoreShared {
 
     /// Stops what runs for the member, and forgets its cluster. A failure stops the daemon.
     pub(super) async fn reset(&self, force: bool) {
+        let hooks = &self.application.hooks;
+        // A full disk must not prevent the reset, which may free it. The hook then runs only once.
+        let unrecorded = |e: &InitError| tracing::warn!(error = %Chain(e), "cannot record that post_remove is due");
+        let is_recorded = hooks.is_reconciling()
+            && hooks.note_own_removal(self.state.dir(), force).await.inspect_err(unrecorded).is_ok();
         // Before `on_start` is done, it has yet to run anyway.
         let restarts_hooks = self.application.restart_hooks && self.state.is_started();
         if restarts_hooks {
             let node = self.running.lock().await.as_ref().map(|running| running.node.clone());
-            if let Err(e) = self.application.hooks.run(&self.state, node, Event::OnStop).await {
+            if let Err(e) = hooks.run(&self.state, node, Event::OnStop).await {
                 tracing::error!(error = %Chain(&e), "a hook failed before this member's reset");
             }
         }
@@ -76,16 +81,27 @@ impl CoreShared {
             return self.give_up(fatal).await;
         }
         // Before the daemon can join again.
-        if let Err(e) = self.application.hooks.run(&self.state, None, Event::PostRemove { force }).await {
+        let told = match is_recorded {
+            true => hooks.finish_own_removal(&self.state).await,
+            false => hooks.run(&self.state, None, Event::PostRemove { force }).await.map_err(InitError::Hook),
+        };
+        if let Err(e) = told {
             tracing::error!(error = %Chain(&e), "a hook failed after this member's reset");
+            self.retry_own_removal();
         }
         self.become_uninitialised().await;
         if restarts_hooks
-            && let Err(e) = self.application.hooks.run(&self.state, None, Event::OnStart).await
+            && let Err(e) = hooks.run(&self.state, None, Event::OnStart).await
             && !matches!(e, HookError::Stopped { .. })
         {
             self.give_up(Fatal::new("the application's hook on_start failed after the removal").caused_by(e)).await;
         }
+    }
+
+    /// Runs this member's own `post_remove` in the background, if it is still due.
+    pub(super) fn retry_own_removal(&self) {
+        let retries = self.application.hooks.clone().retry_own_removal(self.state.clone());
+        self.changes.spawn_until_stop("own post_remove", retries);
     }
 
     /// Removes the files that belong to the cluster.

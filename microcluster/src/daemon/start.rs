@@ -292,6 +292,7 @@ impl CoreShared {
 
     /// Starts the tasks that run until the daemon stops.
     fn begin_background_tasks(&self) {
+        self.retry_own_removal();
         self.changes.spawn_until_stop("unattended join", registration::keep_member(self.state.clone()));
         self.changes.spawn("server certificates", keep_certificates(self.servers.clone()));
         self.changes.spawn_until_stop("memory", keep_releasing(self.state.budgets().memory.clone()));

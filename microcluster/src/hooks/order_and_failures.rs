@@ -26,6 +26,7 @@ pub(crate) enum Event {
     PostRemove { force: bool },
     MemberLeft { force: bool, departure: Departure },
     OnNewMember { member: MemberLocal },
+    OnMemberUpdate { before: MemberLocal, after: MemberLocal },
     OnHeartbeat { roles: BTreeMap<Name, RoleStatus> },
     OnDaemonConfigUpdate { config: DaemonConfig },
     OnUpgradeNeeded,
@@ -46,6 +47,7 @@ impl Event {
             Event::PreRemove { .. } => "pre_remove",
             Event::PostRemove { .. } | Event::MemberLeft { .. } => "post_remove",
             Event::OnNewMember { .. } => "on_new_member",
+            Event::OnMemberUpdate { .. } => "on_member_update",
             Event::OnHeartbeat { .. } => "on_heartbeat",
             Event::OnDaemonConfigUpdate { .. } => "on_daemon_config_update",
             Event::OnUpgradeNeeded => "on_upgrade_needed",
@@ -99,6 +101,7 @@ impl Event {
             Event::OnStop
                 | Event::OnHeartbeat { .. }
                 | Event::OnUpgradeNeeded
+                | Event::OnMemberUpdate { .. }
                 | Event::OnInitFailed { .. }
                 | Event::PostRemove { .. }
                 | Event::MemberLeft { .. }
@@ -200,6 +203,7 @@ impl<H: Hooks> ErasedHooks for H {
             Event::PreRemove { force } => Box::pin(self.pre_remove(state, *force)),
             Event::PostRemove { force } | Event::MemberLeft { force, .. } => Box::pin(self.post_remove(state, *force)),
             Event::OnNewMember { member } => Box::pin(self.on_new_member(state, member)),
+            Event::OnMemberUpdate { before, after } => Box::pin(self.on_member_update(state, before, after)),
             Event::OnHeartbeat { roles } => Box::pin(self.on_heartbeat(state, roles)),
             Event::OnDaemonConfigUpdate { config } => Box::pin(self.on_daemon_config_update(state, config)),
             Event::OnUpgradeNeeded => Box::pin(self.on_upgrade_needed(state)),

@@ -1,4 +1,4 @@
-//! Runs `on_new_member` and `post_remove` for the difference between the known members and the member list.
+//! Runs the hooks for the difference between the known members and the member list.
 //!
 //! The leader's requests for these hooks use the same record, so a change causes one successful call, whether it is on
 //! time or late.
@@ -12,8 +12,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Runner;
 use super::order_and_failures::Event;
-use crate::cluster::known_members::{Change, RecordError};
-use crate::cluster::members::{self, JoinId};
+use crate::cluster::known_members::{Change, RecordError, read_members};
+use crate::cluster::members::JoinId;
 use crate::cluster::{HookError, Node, departures};
 use crate::db::{self, Consistency};
 use crate::error::Chain;
@@ -21,7 +21,7 @@ use crate::state::State;
 
 /// The member list, and the cluster's level.
 const TABLES: [&str; 2] = ["core_cluster_members", "core_schema"];
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
+pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 
 /// Why a change was not delivered.
 #[derive(Debug, thiserror::Error)]
@@ -115,8 +115,10 @@ impl Runner {
         let (known, deadline) = (&node.known_members, Instant::now() + self.timeout());
         let _turn = timeout_at(deadline, known.turn.lock()).await.map_err(|_| DeliveryError::Busy)?;
         let Some(mut record) = known.record() else { return Ok(()) };
-        let rows = timeout_at(deadline, node.system_db.read(Consistency::Linearizable, members::all)).await;
-        let rows = rows.unwrap_or(Err(db::Error::Busy { detail: "this member cannot catch up with the leader" }))?;
+        let rows = timeout_at(deadline, node.system_db.read(Consistency::Linearizable, read_members)).await;
+        let (rows, abandoned) =
+            rows.unwrap_or(Err(db::Error::Busy { detail: "this member cannot catch up with the leader" }))?;
+        record.add_abandoned(&abandoned);
         let run = async |event| {
             if Instant::now() >= deadline {
                 return Err(DeliveryError::Busy);
@@ -129,6 +131,10 @@ impl Runner {
                     let force = node.system_db.read(Consistency::Local, move |db| departures::was_forced(db, join));
                     run(Event::MemberLeft { force: force.await?, departure }).await?;
                     record.forget(join);
+                }
+                Change::Updated { join, before, after } => {
+                    run(Event::OnMemberUpdate { before, after: after.clone() }).await?;
+                    record.note(join, &after, true);
                 }
                 Change::Joined(join, member) => {
                     record.note(join, &member, false);
@@ -146,6 +152,8 @@ impl Runner {
 /// The members for which the local replica shows a due hook. If it lags, its next change wakes the reconciler again.
 async fn due(node: &Node) -> Result<Vec<(JoinId, Name)>, RecordError> {
     node.known_members.load().await?;
-    let Some(record) = node.known_members.record() else { return Ok(Vec::new()) };
-    Ok(record.due(&node.system_db.read(Consistency::Local, members::all).await?))
+    let Some(mut record) = node.known_members.record() else { return Ok(Vec::new()) };
+    let (rows, abandoned) = node.system_db.read(Consistency::Local, read_members).await?;
+    record.add_abandoned(&abandoned);
+    Ok(record.due(&rows))
 }

@@ -38,6 +38,8 @@ struct HookQueue {
     /// The hook that started last.
     latest: Mutex<Option<Arc<Stopwatch>>>,
     thread: HookThread,
+    /// Held from the check whether this member's own `post_remove` is due until its result is stored.
+    own_removal: tokio::sync::Mutex<()>,
 }
 
 impl Runner {
@@ -47,6 +49,7 @@ impl Runner {
             timeout,
             turn: Arc::default(),
             latest: Mutex::default(),
+            own_removal: tokio::sync::Mutex::default(),
             thread: HookThread::default(),
         }))
     }
@@ -87,7 +90,11 @@ impl Runner {
         self.0.run(state, Some(node), event, deadline.saturating_duration_since(Instant::now()), self.0.timeout).await
     }
 
-    pub(super) fn is_reconciling(&self) -> bool {
+    pub(super) fn own_removal_turn(&self) -> &tokio::sync::Mutex<()> {
+        &self.0.own_removal
+    }
+
+    pub fn is_reconciling(&self) -> bool {
         self.0.hooks.is_reconciling
     }
 

@@ -223,6 +223,11 @@ pub(crate) enum InitError {
     BadResponse { reason: String },
     #[error("{0}")]
     Hook(HookError),
+    #[error(
+        "this daemon has not finished leaving its previous cluster: {0}; fix the cause, or delete post_remove.pending \
+         in the state directory to skip that hook"
+    )]
+    EarlierRemoval(HookError),
     /// A hook has failed on another member.
     #[error("the cluster did not admit this daemon: {message}")]
     NotTakenIn { code: u16, message: String },

@@ -36,7 +36,8 @@ impl State {
 
     /// Returns the other members that the application has been told of, sorted by name. Read it in `post_join` or
     /// `on_start`: with [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks), hooks report every later change
-    /// to this list. Without that option, it has the other members that have joined by now.
+    /// to this list. Without that option, it has the other members that have joined by now. Addresses and
+    /// certificates are the current ones.
     ///
     /// # Errors
     /// 503 while the daemon is not a cluster member. Without the option, also while it has no quorum.

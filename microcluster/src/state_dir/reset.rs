@@ -15,6 +15,8 @@ const RESET_MARKER: &str = "resetting";
 /// Content of the marker if the reset keeps the database.
 const KEEP_DATABASE: &str = "keep the database";
 
+/// Exists while the `post_remove` of this removed member is due. It contains the argument `force`.
+const PENDING_POST_REMOVE: &str = "post_remove.pending";
 /// Where a reset leaves the database that it keeps.
 const REMOVED: &str = "database.removed";
 /// Where a rebuild leaves the corrupt database.
@@ -34,6 +36,21 @@ impl StateDir {
     /// Decides a reset that moves the database to [`kept_database`](Self::kept_database).
     pub fn mark_reset_keeping_database(&self) -> Result<(), FileError> {
         write_file(&self.path.join(RESET_MARKER), KEEP_DATABASE.as_bytes(), MODE_PUBLIC)
+    }
+
+    /// The argument `force` of this member's own `post_remove`, if that hook is due.
+    pub fn pending_post_remove(&self) -> Result<Option<bool>, FileError> {
+        Ok(read_file(&self.path.join(PENDING_POST_REMOVE))?.map(|force| force != "false"))
+    }
+
+    /// Records the value of [`StateDir::pending_post_remove`]. It survives a reset.
+    pub fn set_pending_post_remove(&self, force: Option<bool>) -> Result<(), FileError> {
+        let path = self.path.join(PENDING_POST_REMOVE);
+        match force {
+            Some(force) => write_file(&path, force.to_string().as_bytes(), MODE_PUBLIC),
+            None if path.exists() => remove_file(&path).and_then(|()| sync_directory(&self.path)),
+            None => Ok(()),
+        }
     }
 
     /// Removes everything that belongs to a cluster; the member's own key pair stays. The next start finishes an

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::local::LocalMember;
+use crate::cluster::tables::abandoned_joins::{self, AbandonedJoin};
 use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
 use crate::db::methods::*;
 use crate::db::{self, Consistency, Level};
@@ -44,6 +45,9 @@ pub(crate) struct Record {
     /// The join of the member that owns the record.
     owner: JoinId,
     members: BTreeMap<JoinId, Known>,
+    /// The number of the last abandoned join that `members` accounts for.
+    #[serde(default)]
+    last_abandoned: i64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +63,12 @@ struct Known {
 pub(crate) enum Change {
     Left(JoinId, Departure),
     Joined(JoinId, MemberLocal),
+    /// The address or the certificate has changed.
+    Updated {
+        join: JoinId,
+        before: MemberLocal,
+        after: MemberLocal,
+    },
 }
 
 /// Keeps the record on disk and in memory.
@@ -75,7 +85,17 @@ impl Record {
     fn of(owner: &MemberRow, rows: &[MemberRow]) -> Record {
         let others = rows.iter().filter(|row| row.id != owner.id && row.role != RowRole::Pending);
         let members = others.map(|row| (row.join, Known { member: row.identity.clone(), is_told: true })).collect();
-        Record { owner: owner.join, members }
+        Record { owner: owner.join, members, last_abandoned: 0 }
+    }
+
+    /// Adds the joiners that were dropped since the last call, so that each gets a `post_remove`.
+    pub fn add_abandoned(&mut self, abandoned: &[AbandonedJoin]) {
+        for joiner in abandoned.iter().filter(|joiner| joiner.number > self.last_abandoned) {
+            self.members
+                .entry(joiner.join)
+                .or_insert_with(|| Known { member: joiner.identity.clone(), is_told: false });
+        }
+        self.last_abandoned = last_number(abandoned);
     }
 
     /// The members for which a hook is due: first those that left, then the others in the order of their joins.
@@ -90,7 +110,7 @@ impl Record {
     }
 
     /// The hooks that are due for one member, in their order. A pending member counts only if the leader `announces`
-    /// it. Its arrival waits for the departures of those that had its name or address.
+    /// it. A member takes a name or an address only after those that had it have left or moved.
     pub fn changes(&self, rows: &[MemberRow], join: JoinId, announces: bool) -> Vec<Change> {
         let find = |join: JoinId| rows.iter().find(|row| row.join == join);
         if find(self.owner).is_none_or(|own| own.role == RowRole::Leaving) || join == self.owner {
@@ -100,16 +120,36 @@ impl Record {
             let is_name_in_use = rows.iter().any(|row| row.identity.name == known.member.name);
             Change::Left(*join, Departure { member: known.member.clone(), is_name_in_use })
         };
-        let Some(row) = find(join) else { return self.members.get_key_value(&join).map(left).into_iter().collect() };
-        let has_arrived = row.role != RowRole::Leaving && (announces || row.role != RowRole::Pending);
-        if !has_arrived || self.members.get(&join).is_some_and(|known| known.is_told) {
+        let departures = |is_wanted: &dyn Fn(&MemberLocal) -> bool| {
+            let gone = self.members.iter().filter(|(join, known)| find(**join).is_none() && is_wanted(&known.member));
+            // A member has left before any failed join under its name.
+            let (members, joiners): (Vec<_>, Vec<_>) = gone.partition(|(_, known)| known.is_told);
+            members.into_iter().chain(joiners).map(left).collect::<Vec<_>>()
+        };
+        let updated = |(join, known): (&JoinId, &Known)| {
+            let row = find(*join).filter(|row| known.is_told && row.identity != known.member)?;
+            Some(Change::Updated { join: *join, before: known.member.clone(), after: row.identity.clone() })
+        };
+        let known = self.members.get(&join);
+        let Some(row) = find(join) else {
+            return departures(&|other| known.is_some_and(|known| known.member.name == other.name));
+        };
+        if row.role == RowRole::Leaving || row.role == RowRole::Pending && !announces {
             return Vec::new();
         }
         let MemberLocal { name, address, .. } = &row.identity;
-        let former = self.members.iter().filter(|(join, Known { member, .. })| {
-            find(**join).is_none() && (member.name == *name || member.address == *address)
-        });
-        former.map(left).chain([Change::Joined(join, row.identity.clone())]).collect()
+        let own: Vec<Change> = match known.filter(|known| known.is_told) {
+            Some(known) => updated((&join, known)).into_iter().collect(),
+            None => {
+                let moved =
+                    self.members.iter().filter(|(_, known)| known.member.address == *address).filter_map(updated);
+                moved.chain([Change::Joined(join, row.identity.clone())]).collect()
+            }
+        };
+        if own.is_empty() {
+            return own;
+        }
+        [departures(&|other| other.name == *name || other.address == *address), own].concat()
     }
 
     pub fn note(&mut self, join: JoinId, member: &MemberLocal, is_told: bool) {
@@ -143,7 +183,7 @@ impl KnownMembers {
             return Ok(());
         }
         let _turn = self.turn.lock().await;
-        let rows = self.local.system_db.read(Consistency::Local, members::all).await?;
+        let (rows, abandoned) = self.local.system_db.read(Consistency::Local, read_members).await?;
         let Some(own) = rows.iter().find(|row| row.id == self.local.id) else { return Ok(()) };
         let file = self.local.dir.known_members();
         let path = file.display().to_string();
@@ -153,7 +193,7 @@ impl KnownMembers {
         // An earlier version leaves the file behind when it resets.
         match stored.filter(|record| record.owner == own.join) {
             Some(record) => *self.record.lock() = Some(record),
-            None => self.store(&Record::of(own, &rows)).await?,
+            None => self.store(&Record { last_abandoned: last_number(&abandoned), ..Record::of(own, &rows) }).await?,
         }
         Ok(())
     }
@@ -171,10 +211,17 @@ impl KnownMembers {
         Ok(())
     }
 
-    /// The other members that the application has been told of, by name. Without a record, those that have joined.
+    /// The other members that the application has been told of, by name, with their current addresses and certificates.
+    /// Without a record, those that have joined.
     pub async fn list(&self) -> Result<Vec<MemberLocal>, db::Error> {
         let mut members: Vec<MemberLocal> = match self.record() {
-            Some(record) => record.members.into_values().filter(|it| it.is_told).map(|it| it.member).collect(),
+            Some(record) => {
+                let rows = self.local.system_db.read(Consistency::Local, members::all).await?;
+                let current = |(join, known): (JoinId, Known)| {
+                    rows.iter().find(|row| row.join == join).map_or(known.member, |row| row.identity.clone())
+                };
+                record.members.into_iter().filter(|(_, known)| known.is_told).map(current).collect()
+            }
             None => {
                 let rows = self.local.member_rows().await?.into_iter();
                 rows.filter(|row| row.id != self.local.id && row.role != RowRole::Pending)
@@ -185,6 +232,15 @@ impl KnownMembers {
         members.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(members)
     }
+}
+
+/// Reads what a record is compared with.
+pub(crate) fn read_members(db: &rusqlite::Connection) -> rusqlite::Result<(Vec<MemberRow>, Vec<AbandonedJoin>)> {
+    Ok((members::all(db)?, abandoned_joins::all(db)?))
+}
+
+fn last_number(abandoned: &[AbandonedJoin]) -> i64 {
+    abandoned.last().map_or(0, |joiner| joiner.number)
 }
 
 #[cfg(test)]
@@ -219,6 +275,14 @@ mod tests {
         let left = Change::Left(2, Departure { member: member.clone(), is_name_in_use: true });
         assert_eq!(record.changes(&rows, 7, true), [left, Change::Joined(7, member)]);
         assert_eq!(record.changes(&rows, 7, false), []);
+    }
+
+    #[test]
+    fn a_member_moves_before_another_arrives_at_its_address() {
+        let mut rows = [row(1, Voter), row(2, Voter), row(3, Voter)];
+        let record = Record::of(&rows[0], &rows[..2]);
+        (rows[1].identity.address, rows[2].identity.address) = (rows[2].identity.address, rows[1].identity.address);
+        assert!(matches!(record.changes(&rows, 3, false)[..], [Change::Updated { join: 2, .. }, Change::Joined(3, _)]));
     }
 
     #[test]

@@ -10,8 +10,8 @@ use rusqlite::{Connection, Row};
 
 use crate::cluster::tables::columns::{bad_text, new_column, new_parsed, parsed};
 use crate::cluster::tables::marks::Marks;
-use crate::cluster::tables::schema;
 use crate::cluster::tables::versions::Versions;
+use crate::cluster::tables::{abandoned_joins, schema};
 use crate::db::{Error, Level, ModuleVersions, NodeId, Peer, Status, Transaction};
 use crate::trust_store::{TrustSet, TrustedMember};
 
@@ -225,6 +225,7 @@ pub(crate) fn change_role(tx: &Transaction<'_>, id: NodeId, from: RowRole, to: R
 /// Decides the removal of a member, whatever its role, because a former leader may just have changed that. Returns
 /// whether the member has a row.
 pub(crate) fn mark_leaving(tx: &Transaction<'_>, id: NodeId) -> Result<bool, Error> {
+    abandoned_joins::record(tx, id)?;
     let values = (id.cast_signed(), RowRole::Leaving.as_str());
     Ok(tx.execute("UPDATE core_cluster_members SET role = ?2 WHERE id = ?1", values)? == 1)
 }
@@ -307,6 +308,9 @@ pub(crate) fn any_behind(level: &Level, absent: impl Iterator<Item = NodeId>) ->
 
 /// Removes a row if its role is `role`; returns whether it was.
 pub(crate) fn delete(tx: &Transaction<'_>, id: NodeId, role: RowRole) -> Result<bool, Error> {
+    if role == RowRole::Pending {
+        abandoned_joins::record(tx, id)?;
+    }
     let sql = "DELETE FROM core_cluster_members WHERE id = ?1 AND role = ?2";
     Ok(tx.execute(sql, (id.cast_signed(), role.as_str()))? == 1)
 }

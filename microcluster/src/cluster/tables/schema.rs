@@ -351,6 +351,13 @@ CREATE TABLE IF NOT EXISTS core_cluster_key_probe (
 
 /// [`Level::ACCESS_CHECKS`](crate::db::Level::ACCESS_CHECKS). It must change the schema, like [`FRAMEWORKS`].
 const ACCESS_CHECKS: &str = "
+CREATE TABLE core_cluster_abandoned_joins (
+    number INTEGER PRIMARY KEY,
+    join_id INTEGER NOT NULL,
+    name TEXT NOT NULL,
+    address TEXT NOT NULL,
+    certificate TEXT NOT NULL
+);
 CREATE TABLE core_cluster_access_checks (unused);
 DROP TABLE core_cluster_access_checks;
 ";

@@ -1,0 +1,49 @@
+//! The `post_remove` of a member that was removed itself. With `reconcile_hooks`, a file records that it is due, so
+//! that neither a failure nor a restart loses it.
+
+use super::order_and_failures::Event;
+use super::reconciler::BACKOFF;
+use super::runner::Runner;
+use crate::error::Chain;
+use crate::state::{InitError, Lifecycle, State};
+use crate::state_dir::StateDir;
+use crate::tasks::blocking;
+
+impl Runner {
+    /// Records that this member's own `post_remove` is due. Call it before the reset.
+    pub async fn note_own_removal(&self, dir: &StateDir, force: bool) -> Result<(), InitError> {
+        let dir = dir.clone();
+        Ok(blocking("pending post_remove", move || dir.set_pending_post_remove(Some(force))).await??)
+    }
+
+    /// Runs this member's own `post_remove` if it is due. It must succeed before a bootstrap or a join, whose work it
+    /// could otherwise undo.
+    pub async fn finish_own_removal(&self, state: &State) -> Result<(), InitError> {
+        let _turn = self.own_removal_turn().lock().await;
+        let dir = state.dir().clone();
+        let Some(force) = blocking("pending post_remove", move || dir.pending_post_remove()).await?? else {
+            return Ok(());
+        };
+        if self.is_reconciling() {
+            self.run(state, None, Event::PostRemove { force }).await.map_err(InitError::EarlierRemoval)?;
+        }
+        let dir = state.dir().clone();
+        Ok(blocking("pending post_remove", move || dir.set_pending_post_remove(None)).await??)
+    }
+
+    /// Repeats [`Runner::finish_own_removal`] after `on_start`, until it succeeds.
+    pub async fn retry_own_removal(self, state: State) {
+        state.has_started().await;
+        let mut backoff = BACKOFF;
+        loop {
+            backoff.wait().await;
+            // During a reset, the file is there before the hook is due.
+            state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member(_))).await;
+            if state.is_member() {
+                return;
+            }
+            let Err(e) = self.finish_own_removal(&state).await else { return };
+            tracing::warn!(error = %Chain(&e), "cannot tell the application of this member's removal; retrying");
+        }
+    }
+}
