@@ -37,8 +37,8 @@ pub(crate) use operations::join::{AdmitError, ConfirmError, JoinerState};
 pub(crate) use operations::leader_preference::{LeaderError, make_leader};
 pub(crate) use operations::member_config::{ConfigError, keep_own_row};
 pub(crate) use operations::membership::{
-    Candidacy, DUPLICATE, Move, MoveError, Moved, Removal, RemoveError, Votes, already_running, keep_address,
-    keep_reconciled,
+    Candidacy, DUPLICATE, Move, MoveError, Moved, QUEUE_TIMEOUT, Removal, RemoveError, Votes, already_running,
+    keep_address, keep_reconciled,
 };
 pub(crate) use operations::recovery_counters::{jump_ahead, keep_counters};
 pub use operations::recovery_members::{MembersError, RaftMember};

@@ -78,6 +78,9 @@ pub struct DaemonReport {
     /// The hook that is blocking its thread, if that stalls the application or has outlasted the hook's timeout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_hook: Option<String>,
+    /// The membership changes in progress, by member: "joining", "being rebuilt" or "being removed".
+    #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
+    pub operations: BTreeMap<Name, String>,
 }
 
 /// The status of a member's scheduled backups.
@@ -161,6 +164,7 @@ impl DaemonReport {
             is_recovered: false,
             failed_hooks: BTreeMap::new(),
             blocked_hook: None,
+            operations: BTreeMap::new(),
         }
     }
 }

@@ -98,6 +98,8 @@ impl From<AdmitError> for Error {
                 Error::unavailable(message).retry_after(10)
             }
             AdmitError::Rejected(_) | AdmitError::AlreadyVotes { .. } => Error::conflict(message),
+            AdmitError::Queued { backs_off: true } => Error::new(StatusCode::TOO_MANY_REQUESTS, message).retry_after(1),
+            AdmitError::Queued { backs_off: false } => Error::timeout(message),
             AdmitError::Database { source, .. } => source.into(),
         }
     }
@@ -469,6 +471,7 @@ fn hook_status(error: &HookError) -> StatusCode {
         HookError::Failed { error, .. } => error.status(),
         HookError::Panicked { .. } | HookError::TooLong { .. } => StatusCode::INTERNAL_SERVER_ERROR,
         HookError::NoTurn { .. } | HookError::Stopped { .. } => StatusCode::SERVICE_UNAVAILABLE,
+        HookError::Unavailable { .. } => StatusCode::CONFLICT,
         HookError::Unknown { .. } => StatusCode::NOT_FOUND,
         HookError::Elsewhere { code, .. } => {
             code.and_then(|code| StatusCode::from_u16(code).ok()).unwrap_or(StatusCode::SERVICE_UNAVAILABLE)

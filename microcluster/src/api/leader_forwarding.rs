@@ -22,7 +22,7 @@ use super::context::RequestContext;
 use super::envelope::EMPTY;
 use super::revocation::ForwardedCredential;
 use super::route::Route;
-use crate::cluster::Node;
+use crate::cluster::{Node, QUEUE_TIMEOUT};
 use crate::db::methods::*;
 use crate::db::{self, Attempt, LeaderCall, NoResponse, Status, call_leader};
 use crate::error::Error;
@@ -121,9 +121,22 @@ async fn call_any_leader(node: &Node, request: Request) -> Result<Outcome, Error
     let (head, body, timeout) = buffered(request).await?;
     let local_request = is_for_survivor.then(|| http::Request::from_parts(head.clone(), Body::empty()));
     let is_repeatable = head.method.is_safe() || head.uri.path().starts_with("/core/");
-    let retries = if is_repeatable { UNKNOWN_MAX } else { 0 };
     let removal_retries = removed_by(&head.method, &head.uri).map(|_| REMOVAL_RETRIES_MAX);
-    let forwarded = Forwarded { node, head, body, timeout, begun: Instant::now(), retries, removal_retries };
+    let (retries, timeout) = match removal_retries {
+        // A removal waits for the others, and each of them can change the leader.
+        Some(retries) => (retries, timeout.saturating_add(QUEUE_TIMEOUT)),
+        None => (if is_repeatable { UNKNOWN_MAX } else { 0 }, timeout),
+    };
+    let forwarded = Forwarded {
+        node,
+        head,
+        body,
+        timeout,
+        begun: Instant::now(),
+        retries,
+        removal_retries,
+        unavailable_since: None,
+    };
     let outcome = match call_leader(forwarded, node.system_db.status_watch(), deadline).await {
         Ok(response) => response,
         Err(NoResponse::Late { maybe_done: true, .. } | NoResponse::ShutDown { maybe_done: true }) => Err(unknown()),
@@ -155,6 +168,8 @@ struct Forwarded<'a> {
     retries: u32,
     /// For a removal, how often it may be repeated after a leader has given it back.
     removal_retries: Option<u32>,
+    /// Since when the leader has been unable to handle a removal.
+    unavailable_since: Option<Instant>,
 }
 
 impl LeaderCall for Forwarded<'_> {
@@ -212,7 +227,8 @@ impl Forwarded<'_> {
             response.status() == StatusCode::SERVICE_UNAVAILABLE && response.headers().contains_key(RETRY_AFTER);
         let maybe_begun = is_given_back || self.head.extensions.get::<MaybeBegun>().is_some();
         let left = self.removal_retries.and_then(|left| left.checked_sub(1));
-        let elapsed = self.begun.elapsed() + REMOVAL_PAUSE * 2;
+        self.unavailable_since = is_early.then(|| self.unavailable_since.unwrap_or_else(Instant::now));
+        let elapsed = self.unavailable_since.unwrap_or(self.begun).elapsed() + REMOVAL_PAUSE * 2;
         let retries = left.is_some() && elapsed < if is_given_back { self.timeout } else { LEADER_WAIT };
         if !is_given_back && !is_early || !retries && !maybe_begun {
             return Attempt::Answered(Ok(Outcome::Answered(response)));

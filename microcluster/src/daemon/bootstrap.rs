@@ -14,8 +14,8 @@ use super::server_certificate::{check_server_can_carry, ensure_server_carries};
 use super::servers::NotOpened;
 use crate::cluster::certificates::{self, CLUSTER, CertificateRow, cluster_pair};
 use crate::cluster::members::{self, NewMember, RowRole};
-use crate::cluster::settings;
 use crate::cluster::{Node, Owner};
+use crate::cluster::{QUEUE_TIMEOUT, settings};
 use crate::config::MemberConfig;
 use crate::db::methods::*;
 use crate::db::progress::{done_bytes, unless_stalled};
@@ -52,7 +52,7 @@ impl CoreShared {
             done_bytes(&node.system_db.steps().list()) + rows.iter().filter(|row| row.role.is_full()).count() as u64
         };
         // If the daemon stops, it drops this task and with it `response`, which tells the caller.
-        match unless_stalled(RESPONSE_TIMEOUT.saturating_add(hooks), received, run.as_mut()).await {
+        match unless_stalled(RESPONSE_TIMEOUT.saturating_add(hooks.max(QUEUE_TIMEOUT)), received, run.as_mut()).await {
             Some(ended) => drop(response.send(ended)),
             None => {
                 response.send(Err(InitError::StillJoining)).ok();

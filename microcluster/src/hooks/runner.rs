@@ -226,6 +226,9 @@ impl NodeHooks for ForNode {
         Box::pin(async move {
             let node = self.node.upgrade();
             if let Some(Err(waits)) = node.as_ref().map(|node| node.upgrades.check_serving()) {
+                if matches!(hook, Hook::PreRemove(_)) {
+                    return Err(HookError::AWAITS_UPGRADE);
+                }
                 // The application has not started yet. The hook is skipped, as on a member that is down.
                 tracing::warn!(hook = hook.name(), reason = %waits, "skipping a hook");
                 return Ok(());

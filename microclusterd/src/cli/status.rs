@@ -57,7 +57,9 @@ impl Arguments {
                     }
                     None => {
                         let running = survey.steps.iter().filter(|step| step.error.is_none());
-                        let steps: String = running.map(|step| format!("{step}\n")).collect();
+                        let operations =
+                            survey.report.operations.iter().map(|(name, doing)| format!("{name} is {doing}\n"));
+                        let steps: String = running.map(|step| format!("{step}\n")).chain(operations).collect();
                         let warnings: String = warnings.iter().map(|warning| named(warning) + "\n").collect();
                         Rendered::message(&(named(&verdict(&survey, &problems)) + &steps + &warnings))
                     }

@@ -198,9 +198,10 @@ impl PathRoutes {
     ) -> Result<OwnedSemaphorePermit, Error> {
         let body = std::mem::take(request.body_mut());
         *request.body_mut() = body_limits::read(context, body).await?.into();
-        self.token_slots
-            .clone()
-            .try_acquire_owned()
-            .map_err(|_| Error::unavailable("too many concurrent join requests; try again").retry_after(1))
+        // A joiner of 0.1.13 or earlier takes a 429 for a rejection.
+        let backs_off = request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "backoff=1"));
+        let status = if backs_off { StatusCode::TOO_MANY_REQUESTS } else { StatusCode::SERVICE_UNAVAILABLE };
+        let slot = self.token_slots.clone().try_acquire_owned();
+        slot.map_err(|_| Error::new(status, "too many concurrent join requests; try again").retry_after(1))
     }
 }

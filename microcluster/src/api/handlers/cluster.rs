@@ -144,7 +144,7 @@ pub async fn upgrade_continue(state: State, Body(request): Body<UpgradeRequest>)
 }
 
 /// POST `/core/internal/cluster`: a joiner asks for admission with its token. In the query: `answering` if it answers
-/// at its address already, `clock` for its time, `sqlite` for its version of SQLite.
+/// at its address already, `clock` for its time, `sqlite` for its version of SQLite, `backoff` if it retries a 429.
 pub async fn joiner_admit(
     state: State,
     headers: HeaderMap,
@@ -154,6 +154,7 @@ pub async fn joiner_admit(
     go_joiner::reject(&state, &headers, &request.secret).await?;
     let joiner = JoinerState {
         answering: flags.has("answering"),
+        backs_off: flags.has("backoff"),
         clock_ms: flags.number("clock")?,
         sqlite: flags.number("sqlite")?,
         further,

@@ -12,8 +12,9 @@ use crate::api::caller::Caller;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, MapBody};
 use crate::backup::{Backups, Shipping};
+use crate::cluster::departures::Roster;
 use crate::cluster::member_config::Missing;
-use crate::db::RaftState;
+use crate::db::{Consistency, RaftState};
 use crate::error::{Error, Result};
 use crate::jobs::{self, Progress};
 use crate::oidc::Issuers;
@@ -167,6 +168,9 @@ pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<Dae
     (report.slow_writes, report.lag) = (slow_writes, lag);
     report.failed_hooks = node.known_members.failures.lock().clone();
     report.blocked_hook = node.hooks.runner.blocked();
+    if members > 0 {
+        report.operations = node.system_db.read(Consistency::Local, Roster::read).await?.operations();
+    }
     report.not_reached_by = node.liveness.not_reached_by();
     report.cluster_name = node.settings.cluster_name().await?;
     report.backups = state.shared::<Backups>().and_then(|backups| backups.status(&state));

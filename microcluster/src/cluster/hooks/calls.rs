@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::{Liveness, RoleChanges};
 use crate::cluster::tables::departures::Roster;
-use crate::cluster::tables::members::{self, JoinId, MemberRow};
+use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
 use crate::db::methods::*;
 use crate::db::{Consistency, Database, Level, ResponseTimeout};
 use crate::error::Error;
@@ -60,11 +60,19 @@ pub(crate) enum HookError {
     NoTurn { hook: &'static str, running: &'static str, waited: Duration },
     #[error("the hook {hook} was cancelled because the daemon is stopping")]
     Stopped { hook: &'static str },
+    #[error("the hook {hook} cannot run while the member {reason}")]
+    Unavailable { hook: &'static str, reason: &'static str },
     #[error("there is no hook {hook}; the hooks are {}", Hook::NAMES.join(", "))]
     Unknown { hook: String },
     /// The answer of another member, with its HTTP status.
     #[error("on {member}: {message}")]
     Elsewhere { member: Name, code: Option<u16>, message: String },
+}
+
+impl HookError {
+    /// The error of `pre_remove` on a member whose application has not started with its new version.
+    pub const AWAITS_UPGRADE: HookError =
+        HookError::Unavailable { hook: "pre_remove", reason: "is waiting for an upgrade" };
 }
 
 /// The answer to a joiner that asks for its confirmation.
@@ -144,11 +152,17 @@ impl HookCalls {
 
     /// Runs `pre_remove` on a member. With `force` a failure is only logged.
     pub async fn pre_remove(&self, row: &MemberRow, force: bool) -> Result<HookCall, HookError> {
+        if !force && row.role == RowRole::Rebuilding {
+            return Err(HookError::Unavailable { hook: "pre_remove", reason: "is being rebuilt" });
+        }
         if !row.role.is_full() {
             // A joiner was never a member.
             return Ok(HookCall::Ran);
         }
         self.wait_for_post_join(row).await;
+        if !force && self.skips_hooks_silently(row).await {
+            return Err(HookError::AWAITS_UPGRADE);
+        }
         match self.run_on(row, &Hook::PreRemove(RemovalHook { force }), None).await {
             Err(e) if force => {
                 tracing::warn!(member = %row.identity.name, error = %e, "removing a member although its hook failed");
@@ -172,6 +186,16 @@ impl HookCalls {
         let rows = self.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
         let others = rows.iter().filter(|row| row.role.is_full() && row.id != self.local.id);
         first_failure(join_all(others.map(|row| self.run_on(row, hook, None))).await).ok();
+    }
+
+    /// Whether a member waits for an upgrade and may run 0.1.13, which then reports a skipped hook as a success. Remove
+    /// this when rolling upgrades start at 0.1.14.
+    async fn skips_hooks_silently(&self, row: &MemberRow) -> bool {
+        if row.versions.schema_internal >= Level::ACCESS_CHECKS {
+            return false;
+        }
+        let client = self.local.client(row.identity.address).timeout(RESPONSE_TIMEOUT);
+        client.daemon_report().await.is_ok_and(|report| report.upgrade.is_some())
     }
 
     /// Waits while a member that responds is finishing its own join, because it runs no other hook until then.

@@ -2,6 +2,7 @@
 //! the steps of the protocol.
 
 pub mod admission;
+mod applicants;
 pub(crate) mod divergence_repair;
 pub(crate) mod eligibility;
 mod reachability;

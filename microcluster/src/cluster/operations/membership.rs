@@ -33,10 +33,14 @@ use crate::cluster::tables::tokens;
 use crate::db::methods::*;
 use crate::db::{self, Database, NodeId};
 
+/// How long a join or a removal may wait for others, or for a transaction that holds the write lock.
+pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(300);
+
 /// Adds, moves and removes members and assigns their roles, on the leader.
 pub(crate) struct MembershipChanges {
     local: Arc<LocalMember>,
-    system_db: Database,
+    /// Its writes wait up to [`QUEUE_TIMEOUT`] for the write lock.
+    pub(super) system_db: Database,
     liveness: Arc<Liveness>,
     trust_refresher: Arc<TrustRefresher>,
     settings: Arc<SettingsStore>,
@@ -64,7 +68,7 @@ impl MembershipChanges {
         pending_timeout: Duration,
     ) -> MembershipChanges {
         MembershipChanges {
-            system_db: local.system_db.clone(),
+            system_db: local.system_db.with_timeouts(db::WriteTimeouts::default().queue(QUEUE_TIMEOUT)).core(),
             local,
             liveness,
             trust_refresher,

@@ -4,11 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use microcluster_client::Name;
 use rusqlite::{Connection, OptionalExtension, Row};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::tables::columns::bad_text;
-use crate::cluster::tables::members::{self, JoinId, MemberRow};
+use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
 use crate::cluster::tables::{schema, settings};
 use crate::db::{self, Level, Transaction};
 
@@ -53,6 +54,16 @@ impl Roster {
 
     pub fn is_reserved(&self, row: &MemberRow) -> bool {
         self.reserved.contains_key(&row.join)
+    }
+
+    /// The joins, rebuilds and removals in progress. Each text completes "The member is …".
+    pub fn operations(&self) -> BTreeMap<Name, String> {
+        let operation = |row: &MemberRow| match row.role {
+            role if role == RowRole::Leaving || self.is_reserved(row) => Some("being removed"),
+            RowRole::Rebuilding => Some("being rebuilt"),
+            role => (role == RowRole::Pending || self.unfinished.contains(&row.id)).then_some("joining"),
+        };
+        self.rows.iter().filter_map(|row| Some((row.identity.name.clone(), operation(row)?.to_owned()))).collect()
     }
 
     /// The members other than `row` that remain however the joins and removals in progress end.

@@ -7,9 +7,13 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::Method;
-use microcluster_client::{Address, Client, Error, Identity, JoinRequest, JoinResponse, ServerTrust, TlsError};
+use microcluster_client::{
+    Address, Backoff, Client, Error, Identity, JoinRequest, JoinResponse, ServerTrust, TlsError,
+};
 use serde::Serialize;
+use tokio::net::TcpStream;
 
+use crate::cluster::QUEUE_TIMEOUT;
 use crate::cluster::join::JoinerVersions;
 use crate::daemon::hedged_calls::NEXT_CALL_AFTER;
 use crate::error::Chain;
@@ -24,12 +28,15 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const NEXT_PROBE_AFTER: Duration = Duration::from_millis(50);
 /// How long to retry while the cluster is unavailable.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to retry while the leader is busy with other joins and removals.
+/// How long to retry while the cluster is slow, or has failed after it had queued this joiner.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause between two rounds.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The delay between two rounds.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(1));
+/// The status with which the cluster asks a joiner to wait for its turn.
+const QUEUED: u16 = 429;
 /// `answering` tells the leader that this joiner answers at its address, so that the leader can try to connect there.
-const PATH: &str = "/core/internal/cluster?answering=1";
+/// `backoff` tells it that this joiner understands [`QUEUED`].
+const PATH: &str = "/core/internal/cluster?answering=1&backoff=1";
 
 /// The body of the request.
 #[derive(Serialize)]
@@ -49,23 +56,30 @@ pub(super) async fn request_admission(
     sqlite: u64,
 ) -> Result<JoinResponse, InitError> {
     let path = format!("{PATH}&sqlite={sqlite}");
-    let begun = Instant::now();
+    let (begun, mut queued_at, mut backoff) = (Instant::now(), None, BACKOFF);
     loop {
         let failed = match request_once(token, identity, &path, request).await {
             Ok(response) => return Ok(response),
             Err(e) => e,
         };
         // The cluster may have lost its leader. Admission is idempotent, so a retry is safe.
-        let limit = match failed {
-            InitError::Rejected { code: 503, .. } => RETRY_TIMEOUT,
-            InitError::Rejected { code: 504, .. } => BUSY_TIMEOUT,
-            _ => Duration::ZERO,
+        let deadline = match (&failed, queued_at) {
+            (InitError::Rejected { code: QUEUED, .. }, _) => {
+                queued_at = Some(Instant::now());
+                begun + QUEUE_TIMEOUT
+            }
+            (InitError::Rejected { code: 503 | 504, .. } | InitError::Unreachable { .. }, Some(at)) => {
+                at + BUSY_TIMEOUT
+            }
+            (InitError::Rejected { code: 504, .. }, None) => *queued_at.insert(begun) + BUSY_TIMEOUT,
+            (InitError::Rejected { code: 503, .. }, None) => begun + RETRY_TIMEOUT,
+            _ => begun,
         };
-        if begun.elapsed() >= limit {
+        if Instant::now() >= deadline {
             return Err(failed);
         }
         tracing::debug!(error = %Chain(&failed), "not admitted yet");
-        tokio::time::sleep(PAUSE).await;
+        backoff.wait().await;
     }
 }
 
@@ -94,13 +108,19 @@ async fn request_once(
                 Err(Error::Tls { source, .. }) => return Err(source.into()),
                 Err(e) => return Err(InitError::BadResponse { reason: e.to_string() }),
             };
-            tried.push(async move { (address, request_from(&client, path, request, is_reached).await) });
+            tried.push(async move { (address, request_from(&client, address, path, request, is_reached).await) });
         }
         tokio::select! {
             biased;
             Some((address, answer)) = tried.next() => match answer {
                 Ok(response) => return checked(response),
-                Err(e) => failures.add(address, e)?,
+                Err(e) => {
+                    if e.code() == Some(QUEUED) {
+                        // The other members would forward the request to the same leader.
+                        to_try.clear();
+                    }
+                    failures.add(address, e)?;
+                }
             },
             () = tokio::time::sleep(NEXT_PROBE_AFTER), if !to_try.is_empty() => {}
             else => {}
@@ -113,12 +133,22 @@ async fn request_once(
 
 async fn request_from(
     client: &Client,
+    address: Address,
     path: &str,
     request: &Presented,
     is_reached: &AtomicBool,
 ) -> Result<JoinResponse, Error> {
     // A quick check first, so that a member that is down costs little time.
-    client.timeout(PROBE_TIMEOUT).status().await?;
+    let accepts = async || {
+        matches!(tokio::time::timeout(NEXT_CALL_AFTER, TcpStream::connect(address.socket_addr())).await, Ok(Ok(_)))
+    };
+    match client.timeout(PROBE_TIMEOUT).status().await {
+        // No member has responded, but this one's machine is up, so it may be busy with other joiners.
+        Err(Error::Timeout { .. }) if !is_reached.load(Ordering::Relaxed) && accepts().await => {
+            client.timeout(TIMEOUT).status().await?
+        }
+        probed => probed?,
+    };
     is_reached.store(true, Ordering::Relaxed);
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
     match client.timeout(TIMEOUT).query(Method::POST, &format!("{path}&clock={clock}"), request).await {
@@ -145,10 +175,12 @@ impl Failures {
         match error {
             Error::Status { code, message, retry_after } => {
                 let rejected = InitError::Rejected { code, message, retry_after };
-                if code < 500 {
+                if code < 500 && code != QUEUED {
                     return Err(rejected);
                 }
-                self.not_now = Some(rejected);
+                if !matches!(self.not_now, Some(InitError::Rejected { code: QUEUED, .. })) {
+                    self.not_now = Some(rejected);
+                }
             }
             Error::Tls { source: TlsError::WrongCertificate { .. }, .. } => self.other_cluster = Some(address),
             Error::Body { source, .. } => return Err(InitError::BadResponse { reason: source.to_string() }),

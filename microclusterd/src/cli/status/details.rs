@@ -50,6 +50,9 @@ impl<'a> Details<'a> {
         for (name, probe) in self.probes.iter().filter(|(_, probe)| !probe.links.is_empty()) {
             row(format!("ping from {name}"), links(probe));
         }
+        for (name, doing) in &self.report.operations {
+            row("in progress".to_owned(), Field::new(format!("{name} is {doing}")));
+        }
         for problem in &self.problems {
             row("problem".to_owned(), Field::bad(problem.as_str()));
         }

@@ -1,6 +1,7 @@
 //! The leader's side of a join: it admits the joiner by its token, then confirms or drops it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use microcluster_client::{Address, JoinRequest, JoinResponse, MemberLocal, Name, Secret, Timestamp};
 use tokio::sync::{Mutex, Semaphore};
@@ -10,6 +11,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::ClockDifference;
 use crate::cluster::observation::trust::TrustRefresher;
 use crate::cluster::operations::certificates::Certificates;
+use crate::cluster::operations::join::applicants::Applicants;
 use crate::cluster::operations::join::eligibility::{self, Admission, Earlier, Joiner, Rejection, Situation};
 use crate::cluster::operations::join::reachability::{ReachabilityError, check_reachability};
 use crate::cluster::operations::join::{Claim, JoinerVersions};
@@ -23,7 +25,11 @@ use crate::db::{self, Consistency, Database, Level, NodeId};
 use crate::tls::{Certificate, CertificateError};
 
 /// Most joiners that wait for their turn in an open request. Others ask again, because such requests are limited.
-const QUEUED_MAX: usize = 32;
+const QUEUED_MAX: usize = 24;
+/// The same for joiners that wait for the log.
+const LEARNERS_MAX: usize = 16;
+/// The additional time for a joiner's handshake while other joins keep this leader busy.
+const BURST_ALLOWANCE: Duration = Duration::from_secs(5);
 
 /// Why a joiner was not admitted.
 #[derive(Debug, thiserror::Error)]
@@ -57,6 +63,8 @@ pub(crate) enum AdmitError {
          minute"
     )]
     InProgress { name: Name },
+    #[error("the leader is busy with other joins or a long transaction; see `microctl status`, and try again")]
+    Queued { backs_off: bool },
     #[error("cannot admit {name}")]
     Database { name: Name, source: db::Error },
 }
@@ -84,6 +92,8 @@ pub(crate) enum ConfirmError {
 pub(crate) struct JoinerState {
     /// The joiner answers at its address already, so the leader can connect to it first.
     pub answering: bool,
+    /// The joiner repeats its request after a 429. Up to 0.1.13, it keeps trying only after a 504.
+    pub backs_off: bool,
     /// The time on its clock, in milliseconds since 1970.
     pub clock_ms: Option<u64>,
     /// The version of its SQLite, as SQLite numbers it.
@@ -116,6 +126,9 @@ pub(crate) struct Joins {
     /// Held from a joiner's `on_new_member` until it is a member, so that it is told of the next one.
     queue: Mutex<()>,
     queue_places: Semaphore,
+    learner_places: Semaphore,
+    /// The joiners that have a request for admission in progress.
+    applicants: Applicants,
 }
 
 impl Joins {
@@ -127,8 +140,20 @@ impl Joins {
         hooks: Arc<HookCalls>,
     ) -> Joins {
         let (admitting, queue, queue_places) = (Mutex::default(), Mutex::default(), Semaphore::new(QUEUED_MAX));
-        let system_db = local.system_db.clone();
-        Joins { system_db, local, membership, trust_refresher, certificates, hooks, admitting, queue, queue_places }
+        let system_db = membership.system_db.clone();
+        Joins {
+            system_db,
+            local,
+            membership,
+            trust_refresher,
+            certificates,
+            hooks,
+            admitting,
+            queue,
+            queue_places,
+            learner_places: Semaphore::new(LEARNERS_MAX),
+            applicants: Applicants::default(),
+        }
     }
 
     /// Admits a joiner: checks its token and inserts its row with a new id.
@@ -162,8 +187,14 @@ impl Joins {
         // Without the lock, so that rejected joiners do not delay others. And before the leader connects to the
         // address, which it does only for the owner of a good token.
         let replaces = matches!(self.check_admission(&joiner).await?.earlier, Some(Earlier::Other(_)));
+        let _place =
+            self.applicants.enter(joiner.fingerprint).ok_or(AdmitError::Queued { backs_off: state.backs_off })?;
         if state.answering {
-            let tried = check_reachability(address, joiner.fingerprint).await;
+            let is_burst = || self.applicants.count() > 1 || !self.membership.confirming.lock().is_empty();
+            let mut tried = check_reachability(address, joiner.fingerprint, self.local.extra_response_time).await;
+            if tried == Err(ReachabilityError::TimedOut) && is_burst() {
+                tried = check_reachability(address, joiner.fingerprint, BURST_ALLOWANCE).await;
+            }
             let leader = self.local.name.clone();
             tried.map_err(|reason| AdmitError::Unreachable { leader, name: name.clone(), address, reason })?;
             self.local.reached("way back tried");
@@ -242,6 +273,7 @@ impl Joins {
         let _guard = Confirming::begin(&self.membership, id).ok_or_else(in_progress)?;
         let votes = || self.system_db.status().voters.contains(&id);
         if !votes() {
+            let _place = self.learner_places.try_acquire().map_err(|_| in_progress())?;
             match self.system_db.add_learner(id, row.peer()).await {
                 // The transfer continues, and the joiner asks again.
                 Err(db::Error::OutcomeUnknown { .. }) => return Err(in_progress()),

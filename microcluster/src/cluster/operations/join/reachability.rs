@@ -34,14 +34,18 @@ pub(crate) enum ReachabilityError {
 }
 
 /// Connects to the address of a joiner, and checks the certificate there.
-pub async fn check_reachability(address: Address, certificate: Fingerprint) -> Result<(), ReachabilityError> {
+pub async fn check_reachability(
+    address: Address,
+    certificate: Fingerprint,
+    extra_time: Duration,
+) -> Result<(), ReachabilityError> {
     let config = client_config(None, &ServerTrust::Pinned(certificate)).map_err(|e| failed(&e))?;
     let name = ServerName::try_from(MEMBER_SERVER_NAME).map_err(|e| failed(&e))?;
     let connecting = async {
         let tcp = TcpStream::connect(address.socket_addr()).await?;
         TlsConnector::from(Arc::new(config)).connect(name, tcp).await
     };
-    match tokio::time::timeout(TIMEOUT, connecting).await {
+    match tokio::time::timeout(TIMEOUT + extra_time, connecting).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(e)) => Err(ReachabilityError::of(&e)),
         Err(_) => Err(ReachabilityError::TimedOut),
@@ -107,8 +111,8 @@ mod tests {
             }
         };
         let tried = async {
-            assert_eq!(check_reachability(address, own.fingerprint()).await, Ok(()));
-            let rejected = check_reachability(address, other.fingerprint()).await;
+            assert_eq!(check_reachability(address, own.fingerprint(), Duration::ZERO).await, Ok(()));
+            let rejected = check_reachability(address, other.fingerprint(), Duration::ZERO).await;
             assert_eq!(rejected, Err(ReachabilityError::OtherServer(own.fingerprint())));
         };
         tokio::select! {
@@ -116,13 +120,19 @@ mod tests {
             () = tried => {}
         }
         drop(tcp);
-        assert_eq!(check_reachability(address, own.fingerprint()).await, Err(ReachabilityError::Refused));
+        assert_eq!(
+            check_reachability(address, own.fingerprint(), Duration::ZERO).await,
+            Err(ReachabilityError::Refused)
+        );
     }
 
     #[tokio::test]
     async fn a_silent_listener_times_out() {
         let (tcp, address) = listener().await;
-        assert_eq!(check_reachability(address, pair().fingerprint()).await, Err(ReachabilityError::TimedOut));
+        assert_eq!(
+            check_reachability(address, pair().fingerprint(), Duration::ZERO).await,
+            Err(ReachabilityError::TimedOut)
+        );
         // The listener has received the client's hello.
         let (mut stream, _) = tcp.accept().await.unwrap();
         assert!(stream.read_u8().await.is_ok());
@@ -135,7 +145,7 @@ mod tests {
             let (stream, _) = tcp.accept().await.unwrap();
             drop(stream);
         };
-        let ((), tried) = tokio::join!(server, check_reachability(address, pair().fingerprint()));
+        let ((), tried) = tokio::join!(server, check_reachability(address, pair().fingerprint(), Duration::ZERO));
         assert!(
             matches!(&tried, Err(ReachabilityError::Failed(reason)) if reason.contains("another program")),
             "{tried:?}"
