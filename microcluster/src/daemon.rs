@@ -50,7 +50,7 @@ use crate::hooks::Event;
 use crate::listener::Listener;
 use crate::readiness::release_clients_while_unready;
 use crate::runtimes::ReservedThreads;
-use crate::state::{Command, InitError, InitRequest, Lifecycle, State};
+use crate::state::{Command, InitError, InitRequest, InitialRestore, Lifecycle, State};
 use crate::tasks::Tasks;
 
 pub(crate) use application::Application;
@@ -250,7 +250,9 @@ impl Core {
                 () = &mut delay => break Ok(()),
                 // Never closed, because `shared.state` holds a sender.
                 Some(command) = self.commands.recv() => match command {
-                    Command::Initialise { request, span, answer } => self.begin_initialise(request, span, answer),
+                    Command::Initialise { request, restore, span, answer } => {
+                        self.begin_initialise(*request, restore, span, answer);
+                    }
                     Command::Reset { force, span, answer } => self.begin_reset(force, &span, answer),
                     Command::Leave { id, answer } => {
                         if self.shared.state.node().is_ok_and(|node| node.id == id) {
@@ -300,7 +302,13 @@ impl Core {
         done.send(ended).ok();
     }
 
-    fn begin_initialise(&self, request: InitRequest, span: Span, response: oneshot::Sender<Result<(), InitError>>) {
+    fn begin_initialise(
+        &self,
+        request: InitRequest,
+        restore: Option<InitialRestore>,
+        span: Span,
+        response: oneshot::Sender<Result<(), InitError>>,
+    ) {
         let shared = self.shared.clone();
         match shared.state.lifecycle() {
             Lifecycle::Uninitialised => {}
@@ -311,7 +319,7 @@ impl Core {
             other => return drop(response.send(Err(other.not_now().into()))),
         }
         shared.state.set_lifecycle(Lifecycle::Initialising(None));
-        let initialise = async move { shared.initialise(request, response).await };
+        let initialise = async move { shared.initialise(request, restore, response).await };
         self.shared.changes.spawn("initialise", initialise.instrument(span));
     }
 }

@@ -41,7 +41,7 @@ use crate::state_dir::StateDir;
 use crate::tls::CertificateCell;
 use crate::trust_store::TrustedMember;
 
-pub(crate) use commands::{Command, InitError, InitRequest, NewIdentity, OnRejection, SetServerError};
+pub(crate) use commands::{Command, InitError, InitRequest, InitialRestore, NewIdentity, OnRejection, SetServerError};
 pub use connect::{Connect, MemberClient};
 pub(crate) use cpu_profiler::CpuProfiler;
 pub(crate) use lazy_database::DaemonSlot;

@@ -12,9 +12,10 @@ use http_body_util::{BodyExt, Either};
 use hyper::body::{Body, Frame, Incoming};
 use tokio::io::{AsyncRead, ReadBuf};
 
+use super::certificates::Bootstrap;
 use super::sql::next_chunk;
 use super::{Client, ORDINARY_USER_AGENT, rejection};
-use crate::{BucketStatus, Error, RestoreReport};
+use crate::{BootstrapOptions, BucketStatus, ControlRequest, Error, RestoreReport};
 
 /// The default timeout of a restore. Distributing a large file to all members is slow.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -66,6 +67,27 @@ impl Client {
         self.restore_at(&format!("/core/1.0/restore?schema_version={schema_version}"), file).await
     }
 
+    /// Bootstraps a cluster and restores `file` into it, as one operation on the control socket. `users` and
+    /// `schema_version` are as for [`Client::restore`] and [`Client::restore_at_version`].
+    ///
+    /// # Errors
+    /// As [`Client::bootstrap`] and [`Client::restore`]; 404 from a daemon before 0.1.14. After an error response, a
+    /// daemon that was uninitialised still is, and a member is unchanged.
+    pub async fn bootstrap_and_restore(
+        &self,
+        request: &ControlRequest,
+        options: &BootstrapOptions,
+        file: impl AsyncRead + Send + 'static,
+        users: bool,
+        schema_version: Option<u64>,
+    ) -> Result<RestoreReport, Error> {
+        let version = schema_version.map(|version| format!("&schema_version={version}")).unwrap_or_default();
+        let path = format!("/core/control/restore?users={}{version}", u8::from(users));
+        let line = serde_json::to_string(&Bootstrap { request, options });
+        let line = line.map_err(|e| Error::Request { path: path.clone(), source: e.into() })? + "\n";
+        self.upload(&path, Upload { first: Some(line.into()), file: Box::pin(file) }).await
+    }
+
     /// Atomically undoes the last restore. The member that handled that restore keeps the replaced
     /// tables until the next restore, or until it needs the disk space.
     ///
@@ -94,6 +116,10 @@ impl Client {
     }
 
     async fn restore_at(&self, path: &str, file: impl AsyncRead + Send + 'static) -> Result<RestoreReport, Error> {
+        self.upload(path, Upload { first: None, file: Box::pin(file) }).await
+    }
+
+    async fn upload(&self, path: &str, body: Upload<impl AsyncRead + Send + 'static>) -> Result<RestoreReport, Error> {
         let client = self.timeout(self.timeout.unwrap_or(RESTORE_TIMEOUT));
         // One member gets the whole file.
         let shared = client.current();
@@ -102,7 +128,7 @@ impl Client {
             .uri(format!("{}{path}", shared.origin))
             .header(USER_AGENT, HeaderValue::from_static(ORDINARY_USER_AGENT))
             .header(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"))
-            .body(Either::Right(Upload { file: Box::pin(file) }.boxed_unsync()))
+            .body(Either::Right(body.boxed_unsync()))
             .map_err(|e| Error::Request { path: path.into(), source: e.into() })?;
         client.put_headers(request.headers_mut());
         let response = async {
@@ -133,6 +159,8 @@ impl BackupStream {
 
 /// A body that is read from a file while it is sent.
 struct Upload<R> {
+    /// Sent before the file.
+    first: Option<Bytes>,
     file: Pin<Box<R>>,
 }
 
@@ -144,6 +172,9 @@ impl<R: AsyncRead> Body for Upload<R> {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
+        if let Some(first) = self.first.take() {
+            return Poll::Ready(Some(Ok(Frame::data(first))));
+        }
         let mut chunk = vec![0; CHUNK_BYTES];
         let mut buffer = ReadBuf::new(&mut chunk);
         ready!(self.file.as_mut().poll_read(context, &mut buffer))?;

@@ -8,11 +8,11 @@ use crate::{BootstrapOptions, CertificateRenewal, ControlRequest, Empty, Error, 
 
 /// One JSON object with the fields of both.
 #[derive(Serialize)]
-struct Bootstrap<'a> {
+pub(super) struct Bootstrap<'a> {
     #[serde(flatten)]
-    request: &'a ControlRequest,
+    pub request: &'a ControlRequest,
     #[serde(flatten)]
-    options: &'a BootstrapOptions,
+    pub options: &'a BootstrapOptions,
 }
 
 impl Client {

@@ -38,6 +38,9 @@ pub struct BootstrapOptions {
     /// address changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<crate::HostAddress>,
+    /// The display name of the new cluster. Daemons before 0.1.14 ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster_name: Option<crate::ClusterName>,
 }
 
 impl BootstrapOptions {

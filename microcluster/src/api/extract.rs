@@ -176,7 +176,7 @@ fn without_long_texts(message: &str) -> String {
     short
 }
 
-fn parse_object<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+pub(super) fn parse_object<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     parse_with_path(check_object(bytes)?)
 }
 

@@ -416,6 +416,9 @@ impl From<InitError> for Error {
             InitError::StillJoining => Error::timeout(message),
             InitError::Database(source) => source.into(),
             InitError::Hook(hook) => hook.into(),
+            InitError::Restore(error) => {
+                error.of("the bootstrap was rolled back, so repeat `microctl init` once this is fixed")
+            }
             InitError::EarlierRemoval(hook) => Error::new(hook_status(&hook), message),
             InitError::NotTakenIn { code, .. } => relayed(code, message, None),
             InitError::Open(_) | InitError::File(_) => of_file(error),

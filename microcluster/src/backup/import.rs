@@ -1,9 +1,10 @@
-//! Imports an application's SQLite file into a cluster that is being bootstrapped.
+//! Fills a cluster that is being bootstrapped, from an application's SQLite file or from an operator's upload.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+use microcluster_client::EventKind;
 use percent_encoding::percent_decode_str;
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::config::DbConfig;
@@ -11,9 +12,9 @@ use rusqlite::{Connection, OpenFlags, ffi};
 
 use super::file_version::FileVersion;
 use super::import_watch::{note_import, watch_imported_file};
-use super::restore::{RestoreError, Takeover, Versioning, restore_file};
+use super::restore::{RestoreError, Takeover, Versioning, restore, restore_file};
 use crate::cluster::Node;
-use crate::state::State;
+use crate::state::{InitialRestore, State};
 
 /// The file that a new cluster starts with.
 #[derive(Clone, Debug)]
@@ -55,6 +56,17 @@ impl Import {
         tracing::info!(%file, schema_version = report.schema_version, "imported the file, which is no longer used");
         Ok(())
     }
+}
+
+/// Restores the upload of `init --restore`, and waits for its missing migrations.
+pub(crate) async fn restore_initial(state: &State, node: &Node, upload: InitialRestore) -> Result<(), RestoreError> {
+    let report = restore(state, node, upload.source, upload.with_users, upload.schema_version).await?;
+    node.upgrades.due_migrations().await?.map_err(|reason| RestoreError::Migration { reason })?;
+    node.users.refresh().await?;
+    node.events.record(EventKind::Restore, &node.now().to_string()).await;
+    // The bootstrap continues without its caller.
+    upload.report.send(report).ok();
+    Ok(())
 }
 
 /// The file that a path, a `sqlite:` URL of sqlx or a `file:` URI of SQLite names.

@@ -64,6 +64,14 @@ impl Builder {
         self
     }
 
+    /// Sets whether `microctl init --bootstrap --restore` restores its file before
+    /// [`Hooks::post_bootstrap`](crate::Hooks::post_bootstrap). The hook then sees the restored rows, and its writes
+    /// are kept. Default: `false`, so the hook sees empty tables, which the restore then replaces.
+    pub fn restore_before_post_bootstrap(mut self, before: bool) -> Self {
+        self.application.restores_first = before;
+        self
+    }
+
     /// Sets how `microctl restore` finds the schema version of an SQLite file or SQL script, unless the operator passes
     /// `--schema-version`. By default the daemon infers it from the file's tables.
     pub fn schema_version_of_file(self, version: FileVersion) -> Self {

@@ -25,5 +25,7 @@ pub(super) struct ApplicationParts {
     pub module_schemas: ModuleSchemas,
     /// The file that a bootstrap imports.
     pub import: Option<Import>,
+    /// A bootstrap restores its file before `post_bootstrap` instead of after it.
+    pub restores_first: bool,
     pub write_timeouts: crate::db::WriteTimeouts,
 }

@@ -68,11 +68,12 @@ impl CoreShared {
             is_unattended: token.is_none(),
             token,
             certificate_names: Vec::new(),
+            cluster_name: None,
             owner: None,
             failure_domain: None,
         };
         self.state.set_lifecycle(Lifecycle::Initialising(None));
-        self.bootstrap_or_join(request).await
+        self.bootstrap_or_join(request, None).await
     }
 
     /// Records that the daemon has a cluster, and warns if the configured address is not the member's.

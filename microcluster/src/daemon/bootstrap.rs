@@ -12,9 +12,10 @@ use super::CoreShared;
 use super::member_tasks::{Identity, versions};
 use super::server_certificate::{check_server_can_carry, ensure_server_carries};
 use super::servers::NotOpened;
+use crate::backup::restore_initial;
+use crate::cluster::Node;
 use crate::cluster::certificates::{self, CLUSTER, CertificateRow, cluster_pair};
 use crate::cluster::members::{self, NewMember, RowRole};
-use crate::cluster::{Node, Owner};
 use crate::cluster::{QUEUE_TIMEOUT, settings};
 use crate::config::MemberConfig;
 use crate::db::methods::*;
@@ -23,7 +24,7 @@ use crate::db::{self, Consistency, NodeId, Peer};
 use crate::error::Chain;
 use crate::hooks::Event;
 use crate::listener;
-use crate::state::{InitError, InitRequest, Lifecycle, NewIdentity};
+use crate::state::{InitError, InitRequest, InitialRestore, Lifecycle, NewIdentity};
 use crate::tasks::blocking;
 use crate::test_breakpoints;
 use crate::tls::{KeyPair, SharedPair, install, listener_names};
@@ -41,10 +42,14 @@ impl CoreShared {
     pub(super) async fn initialise(
         self: Arc<Self>,
         request: InitRequest,
+        restore: Option<InitialRestore>,
         response: oneshot::Sender<Result<(), InitError>>,
     ) {
         let hooks = self.state.settings().hook_timeout.saturating_mul(HOOKS_MAX);
-        let mut run = std::pin::pin!(self.bootstrap_or_join(request));
+        // Like any restore, that of a bootstrap has no deadline.
+        let limit =
+            if restore.is_some() { Duration::MAX } else { RESPONSE_TIMEOUT.saturating_add(hooks.max(QUEUE_TIMEOUT)) };
+        let mut run = std::pin::pin!(self.bootstrap_or_join(request, restore));
         // Bytes of a snapshot, and the joins ahead of this one.
         let received = || async {
             let Ok(node) = self.state.joined_node() else { return 0 };
@@ -52,7 +57,7 @@ impl CoreShared {
             done_bytes(&node.system_db.steps().list()) + rows.iter().filter(|row| row.role.is_full()).count() as u64
         };
         // If the daemon stops, it drops this task and with it `response`, which tells the caller.
-        match unless_stalled(RESPONSE_TIMEOUT.saturating_add(hooks.max(QUEUE_TIMEOUT)), received, run.as_mut()).await {
+        match unless_stalled(limit, received, run.as_mut()).await {
             Some(ended) => drop(response.send(ended)),
             None => {
                 response.send(Err(InitError::StillJoining)).ok();
@@ -63,7 +68,11 @@ impl CoreShared {
         }
     }
 
-    pub(super) async fn bootstrap_or_join(&self, request: InitRequest) -> Result<(), InitError> {
+    pub(super) async fn bootstrap_or_join(
+        &self,
+        request: InitRequest,
+        restore: Option<InitialRestore>,
+    ) -> Result<(), InitError> {
         let tcp = match self.listen_for(&request).await {
             Ok(tcp) => tcp,
             Err(e) => {
@@ -82,7 +91,7 @@ impl CoreShared {
         if request.token.is_some() {
             return self.join(request, tcp, server).await;
         }
-        if let Err(e) = self.bootstrap(&request, tcp, &server).await {
+        if let Err(e) = self.bootstrap(&request, restore, tcp, &server).await {
             tracing::warn!(error = %Chain(&e), "the bootstrap failed and is rolled back");
             self.undo_init(Some(failure_of(&request))).await;
             return Err(e);
@@ -149,7 +158,13 @@ impl CoreShared {
         self.application.hooks.run(&self.state, node.cloned(), event).await.map_err(InitError::Hook)
     }
 
-    async fn bootstrap(&self, request: &InitRequest, tcp: TcpListener, server: &KeyPair) -> Result<(), InitError> {
+    async fn bootstrap(
+        &self,
+        request: &InitRequest,
+        mut restore: Option<InitialRestore>,
+        tcp: TcpListener,
+        server: &KeyPair,
+    ) -> Result<(), InitError> {
         let InitRequest { name, address, host, mut certificate_names, .. } = request.clone();
         certificate_names.extend(listener_names::of_member(address, host.as_ref()));
         certificate_names.extend(self.state.fallback_names());
@@ -182,7 +197,7 @@ impl CoreShared {
             Some(_) => node.upgrades.prepare_import().await?,
             None => node.upgrades.apply_first_migrations().await?,
         }
-        self.first_entries(&node, me, request.owner.clone()).await?;
+        self.first_entries(&node, me, request).await?;
         self.reached("first entries");
         if let Some(import) = import {
             let path = import.file.display().to_string();
@@ -190,8 +205,10 @@ impl CoreShared {
             imported.map_err(|e| InitError::Import { path, reason: Chain(&e).to_string() })?;
             self.reached("imported");
         }
+        self.restore_into(&node, restore.take_if(|_| self.application.restores_first)).await?;
         // The cluster is complete, but the caller was not told yet, so the hook can still reject it.
         self.run_hook(Some(&node), Event::PostBootstrap { config: request.config.clone() }).await?;
+        self.restore_into(&node, restore).await?;
         node.config.store().await?;
         self.reached("stored");
         self.become_member(&node).await;
@@ -199,8 +216,17 @@ impl CoreShared {
         Ok(())
     }
 
+    async fn restore_into(&self, node: &Arc<Node>, restore: Option<InitialRestore>) -> Result<(), InitError> {
+        let Some(restore) = restore else { return Ok(()) };
+        // The control socket shows the progress of this node.
+        self.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
+        Box::pin(restore_initial(&self.state, node, restore)).await.map_err(|e| InitError::Restore(e.into()))?;
+        self.reached("restored");
+        Ok(())
+    }
+
     /// Writes the settings, the cluster's certificate and the row of the first member.
-    async fn first_entries(&self, node: &Node, me: MemberLocal, owner: Option<Owner>) -> Result<(), InitError> {
+    async fn first_entries(&self, node: &Node, me: MemberLocal, request: &InitRequest) -> Result<(), InitError> {
         let first = NewMember {
             id: Some(node.id),
             identity: me,
@@ -212,8 +238,12 @@ impl CoreShared {
         };
         let cluster = CertificateRow::new(CLUSTER, &SharedPair::own(node.cluster_certificate.current()));
         let counts = self.state.settings().role_flags.counts();
+        let (owner, cluster_name) = (request.owner.clone(), request.cluster_name);
         let entry = node.system_db.local_transaction(move |tx| {
             settings::set_first(tx, counts)?;
+            if let Some(name) = &cluster_name {
+                tx.execute(settings::PUT, (settings::NAME, name.as_str()))?;
+            }
             certificates::put(tx, &cluster)?;
             owner.iter().try_for_each(|owner| owner.insert(tx))?;
             members::insert(tx, &first)

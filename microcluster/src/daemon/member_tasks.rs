@@ -174,15 +174,13 @@ impl CoreShared {
         let mut counters = self.state.shared::<Restores>().map_or_else(Vec::new, |restores| restores.counters());
         counters.extend(node.feeds.counters().into_iter().chain([node.events.history.counter()]));
         tasks.spawn_until_stop("counters", keep_counters(node.system_db.clone(), node.upgrades.clone(), counters));
-        tasks.spawn_until_stop("backups", keep_backups(self.state.clone(), node.clone()));
         tasks.spawn_until_stop("histories", run_histories(self.application.histories.clone(), node.clone()));
         tasks.spawn("database watch", watch_database(node.system_db.clone(), self.control.clone(), tasks.clone()));
         *self.running.lock().await = Some(Running { node: node.clone(), listener, tasks });
         Ok(())
     }
 
-    /// Starts the tasks that tell the cluster this member's address, and find out that the cluster has removed this
-    /// member.
+    /// Starts the tasks that run only once a bootstrap or a join is complete.
     pub(super) async fn watch_membership(&self, node: &Arc<Node>) {
         if let Some(running) = &*self.running.lock().await {
             let (kept, control) = (keep_address(node.announcer.clone(), running.tasks.clone()), self.control.clone());
@@ -194,6 +192,8 @@ impl CoreShared {
             let (hooks, state) = (self.application.hooks.clone(), self.state.clone());
             running.tasks.spawn_until_stop("hooks", hooks.clone().keep_reconciled(state.clone(), node.clone()));
             running.tasks.spawn_until_stop("newer members", watch_versions(hooks, state, node.clone()));
+            // Not earlier, because a bootstrap that is rolled back must not have claimed an S3 prefix.
+            running.tasks.spawn_until_stop("backups", keep_backups(self.state.clone(), node.clone()));
             running.tasks.spawn_until_stop("DNS name", follow_host(self.state.clone(), node.clone()));
             let (keeper, control, tasks) = (node.trust_refresher.clone(), self.control.clone(), running.tasks.clone());
             running.tasks.spawn("membership", async move {

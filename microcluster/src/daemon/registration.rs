@@ -184,6 +184,7 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
             config: InitConfig::default(),
             token: Some(JoinToken::decode(token.expose())?),
             certificate_names: Vec::new(),
+            cluster_name: None,
             owner: None,
             failure_domain: None,
             is_unattended: false,

@@ -125,6 +125,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
             histories: application.histories,
             module_schemas,
             import: application.import,
+            restores_first: application.restores_first,
             write_timeouts: application.write_timeouts,
         },
         control: control.clone(),

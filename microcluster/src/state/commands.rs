@@ -5,7 +5,9 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use microcluster_client::{Address, CertificateName, HostAddress, InitConfig, Name, ServerConfig, TlsError};
+use microcluster_client::{
+    Address, CertificateName, ClusterName, HostAddress, InitConfig, Name, RestoreReport, ServerConfig, TlsError,
+};
 use tokio::sync::oneshot;
 use tracing::Span;
 
@@ -21,7 +23,8 @@ use crate::tls::{DateError, KeyPairError, SharedPair};
 /// Commands to the main task of the daemon, which runs one at a time.
 pub(crate) enum Command {
     Initialise {
-        request: InitRequest,
+        request: Box<InitRequest>,
+        restore: Option<InitialRestore>,
         /// The span of the HTTP request.
         span: Span,
         answer: oneshot::Sender<Result<(), InitError>>,
@@ -80,12 +83,23 @@ pub(crate) struct InitRequest {
     pub token: Option<JoinToken>,
     /// The names that clients use for the members, for the certificate of the new cluster.
     pub certificate_names: Vec<CertificateName>,
+    /// The display name of the new cluster.
+    pub cluster_name: Option<ClusterName>,
     /// The first admin of the new cluster.
     pub owner: Option<Owner>,
     /// The failure domain of the new member, if it is not the one that the application gives.
     pub failure_domain: Option<u64>,
     /// The request comes from a bootstrap file, so no operator has decided that a new cluster is needed now.
     pub is_unattended: bool,
+}
+
+/// A file that a bootstrap restores before it completes.
+pub(crate) struct InitialRestore {
+    pub source: Box<dyn io::Read + Send + Sync>,
+    pub with_users: bool,
+    pub schema_version: Option<u64>,
+    /// Receives the report, which counts only if the bootstrap succeeds.
+    pub report: oneshot::Sender<RestoreReport>,
 }
 
 /// What a daemon is about to be, as its hooks see it before a bootstrap or a join.
@@ -98,7 +112,17 @@ pub(crate) struct NewIdentity {
 impl State {
     /// Bootstraps or joins.
     pub(crate) async fn initialise(&self, request: InitRequest) -> Result<(), InitError> {
-        self.send_and_wait(|answer| Command::Initialise { request, span: Span::current(), answer }).await
+        self.initialise_from(request, None).await
+    }
+
+    /// As [`State::initialise`]. A bootstrap also restores the given file.
+    pub(crate) async fn initialise_from(
+        &self,
+        request: InitRequest,
+        restore: Option<InitialRestore>,
+    ) -> Result<(), InitError> {
+        let request = Box::new(request);
+        self.send_and_wait(|answer| Command::Initialise { request, restore, span: Span::current(), answer }).await
     }
 
     /// Begins to leave the cluster.
@@ -235,6 +259,8 @@ pub(crate) enum InitError {
     Gone,
     #[error("cannot import {path}: {reason}")]
     Import { path: String, reason: String },
+    #[error("{0}")]
+    Restore(crate::error::Error),
     #[error("this daemon's migrations differ from the cluster's: {reason}")]
     Migration { reason: String },
     #[error("the join is still in progress; see `microctl status`")]

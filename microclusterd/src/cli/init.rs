@@ -142,28 +142,45 @@ impl Arguments {
         let mut options = BootstrapOptions::default().certificate_names(self.cert_names).owner(owner);
         options.failure_domain = self.failure_domain;
         options.host = request.address.is_none().then_some(address);
-        let call = with_steps(client, client.bootstrap(&request, &options));
-        tokio::pin!(call);
+        options.cluster_name = self.cluster_name.map(|name| *name);
+        let mut call = Box::pin(async {
+            match &restored {
+                Some(restored) => restored.bootstrap(client, &request, &options).await.map(Some),
+                None => Ok(with_steps(client, client.bootstrap(&request, &options)).await.map(|()| None)?),
+            }
+        });
         let mut waited = Duration::ZERO;
-        loop {
+        let report = loop {
             match tokio::time::timeout(PROGRESS_INTERVAL, &mut call).await {
-                Ok(Ok(())) => break,
-                Ok(Err(e)) => return Err(failure(client, member, e).await),
+                Ok(Ok(report)) => break report,
+                Ok(Err(e)) => {
+                    let error = failure(client, member, e.downcast()?).await;
+                    if restored.is_some() && error.is::<AlreadyMember>() {
+                        note("nothing was restored; to replace the tables of this cluster, run `microctl restore`");
+                    }
+                    return Err(error);
+                }
+                // A restore shows its own progress.
+                Err(_) if restored.is_some() => {}
                 Err(_) => {
                     waited += PROGRESS_INTERVAL;
                     tell(&format!("{doing}: {} s …", waited.as_secs()));
                 }
             }
-        }
-        if let Some(name) = self.cluster_name {
+        };
+        drop(call);
+        // A daemon before 0.1.14 has ignored the name.
+        if let Some(name) = options.cluster_name
+            && !client.daemon_report().await.is_ok_and(|report| report.cluster_name == Some(name))
+        {
             let again = || {
                 format!("the new cluster is running but has no name yet; run `microctl cluster settings --name {name}`")
             };
-            let settings = client.change_cluster_settings(&ClusterSettingsUpdate::default().name(*name)).await;
+            let settings = client.change_cluster_settings(&ClusterSettingsUpdate::default().name(name)).await;
             settings.with_context(again)?.name.with_context(again)?;
         }
-        if let Some(restored) = restored {
-            restored.run(client).await?;
+        if let Some((restored, report)) = restored.zip(report) {
+            restored.finish(client, report).await?;
         }
         note(&done);
         Ok(())

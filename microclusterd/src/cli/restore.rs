@@ -87,7 +87,7 @@ impl Restore {
             let effect = "It will replace the application's tables on all members.";
             confirm(&format!("{} is {source}. {effect}", file.display())).await?;
         }
-        let report = send(&client, &local.path, false, schema_version).await?;
+        let report = send(&client, &local.path, false, schema_version, None).await?;
         tell_of(&report, &members(&client).await);
         Ok(())
     }

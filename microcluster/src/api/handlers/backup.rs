@@ -22,7 +22,7 @@ use crate::error::{Chain, Error, Result};
 use crate::state::State;
 
 /// How many chunks of an upload may wait for the restore.
-const CHUNKS_MAX: usize = 4;
+pub(super) const CHUNKS_MAX: usize = 4;
 
 /// GET `/core/1.0/backup`: the answer is the file. With `local=1` it has what this member has, also without a quorum.
 pub async fn backup_take(
@@ -101,9 +101,9 @@ pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Res
 }
 
 /// The body of a request, for code that blocks.
-struct Upload {
-    chunks: mpsc::Receiver<io::Result<Bytes>>,
-    piece: Bytes,
+pub(super) struct Upload {
+    pub chunks: mpsc::Receiver<io::Result<Bytes>>,
+    pub piece: Bytes,
 }
 
 impl Read for Upload {

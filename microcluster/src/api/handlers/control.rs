@@ -1,9 +1,11 @@
 //! Handlers for bootstrap, join and shutdown.
 
+mod initial_restore;
 mod repeated_init;
 
 use microcluster_client::{BootstrapOptions, ControlRequest, Empty};
 
+pub use self::initial_restore::daemon_restore;
 use self::repeated_init::{in_progress, wait_until_free};
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::BothBodies;
@@ -11,13 +13,22 @@ use crate::cluster::Owner;
 use crate::cluster::dns::Advertised;
 use crate::error::{Error, Result};
 use crate::join_token::JoinToken;
-use crate::state::{InitError, InitRequest, LifecycleError, State};
+use crate::state::{InitError, InitRequest, InitialRestore, LifecycleError, State};
 
 /// POST `/core/control`: bootstrap or join.
 pub async fn daemon_initialise(
     state: State,
-    BothBodies(mut request, mut options): BothBodies<ControlRequest, BootstrapOptions>,
+    BothBodies(request, options): BothBodies<ControlRequest, BootstrapOptions>,
 ) -> Result<ApiResponse<Empty>> {
+    initialise(state, request, options, None).await.map(|()| EMPTY)
+}
+
+async fn initialise(
+    state: State,
+    mut request: ControlRequest,
+    mut options: BootstrapOptions,
+    restore: Option<InitialRestore>,
+) -> Result<()> {
     wait_until_free(&state, &request).await?;
     if let Some(host) = &options.host {
         if request.address.is_some() {
@@ -30,8 +41,8 @@ pub async fn daemon_initialise(
     }
     let parsed = parse(request.clone(), options)?;
     let joins = parsed.token.is_some();
-    match state.initialise(parsed).await {
-        Ok(()) => Ok(EMPTY),
+    match state.initialise_from(parsed, restore).await {
+        Ok(()) => Ok(()),
         // Another request was faster.
         Err(InitError::NotNow(LifecycleError::Initialising) | InitError::AlreadyInitialised { .. }) => {
             wait_until_free(&state, &request).await?;
@@ -72,6 +83,12 @@ fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitReque
             "certificate_names applies only to a bootstrap; a joining member uses the cluster's existing certificate",
         ));
     }
+    let cluster_name = options.cluster_name;
+    if token.is_some() && cluster_name.is_some() {
+        return Err(Error::bad_request(
+            "cluster_name applies only to a bootstrap; rename a cluster with `microctl cluster settings --name`",
+        ));
+    }
     let owner = match &*options.owner {
         "" => None,
         _ if token.is_some() => {
@@ -87,7 +104,18 @@ fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitReque
     let address = address.cluster().map_err(InitError::from)?;
     let (config, host, failure_domain) = (request.config, options.host, options.failure_domain);
     let is_unattended = false;
-    Ok(InitRequest { name, address, host, config, token, certificate_names, owner, failure_domain, is_unattended })
+    Ok(InitRequest {
+        name,
+        address,
+        host,
+        config,
+        token,
+        certificate_names,
+        cluster_name,
+        owner,
+        failure_domain,
+        is_unattended,
+    })
 }
 
 #[cfg(test)]

@@ -35,6 +35,18 @@ pub(super) fn routes() -> Vec<Route> {
                  was changed.",
             )
             .fails(504, "The join is still in progress, or its outcome is unknown."),
+        post("/core/control/restore", "Bootstrap a cluster from a file", control::daemon_restore)
+            .on_socket()
+            .phase(Phase::Always)
+            .body_max(usize::MAX)
+            .details(
+                "The body is the JSON of a bootstrap for `/core/control` on one line, followed by a backup, an SQLite \
+                 file or an SQL script. If the restore fails, the bootstrap is rolled back.",
+            )
+            .flag("users", "Also restore a backup's users and the cluster certificate that they trust.")
+            .query("schema_version", "The number of migrations that an SQLite file or SQL script already has.")
+            .fails(400, "The request is invalid, or the file cannot be restored.")
+            .fails(409, "The daemon is already initialised, the address is in use, or the file is too new."),
         post("/core/control/shutdown", "Stop the daemon", control::daemon_shutdown)
             .on_socket()
             .phase(Phase::Always)

@@ -9,6 +9,7 @@ use super::schema;
 use crate::config::{RoleCounts, RoleFlags};
 use crate::db::{self, Transaction};
 
+pub const NAME: &str = "name";
 pub const VOTERS: &str = "voters";
 pub const STAND_BYS: &str = "stand_bys";
 pub const UPGRADE_WITHOUT_AFTER: &str = "upgrade_without_after_seconds";

@@ -42,7 +42,18 @@ impl BootstrapFile {
         let BootstrapFile { name, config, failure_domain, .. } = self;
         let (certificate_names, owner) = (self.cert_names, self.parsed_owner);
         let (token, is_unattended) = (None, true);
-        InitRequest { name, address, host, config, token, certificate_names, owner, failure_domain, is_unattended }
+        InitRequest {
+            name,
+            address,
+            host,
+            config,
+            token,
+            certificate_names,
+            cluster_name: None,
+            owner,
+            failure_domain,
+            is_unattended,
+        }
     }
 }
 

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::ValueEnum;
-use microcluster_client::{Address, BackupDescription, Client, Name, ServerTrust, TokenRequest};
+use microcluster_client::{
+    Address, BackupDescription, BootstrapOptions, Client, ControlRequest, Name, RestoreReport, ServerTrust,
+    TokenRequest,
+};
 use tokio::task::JoinSet;
 
 use crate::cli::backup::{LocalFile, checked};
@@ -73,11 +76,31 @@ impl Restored {
         }
     }
 
-    pub(super) async fn run(self, client: &Client) -> anyhow::Result<()> {
+    /// Bootstraps the cluster with the tables of the file.
+    pub(super) async fn bootstrap(
+        &self,
+        client: &Client,
+        request: &ControlRequest,
+        options: &BootstrapOptions,
+    ) -> anyhow::Result<RestoreReport> {
         let (arguments, keeps_users) = (&self.arguments, self.keep.contains(&Kept::Users));
+        // An empty request finds out whether the daemon has the route, because a pipe can be sent only once.
+        let probed =
+            client.bootstrap_and_restore(&ControlRequest::default(), options, tokio::io::empty(), false, None).await;
+        if probed.err().and_then(|error| error.code()) != Some(404) {
+            return send(client, &self.file.path, keeps_users, self.schema_version, Some((request, options))).await;
+        }
+        // A daemon before 0.1.14 needs two requests.
+        client.bootstrap(request, options).await?;
         let again =
             || format!("the new cluster is running but has no data yet; try again with `microctl restore {arguments}`");
-        let report = send(client, &self.file.path, keeps_users, self.schema_version).await.with_context(again)?;
+        let restored = send(client, &self.file.path, keeps_users, self.schema_version, None).await;
+        // Only the text is kept, so that the caller cannot take a 409 of the restore for "already a member".
+        restored.map_err(|error| anyhow::anyhow!("{error:#}")).with_context(again)
+    }
+
+    /// Describes the restore, and prints the commands that join the other members.
+    pub(super) async fn finish(self, client: &Client, report: RestoreReport) -> anyhow::Result<()> {
         match &report.backup {
             Some(backup) => note(&format!("restored the tables as of {}", whole_seconds(backup.made_at))),
             None => note("restored the tables from the file"),
@@ -87,7 +110,8 @@ impl Restored {
         let others = members.into_iter().filter(|(name, _)| *name != self.first);
         for (name, address) in others.filter(|_| self.keep.contains(&Kept::Members)) {
             let request = TokenRequest { name: name.clone(), expire_after: Some(TOKEN_LIFETIME) };
-            let token = client.add_token(&request).await?;
+            let again = || format!("the cluster is restored, but {name} has no join token; run `microctl tokens add`");
+            let token = client.add_token(&request).await.with_context(again)?;
             advise(&format!("microctl init {name} {address} --token {}\n", token.expose()))?;
         }
         Ok(())

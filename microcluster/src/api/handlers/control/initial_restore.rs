@@ -1,0 +1,70 @@
+//! A bootstrap that restores a file. Both are one request, so that a failure leaves no empty cluster behind.
+
+use std::io;
+
+use axum::Extension;
+use axum::body::BodyDataStream;
+use axum::extract::Request;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use microcluster_client::{ControlRequest, RestoreReport};
+use tokio::sync::{mpsc, oneshot};
+
+use super::initialise;
+use crate::api::body_limits::CONTROL_BODY_MAX;
+use crate::api::context::RequestContext;
+use crate::api::envelope::ApiResponse;
+use crate::api::extract::{Flags, parse_object};
+use crate::api::handlers::backup::{CHUNKS_MAX, Upload};
+use crate::error::{Error, Result};
+use crate::state::{InitialRestore, State};
+
+/// POST `/core/control/restore`: the body is the request for a bootstrap on one line, followed by the file.
+pub async fn daemon_restore(
+    state: State,
+    flags: Flags,
+    Extension(context): Extension<RequestContext>,
+    request: Request,
+) -> Result<ApiResponse<RestoreReport>> {
+    let mut body = request.into_body().into_data_stream();
+    let (line, piece) = first_line(&mut body).await?;
+    let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
+    // This reads on after a rejection, because the client could not read the response from a closed connection. A
+    // shutdown cancels the bootstrap before this task, so the file never seems to end early.
+    context.tasks.spawn("upload", async move {
+        while let Some(chunk) = body.next().await {
+            let has_failed = chunk.is_err();
+            sender.send(chunk.map_err(io::Error::other)).await.ok();
+            if has_failed {
+                break;
+            }
+        }
+    });
+    let request: ControlRequest = parse_object(&line)?;
+    if !request.bootstrap {
+        return Err(Error::bad_request("only a bootstrap can restore a file; set bootstrap to true"));
+    }
+    let (report, reported) = oneshot::channel();
+    let (with_users, schema_version) = (flags.has("users"), flags.number("schema_version")?);
+    let restore = InitialRestore { source: Box::new(Upload { chunks, piece }), with_users, schema_version, report };
+    initialise(state, request, parse_object(&line)?, Some(restore)).await?;
+    reported.await.map(ApiResponse).map_err(|_| Error::internal("the bootstrap has not restored the file"))
+}
+
+/// Returns the first line, and the bytes that were read beyond it.
+async fn first_line(body: &mut BodyDataStream) -> Result<(Vec<u8>, Bytes)> {
+    let mut line = Vec::new();
+    while line.len() <= CONTROL_BODY_MAX
+        && let Some(chunk) = body.next().await
+    {
+        let mut chunk = chunk.map_err(|e| Error::bad_request(format!("cannot read the request: {e}")))?;
+        let end = chunk.iter().position(|byte| *byte == b'\n');
+        line.extend_from_slice(&chunk.split_to(end.map_or(chunk.len(), |end| end + 1)));
+        if end.is_some() && line.len() <= CONTROL_BODY_MAX {
+            return Ok((line, chunk));
+        }
+    }
+    Err(Error::bad_request(format!(
+        "the body must start with the request for the bootstrap, as one line of at most {CONTROL_BODY_MAX} bytes"
+    )))
+}
