@@ -278,7 +278,9 @@ impl Member {
 
     fn way_to(&self, other: &Member) -> Way {
         let certificate = std::fs::read_to_string(self.dir().join("server.crt")).expect("the daemon was started");
-        (Fingerprint::of_pem(&certificate).expect("a certificate"), other.address.socket_addr())
+        // The member may have changed its address.
+        let address = other.running.as_ref().and_then(|(_, handle)| handle.state().address()).unwrap_or(other.address);
+        (Fingerprint::of_pem(&certificate).expect("a certificate"), address.socket_addr())
     }
 
     /// Kills the daemon: its tasks are aborted without cleanup, as in a crash.

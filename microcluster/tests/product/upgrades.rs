@@ -269,7 +269,7 @@ async fn the_removal_of_a_dead_member_completes_the_upgrade() {
     check_upgraded(&members, 1).await;
 }
 
-/// A waiting member can be removed. It becomes uninitialised, runs `on_start`, and can join again.
+/// A waiting member can be removed by force. It becomes uninitialised, runs `on_start`, and can join again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiting_member_can_be_removed() {
     let journal = Journal::default();
@@ -277,10 +277,11 @@ async fn a_waiting_member_can_be_removed() {
     restart(&mut members[1], V2).await;
     wait_shown(&members[0], &[("c1", MemberStatus::NeedsUpgrade), ("c2", MemberStatus::Upgrading)]).await;
     check_waiting(&members[1]).await;
-    members[0].client().remove_cluster_member(&members[1].name, false).await.unwrap();
+    members[0].client().remove_cluster_member(&members[1].name, true).await.unwrap();
     members[1].wait_uninitialised().await;
     let lines = journal.take_sorted();
-    let expected = ["c1 post_remove", "c2 on_start (no member)", "c2 on_stop", "c2 post_remove (no member)"];
+    let expected =
+        ["c1 post_remove force", "c2 on_start (no member)", "c2 on_stop", "c2 post_remove force (no member)"];
     assert_eq!(lines, expected);
     // Until the cluster is upgraded, this daemon has the wrong version for it.
     let token = members[0].token(&members[1].name).await;

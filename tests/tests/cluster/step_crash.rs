@@ -297,3 +297,17 @@ async fn kill_forwarder(cluster: &mut TestCluster, before: usize, step: &str, jo
     cluster.members[before].spawn();
     true
 }
+
+#[tokio::test]
+async fn a_cluster_killed_at_any_step_of_a_vote_transfer_starts_again() {
+    let mut cluster = steppable_cluster(4).await;
+    for step in ["successor chosen", "vote transferred"] {
+        let leader = cluster.leader().await;
+        let others: Vec<&Daemon> = (1..4).map(|offset| &cluster.members[(leader + offset) % 4]).collect();
+        until_held(&others, step, cluster.members[leader].client().shutdown()).await.expect(step);
+        cluster.members.iter_mut().for_each(Daemon::kill);
+        cluster.members.iter().for_each(Daemon::release);
+        cluster.start_all().await;
+        cluster.settled(&["c1", "c2", "c3", "c4"]).await;
+    }
+}

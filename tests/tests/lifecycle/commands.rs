@@ -1,14 +1,16 @@
 //! Concurrent and repeated joins and removals: their results, and when their hooks run.
 
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster_tests::{Daemon, TestCluster, microctl};
 use futures_util::future::join_all;
+use microcluster::db::WriteTimeouts;
 use microcluster::testing::{Cluster, eventually};
 
-use crate::journal::{Journal, join, names, remove, token, wait_for_reset};
-use crate::stalls::repeat_after_stall;
+use crate::journal::{Journal, join, names, remove, status_shows, token, wait_for_reset};
 
 /// Joins `count` daemons concurrently, and checks that each pair of members has had an `on_new_member`.
 async fn join_concurrently(cluster: &mut Cluster, journal: &Journal, count: usize) {
@@ -30,37 +32,73 @@ async fn join_concurrently(cluster: &mut Cluster, journal: &Journal, count: usiz
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_that_join_and_leave_together_succeed() {
-    repeat_after_stall(|| async {
-        let (mut cluster, journal) = Journal::cluster(1, false).await;
-        join_concurrently(&mut cluster, &journal, 4).await;
-        let leader = cluster.leader().await;
-        let survivor = cluster.member((leader + 4) % 5);
-        let leavers = (0..3).map(|offset| cluster.member((leader + offset) % 5));
-        let app = survivor.app();
-        for removed in join_all(leavers.clone().map(|leaver| app.remove_member(leaver.name(), true))).await {
-            removed.unwrap();
-        }
-        assert_eq!(names(survivor).await.len(), 2);
-        assert_eq!(journal.lines(&format!("{} post_remove force=true", survivor.name())).len(), 3);
-        for leaver in leavers {
-            assert_eq!(journal.lines(&format!("{} pre_remove", leaver.name())).len(), 1);
-        }
-    })
-    .await;
+    let (mut cluster, journal) = Journal::cluster(1, false).await;
+    join_concurrently(&mut cluster, &journal, 4).await;
+    let leader = cluster.leader().await;
+    let survivor = cluster.member((leader + 4) % 5);
+    let leavers = (0..3).map(|offset| cluster.member((leader + offset) % 5));
+    let app = survivor.app();
+    for removed in join_all(leavers.clone().map(|leaver| app.remove_member(leaver.name(), true))).await {
+        removed.unwrap();
+    }
+    assert_eq!(names(survivor).await.len(), 2);
+    assert_eq!(journal.lines(&format!("{} post_remove force=true", survivor.name())).len(), 3);
+    for leaver in leavers {
+        assert_eq!(journal.lines(&format!("{} pre_remove", leaver.name())).len(), 1);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "thirty daemons take a minute of CPU time"]
 async fn thirty_machines_join_and_leave_at_once() {
-    let (mut cluster, journal) = Journal::cluster(1, true).await;
+    let (mut cluster, journal) = Journal::cluster(5, true).await;
     join_concurrently(&mut cluster, &journal, 30).await;
     // Each machine removes itself, the first voters among them.
-    let removals = cluster.members().take(28).map(async |it| it.app().remove_member(it.name(), false).await);
+    let removals = cluster.members().take(32).map(async |it| it.app().remove_member(it.name(), false).await);
     for removed in join_all(removals).await {
         removed.unwrap();
     }
-    assert_eq!(names(cluster.member(30)).await, ["n29", "n30", "n31"]);
-    assert_eq!(journal.lines("n31 post_remove").len(), 28);
+    assert_eq!(names(cluster.member(34)).await, ["n33", "n34", "n35"]);
+    assert_eq!(journal.lines("n35 post_remove").len(), 32);
+}
+
+/// The transaction outlasts both the queue timeout of writes and the time that a joiner allows for an election.
+#[tokio::test(flavor = "multi_thread")]
+async fn joins_and_removals_wait_for_a_long_transaction() {
+    let minute = Duration::from_secs(60);
+    let timeouts = WriteTimeouts::default().queue(Duration::from_secs(3)).idle(minute).execution(minute);
+    let (mut cluster, _) = Journal::cluster_with(4, move |_, builder| builder.write_timeouts(timeouts)).await;
+    let mut tokens = Vec::new();
+    for index in 4..7 {
+        cluster.add_uninitialised().await;
+        tokens.push(token(cluster.member(0), cluster.member(index)).await);
+    }
+    let transaction = cluster.member(1).state().database().unwrap().begin().await.unwrap();
+    transaction.execute("CREATE TABLE t (a)", ()).await.unwrap();
+    let commit = async {
+        tokio::time::sleep(Duration::from_secs(8)).await;
+        // An election rolls it back, which also frees the lock.
+        transaction.commit().await.ok();
+    };
+    let joins = join_all(cluster.members().skip(4).zip(&tokens).map(|(joiner, token)| join(joiner, token)));
+    let (joined, (), ()) = tokio::join!(joins, remove(cluster.member(2), cluster.member(3), false), commit);
+    joined.into_iter().for_each(Result::unwrap);
+    assert_eq!(names(cluster.member(0)).await, ["n1", "n2", "n3", "n5", "n6", "n7"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_waits_for_an_upgrade_leaves_only_by_force() {
+    let is_upgraded = Arc::new(AtomicBool::new(false));
+    let has_table = is_upgraded.clone();
+    let schema = move || has_table.load(Ordering::Relaxed).then_some("CREATE TABLE t (a)");
+    let (mut cluster, _) = Journal::cluster_with(3, move |_, builder| builder.schema(schema())).await;
+    cluster.member_mut(2).stop().await;
+    is_upgraded.store(true, Ordering::Relaxed);
+    cluster.member_mut(2).start().await;
+    status_shows(cluster.member(0).dir(), "The upgrade waits").await;
+    let rejected = cluster.member(0).client().remove_cluster_member(cluster.member(2).name(), false).await.unwrap_err();
+    assert!(rejected.to_string().contains("is waiting for an upgrade; use --force"), "{rejected}");
+    remove(cluster.member(0), cluster.member(2), true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -82,78 +120,70 @@ async fn a_rejected_removal_does_not_run_pre_remove() {
 /// The reservation of n2 follows the leadership, so n1 is the last member and keeps its data.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removal_in_progress_counts_across_a_leadership_transfer() {
-    repeat_after_stall(|| async {
-        let (cluster, journal) = Journal::cluster(2, false).await;
-        let (first, second) = (cluster.member(0), cluster.member(1));
-        let client = first.client();
-        journal.hold("n2 pre_remove");
-        let meanwhile = async {
-            journal.wait_for("n2 pre_remove").await;
-            eventually("n2 leads", async || client.transfer_leadership(second.name()).await).await;
-            // n2 soon transfers leadership back in order to leave. From then on, n1 waits for the removal of n2.
-            let mut removal = pin!(client.remove_cluster_member(first.name(), false));
-            let early = tokio::time::timeout(Duration::from_secs(5), &mut removal).await;
-            journal.heal();
-            let rejected = match early {
-                Ok(result) => result.unwrap_err(),
-                Err(_) => removal.await.unwrap_err(),
-            };
-            assert_eq!(rejected.code(), Some(409), "{rejected}");
+    let (cluster, journal) = Journal::cluster(2, false).await;
+    let (first, second) = (cluster.member(0), cluster.member(1));
+    let client = first.client();
+    journal.hold("n2 pre_remove");
+    let meanwhile = async {
+        journal.wait_for("n2 pre_remove").await;
+        eventually("n2 leads", async || client.transfer_leadership(second.name()).await).await;
+        // n2 soon transfers leadership back in order to leave. From then on, n1 waits for the removal of n2.
+        let mut removal = pin!(client.remove_cluster_member(first.name(), false));
+        let early = tokio::time::timeout(Duration::from_secs(5), &mut removal).await;
+        journal.heal();
+        let rejected = match early {
+            Ok(result) => result.unwrap_err(),
+            Err(_) => removal.await.unwrap_err(),
         };
-        tokio::join!(client.remove_cluster_member(second.name(), false), meanwhile).0.unwrap();
-        assert_eq!(names(first).await, ["n1"]);
-        assert_eq!(journal.lines("n1 pre_remove"), [""; 0]);
-    })
-    .await;
+        assert_eq!(rejected.code(), Some(409), "{rejected}");
+    };
+    tokio::join!(client.remove_cluster_member(second.name(), false), meanwhile).0.unwrap();
+    assert_eq!(names(first).await, ["n1"]);
+    assert_eq!(journal.lines("n1 pre_remove"), [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_next_leader_completes_a_removal_that_has_run_pre_remove() {
-    repeat_after_stall(|| async {
-        // With a stand-by, the removal leaves a majority even if it resumes before the old leader is back.
-        let (mut cluster, journal) = Journal::cluster(4, false).await;
-        let leader = cluster.leader().await;
-        let (leaver, other) = ((leader + 1) % 3, (leader + 2) % 3);
-        let (app, name) = (cluster.member(leader).app(), cluster.member(leaver).name().clone());
-        let hook = format!("{name} pre_remove");
-        journal.hold(&hook);
-        let removal = tokio::spawn(async move { app.remove_member(&name, true).await });
-        journal.wait_for(&hook).await;
-        cluster.member_mut(leader).kill();
-        removal.await.unwrap().unwrap_err();
-        cluster.member_mut(leader).start().await;
-        journal.heal();
-        journal.wait_for(&format!("{} post_remove force=true", cluster.member(other).name())).await;
-        assert_eq!(names(cluster.member(other)).await.len(), 3);
-    })
-    .await;
+    // With a stand-by, the removal leaves a majority even if it resumes before the old leader is back.
+    let (mut cluster, journal) = Journal::cluster(4, false).await;
+    let leader = cluster.leader().await;
+    let (leaver, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (app, name) = (cluster.member(leader).app(), cluster.member(leaver).name().clone());
+    let hook = format!("{name} pre_remove");
+    journal.hold(&hook);
+    let removal = tokio::spawn(async move { app.remove_member(&name, true).await });
+    journal.wait_for(&hook).await;
+    status_shows(cluster.member(other).dir(), &format!("{} is being removed", cluster.member(leaver).name())).await;
+    cluster.member_mut(leader).kill();
+    removal.await.unwrap().unwrap_err();
+    cluster.member_mut(leader).start().await;
+    journal.heal();
+    journal.wait_for(&format!("{} post_remove force=true", cluster.member(other).name())).await;
+    assert_eq!(names(cluster.member(other)).await.len(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_machine_can_join_as_soon_as_its_removal_returns() {
-    repeat_after_stall(|| async {
-        let (mut cluster, journal) = Journal::cluster(2, false).await;
-        cluster.add().await;
-        // It is still resetting when the join arrives.
-        journal.hold("n3 post_remove");
-        let (app, name) = (cluster.member(0).app(), cluster.member(2).name().clone());
-        let (one, same) = tokio::join!(app.remove_member(&name, false), app.remove_member(&name, false));
-        one.and(same).unwrap();
-        assert_eq!(journal.lines("n3 pre_remove").len(), 1);
-        let again = token(cluster.member(0), cluster.member(2)).await;
-        let heal = async {
-            journal.wait_for("n3 post_remove").await;
-            journal.heal();
-        };
-        tokio::join!(join(cluster.member(2), &again), heal).0.unwrap();
-        // It has missed its removal.
-        cluster.member_mut(2).stop().await;
-        app.remove_member(&name, true).await.unwrap();
-        cluster.member_mut(2).start().await;
-        join(cluster.member(2), &token(cluster.member(0), cluster.member(2)).await).await.unwrap();
-        assert_eq!(names(cluster.member(0)).await, ["n1", "n2", "n3"]);
-    })
-    .await;
+    let (mut cluster, journal) = Journal::cluster(2, false).await;
+    cluster.add().await;
+    // It is still resetting when the join arrives.
+    journal.hold("n3 post_remove");
+    let (app, name) = (cluster.member(0).app(), cluster.member(2).name().clone());
+    let (one, same) = tokio::join!(app.remove_member(&name, false), app.remove_member(&name, false));
+    one.and(same).unwrap();
+    assert_eq!(journal.lines("n3 pre_remove").len(), 1);
+    let again = token(cluster.member(0), cluster.member(2)).await;
+    let heal = async {
+        journal.wait_for("n3 post_remove").await;
+        journal.heal();
+    };
+    tokio::join!(join(cluster.member(2), &again), heal).0.unwrap();
+    // It has missed its removal.
+    cluster.member_mut(2).stop().await;
+    app.remove_member(&name, true).await.unwrap();
+    cluster.member_mut(2).start().await;
+    join(cluster.member(2), &token(cluster.member(0), cluster.member(2)).await).await.unwrap();
+    assert_eq!(names(cluster.member(0)).await, ["n1", "n2", "n3"]);
 }
 
 /// The joiner is down while its only contact is replaced. A token from the present member tells it whom to ask.

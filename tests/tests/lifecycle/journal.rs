@@ -1,12 +1,17 @@
 //! Hooks that record their calls, and fail or wait where a test wants that.
 
 use std::collections::HashSet;
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cluster_tests::{Finished, finished, microctl_command};
 use microcluster::testing::{Cluster, Member, eventually};
-use microcluster::{Error, Hooks, InitConfig, MemberLocal, Result, State};
+use microcluster::{Builder, Error, Hooks, InitConfig, MemberLocal, Result, State};
 use microcluster_client::{NOT_INITIALIZED, Secret};
+
+/// Keeps a busy machine from making members count as down.
+pub const EXTRA_RESPONSE_TIME: Duration = Duration::from_secs(10);
 
 /// The calls of all members, as lines such as `n1 on_new_member n2`.
 #[derive(Clone, Default)]
@@ -24,10 +29,17 @@ struct Recorder(usize, Journal);
 impl Journal {
     /// Starts a cluster whose hooks write to a new journal.
     pub async fn cluster(size: usize, reconciles: bool) -> (Cluster, Journal) {
+        Journal::cluster_with(size, move |_, builder| builder.reconcile_hooks(reconciles)).await
+    }
+
+    pub async fn cluster_with(
+        size: usize,
+        describe: impl Fn(usize, Builder) -> Builder + Send + Sync + 'static,
+    ) -> (Cluster, Journal) {
         let journal = Journal::default();
         let own = journal.clone();
         let cluster = Cluster::start_each(size, move |index, builder| {
-            builder.hooks(Recorder(index, own.clone())).reconcile_hooks(reconciles)
+            describe(index, builder.hooks(Recorder(index, own.clone())).extra_response_time(EXTRA_RESPONSE_TIME))
         });
         let cluster = cluster.await;
         journal.0.lock().unwrap().lines.clear();
@@ -101,6 +113,11 @@ impl Hooks for Recorder {
         self.ran(&format!("on_new_member {}", member.name)).await
     }
 
+    async fn on_member_update(&self, _: &State, before: &MemberLocal, after: &MemberLocal) -> Result<()> {
+        let renewed = before.certificate != after.certificate;
+        self.ran(&format!("on_member_update {} {} renewed={renewed}", before.address, after.address)).await
+    }
+
     async fn pre_remove(&self, _: &State, _: bool) -> Result<()> {
         self.ran("pre_remove").await
     }
@@ -130,15 +147,8 @@ pub async fn join_as(
     client.bootstrap(&request, &Default::default()).await
 }
 
-/// Removes a member in the setup of a test. Retries, because a slow member can look unreachable.
 pub async fn remove(through: &Member, leaver: &Member, force: bool) {
-    eventually("the member is removed", async || {
-        match through.client().remove_cluster_member(leaver.name(), force).await {
-            Err(e) if e.code() != Some(404) => Err(e),
-            _ => Ok(()),
-        }
-    })
-    .await;
+    through.client().remove_cluster_member(leaver.name(), force).await.unwrap();
 }
 
 pub async fn names(member: &Member) -> Vec<String> {
@@ -155,4 +165,18 @@ pub async fn is_uninitialised(member: &Member) -> bool {
 /// Waits for the reset of a removed member, which may end after the removal has returned.
 pub async fn wait_for_reset(member: &Member) {
     eventually("the member resets", async || is_uninitialised(member).await.then_some(()).ok_or("not yet")).await;
+}
+
+/// Runs `microctl` on a state directory.
+pub async fn microctl_at(dir: &Path, arguments: &[&str]) -> Finished {
+    finished(microctl_command().arg("--state-dir").arg(dir).args(arguments)).await
+}
+
+/// Waits until `microctl status` prints this text.
+pub async fn status_shows(dir: &Path, text: &str) {
+    eventually(text, async || {
+        let status = microctl_at(dir, &["status"]).await;
+        if status.stdout.contains(text) { Ok(()) } else { Err(format!("{status:?}")) }
+    })
+    .await;
 }

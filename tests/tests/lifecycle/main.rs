@@ -1,9 +1,11 @@
 //! Bootstrap, joins, removals and their hooks, as automation runs them: concurrently, repeatedly and during faults.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod blocking_hooks;
 mod commands;
 mod init_hooks;
+mod init_restore;
 mod journal;
 mod late_hooks;
 mod search;
-mod stalls;
+mod stops;

@@ -1,6 +1,9 @@
 //! A seeded search of the lifecycle. Each round runs concurrent commands with slow or failing hooks and faults. Then
 //! the faults end, and the cluster has to settle in a state that agrees with the hooks and the commands' results.
 //!
+//! The commands are joins, removals, changes of role, leader, address and certificate, and restores. The faults are
+//! crashes, graceful stops, pauses, partitions and waits for an upgrade. Quorum recoveries run between the rounds.
+//!
 //! `LIFECYCLE_OPERATIONS` sets the number of commands, and `TEST_SEED` the choices. The timing is not reproducible.
 //!
 //! Three to twelve in-process daemons keep a file of their peers only from hooks. Afterwards every file must equal the
@@ -9,6 +12,7 @@
 mod application;
 mod checks;
 mod plan;
+mod recovery;
 mod site;
 
 use cluster_tests::Seed;
@@ -45,6 +49,10 @@ async fn search(reconciles: bool) {
         let before = std::mem::replace(&mut members, checks::settle(&site).await);
         checks::check_round(&site, &round, &results, &before, &members);
         done += results.len();
+        if reconciles && random.random_bool(0.08) {
+            members = recovery::run(&mut site, &members, &mut random).await;
+            done += 1;
+        }
     }
     println!("{done} operations on {machines} machines");
 }

@@ -243,7 +243,7 @@ struct Members;
 
 impl Members {
     async fn add(state: &State) -> Result<()> {
-        let sql = "INSERT INTO members (name) VALUES (?1) ON CONFLICT DO NOTHING";
+        let sql = "INSERT INTO members (name, has_joined) VALUES (?1, 1) ON CONFLICT DO UPDATE SET has_joined = 1";
         state.database()?.execute(sql, (state.name().map(|name| name.to_string()),)).await?;
         Ok(())
     }
@@ -260,8 +260,9 @@ impl Hooks for Members {
 
     async fn post_remove(&self, state: &State, _force: bool) -> Result<()> {
         // The removed member itself gets no departure.
-        if let Some(departure) = state.departure().filter(|departure| !departure.is_name_in_use) {
-            let sql = "DELETE FROM members WHERE name = ?1";
+        if let Some(departure) = state.departure() {
+            let sql = "DELETE FROM members WHERE name = ?1 AND has_joined
+                       AND name NOT IN (SELECT name FROM core_cluster_members)";
             state.database()?.execute(sql, (departure.member.name.to_string(),)).await?;
         }
         Ok(())
@@ -270,7 +271,8 @@ impl Hooks for Members {
 
 #[tokio::test]
 async fn the_data_of_a_go_daemon_moves_with_its_references_to_members() {
-    let schema = "CREATE TABLE members (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE);
+    let schema =
+        "CREATE TABLE members (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, has_joined INTEGER NOT NULL);
         CREATE TABLE disks (id INTEGER PRIMARY KEY AUTOINCREMENT, path TEXT NOT NULL,
             member_id INTEGER NOT NULL REFERENCES members (id) ON DELETE CASCADE)";
     let cluster = Cluster::start(2, move |builder| builder.schema([schema]).hooks(Members).reconcile_hooks(true)).await;
@@ -280,9 +282,11 @@ async fn the_data_of_a_go_daemon_moves_with_its_references_to_members() {
 
     // The steps of the page.
     let text = OLD_DUMP.replace(r#"REFERENCES "core_cluster_members""#, "REFERENCES members")
-        + "CREATE TABLE members (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE);
-           INSERT INTO members SELECT id, name FROM core_cluster_members;";
+        + "CREATE TABLE members (id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, has_joined INTEGER NOT NULL);
+           INSERT INTO members SELECT id, name, 0 FROM core_cluster_members;";
     first.client().restore(Cursor::new(text), false).await.unwrap();
+    let repair = include_str!("../../../doc/from-go.md").split("```").find_map(|block| block.strip_prefix("sql\n"));
+    first.app().sql(repair.unwrap()).await.unwrap();
     let disks = async || -> Result<Vec<String>, DatabaseError> {
         let sql = "SELECT d.id || ' ' || m.name || ' ' || path FROM disks d JOIN members m ON m.id = member_id";
         first.state().database().unwrap().query(Consistency::Linearizable, sql, (), |row| row.get(0)).await

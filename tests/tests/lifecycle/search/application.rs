@@ -7,14 +7,25 @@ use std::time::Duration;
 
 use microcluster::db::Consistency;
 use microcluster::{Error, Hooks, InitConfig, MemberLocal, Result, State};
+use microcluster_client::{Address, Fingerprint};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use serde::{Deserialize, Serialize};
 
-/// Tells the members apart that have had one name.
-pub const SCHEMA: &str = "CREATE TABLE incarnations (name TEXT PRIMARY KEY, number INTEGER NOT NULL)";
+/// The first migration has the tables that hooks and restores write. Only an upgraded machine has the second.
+pub const SCHEMA: [&str; 2] =
+    ["CREATE TABLE joins (name TEXT); CREATE TABLE restores (number INTEGER)", "CREATE TABLE upgraded (a)"];
 
-/// The incarnation of each peer, by name.
-pub type Peers = BTreeMap<String, i64>;
+/// The peers by name.
+pub type Peers = BTreeMap<String, Peer>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Peer {
+    /// Tells the members apart that have had one name.
+    pub incarnation: i64,
+    pub address: Address,
+    pub certificate: Fingerprint,
+}
 
 /// What the hooks of all machines share with the test.
 #[derive(Clone)]
@@ -25,6 +36,10 @@ pub struct Observed {
     pub failure_rate: f64,
     /// The incarnation that each machine has, or is about to get.
     pub incarnations: BTreeMap<usize, i64>,
+    /// The last incarnation under each name. It is not in the database, because a restore would set it back.
+    named: BTreeMap<String, i64>,
+    /// The machine that starts with all migrations.
+    pub upgraded: Option<usize>,
     pub calls: Vec<Call>,
 }
 
@@ -49,6 +64,8 @@ impl Observer {
             random,
             failure_rate: 0.0,
             incarnations: BTreeMap::new(),
+            named: BTreeMap::new(),
+            upgraded: None,
             calls: vec![],
         })))
     }
@@ -62,7 +79,7 @@ pub fn peers(dir: &Path) -> Peers {
     std::fs::read(dir.join("peers.json")).map(|json| serde_json::from_slice(&json).unwrap()).unwrap_or_default()
 }
 
-pub fn change_peers<T>(dir: &Path, change: impl FnOnce(&mut Peers) -> T) -> T {
+fn change_peers<T>(dir: &Path, change: impl FnOnce(&mut Peers) -> T) -> T {
     let mut peers = peers(dir);
     let changed = change(&mut peers);
     std::fs::write(dir.join("peers.new"), serde_json::to_vec(&peers).unwrap()).unwrap();
@@ -70,15 +87,14 @@ pub fn change_peers<T>(dir: &Path, change: impl FnOnce(&mut Peers) -> T) -> T {
     changed
 }
 
-async fn incarnations(state: &State, sql: &str) -> Result<Peers> {
-    let database = state.database()?;
-    let rows = database.query(Consistency::Linearizable, sql, (), |row| Ok((row.get(0)?, row.get(1)?))).await?;
-    Ok(rows.into_iter().collect())
-}
-
 impl Application {
     fn incarnation(&self) -> i64 {
         self.observer.lock().incarnations[&self.machine]
+    }
+
+    fn peer(&self, member: &MemberLocal) -> Peer {
+        let incarnation = self.observer.lock().named[member.name.as_str()];
+        Peer { incarnation, address: member.address, certificate: Fingerprint::of_pem(&member.certificate).unwrap() }
     }
 
     fn note(&self, call: Call) {
@@ -97,8 +113,9 @@ impl Application {
     }
 
     async fn register(&self, state: &State) -> Result<()> {
-        let row = (state.name().unwrap().to_string(), self.incarnation());
-        state.database()?.execute("REPLACE INTO incarnations VALUES (?1, ?2)", row).await?;
+        let (name, incarnation) = (state.name().unwrap().to_string(), self.incarnation());
+        state.database()?.execute("INSERT INTO joins VALUES (?1)", [name.as_str()]).await?;
+        self.observer.lock().named.insert(name, incarnation);
         Ok(())
     }
 }
@@ -123,17 +140,22 @@ impl Hooks for Application {
 
     async fn post_join(&self, state: &State, _: &InitConfig) -> Result<()> {
         let known = state.known_members().await?;
-        let mut all = incarnations(state, "SELECT name, number FROM incarnations").await?;
-        all.retain(|name, _| known.iter().any(|member| member.name == name.as_str()));
+        let all = known.iter().map(|member| (member.name.to_string(), self.peer(member))).collect();
         change_peers(state.state_dir(), |peers| *peers = all);
         self.misbehave(1.0).await
     }
 
     async fn on_new_member(&self, state: &State, member: &MemberLocal) -> Result<()> {
-        let incarnation = incarnations(state, "SELECT name, number FROM incarnations").await?[member.name.as_str()];
-        change_peers(state.state_dir(), |peers| peers.insert(member.name.to_string(), incarnation));
+        let peer @ Peer { incarnation, .. } = self.peer(member);
+        change_peers(state.state_dir(), |peers| peers.insert(member.name.to_string(), peer));
         self.note(Call::NewMember { on: self.incarnation(), incarnation });
         self.misbehave(0.25).await
+    }
+
+    async fn on_member_update(&self, state: &State, _: &MemberLocal, after: &MemberLocal) -> Result<()> {
+        let update = |peer: &mut Peer| *peer = Peer { incarnation: peer.incarnation, ..self.peer(after) };
+        change_peers(state.state_dir(), |peers| peers.get_mut(after.name.as_str()).map(update));
+        self.misbehave(1.0).await
     }
 
     async fn pre_remove(&self, _: &State, _: bool) -> Result<()> {
@@ -148,10 +170,12 @@ impl Hooks for Application {
             // With the name in use, `post_join` may have read the next incarnation.
             left.filter(|_| !departure.is_name_in_use)
                 .into_iter()
-                .for_each(|incarnation| self.note(Call::PostRemove { incarnation, force }));
+                .for_each(|Peer { incarnation, .. }| self.note(Call::PostRemove { incarnation, force }));
         } else if state.name().is_some() {
-            let listed = incarnations(state, "SELECT name, id FROM core_cluster_members").await?;
-            change_peers(state.state_dir(), |peers| peers.retain(|name, _| listed.contains_key(name)));
+            let sql = "SELECT name FROM core_cluster_members";
+            let listed: Vec<String> =
+                state.database()?.query(Consistency::Linearizable, sql, (), |row| row.get(0)).await?;
+            change_peers(state.state_dir(), |peers| peers.retain(|name, _| listed.contains(name)));
         }
         self.misbehave(0.25).await
     }

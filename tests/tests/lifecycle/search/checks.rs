@@ -1,13 +1,13 @@
 //! What must hold after a round.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use microcluster::Name;
+use microcluster::db::Consistency;
 use microcluster::testing::eventually;
-use microcluster_client::{Error, MemberStatus, RegistrationState, Role};
+use microcluster_client::{Error, Fingerprint, MemberStatus, RegistrationState, Role};
 
-use super::application::{Call, Peers, change_peers, peers};
+use super::application::{Call, Peer, Peers, peers};
 use super::plan::{Action, Round};
 use super::site::{Outcome, Site};
 use crate::journal::is_uninitialised;
@@ -20,6 +20,9 @@ pub struct Member {
     pub name: Name,
     pub never_votes: bool,
     incarnation: i64,
+    peer: Peer,
+    /// The number of the last restore in its replica.
+    restore: Option<u32>,
 }
 
 /// What a result says about the requested state.
@@ -64,16 +67,30 @@ async fn settled(site: &Site) -> Result<Members, String> {
     if reserved.map_err(|e| e.to_string())?.into_iter().any(|result| result.rows.is_some_and(|rows| !rows.is_empty())) {
         return Err("a removal is in progress".into());
     }
+    if site
+        .cluster
+        .members()
+        .any(|daemon| ["post_remove.pending", "server_next.crt"].iter().any(|file| daemon.dir().join(file).exists()))
+    {
+        return Err("a machine's own post_remove or renewal is not finished".into());
+    }
     let listed = client.cluster_report().await.map_err(failed)?;
     let describe = || listed.iter().map(|it| format!("{} {:?} {:?}", it.member.name, it.member.role, it.member.status));
     let wrong = |what: &str| format!("{what}: {:?}; the daemons are {names:?}", describe().collect::<Vec<_>>());
     let mut members = Members::new();
     for (machine, name) in &names {
-        let report = listed.iter().find(|it| it.member.name == *name && it.member.address == site.addresses[*machine]);
+        let state = site.cluster.member(*machine).state();
+        let address = state.address().ok_or("a member is restarting")?;
+        let report = listed.iter().find(|it| it.member.name == *name && it.member.address == address);
         let report = report.filter(|it| it.member.status == MemberStatus::Online && it.member.role != Role::Pending);
         let never_votes = report.ok_or_else(|| wrong("a daemon is not listed as online"))?.never_votes;
         let incarnation = site.observer.lock().incarnations[machine];
-        members.insert(*machine, Member { name: name.clone(), never_votes, incarnation });
+        let peer =
+            Peer { incarnation, address, certificate: Fingerprint::of_pem(&state.server_certificate_pem()).unwrap() };
+        let database = state.database().map_err(|e| e.to_string())?;
+        let restore = database.query_row_as(Consistency::Linearizable, "SELECT number FROM restores", ()).await;
+        let restore = restore.map_err(|e| format!("{name} cannot read: {e}"))?;
+        members.insert(*machine, Member { name: name.clone(), never_votes, incarnation, peer, restore });
     }
     if listed.len() != members.len() {
         return Err(wrong("a listed member has no daemon"));
@@ -84,12 +101,8 @@ async fn settled(site: &Site) -> Result<Members, String> {
     }
     for machine in members.keys() {
         let others = members.iter().filter(|(other, _)| *other != machine);
-        let expected: Peers = others.map(|(_, other)| (other.name.to_string(), other.incarnation)).collect();
+        let expected: Peers = others.map(|(_, other)| (other.name.to_string(), other.peer)).collect();
         let dir = site.cluster.member(*machine).dir();
-        if !site.reconciles && site.has_stalled.load(Ordering::Relaxed) {
-            // The leader may have taken a member for down.
-            change_peers(dir, |peers| peers.clone_from(&expected));
-        }
         if peers(dir) != expected {
             return Err(format!("the file of machine {machine} has {:?} instead of {expected:?}", peers(dir)));
         }
@@ -100,7 +113,6 @@ async fn settled(site: &Site) -> Result<Members, String> {
 /// Compares the results and the hooks of a round with the members before and after it.
 pub fn check_round(site: &Site, round: &Round, outcomes: &[Outcome], before: &Members, after: &Members) {
     let calls = site.observer.lock().calls.clone();
-    let has_stalled = site.has_stalled.load(Ordering::Relaxed);
     let stays = |incarnation: i64| after.values().any(|member| member.incarnation == incarnation);
     let is_new = |member: &&Member| before.values().all(|old| old.incarnation != member.incarnation);
     for Outcome { machine, action, .. } in outcomes {
@@ -108,6 +120,9 @@ pub fn check_round(site: &Site, round: &Round, outcomes: &[Outcome], before: &Me
             Action::Join => after.get(machine).filter(is_new).is_some(),
             Action::Remove { .. } => !stays(before[machine].incarnation),
             Action::SetRole { never_votes } => after[machine].never_votes == *never_votes,
+            Action::Readdress(address) => after[machine].peer.address == *address,
+            Action::Renew => after[machine].peer.certificate != before[machine].peer.certificate,
+            Action::Restore(number) => after.values().all(|member| member.restore == Some(*number)),
             // A later command or fault can move the leadership again.
             Action::Lead => continue,
         };
@@ -122,17 +137,19 @@ pub fn check_round(site: &Site, round: &Round, outcomes: &[Outcome], before: &Me
         let Some(Action::Remove { force, .. }) = removal else {
             panic!("{member:?} has left without a command");
         };
+        let has_run = calls.contains(&Call::PreRemove { incarnation: member.incarnation });
+        assert!(force || has_run, "{member:?} has left without force and without pre_remove");
         let untrue = Call::PostRemove { incarnation: member.incarnation, force: !force };
         assert!(!calls.contains(&untrue), "{member:?} left with force={force}, but a hook got {untrue:?}");
     }
-    let is_interrupted = has_stalled || !round.faults.is_empty() && !round.are_faults_early;
+    let is_interrupted = round.has_move() || !round.faults.is_empty() && !round.are_faults_early;
     for Member { name, incarnation, .. } in after.values().filter(|_| !is_interrupted) {
         let (ran, failed) =
             (Call::PreRemove { incarnation: *incarnation }, Call::PreRemoveFailed { incarnation: *incarnation });
         assert!(!calls.contains(&ran) || calls.contains(&failed), "{name} has run pre_remove, but stays");
     }
     // With faults, a joiner can learn of a later one from the member list instead.
-    if round.faults.is_empty() && !has_stalled {
+    if round.faults.is_empty() && !round.has_move() {
         let is_told = |on: &Member, of: &Member| {
             calls.contains(&Call::NewMember { on: on.incarnation, incarnation: of.incarnation })
         };
@@ -153,6 +170,8 @@ fn claim(outcome: &Outcome) -> Claim {
     let says = |text: &str| error.to_string().contains(text);
     match outcome.action {
         _ if error.outcome_unknown() || says("is unknown") => Claim::Unknown,
+        // A renewal continues in the background after an error.
+        Action::Renew => Claim::Unknown,
         Action::Join if says("already running as the member") => Claim::Holds,
         Action::Remove { .. } if error.code() == Some(404) || says("was removed, but") => Claim::Holds,
         _ => Claim::DoesNotHold,

@@ -1,6 +1,9 @@
 //! Draws the commands and faults of a round.
 
+use std::mem::take;
+
 use microcluster::Name;
+use microcluster_client::Address;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -42,6 +45,11 @@ pub enum Action {
         never_votes: bool,
     },
     Lead,
+    Readdress(Address),
+    /// Replaces the member's own certificate.
+    Renew,
+    /// Restores a script that contains this number.
+    Restore(u32),
 }
 
 #[derive(Clone, Debug)]
@@ -57,9 +65,18 @@ pub enum FaultKind {
     Crash,
     Pause,
     Partition,
+    /// A graceful shutdown.
+    Stop,
+    /// The member runs a newer version, so it waits for the others. It is then rolled back.
+    Upgrade,
 }
 
 impl Round {
+    /// Whether a member changes its address, for which it is briefly down.
+    pub fn has_move(&self) -> bool {
+        self.commands.iter().any(|command| matches!(command.action, Action::Readdress(_)))
+    }
+
     pub fn draw(random: &mut StdRng, site: &Site, members: &Members) -> Round {
         let mut machines: Vec<usize> = (0..site.size()).collect();
         let mut names: Vec<Name> = (1..=site.size()).map(|number| format!("n{number}").parse().unwrap()).collect();
@@ -70,14 +87,20 @@ impl Round {
         let all: Vec<usize> = members.keys().copied().collect();
         let (mut commands, mut staying) = (Vec::<Command>::new(), all.len());
         let (share, spread_ms) = (random.random_range(0.3..1.0), *[1, 100, 600].choose(random).unwrap());
+        let (mut may_move, mut may_restore) = (true, true);
         for &machine in &machines {
             if !random.random_bool(share) && members.contains_key(&machine) {
                 continue;
             }
-            let (name, action) = match (members.get(&machine), random.random_range(0..10)) {
+            let (name, action) = match (members.get(&machine), random.random_range(0..14)) {
                 (None, _) => (names.pop().unwrap(), Action::Join),
                 (Some(member), 0) => (member.name.clone(), Action::SetRole { never_votes: !member.never_votes }),
                 (Some(member), 1 | 2) => (member.name.clone(), Action::Lead),
+                (Some(member), 3) if site.reconciles => (member.name.clone(), Action::Renew),
+                (Some(member), 4 | 5) if site.reconciles && !site.has_ticket(machine) && take(&mut may_move) => {
+                    (member.name.clone(), Action::Readdress(site.other_address(machine)))
+                }
+                (Some(member), 6) if take(&mut may_restore) => (member.name.clone(), Action::Restore(random.random())),
                 (Some(member), _) => {
                     staying -= 1;
                     let rejoins = !site.has_ticket(machine) && random.random_bool(0.3);
@@ -95,6 +118,8 @@ impl Round {
         {
             commands.remove(first);
         }
+        // So does a joiner whose only remaining contact moves.
+        commands.retain(|command| staying >= 2 || !matches!(command.action, Action::Readdress(_)));
         for command in &mut commands {
             if let Action::Remove { force, rejoins } = &mut command.action {
                 // Forcing out the silent one of two members is a quorum recovery, after which that one needs a reset.
@@ -110,9 +135,20 @@ impl Round {
             machines.sort_by_key(|machine| members.contains_key(machine));
         }
         let shortest_ms = if are_faults_early { 2000 } else { 100 };
-        let kinds = [FaultKind::Crash, FaultKind::Crash, FaultKind::Pause, FaultKind::Partition];
+        let kinds = [
+            FaultKind::Crash,
+            FaultKind::Crash,
+            FaultKind::Pause,
+            FaultKind::Partition,
+            FaultKind::Stop,
+            FaultKind::Stop,
+            FaultKind::Upgrade,
+        ];
         let mut faults = Vec::new();
         for kind in kinds.sample(random, if has_faults { 2 } else { 0 }).copied().collect::<Vec<_>>() {
+            // Another member must stay with the old version, because a migration cannot be rolled back.
+            let can_wait = staying >= 2 && machines.last().is_some_and(|machine| members.contains_key(machine));
+            let kind = if kind == FaultKind::Upgrade && !can_wait { FaultKind::Stop } else { kind };
             let count = if kind == FaultKind::Partition { random.random_range(1..=2) } else { 1 };
             let (delay_ms, duration_ms) = (random.random_range(0..1000), random.random_range(shortest_ms..3000));
             if faults.is_empty() || random.random_bool(0.4) {

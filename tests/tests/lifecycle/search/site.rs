@@ -1,13 +1,14 @@
 //! The machines of a search, and the execution of a round on them.
 
+use std::io::Cursor;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+use cluster_tests::address_free;
 use futures_util::future::join_all;
 use microcluster::testing::Cluster;
-use microcluster_client::{Address, Approval, Client, Error, RegistrationState, RoleWish, TicketRequest};
+use microcluster_client::{Address, Approval, Client, Error, RegistrationState, RoleWish, Secret, TicketRequest};
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
@@ -15,24 +16,22 @@ use tokio::time::{sleep, sleep_until};
 
 use super::application::{Application, Observer, SCHEMA};
 use super::plan::{Action, Command, FaultKind, Round};
-use crate::journal::join_as;
-use crate::stalls::watch_for_stalls;
+use crate::journal::{EXTRA_RESPONSE_TIME, join_as};
 
-/// How long a command may take after the faults have ended.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long a command may take after the faults have ended. It may wait as long for its turn.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub struct Site {
     pub cluster: Cluster,
     pub observer: Observer,
     pub reconciles: bool,
-    /// The cluster address of each machine.
+    /// The address at which each machine joins.
     pub addresses: Vec<Address>,
-    /// Whether the test itself has stalled since the round began.
-    pub has_stalled: Arc<AtomicBool>,
+    /// The second address of each machine that joins by token. The ticket lists both.
+    second_addresses: Vec<Address>,
     /// Keeps the ports of the last machines free, which join by ticket.
     ticket_ports: Vec<TcpSocket>,
     _ticket: TempDir,
-    _stall_watch: JoinSet<()>,
 }
 
 /// The result of one request. A rejoin is a [`Action::Join`].
@@ -52,6 +51,8 @@ struct Operator {
     all: Vec<Client>,
     address: Address,
     has_ticket: bool,
+    /// The addresses of the other machines, whether they are members or not.
+    others: Vec<Address>,
 }
 
 impl Site {
@@ -63,7 +64,9 @@ impl Site {
         let ticket = ticket_dir.path().join("ticket");
         let (shared, file, ports) = (observer.clone(), ticket.clone(), reserved.clone());
         let mut cluster = Cluster::start_each(1, move |machine, builder| {
-            let builder = builder.schema([SCHEMA]).hooks(Application { machine, observer: shared.clone() });
+            let migrations = if shared.lock().upgraded == Some(machine) { 2 } else { 1 };
+            let builder = builder.schema(SCHEMA.into_iter().take(migrations)).extra_response_time(EXTRA_RESPONSE_TIME);
+            let builder = builder.hooks(Application { machine, observer: shared.clone() });
             let builder = builder.reconcile_hooks(reconciles).heartbeat_interval(Duration::from_secs(2));
             let builder = builder.pending_timeout(Duration::from_secs(8)).drain_timeout(Duration::from_secs(1));
             match machine.checked_sub(by_token) {
@@ -77,19 +80,23 @@ impl Site {
         }
         let addresses: Vec<Address> = cluster.members().map(|member| member.address()).chain(reserved).collect();
         let mut request = TicketRequest::new("all".parse().unwrap());
-        request.addresses = addresses.iter().map(|address| (*address).into()).collect();
+        let second_addresses: Vec<Address> = (0..by_token).map(|_| address_free()).collect();
+        request.addresses = addresses.iter().chain(&second_addresses).map(|address| (*address).into()).collect();
         std::fs::write(ticket, cluster.member(0).client().add_ticket(&request).await.unwrap().expose()).unwrap();
         for _ in by_token..size {
             cluster.add_uninitialised().await;
         }
-        let (has_stalled, mut stall_watch) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
-        stall_watch.spawn(watch_for_stalls(has_stalled.clone()));
-        let (_ticket, _stall_watch) = (ticket_dir, stall_watch);
-        Site { cluster, observer, reconciles, addresses, has_stalled, ticket_ports, _ticket, _stall_watch }
+        Site { cluster, observer, reconciles, addresses, second_addresses, ticket_ports, _ticket: ticket_dir }
     }
 
     pub fn size(&self) -> usize {
         self.addresses.len()
+    }
+
+    /// The address that a member is not using now.
+    pub fn other_address(&self, machine: usize) -> Address {
+        let has_moved = self.cluster.member(machine).state().address() != Some(self.addresses[machine]);
+        if has_moved { self.addresses[machine] } else { self.second_addresses[machine] }
     }
 
     pub fn has_ticket(&self, machine: usize) -> bool {
@@ -98,7 +105,6 @@ impl Site {
 
     /// Runs a round, and returns when its faults and commands have ended.
     pub async fn run(&mut self, round: &Round) -> Vec<Outcome> {
-        self.has_stalled.store(false, Ordering::Relaxed);
         self.observer.lock().calls.clear();
         self.observer.lock().failure_rate = round.failure_rate;
         let mut steps = Vec::new();
@@ -117,22 +123,30 @@ impl Site {
             };
             match (fault.kind, begins) {
                 (FaultKind::Crash, true) => self.cluster.member_mut(fault.machines[0]).kill(),
-                (FaultKind::Crash, false) => self.cluster.member_mut(fault.machines[0]).start().await,
+                (FaultKind::Stop, true) => self.cluster.member_mut(fault.machines[0]).stop().await,
+                (FaultKind::Upgrade, _) => {
+                    self.cluster.member_mut(fault.machines[0]).stop().await;
+                    self.observer.lock().upgraded = begins.then_some(fault.machines[0]);
+                    self.cluster.member_mut(fault.machines[0]).start().await;
+                }
+                (FaultKind::Crash | FaultKind::Stop, false) => self.cluster.member_mut(fault.machines[0]).start().await,
                 (FaultKind::Pause, true) => self.cluster.member_mut(fault.machines[0]).pause(),
                 (FaultKind::Pause, false) => self.cluster.member_mut(fault.machines[0]).resume(),
                 (FaultKind::Partition, true) => self.cluster.partition(&fault.machines),
                 (FaultKind::Partition, false) => self.cluster.heal(),
             }
         }
-        let outcomes = tokio::time::timeout(COMMAND_TIMEOUT, running.join_all()).await.expect("a command is stuck");
-        self.observer.lock().failure_rate = 0.0;
-        let outcomes: Vec<Outcome> = outcomes.into_iter().flatten().collect();
-        for Outcome { machine, action, result } in &outcomes {
-            println!(
-                "  {action:?} of {machine}: {}",
-                result.as_ref().map_or_else(ToString::to_string, |()| "ok".into())
-            );
+        let (deadline, mut outcomes) = (tokio::time::Instant::now() + COMMAND_TIMEOUT, Vec::new());
+        while let Some(ended) =
+            tokio::time::timeout_at(deadline, running.join_next()).await.expect("a command is stuck")
+        {
+            for outcome in ended.unwrap() {
+                let result = outcome.result.as_ref().map_or_else(ToString::to_string, |()| "ok".into());
+                println!("  {:?} of {} by {:.0?}: {result}", outcome.action, outcome.machine, begun.elapsed());
+                outcomes.push(outcome);
+            }
         }
+        self.observer.lock().failure_rate = 0.0;
         outcomes
     }
 
@@ -140,7 +154,8 @@ impl Site {
         let all: Vec<Client> = self.cluster.members().map(|member| member.client()).collect();
         let (machine, through) = (all[command.machine].clone(), all[command.through].clone());
         let (address, has_ticket) = (self.addresses[command.machine], self.has_ticket(command.machine));
-        Operator { command: command.clone(), machine, through, all, address, has_ticket }
+        let others = self.addresses.iter().copied().filter(|other| *other != address).collect();
+        Operator { command: command.clone(), others, machine, through, all, address, has_ticket }
     }
 }
 
@@ -158,6 +173,12 @@ impl Operator {
             Action::SetRole { never_votes } => {
                 let wish = if never_votes { RoleWish::NEVER_VOTE } else { RoleWish::MAY_VOTE };
                 self.send(|| self.through.wish_role(name, wish)).await
+            }
+            Action::Readdress(address) => self.send(|| self.machine.set_address(address)).await,
+            Action::Renew => self.send(|| async { self.machine.renew_member_certificate().await.map(drop) }).await,
+            Action::Restore(number) => {
+                let script = format!("{}; INSERT INTO restores VALUES ({number});", SCHEMA[0]);
+                self.send(|| async { self.machine.restore(Cursor::new(script.clone()), false).await.map(drop) }).await
             }
             Action::Lead => self.send(|| self.through.transfer_leadership(name)).await,
         };
@@ -182,6 +203,7 @@ impl Operator {
         let request = microcluster_client::TokenRequest { name: name.clone(), expire_after: None };
         for client in [&self.through].into_iter().chain(&self.all) {
             if let Ok(token) = client.add_token(&request).await {
+                let token = with_addresses(&token, &self.others);
                 return self.send(|| join_as(self.machine.clone(), name.clone(), self.address, token.clone())).await;
             }
         }
@@ -208,4 +230,17 @@ fn reserve_port() -> TcpSocket {
     socket.set_reuseaddr(true).unwrap();
     socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
     socket
+}
+
+/// Puts the missing addresses first in a token, as if it were from a cluster whose members have since changed.
+fn with_addresses(token: &Secret, addresses: &[Address]) -> Secret {
+    let mut token: serde_json::Value =
+        serde_json::from_slice(&BASE64_STANDARD.decode(token.expose()).unwrap()).unwrap();
+    let listed = token["join_addresses"].as_array_mut().unwrap();
+    for address in addresses.iter().map(|address| address.to_string().into()) {
+        if !listed.contains(&address) {
+            listed.insert(0, address);
+        }
+    }
+    Secret::new(BASE64_STANDARD.encode(token.to_string()))
 }

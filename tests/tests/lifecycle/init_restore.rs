@@ -1,0 +1,69 @@
+//! `init --bootstrap --restore` as one operation, and the state directory of the Go daemon that it often replaces.
+
+use std::fs;
+
+use cluster_tests::{Finished, address_free};
+use microcluster::db::Consistency;
+use microcluster::testing::{Cluster, Member};
+use microcluster::{Daemon, Hooks, InitConfig, Result, State};
+
+use crate::journal::{is_uninitialised, microctl_at};
+
+const TABLE: &str = "CREATE TABLE members (name TEXT NOT NULL)";
+
+struct Members;
+
+impl Hooks for Members {
+    async fn post_bootstrap(&self, state: &State, _: &InitConfig) -> Result<()> {
+        state.database()?.execute("INSERT INTO members VALUES ('hook')", ()).await?;
+        Ok(())
+    }
+}
+
+async fn init(member: &Member, script: &str) -> Finished {
+    let (file, address) = (member.dir().join("old.sql"), member.address().to_string());
+    fs::write(&file, script).unwrap();
+    let init = ["init", "n1", &address, "--bootstrap", "--cluster-name", "new", "--restore", file.to_str().unwrap()];
+    microctl_at(member.dir(), &init).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bootstrap_with_a_restore_succeeds_completely_or_not_at_all() {
+    // More than the socket buffers, so that a rejection arrives during the upload.
+    let padding = "-- padding\n".repeat(500_000);
+    for (restores_first, expected) in [(false, "file"), (true, "file,hook")] {
+        let mut cluster = Cluster::start(0, move |builder| {
+            builder.schema([TABLE]).hooks(Members).restore_before_post_bootstrap(restores_first)
+        })
+        .await;
+        let member = &*cluster.add_uninitialised().await;
+        for script in ["CREATE TABLE members (other);".to_owned(), format!("CREATE nonsense;\n{padding}")] {
+            let error = init(member, &script).await.failed();
+            assert!(error.contains("repeat `microctl init`"), "{error}");
+            assert!(is_uninitialised(member).await);
+        }
+        init(member, &format!("{TABLE}; INSERT INTO members VALUES ('file');")).await.done();
+        let again = init(member, &format!("{TABLE};\n{padding}")).await;
+        assert!(again.code == Some(3) && again.stderr.contains("nothing was restored"), "{again:?}");
+        let (database, sql) = (member.state().database().unwrap(), "SELECT group_concat(name) FROM members");
+        let names: Option<String> = database.query_row_as(Consistency::Linearizable, sql, ()).await.unwrap();
+        assert_eq!(names.unwrap(), expected);
+        assert_eq!(member.client().daemon_report().await.unwrap().cluster_name.unwrap().as_str(), "new");
+    }
+}
+
+#[tokio::test]
+async fn the_state_directory_of_a_go_daemon_is_left_unchanged() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join("database")).unwrap();
+    let files = ["daemon.yaml", "cluster.key", "database/info.yaml"].map(|name| dir.path().join(name));
+    files.iter().for_each(|file| fs::write(file, "name: c1").unwrap());
+    let mut errors = vec![Daemon::builder(dir.path()).start().await.unwrap_err().to_string()];
+    let address = address_free().to_string();
+    for command in [&["reset", "--force"][..], &["cluster", "readdress", &address], &["cluster", "list", "--local"]] {
+        errors.push(microctl_at(dir.path(), command).await.failed());
+    }
+    assert!(errors.iter().all(|error| error.contains("doc/from-go.md")), "{errors:#?}");
+    assert!(files.iter().all(|file| fs::read_to_string(file).unwrap() == "name: c1"));
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 3);
+}
