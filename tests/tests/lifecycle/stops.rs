@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster_tests::Seed;
+use cluster_tests::{Requests, Seed, TestCluster, Unretried};
 use futures_util::future::join_all;
 use microcluster::testing::{Cluster, Member, eventually};
 use microcluster_client::RoleWish;
@@ -71,4 +71,22 @@ async fn a_cluster_starts_again_after_a_shutdown_in_any_order() {
             assert_eq!(names(member).await.len(), 5);
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rolling_restart_that_moves_votes_fails_no_request() {
+    let mut cluster = TestCluster::start(4).await;
+    cluster.any().sql("CREATE TABLE notes (id INTEGER PRIMARY KEY)").await;
+    let clients = Unretried::start(&cluster.members, Requests::Sql);
+    for member in &mut cluster.members {
+        let name = member.name().to_string();
+        let restart = async {
+            assert!(member.stop().await.success());
+            member.start_again().await;
+        };
+        clients.during_restart(&name, false, restart).await;
+        clients.advance().await;
+    }
+    clients.stop().await;
+    assert!(cluster.members.iter().any(|member| member.log().contains("transferred the vote")));
 }

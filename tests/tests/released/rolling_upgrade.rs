@@ -73,7 +73,7 @@ async fn clients_notice_no_upgrade_from_the_previous_release() {
 /// Each joiner replays a log that both versions have written.
 #[tokio::test]
 #[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
-async fn both_versions_join_during_an_upgrade() {
+async fn both_versions_join_restart_and_leave_during_an_upgrade() {
     let (old, new) = (released_program(PREVIOUS_RELEASE, "microclusterd", "microclusterd"), binary("microclusterd"));
     let mut daemons = Vec::from(["c1", "c2"].map(Daemon::new));
     daemons.iter_mut().for_each(|daemon| daemon.run_program(&old));
@@ -90,4 +90,15 @@ async fn both_versions_join_during_an_upgrade() {
         cluster.members.push(joiner);
     }
     cluster.all_same(4).await;
+    for member in &mut cluster.members {
+        assert!(member.stop().await.success());
+        member.start_again().await;
+    }
+    // A member of each version is removed through one of the other.
+    for through in [0, 1] {
+        let leaver = cluster.members.pop().unwrap();
+        cluster.members[through].remove(leaver.name()).await;
+        leaver.wait_uninitialised().await;
+    }
+    cluster.all_same(2).await;
 }
