@@ -1,13 +1,14 @@
 //! `init --bootstrap --restore` as one operation, and the state directory of the Go daemon that it often replaces.
 
 use std::fs;
+use std::io::Cursor;
 
 use cluster_tests::{Finished, address_free};
 use microcluster::db::Consistency;
 use microcluster::testing::{Cluster, Member};
 use microcluster::{Daemon, Hooks, InitConfig, Result, State};
 
-use crate::journal::{is_uninitialised, microctl_at};
+use crate::journal::{Journal, is_uninitialised, join, microctl_at, remove, token};
 
 const TABLE: &str = "CREATE TABLE members (name TEXT NOT NULL)";
 
@@ -50,6 +51,17 @@ async fn a_bootstrap_with_a_restore_succeeds_completely_or_not_at_all() {
         assert_eq!(names.unwrap(), expected);
         assert_eq!(member.client().daemon_report().await.unwrap().cluster_name.unwrap().as_str(), "new");
     }
+}
+
+/// A joiner replays the restore from the log, and needs the state of another member in place of its file.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_machine_joins_after_all_members_from_the_time_of_a_restore_have_left() {
+    let (mut cluster, _) = Journal::cluster(1, false).await;
+    cluster.member(0).client().restore(Cursor::new(format!("{TABLE};")), false).await.unwrap();
+    cluster.add().await;
+    remove(cluster.member(1), cluster.member(0), false).await;
+    join(cluster.member(0), &token(cluster.member(1), cluster.member(0)).await).await.unwrap();
+    cluster.member(0).app().sql("SELECT name FROM members").await.unwrap();
 }
 
 #[tokio::test]

@@ -102,7 +102,6 @@ impl Consensus {
         let has_begun = state_machine.applied_at_start().is_some() || log.ends().1.is_some();
         let generation = Arc::new(RecoveryGeneration::new(Arc::clone(&shared), has_begun));
         let peers = Arc::new(Peers::new(connector, Arc::clone(&generation)));
-        fetch_from_others(&state_machine, node_id, Arc::clone(&peers), cancelled.clone());
         let (transfers, open_calls) = (SnapshotTransfers::default(), Arc::new(OpenCalls::default()));
         let leadership = Arc::new(Leadership::default());
         let network = NetworkFactory {
@@ -136,6 +135,7 @@ impl Consensus {
         let first_status =
             Status::from_metrics(&raft.metrics().borrow_watched(), timeouts.quorum(), &peers, &leadership.contact);
         let (status_sender, status_watch) = watch::channel(first_status);
+        fetch_from_others(&state_machine, status_watch.clone(), Arc::clone(&peers), stop());
         let quorum = Quorum {
             node_id,
             raft: raft.clone(),
@@ -372,12 +372,23 @@ impl Consensus {
 }
 
 /// Lets the state machine fetch another member's state if it lacks a restore file.
-fn fetch_from_others(state_machine: &StateMachine, node_id: NodeId, peers: Arc<Peers>, cancelled: CancellationToken) {
+fn fetch_from_others(
+    state_machine: &StateMachine,
+    status: watch::Receiver<Status>,
+    peers: Arc<Peers>,
+    cancelled: CancellationToken,
+) {
     let shared = Arc::clone(state_machine.shared());
-    state_machine.fetch_with(Box::new(move |mut nodes, least, dir| {
-        nodes.remove(&node_id);
+    state_machine.fetch_with(Box::new(move |least, dir| {
+        // The present members, because all those from the time of the restore may have left.
+        let status = status.clone();
+        let others = move || {
+            let Status { node_id, mut nodes, .. } = status.borrow().clone();
+            nodes.remove(&node_id);
+            nodes
+        };
         let (peers, shared) = (Arc::clone(&peers), Arc::clone(&shared));
-        let fetch = async move { fetch_state(&peers, &shared, &nodes, least, dir).await };
+        let fetch = async move { fetch_state(&peers, &shared, others, least, dir).await };
         Box::pin(cancelled.clone().run_until_cancelled_owned(fetch))
     }));
 }

@@ -4,7 +4,6 @@ mod consistent_snapshot;
 mod disk_space;
 mod pinned_pages;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -21,8 +20,7 @@ use super::budgets::Budgets;
 use super::shortage::{Need, Retry};
 use super::writer::{Replica, Writer, WriterError};
 use crate::entry::{
-    Applied, Entry, IncomingSnapshot, LogId, NodeId, Peer, Snapshot, SnapshotData, SnapshotMeta, StoredMembership,
-    TypeConfig,
+    Applied, Entry, IncomingSnapshot, LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig,
 };
 use crate::support::disk_health::DiskHealth;
 use crate::support::errors::chain;
@@ -41,8 +39,7 @@ const SYNC_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Gets the state of another member that has applied the log up to an index at least, as a file in a folder with its
 /// index. `None` when the database is closed.
-pub(crate) type FetchState =
-    dyn Fn(BTreeMap<NodeId, Peer>, u64, PathBuf) -> BoxFuture<'static, Option<(u64, IncomingSnapshot)>> + Send + Sync;
+pub(crate) type FetchState = dyn Fn(u64, PathBuf) -> BoxFuture<'static, Option<(u64, IncomingSnapshot)>> + Send + Sync;
 
 /// The SQLite state behind openraft's trait.
 #[derive(Clone)]
@@ -138,10 +135,8 @@ impl StateMachine {
     async fn replace_state(&self, mut entries: Vec<Entry>) -> Result<Vec<Entry>, WriterError> {
         let least = entries.first().map_or(0, |entry| entry.log_id.index);
         tracing::warn!(least, "this member lacks a restore file; fetching the state from another member");
-        let position = self.writer.position().await?;
-        let nodes = position.membership.nodes().map(|(id, peer)| (*id, peer.clone())).collect();
         let fetch = self.fetch.get().ok_or(WriterError::Ended)?;
-        let (index, file) = fetch(nodes, least, self.dir.clone()).await.ok_or(WriterError::Ended)?;
+        let (index, file) = fetch(least, self.dir.clone()).await.ok_or(WriterError::Ended)?;
         let position = self.retry(|| self.writer.install(file.path().to_owned(), index)).await?;
         let applied = position.last_applied.map_or(0, |log_id| log_id.index);
         entries.retain(|entry| entry.log_id.index > applied);

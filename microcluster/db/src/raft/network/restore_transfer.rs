@@ -41,13 +41,13 @@ pub(crate) async fn send_file(
 pub(crate) async fn fetch_state(
     peers: &Peers,
     shared: &Replica,
-    nodes: &BTreeMap<NodeId, Peer>,
+    nodes: impl Fn() -> BTreeMap<NodeId, Peer>,
     least: u64,
     dir: PathBuf,
 ) -> (u64, IncomingSnapshot) {
     loop {
-        for (id, peer) in nodes {
-            match fetch_from(peers, shared, *id, &peer.address, least, &dir).await {
+        for (id, peer) in nodes() {
+            match fetch_from(peers, shared, id, &peer.address, least, &dir).await {
                 Ok(fetched) => return fetched,
                 Err(error) => tracing::warn!(member = %peer, %error, "cannot fetch the state from a member"),
             }
