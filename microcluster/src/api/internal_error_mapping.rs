@@ -411,7 +411,7 @@ impl From<InitError> for Error {
             | InitError::CertificateName { .. }
             | InitError::CertificateDates { .. } => Error::bad_request(message),
             InitError::OtherCluster { .. } => Error::forbidden(message),
-            InitError::Unreachable { .. } => Error::unavailable(message),
+            InitError::Unreachable { .. } | InitError::Interrupted => Error::unavailable(message),
             InitError::Rejected { code, retry_after, .. } => relayed(code, message, retry_after),
             InitError::StillJoining => Error::timeout(message),
             InitError::Database(source) => source.into(),

@@ -144,8 +144,8 @@ impl CoreShared {
         }
         match (step, joining.cause) {
             (Step::Joined, _) => Ok(()),
-            (_, Some(cause)) => Err(cause),
-            (_, None) => Err(InitError::NotNow(LifecycleError::ShuttingDown)),
+            (Step::NotJoined, Some(cause)) => Err(cause),
+            _ => Err(InitError::Interrupted),
         }
     }
 

@@ -100,7 +100,7 @@ impl CoreShared {
         };
         match rebuilt {
             Ok(()) => tracing::info!("this member was rebuilt"),
-            Err(InitError::NotNow(LifecycleError::ShuttingDown)) => {}
+            Err(InitError::NotNow(LifecycleError::ShuttingDown) | InitError::Interrupted) => {}
             // This node is no longer a member and not yet a joiner.
             Err(e) if self.is_rebuilding.load(Ordering::Relaxed) => {
                 self.give_up(Fatal::new("the rebuild cannot continue until the next start").caused_by(e)).await;

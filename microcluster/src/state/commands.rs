@@ -122,7 +122,7 @@ impl State {
         restore: Option<InitialRestore>,
     ) -> Result<(), InitError> {
         let request = Box::new(request);
-        self.send_and_wait(|answer| Command::Initialise { request, restore, span: Span::current(), answer }).await
+        self.send_resumable(|answer| Command::Initialise { request, restore, span: Span::current(), answer }).await
     }
 
     /// Begins to leave the cluster.
@@ -137,7 +137,7 @@ impl State {
 
     /// Changes the address of this member.
     pub(crate) async fn set_address(&self, to: Advertised, on_rejection: OnRejection) -> Result<(), InitError> {
-        self.send_and_wait(|answer| Command::SetAddress { to, on_rejection, span: Span::current(), answer }).await
+        self.send_resumable(|answer| Command::SetAddress { to, on_rejection, span: Span::current(), answer }).await
     }
 
     /// Recovers the cluster without the other one of its two voters. Afterwards this member is the only voter.
@@ -158,6 +158,16 @@ impl State {
     /// Begins to stop.
     pub(crate) async fn shut_down(&self) -> Result<(), LifecycleError> {
         self.send(Command::Shutdown).await
+    }
+
+    /// As [`State::send_and_wait`], for a change that the next start may complete if a shutdown interrupts it.
+    async fn send_resumable(
+        &self,
+        command: impl FnOnce(oneshot::Sender<Result<(), InitError>>) -> Command,
+    ) -> Result<(), InitError> {
+        let (response, wait) = oneshot::channel();
+        self.send(command(response)).await?;
+        wait.await.unwrap_or(Err(InitError::Interrupted))
     }
 
     /// Sends a command, and waits for its result.
@@ -265,6 +275,11 @@ pub(crate) enum InitError {
     Migration { reason: String },
     #[error("the join is still in progress; see `microctl status`")]
     StillJoining,
+    #[error(
+        "{}: the outcome is unknown, because its next start may complete the change; then repeat the command",
+        LifecycleError::ShuttingDown
+    )]
+    Interrupted,
     #[error("cannot open the database: {0}")]
     Open(#[from] db::OpenError),
     #[error(transparent)]

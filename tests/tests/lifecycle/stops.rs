@@ -9,7 +9,7 @@ use microcluster::testing::{Cluster, Member, eventually};
 use microcluster_client::RoleWish;
 use rand::seq::SliceRandom;
 
-use crate::journal::{Journal, names, status_shows};
+use crate::journal::{Journal, join, names, status_shows, token};
 
 /// Without heartbeats, so that the failure detector replaces no voter.
 async fn cluster(size: usize) -> Cluster {
@@ -89,4 +89,22 @@ async fn a_rolling_restart_that_moves_votes_fails_no_request() {
     }
     clients.stop().await;
     assert!(cluster.members.iter().any(|member| member.log().contains("transferred the vote")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_join_that_a_shutdown_interrupts_has_an_unknown_outcome() {
+    let (mut cluster, journal) = Journal::cluster(1, false).await;
+    let joiner = cluster.add_uninitialised().await.client();
+    let token = token(cluster.member(0), cluster.member(1)).await;
+    journal.hold("n2 on_joining");
+    let stop = async {
+        journal.wait_for("n2 on_joining").await;
+        joiner.shutdown().await.unwrap();
+    };
+    let error = tokio::join!(join(cluster.member(1), &token), stop).0.unwrap_err();
+    assert!(error.to_string().contains("outcome is unknown"), "{error}");
+    cluster.member_mut(1).stop().await;
+    journal.heal();
+    cluster.member_mut(1).start().await;
+    journal.wait_for("n2 post_join").await;
 }

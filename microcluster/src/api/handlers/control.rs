@@ -48,7 +48,7 @@ async fn initialise(
             wait_until_free(&state, &request).await?;
             Err(in_progress())
         }
-        Err(e @ (InitError::NotNow(_) | InitError::StillJoining)) => Err(e.into()),
+        Err(e @ (InitError::NotNow(_) | InitError::StillJoining | InitError::Interrupted)) => Err(e.into()),
         // Clients of the Go daemon look for this text.
         Err(e) if joins => Err(Error::from(e).of("Failed to join cluster with the given join token")),
         Err(e) => Err(e.into()),
