@@ -63,10 +63,15 @@ async fn settled(site: &Site) -> Result<Members, String> {
     if client.registrations().await.map_err(failed)?.iter().any(|it| it.state == RegistrationState::Approved) {
         return Err("an approved machine has not joined".into());
     }
-    let reserved = first.app().sql("SELECT 1 FROM core_cluster_settings WHERE name GLOB 'removal_of_*'").await;
-    if reserved.map_err(|e| e.to_string())?.into_iter().any(|result| result.rows.is_some_and(|rows| !rows.is_empty())) {
-        return Err("a removal is in progress".into());
-    }
+    // A removal whose caller has crashed may still be queued for the write lock, and this write comes after it.
+    first.app().sql("DELETE FROM joins").await.map_err(|e| e.to_string())?;
+    let is_idle = async || {
+        let reserved = first.app().sql("SELECT 1 FROM core_cluster_settings WHERE name GLOB 'removal_of_*'").await;
+        let has_rows =
+            reserved.map_err(|e| e.to_string())?.into_iter().any(|it| it.rows.is_some_and(|rows| !rows.is_empty()));
+        if has_rows { Err("a removal is in progress".to_owned()) } else { Ok(()) }
+    };
+    is_idle().await?;
     if site
         .cluster
         .members()
@@ -107,6 +112,7 @@ async fn settled(site: &Site) -> Result<Members, String> {
             return Err(format!("the file of machine {machine} has {:?} instead of {expected:?}", peers(dir)));
         }
     }
+    is_idle().await?;
     Ok(members)
 }
 
