@@ -349,7 +349,7 @@ CREATE TABLE IF NOT EXISTS core_cluster_key_probe (
 ) WITHOUT ROWID;
 ";
 
-/// [`Level::ACCESS_CHECKS`](crate::db::Level::ACCESS_CHECKS). It must change the schema, like [`FRAMEWORKS`].
+/// [`Level::ACCESS_CHECKS`](crate::db::Level::ACCESS_CHECKS). `abandoned_joins.rs` describes the table.
 const ACCESS_CHECKS: &str = "
 CREATE TABLE core_cluster_abandoned_joins (
     number INTEGER PRIMARY KEY,
@@ -358,8 +358,6 @@ CREATE TABLE core_cluster_abandoned_joins (
     address TEXT NOT NULL,
     certificate TEXT NOT NULL
 );
-CREATE TABLE core_cluster_access_checks (unused);
-DROP TABLE core_cluster_access_checks;
 ";
 
 /// Why a call needs an upgrade first.
