@@ -11,6 +11,7 @@ use microcluster_client::{
 };
 
 use crate::cluster::RaftMember;
+use crate::db::offline_recovery::salvage::DamageReport;
 use crate::recovery::{self, Forgotten, LocalMembers, PreparedRecovery, Readdressed, RecoverError, Recovery};
 use crate::state_dir::{FileError, kept_database, read_file};
 use crate::tasks::blocking;
@@ -184,6 +185,23 @@ impl App {
         client.reset(&request).await?;
         client.wait_ready(RESET_TIMEOUT).await?;
         Ok(Forgotten { name, kept: Some(place).filter(|place| place.exists()) })
+    }
+
+    /// Reads the whole database of a stopped member, and names the tables that corruption has affected.
+    ///
+    /// # Errors
+    /// Fails if the daemon is running, or if SQLite cannot open the file at all.
+    pub async fn inspect_database(&self) -> Result<DamageReport, AppError> {
+        Ok(self.offline(recovery::inspect_database).await?)
+    }
+
+    /// Makes a stopped member accept its database as it is, including any wrong values. Other members are then rebuilt
+    /// from it. Use this only if no member has a sound database, and call [`App::inspect_database`] first.
+    ///
+    /// # Errors
+    /// Fails if the daemon is running, or if the files cannot be changed.
+    pub async fn salvage_database(&self) -> Result<(), AppError> {
+        Ok(self.offline(recovery::salvage_database).await?)
     }
 
     /// Changes the member's cluster address. A stopped daemon notifies the cluster at its next start.

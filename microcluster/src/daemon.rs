@@ -16,6 +16,7 @@ mod modules;
 mod outdated_member;
 mod pre_init_listener;
 mod rebuild;
+mod rebuild_turn;
 mod registration;
 mod reset;
 mod second_cluster_guard;
@@ -27,6 +28,7 @@ mod signals;
 mod start;
 mod systemd;
 mod two_member_recovery;
+mod unusable_files;
 mod upgrade_hook;
 
 use std::sync::Arc;

@@ -205,6 +205,8 @@ pub mod backups {
 /// The arguments and results of the [`App`] methods that recover from a lost quorum, reset a member or change its
 /// address.
 pub mod disaster_recovery {
+    pub use microcluster_db::internal::offline_recovery::salvage::DamageReport;
+
     pub use crate::cluster::{MembersError, RaftMember};
     pub use crate::recovery::{
         Forgotten, LocalMembers, LogPosition, PreparedRecovery, Readdressed, RecoverError, Recovery,

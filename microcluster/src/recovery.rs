@@ -32,7 +32,7 @@ pub use error::RecoverError;
 pub(crate) use import::{ImportError, take};
 pub(crate) use missing_files::{RegenerateError, regenerate_missing_files};
 pub use offline_repair::{Forgotten, Readdressed};
-pub(crate) use offline_repair::{readdress, reset};
+pub(crate) use offline_repair::{inspect_database, readdress, reset, salvage_database};
 pub(crate) use staging::finish;
 pub(crate) use two_members::without;
 

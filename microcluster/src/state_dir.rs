@@ -1,5 +1,6 @@
 //! The state directory: its file layout.
 
+mod database_volume;
 mod exclusive_lock;
 mod files;
 mod reset;
@@ -124,6 +125,11 @@ impl StateDir {
     /// The members that the application has been told of. Outside the database, so that it survives a rebuild.
     pub fn known_members(&self) -> PathBuf {
         self.path.join("known_members.json")
+    }
+
+    /// How often this daemon has been rebuilt.
+    pub fn rebuild_count(&self) -> PathBuf {
+        self.path.join("rebuilds")
     }
 
     pub fn database(&self) -> PathBuf {

@@ -64,6 +64,7 @@ pub use exit_code::{AlreadyMember, Usage, block_on};
 pub use kubeconfig::Arguments as Kubeconfig;
 pub use output::ClosedPipe;
 pub use query::Arguments as Query;
+pub(crate) use status::ProblemMetric;
 pub use suggestions::parse;
 pub use target_selection::Context;
 

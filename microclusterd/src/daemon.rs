@@ -207,7 +207,9 @@ impl Options {
                 .build()
                 .context("cannot start the asynchronous runtime")?;
             let builder = self.builder(state_dir)?.log_levels(move |change| levels(change));
-            let builder = builder.measure(move |_, metrics| {
+            let problems = crate::cli::ProblemMetric::default();
+            let builder = builder.measure(move |state, metrics| {
+                problems.measure(&state, &metrics);
                 measure_log(&lines, &metrics);
                 std::future::ready(Ok(()))
             });

@@ -162,7 +162,7 @@ class Drill:
             member.catch_up()
 
     def is_clean(self) -> bool:
-        patterns = ["c?/database/state/snapshot-*", "c?/database/state/restore-*", "tmp/*", ".*", "*.tmp"]
+        patterns = ["c?/database/state/snapshot-[0-9]*", "c?/database/state/restore-*", "tmp/*", ".*", "*.tmp"]
         left = [path for pattern in patterns for path in self.root.glob(pattern)]
         left += [path for one in self.members for path in one.files.glob("state-*.db") if path != one.state_file()]
         if left:
@@ -290,7 +290,7 @@ class Drill:
         def is_done() -> bool:
             return before != [member.state_file() for member in self.members]
 
-        wait_for("a vacuum", lambda: is_done() or list(self.root.glob("c?/database/state/snapshot-*")), 150)
+        wait_for("a vacuum", lambda: is_done() or list(self.root.glob("c?/database/state/snapshot-[0-9]*")), 150)
         with self.measured():
             wait_for("the smaller file", is_done, self.limit)
 

@@ -75,6 +75,9 @@ pub struct MemberReport {
     /// it. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_data: bool,
+    /// The member is getting a new copy of the database, and is a spare until then. Omitted if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rebuilding: bool,
 }
 
 impl From<Member> for MemberReport {
@@ -88,6 +91,7 @@ impl From<Member> for MemberReport {
             disk_hangs: false,
             reaches_others: false,
             lacks_data: false,
+            is_rebuilding: false,
         }
     }
 }

@@ -59,6 +59,8 @@ pub enum EventKind {
     /// A member had applied log entries that the leader lacks, because other members were restored from an older
     /// copy. Acknowledged writes may be lost.
     MemberDiverged,
+    /// The rebuild of a member has started. The detail is the reason.
+    MemberRebuilding,
     /// A kind that was added in a later version.
     #[serde(other)]
     Other,
@@ -90,6 +92,7 @@ impl fmt::Display for ClusterEvent {
             EventKind::MemberJoined => write!(f, "{member} joined as {detail}"),
             EventKind::MemberLeft => write!(f, "{member} was removed"),
             EventKind::MemberRole => write!(f, "{member} is now {detail}"),
+            EventKind::MemberRebuilding => write!(f, "{member} is being rebuilt: {detail}"),
             EventKind::MemberRebuilt => write!(f, "{member} has a new copy of the database"),
             EventKind::MemberDiverged => write!(
                 f,

@@ -34,6 +34,12 @@ pub struct MemberProbe {
     /// Why the member's database is unusable, if no other member can rebuild it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub damage: Option<String>,
+    /// What is corrupt or missing in the member's database, while the member still runs and waits to be rebuilt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corruption: Option<String>,
+    /// Why that rebuild cannot start yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rebuild_obstacle: Option<String>,
     /// The size of the member's write-ahead log and what holds it, if that needs attention.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub large_wal: Option<String>,

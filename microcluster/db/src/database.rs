@@ -14,6 +14,7 @@ mod open;
 mod ping;
 mod query;
 mod read_consistency;
+mod replica_check;
 mod replica_comparison;
 mod restore;
 mod restore_undo;
@@ -42,7 +43,9 @@ use super::raft::{Consensus, PeerStream, RecoveryGeneration, Status};
 use super::rpc_server::{self, Service};
 use super::state::activity::{Kind, Listing};
 use super::state::operation::Operation;
-use super::state::{DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level};
+use super::state::{
+    Damage, DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, corruption, level,
+};
 use super::timeouts::{Timings, WriteTimeouts};
 use super::write::{AccessCheck, Authorization, Caller, Fence, Forwarder, Transactions, client};
 use crate::database::methods::*;
@@ -58,7 +61,8 @@ pub use migrations::{ChildRows, Journal, JournalReport, ModuleSchemas, SchemaUpd
 pub use open::OpenError;
 pub use ping::PingError;
 pub use read_consistency::Consistency;
-pub use replica_comparison::{Verdict, Verification};
+pub use replica_check::ReplicaCheck;
+pub use replica_comparison::{Comparison, Verdict, Verification};
 pub use restore::RestoreError;
 #[cfg(test)]
 pub(crate) use restore::RestoreFile;
@@ -149,6 +153,7 @@ pub(super) struct Inner {
     pub(super) service: Arc<Service>,
     internal_schema: Vec<&'static str>,
     reads: ReadScheduler,
+    replica_check: Arc<ReplicaCheck>,
     schema_check: OnceLock<SchemaCheck>,
     /// Each open transaction of a session holds a clone.
     open_transactions: Arc<()>,
@@ -432,10 +437,35 @@ pub impl Database {
         self.inner.shared.corruption.subscribe()
     }
 
+    /// Whether the replica is corrupt. Unlike [`Database::corruption`], this does not take the member out of service.
+    fn damage(&self) -> &Damage {
+        &self.inner.shared.damage
+    }
+
+    /// Checks the whole replica on request.
+    fn replica_check(&self) -> &ReplicaCheck {
+        &self.inner.replica_check
+    }
+
+    /// Fails unless the files of the log and the state are in their places at this moment.
+    async fn check_files(&self) -> Result<(), Error> {
+        match file_watch::missing_file(&self.inner.log, &self.inner.shared).await {
+            Ok(missing) => missing.map_or(Ok(()), |message| Err(Error::Damaged { message })),
+            Err(error) => Err(Error::Fatal(error.to_string())),
+        }
+    }
+
     /// Marks this member for a rebuild: persists the reason and disables elections.
     async fn mark_for_rebuild(&self, reason: String) {
         let inner = Arc::clone(&self.inner);
-        let _ = tasks::caught(move || inner.service.condemn(&reason)).await;
+        let mark = move || {
+            let is_only_damaged = inner.shared.damage.is_known() && inner.shared.corruption.borrow().is_none();
+            if is_only_damaged && let Err(error) = corruption::allow_pardon(&inner.service.dir) {
+                tracing::warn!(%error, "cannot record that the database can be salvaged");
+            }
+            inner.service.condemn(&reason);
+        };
+        let _ = tasks::caught(mark).await;
     }
 
     /// Serves the calls of another member until its connection closes or the database shuts down. The caller must have

@@ -34,7 +34,7 @@ pub use client_write::Permissions;
 pub(crate) use client_write::{ClientWrite, IdempotencyKey, TableAccess};
 pub(crate) use codec::{CodecError, LOG_ID_BYTES, payload_bytes};
 pub use error::Error;
-pub(crate) use error::is_corruption;
+pub(crate) use error::{is_checksum_mismatch, is_corruption};
 pub(crate) use execution_header::Execution;
 pub(crate) use lock_messages::{Claimant, Grant, LockCall, LockReply, Outcomes, Shares, Terms, TransactionGroup};
 pub(crate) use monotonic_clock::ClusterClock;

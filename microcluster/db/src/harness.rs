@@ -1,6 +1,7 @@
 //! Clusters in one process, connected by pipes that can be cut.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+pub mod disk_faults;
 pub mod simulated_network;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -145,6 +146,11 @@ pub fn scratch_dir() -> TempDir {
     let has_room = rustix::fs::statvfs(MEMORY).is_ok_and(|space| space.f_bavail * space.f_frsize >= 2 << 30);
     let in_memory = (has_room && std::env::var_os("TMPDIR").is_none()).then(|| tempfile::tempdir_in(MEMORY).ok());
     in_memory.flatten().unwrap_or_else(|| tempfile::tempdir().unwrap())
+}
+
+/// Whether a file of the state is a temporary copy.
+pub fn is_copy(name: &str) -> bool {
+    name.starts_with("snapshot-") && !name.starts_with("snapshot-sums-")
 }
 
 pub fn address(id: NodeId) -> String {
@@ -325,6 +331,21 @@ impl Cluster {
             bytes[at..at + find.len()].copy_from_slice(replacement);
         }
         std::fs::write(&path, bytes).unwrap();
+    }
+
+    /// Makes a member that is down accept its state file as it is.
+    pub fn forget_checksums(&self, id: NodeId) {
+        crate::offline_recovery::salvage::accept(self.dir(id)).unwrap();
+    }
+
+    /// Waits until no member has a deleted state file open.
+    pub async fn assert_replaced_files_are_closed(&self) {
+        let dirs: Vec<_> = self.dirs.values().map(|dir| dir.path().canonicalize().unwrap().join("state")).collect();
+        let is_held = |file: std::path::PathBuf| {
+            dirs.iter().any(|dir| file.starts_with(dir)) && file.to_string_lossy().ends_with(" (deleted)")
+        };
+        let open = || std::fs::read_dir("/proc/self/fd").unwrap().filter_map(|link| link.ok()?.path().read_link().ok());
+        until("no replaced file is open", || async { !open().any(is_held) }).await;
     }
 
     pub fn isolate(&self, id: NodeId) {

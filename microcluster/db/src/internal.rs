@@ -1,8 +1,9 @@
 //! For the other crates of this project. Nothing here is public API, and `microcluster` exports none of it.
 
 pub use crate::database::{
-    ClockOffset, CopyError, DatabaseCopy, DeclaredTypes, Journal, JournalReport, LogChunk, ModuleSchemas, PingError,
-    RestoreError, Restored, SchemaCheck, SentKey, StateSize, Upgrade, WriteForm, WriteOptions, level_in, written_rows,
+    ClockOffset, Comparison, CopyError, DatabaseCopy, DeclaredTypes, Journal, JournalReport, LogChunk, ModuleSchemas,
+    PingError, ReplicaCheck, RestoreError, Restored, SchemaCheck, SentKey, StateSize, Upgrade, WriteForm, WriteOptions,
+    level_in, written_rows,
 };
 pub use crate::entry::{KeyReused, Permissions, Premise, RestoreParameters};
 pub use crate::point_in_time_replay::{Replay, ReplayError};
@@ -19,8 +20,8 @@ pub use crate::state::dump::DUMP_BYTES_MAX;
 pub use crate::state::operation::{check_hooks, without_depth_limit};
 pub use crate::state::restore::{ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, load_sql};
 pub use crate::state::{
-    Budgets, Contents, DiskSpace, KEY_PROBE_TABLE, Level, ModuleVersions, Need, Shortage, SnapshotError, check_space,
-    level,
+    Budgets, Contents, Damage, DiskSpace, Findings, KEY_PROBE_TABLE, Level, ModuleVersions, Need, Shortage,
+    SnapshotError, check_space, level,
 };
 pub use crate::support::disk_health::DiskHealth;
 pub use crate::support::progress;

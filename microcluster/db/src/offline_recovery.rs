@@ -4,23 +4,26 @@
 //! Each recovery starts a new range of terms (`ERA_TERMS`), so that old entries and votes can never supersede new
 //! ones.
 
+pub mod salvage;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use openraft::{EntryPayload, Membership};
 use rusqlite::{Connection, ffi};
-use tokio::sync::watch;
 
 use super::entry::{
     ERA_TERMS, Entry, IncomingSnapshot, LogId, NOBODY, NodeId, Peer, StoredMembership, Vote, is_restore,
 };
 use super::log::{LogError, LogOptions, LogStore, LogView};
+use super::state::page_checksums::PageChecksums;
 use super::state::{
-    Applier, ApplyError, PinnedSnapshot, Position, Readers, SnapshotError, corruption, open_read_only, put_position,
-    read_position, recovery_history, restore, state_file,
+    Applier, ApplyError, Damage, PinnedSnapshot, Position, Readers, SnapshotError, corruption, open_read_only,
+    put_position, read_position, recovery_history, restore, state_file,
 };
 use super::support::files;
 use super::support::progress::Meter;
@@ -150,9 +153,13 @@ impl Draft {
             return Err(corrupt(reason));
         }
         let state_dir = create_state_dir(dir)?;
-        let copy = |source| OfflineError::Copy { dir: from.join("state"), source };
-        // Damage becomes an error of this copy. No daemon has to be notified.
-        let readers = Readers::new(current(from)?, watch::Sender::new(None));
+        let (path, damage) = (current(from)?, Arc::<Damage>::default());
+        let _checksums = PageChecksums::attach(&path, &damage).map_err(file_error("read", &path))?;
+        let copy = |source| match damage.reason() {
+            Some(reason) => corrupt(format!("{reason}; use another member, or run `microctl cluster salvage` first")),
+            None => OfflineError::Copy { dir: from.join("state"), source },
+        };
+        let readers = Readers::new(path, Arc::clone(&damage));
         let pinned = PinnedSnapshot::take(&readers).map_err(copy)?;
         let draft = Draft { dir: dir.to_owned(), file: pinned.copy_to(&state_dir, &Meter::default()).map_err(copy)? };
 

@@ -223,6 +223,11 @@ async fn run(
         Call::Floor => Reply::Floor,
         Call::Clock => Reply::Clock(now_ms()),
         Call::Digest(index) => Reply::Digest(service.shared.digest(index)),
+        Call::Findings(index) => Reply::Findings(service.shared.digests.findings(index)),
+        Call::Damaged(reason) => {
+            service.shared.damage.report(reason);
+            Reply::Done
+        }
         Call::Progress => Reply::Progress(service.shared.steps.list()),
         Call::SnapshotAhead(progress) => receive_snapshot::prepare(service, progress),
         Call::DiscardRestore(file) => restore::discard_file(service, file).await,

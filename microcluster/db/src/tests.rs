@@ -20,6 +20,7 @@ mod members;
 mod openraft_behaviour;
 mod openraft_suite;
 mod overlap;
+mod page_faults;
 mod parked_callers;
 pub(crate) mod power_loss;
 mod random_sql;

@@ -58,6 +58,10 @@ impl From<db::Error> for Error {
             db::Error::NoRoom { .. } => Error::new(StatusCode::INSUFFICIENT_STORAGE, message),
             db::Error::OutcomeUnknown { .. } => Error::timeout(message),
             db::Error::ResultLost | db::Error::ResultMismatch { .. } => Error::internal(message),
+            error @ db::Error::Damaged { .. } => {
+                let message = "this member's database is corrupt; use another member, and run `microctl status`";
+                Error::internal(message).caused_by(error)
+            }
             error => Error::internal("database error; see the daemon's log for details").caused_by(error),
         }
     }

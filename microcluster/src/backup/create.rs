@@ -39,11 +39,20 @@ pub(crate) enum CreateError {
     NoQuorum(#[source] db::Error),
     #[error("cannot copy the database: {cause}")]
     Copy { cause: String, is_disk_full: bool },
+    #[error("cannot back up this member's database: {0}; run `microctl status` for advice")]
+    Unsound(String),
+}
+
+/// Checks the whole database before a scheduled backup, for which retention deletes an older one.
+pub(super) async fn check_source(node: &Node) -> Result<(), CreateError> {
+    node.source_check.run().await.map_err(|error| CreateError::Unsound(error.to_string()))
 }
 
 /// Copies the database with all writes that the cluster has acknowledged, or this member's replica if `is_local`.
 pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<CreatedBackup, CreateError> {
     if !is_local {
+        // `--local` may rescue a last copy whose indexes are corrupt. Checksums are verified in either case.
+        node.system_db.damage().reason().map_or(Ok(()), |reason| Err(CreateError::Unsound(reason)))?;
         node.system_db.linearize().await.map_err(CreateError::NoQuorum)?;
     }
     // A cluster that cannot write, for example with a full disk, still needs its backup.
@@ -56,7 +65,8 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
         Err(error) => {
             let is_disk_full = Need::of(&error) == Some(Need::DiskSpace)
                 || matches!(error, CopyError::Snapshot(SnapshotError::DiskFull { .. }));
-            let cause = node.system_db.disk().explain(&error);
+            let damage = node.system_db.damage().reason().filter(|_| !is_disk_full);
+            let cause = damage.unwrap_or_else(|| node.system_db.disk().explain(&error));
             let cause = match storage_fault(node).await {
                 Some(fault) if !cause.contains(&fault.to_string()) => format!("{cause}: {fault}"),
                 _ => cause,
@@ -145,7 +155,7 @@ impl From<CreateError> for Error {
         match &error {
             CreateError::NoQuorum(_) => Error::unavailable(error.to_string()).retry_after(1),
             CreateError::Copy { is_disk_full: true, .. } => Error::new(StatusCode::INSUFFICIENT_STORAGE, message),
-            CreateError::Copy { .. } => Error::internal(message),
+            CreateError::Copy { .. } | CreateError::Unsound(_) => Error::internal(message),
         }
     }
 }

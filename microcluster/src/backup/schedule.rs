@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::Shipping;
 use super::atomic_file::NewFile;
 use super::cluster_identity::{Identity, first_term};
-use super::create::{CreateError, take};
+use super::create::{CreateError, check_source, take};
 use super::disk_space::Bounded;
 use super::file_retention::{BackupFiles, FolderError, Lineage};
 use super::schedule_lock::{Phase, ScheduleLock};
@@ -224,6 +224,7 @@ async fn make(
     mut files: BackupFiles,
     kept: usize,
 ) -> Result<(PathBuf, Timestamp), MakeError> {
+    check_source(node).await.map_err(MakeError::Take)?;
     let (database, now) = (state.dir().database().join("state"), node.now());
     let bytes = node.system_db.state_size().await?.bytes;
     let folder = files.clone();

@@ -101,9 +101,9 @@ impl LocalMember {
         self.system_db.shortage().borrow().as_ref().map(ToString::to_string)
     }
 
-    /// Why this member's database is unusable. With other members, a rebuild starts immediately.
+    /// Why this member's database is unusable as a whole: it is condemned, or has lost a file.
     pub fn damage(&self) -> Option<String> {
-        self.system_db.corruption().borrow().clone()
+        self.system_db.corruption().borrow().clone().or_else(|| self.system_db.disk().lost_file())
     }
 
     /// Fails if this member's database is unusable.

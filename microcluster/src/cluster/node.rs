@@ -15,10 +15,12 @@ use crate::cluster::operations::events::Events;
 use crate::cluster::operations::fleet::Fleet;
 use crate::cluster::operations::health_probe::HealthProbe;
 use crate::cluster::operations::join::admission::Joins;
+use crate::cluster::operations::join::rebuild_turns::RebuildTurns;
 use crate::cluster::operations::join::tokens::JoinTokens;
 use crate::cluster::operations::member_config::CurrentConfig;
 use crate::cluster::operations::membership::{Announcer, MembershipChanges};
 use crate::cluster::operations::settings::SettingsStore;
+use crate::cluster::operations::source_check::SourceCheck;
 use crate::cluster::operations::upgrade::{UpgradeParts, Upgrades};
 use crate::cluster::operations::users::Users;
 use crate::config::{MemberConfig, RoleFlags};
@@ -37,6 +39,8 @@ pub(crate) struct Node {
     pub feeds: Arc<Feeds>,
     pub liveness: Arc<Liveness>,
     pub health_probe: HealthProbe,
+    pub source_check: Arc<SourceCheck>,
+    pub rebuild_turns: RebuildTurns,
     pub hooks: Arc<HookCalls>,
     pub known_members: KnownMembers,
     pub events: Arc<Events>,
@@ -104,7 +108,10 @@ impl Node {
             Arc::new(Certificates::new(local.clone(), trust_refresher.clone(), parts.server_certificate));
         let joins =
             Joins::new(local.clone(), membership.clone(), trust_refresher.clone(), certificates.clone(), hooks.clone());
+        let source_check = Arc::new(SourceCheck::new(local.clone(), upgrades.clone()));
         Node {
+            rebuild_turns: RebuildTurns::new(local.clone(), source_check.clone()),
+            source_check,
             health_probe: HealthProbe::new(local.clone(), parts.app_db.clone(), upgrades.clone()),
             known_members: KnownMembers::new(local.clone()),
             events: Arc::new(Events::new(local.clone())),

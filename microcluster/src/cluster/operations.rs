@@ -12,6 +12,7 @@ pub mod membership;
 pub mod recovery_counters;
 pub mod recovery_members;
 pub mod settings;
+pub mod source_check;
 pub mod upgrade;
 pub mod users;
 pub mod vacuum;

@@ -81,7 +81,7 @@ fn remove_interrupted_bootstrap(dir: &StateDir) -> Result<(), FileError> {
     // Clients of the Go daemon make this folder. This fails unless the folder is there and empty.
     std::fs::remove_dir(dir.database()).ok();
     let cluster = dir.key_pair("cluster");
-    if dir.database().exists() || cluster.certificate.exists() || cluster.key.exists() {
+    if dir.has_database() || cluster.certificate.exists() || cluster.key.exists() {
         tracing::warn!(
             place = %dir.kept_database().display(),
             "cleaning up after an interrupted bootstrap; its database, if any, is kept"

@@ -7,10 +7,11 @@ use crate::cluster::members::{self, MemberRow};
 use crate::cluster::{Peers, already_running, dns};
 use crate::config::MemberConfig;
 use crate::db::offline_recovery::look;
+use crate::error::chain;
 use crate::state::State;
 use crate::state_dir::{SERVER_TRUSTED, StateDir};
 use crate::tasks::blocking;
-use crate::tls::{self, KeyPair};
+use crate::tls::{self, KeyPair, LoadError};
 use crate::trust_store::{Trust, TrustSet};
 
 /// Timeout of the TLS handshake with this member's recorded address. A start may wait this long.
@@ -43,8 +44,11 @@ pub(super) fn load_certificate(dir: &StateDir, member: &StoredMember) -> Result<
             tracing::warn!("the cluster has recorded another server.crt; run `microctl certificates set server`");
             return Ok(pair);
         }
-        Ok(Some(_)) => "it was replaced, but the other members know this member by its previous certificate",
-        Ok(None) => "it and its key are missing",
+        Ok(Some(_)) => "it was replaced, but the other members know this member by its previous certificate".to_owned(),
+        Ok(None) => "it and its key are missing".to_owned(),
+        Err(LoadError::KeyPair { source, .. }) => source.to_string(),
+        Err(LoadError::Half { missing, .. }) => format!("{} is missing", missing.display()),
+        Err(LoadError::File(error)) if error.source.kind() == std::io::ErrorKind::InvalidData => chain(&error),
         Err(error) => return Err(error.into()),
     };
     let restore = match copy.filter(is_known) {

@@ -399,6 +399,10 @@ impl Joining<'_> {
             while let Some((_, Err(_))) = calls.next(ask).await {}
         }
         let JoinRecord { name, address, config, is_rebuild, .. } = self.record.clone();
+        // The corrupt database may be the last copy of some data.
+        if is_rebuild && let Err(fatal) = self.core.mark_reset_keeping_database().await {
+            return self.core.give_up(fatal).await;
+        }
         let failure = Event::OnInitFailed { bootstrap: false, config, member: NewIdentity { name, address } };
         self.core.undo_init((!is_rebuild).then_some(failure)).await;
     }

@@ -7,6 +7,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};
 
 use super::dns_refresh::follow_host;
+use super::rebuild_turn::rebuild_in_turn;
 use super::second_cluster_guard::WatchingResolver;
 use super::servers::keep_servers;
 use super::upgrade_hook::watch_versions;
@@ -194,6 +195,9 @@ impl CoreShared {
             running.tasks.spawn_until_stop("newer members", watch_versions(hooks, state, node.clone()));
             // Not earlier, because a bootstrap that is rolled back must not have claimed an S3 prefix.
             running.tasks.spawn_until_stop("backups", keep_backups(self.state.clone(), node.clone()));
+            let rebuild = rebuild_in_turn(self.state.clone(), node.clone(), self.control.clone());
+            running.tasks.spawn_until_stop("rebuild", rebuild);
+            running.tasks.spawn_until_stop("index mismatches", node.source_check.clone().compare_mismatches());
             running.tasks.spawn_until_stop("DNS name", follow_host(self.state.clone(), node.clone()));
             let (keeper, control, tasks) = (node.trust_refresher.clone(), self.control.clone(), running.tasks.clone());
             running.tasks.spawn("membership", async move {
@@ -231,7 +235,7 @@ async fn report_if_too_old(node: Arc<Node>, control: mpsc::Sender<Internal>, tas
     }
 }
 
-/// Has the member rebuilt if its database is corrupt, and stops the daemon if the database fails.
+/// Has the member rebuilt if its database is condemned, and stops the daemon if the database fails.
 async fn watch_database(db: Database, control: mpsc::Sender<Internal>, tasks: Tasks) {
     let (mut status, mut corruption) = (db.status_watch(), db.corruption());
     let corrupt = async {
@@ -254,7 +258,10 @@ async fn watch_database(db: Database, control: mpsc::Sender<Internal>, tasks: Ta
                 () = &mut failed => {}
             }
         }
-        () = &mut failed => {}
+        // Without Raft, a damaged member has no vote to keep.
+        () = &mut failed => if let Some(reason) = db.damage().reason() {
+            control.send(Internal::Rebuild(reason)).await.ok();
+        }
     }
     if !tasks.is_stopping() {
         control.send(Internal::DatabaseStopped(db.stop_reason())).await.ok();

@@ -30,6 +30,7 @@ use crate::tasks::blocking;
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one member may take to show that it is up.
 const REACH_TIMEOUT: Duration = Duration::from_secs(1);
+const MOVE_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// The delay between two rounds of requests.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
@@ -73,14 +74,14 @@ impl CoreShared {
     /// Rebuilds this member. Afterwards it is a member again, it has forgotten its cluster, or the daemon stops.
     pub(super) async fn rebuild(&self, corrupt: CorruptMember, damage: String) {
         self.is_rebuilding.store(true, Ordering::Relaxed);
-        self.state.set_pending_rebuild(Some((corrupt.name.clone(), damage)));
+        self.state.set_pending_rebuild(Some((corrupt.name.clone(), damage.clone())));
         if corrupt.node.is_none()
             && let Some(recovery) = self.last_recovery().await
         {
             // So that members of another recovery reject this one.
             corrupt.peers.stem_from(Arc::new(RecoveryGeneration::noted(recovery)));
         }
-        let answer = corrupt.ask(self).await;
+        let answer = self.give_up_files(&corrupt, &damage).await;
         self.state.set_pending_rebuild(None);
         let rebuilt = match answer {
             Ok(readmission) => self.join_again(corrupt, readmission).await,
@@ -116,13 +117,27 @@ impl CoreShared {
         serde_json::from_str(&text).ok()
     }
 
-    /// Moves the corrupt files aside, and joins under the new id.
-    async fn join_again(&self, corrupt: CorruptMember, readmission: Readmission) -> Result<(), InitError> {
-        self.state.set_lifecycle(Lifecycle::Initialising(None));
-        self.stop_member(Duration::ZERO).await;
-        let dir = self.state.dir().clone();
-        // Before the join record is written, because files of the old id must not be opened under the new one.
-        blocking("damaged database", move || dir.set_aside_corrupt_database()).await??;
+    /// Gets a new id, and moves the corrupt files aside, because they must not be opened under that id.
+    async fn give_up_files(&self, corrupt: &CorruptMember, damage: &str) -> Result<Readmission, InitError> {
+        loop {
+            let readmission = corrupt.ask(self, damage).await?;
+            self.state.set_lifecycle(Lifecycle::Initialising(None));
+            self.stop_member(Duration::ZERO).await;
+            let dir = self.state.dir().clone();
+            match blocking("damaged database", move || dir.set_aside_corrupt_database()).await? {
+                Ok(()) => return Ok(readmission),
+                Err(error) => self.state.set_rebuild_obstacle(Some(Chain(&error).to_string())),
+            }
+            // Asking again tells the others that this member still runs.
+            tokio::time::sleep(MOVE_RETRY_PAUSE).await;
+        }
+    }
+
+    /// Joins under the new id.
+    async fn join_again(&self, mut corrupt: CorruptMember, readmission: Readmission) -> Result<(), InitError> {
+        // Closes the old files.
+        drop(corrupt.node.take());
+        self.state.count_rebuild().await;
         let Readmission { welcome, secret } = readmission;
         let record = JoinRecord {
             id: welcome.member_id,
@@ -171,7 +186,7 @@ impl CorruptMember {
         }
     }
 
-    async fn ask_one(&self, address: Address, path: &str) -> (Address, Result<Readmission, Error>) {
+    async fn ask_one(&self, address: Address, damage: &str) -> (Address, Result<Readmission, Error>) {
         let client = self.peers.client(address);
         // A quick check first: the long timeout is only for members that are up.
         if let Err(e) = client.timeout(REACH_TIMEOUT).status().await
@@ -179,29 +194,30 @@ impl CorruptMember {
         {
             return (address, Err(e));
         }
-        let request = RebuildRequest { member_id: self.id };
-        (address, client.timeout(ASK_TIMEOUT).query(Method::POST, path, request).await)
+        let request = RebuildRequest { member_id: self.id, reason: Some(damage.to_owned()), asks_for_turn: false };
+        (address, client.timeout(ASK_TIMEOUT).query(Method::POST, &RebuildRequest::path(&self.name), request).await)
     }
 
     /// Asks the other members in turn to admit this one again, until one agrees or the cluster says that it was
     /// removed.
-    async fn ask(&self, core: &CoreShared) -> Result<Readmission, InitError> {
-        let path = format!("/core/internal/cluster/{}/rebuild", self.name);
+    async fn ask(&self, core: &CoreShared, damage: &str) -> Result<Readmission, InitError> {
         let mut backoff = BACKOFF;
         while !core.changes.is_stopping() {
             self.transfer_leadership().await;
-            let mut is_unknown = false;
+            let (mut is_unknown, mut obstacle) = (false, None);
             // Members that are asked at the same time give the same answer.
             let mut calls = HedgedCalls::new(self.others.iter().copied());
-            while let Some((address, response)) = calls.next(|address| self.ask_one(address, &path)).await {
+            while let Some((address, response)) = calls.next(|address| self.ask_one(address, damage)).await {
                 match response {
                     Ok(readmission) => return Ok(readmission),
                     Err(e) => {
                         is_unknown |= matches!(e.code(), Some(403 | 404));
+                        obstacle = obstacle.or((e.code() == Some(409)).then(|| e.to_string()));
                         tracing::warn!(%address, error = %Chain(&e), "cannot rebuild from this member yet");
                     }
                 }
             }
+            core.state.set_rebuild_obstacle(obstacle);
             if is_unknown && was_removed(&self.peers, self.cluster, self.others.iter().copied()).await {
                 return Err(InitError::Gone);
             }

@@ -16,6 +16,7 @@ use super::member_tasks::Identity;
 use super::rebuild::CorruptMember;
 use super::second_cluster_guard::PreviousCluster;
 use super::servers::{Servers, check_plain_http, keep_certificates};
+use super::unusable_files::with_remedy;
 use super::{
     Application, COMMANDS_MAX, Core, CoreShared, Handle, StartError, auto_init, dns_refresh, identity_check,
     registration,
@@ -84,7 +85,8 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
         described.additional.iter().filter(|server| server.pre_init && !server.dedicated && !server.without_tls);
     let pre_init_listeners: Vec<Address> =
         fallbacks.filter_map(|server| server.address).chain(described.pre_init).collect();
-    let (dir, server, stored) = blocking("state directory", move || load(&path, &pre_init_listeners)).await??;
+    let (dir, server, stored) =
+        blocking("state directory", move || load(&path, &pre_init_listeners).map_err(with_remedy)).await??;
     let group = socket_group_id(&settings)?;
     let (commands_in, commands) = mpsc::channel(COMMANDS_MAX);
     let (control, internal) = mpsc::channel(COMMANDS_MAX);
@@ -93,7 +95,8 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let audit = application.audit_log.map(open_audit_log).transpose()?;
     let state = State::new(settings, values, roots, dir, CertificateCell::new(server), commands_in, audit);
     let loading = state.clone();
-    blocking("servers.yaml", move || loading.server_addresses().load()).await??;
+    blocking("servers.yaml", move || loading.server_addresses().load()).await?.map_err(|e| with_remedy(e.into()))?;
+    state.load_rebuild_count().await;
     let health = match health.map(|address| address.socket_addr()) {
         Some(address) => Some(listener::bind(address).await.map_err(|source| StartError::Listen { address, source })?),
         None => None,
@@ -260,6 +263,13 @@ impl CoreShared {
                 let shared = self.clone();
                 self.changes.spawn("rebuild", async move { shared.rebuild(corrupt, e.to_string()).await });
                 return Ok(());
+            }
+            Err(InitError::Open(db::OpenError::Damaged { dir, message })) => {
+                let message = format!(
+                    "{message}. No other member can rebuild it: bootstrap a new cluster from a backup, or accept a \
+                     changed page with `microctl cluster salvage`"
+                );
+                return Err(failed(InitError::Open(db::OpenError::Damaged { dir, message })));
             }
             opened => opened.map_err(failed)?,
         };

@@ -102,7 +102,12 @@ pub(super) fn back_up(dir: &StateDir) -> Result<Backup, FileError> {
     pack(&path, |tar| {
         tar.append_path_with_name(dir.daemon_config(), "daemon.yaml")?;
         if dir.database().exists() {
-            tar.append_dir_all("database", dir.database())?;
+            // A volume may also hold former databases, and a `lost+found` that only root can read.
+            tar.append_dir("database", dir.database())?;
+            for name in dir.database_content().map_err(|error| error.source)? {
+                let (path, name) = (dir.database().join(name), format!("database/{name}"));
+                if path.is_dir() { tar.append_dir_all(name, path) } else { tar.append_path_with_name(path, name) }?;
+            }
         }
         Ok(())
     })?;

@@ -1,4 +1,6 @@
-//! Regenerates a member's missing `daemon.yaml` and cluster certificate from its database.
+//! Regenerates a member's missing or empty `daemon.yaml` and cluster certificate from its database.
+
+use std::path::Path;
 
 use super::own_fingerprint;
 use crate::cluster::certificates::{self, CLUSTER};
@@ -24,27 +26,36 @@ pub(crate) enum RegenerateError {
 
 /// Regenerates the missing files if the database belongs to a member. That of an interrupted bootstrap does not.
 pub(crate) fn regenerate_missing_files(dir: &StateDir) -> Result<(), RegenerateError> {
-    if !dir.database().exists() || dir.join_record().exists() {
+    if !dir.has_database() || dir.join_record().exists() {
         return Ok(());
     }
-    if !dir.daemon_config().exists() {
+    if is_lost(&dir.daemon_config()) {
         let Some(config) = lost_config(dir)? else { return Ok(()) };
         dir.write_daemon_config(&config)?;
         let MemberConfig { name, address, servers, .. } = &config;
         tracing::warn!(member = %name, %address, ?servers, "restored the missing daemon.yaml from the database");
     }
     let paths = dir.key_pair(CLUSTER);
-    if !paths.certificate.exists() || !paths.key.exists() {
+    if is_lost(&paths.certificate) || is_lost(&paths.key) {
         regenerate_cluster_certificate(dir)?;
     }
     Ok(())
+}
+
+/// A disk fault leaves a file empty or zeroed. Other invalid content may be an operator's edit, and is not overwritten.
+fn is_lost(file: &Path) -> bool {
+    let is_blank = |bytes: Vec<u8>| bytes.iter().all(|byte| *byte == 0 || byte.is_ascii_whitespace());
+    !file.exists() || std::fs::read(file).is_ok_and(is_blank)
 }
 
 /// The configuration of the member with this database: the copy beside it, or else made from the member's row. `None`
 /// after an interrupted bootstrap.
 fn lost_config(dir: &StateDir) -> Result<Option<MemberConfig>, RegenerateError> {
     // The copy is written after `daemon.yaml`, so only a member has it.
-    let copy = read_file(&dir.daemon_config_copy())?;
+    let copy = match read_file(&dir.daemon_config_copy()) {
+        Err(error) if error.source.kind() == std::io::ErrorKind::InvalidData => None,
+        copy => copy?,
+    };
     if let Some(config) = copy.and_then(|text| crate::yaml::from_str::<MemberConfig>(&text).ok()) {
         return Ok(Some(config));
     }

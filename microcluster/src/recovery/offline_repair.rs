@@ -1,4 +1,4 @@
-//! Offline repairs to the state directory of a stopped daemon: reset and address change.
+//! Offline repairs to the state directory of a stopped daemon: reset, address change and salvage.
 
 use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use microcluster_client::{Address, HostAddress, Name, ResetRequest};
 
 use super::{MembersError, RecoverError, finish, local, member_config, regenerate_missing_files};
+use crate::db::offline_recovery::salvage::{self, DamageReport};
 use crate::state_dir::{StateDir, failed};
 
 /// Timeout of the check whether another member still listens at its address.
@@ -43,7 +44,7 @@ pub(crate) fn reset(path: &Path, request: ResetRequest) -> Result<Forgotten, Rec
     // A decided recovery first, because its database replaces the old one.
     finish(&dir)?;
     let name = member_config(dir.path()).ok().map(|config| config.name);
-    let has_database = dir.database().exists();
+    let has_database = dir.has_database();
     let place = dir.kept_database();
     if request.delete_data { dir.mark_reset() } else { dir.mark_reset_keeping_database() }?;
     dir.reset()?;
@@ -80,6 +81,22 @@ pub(crate) fn readdress(path: &Path, to: HostAddress) -> Result<Readdressed, Rec
     (config.address, config.host) = (address, None);
     dir.write_daemon_config(&config)?;
     Ok(Readdressed { name: config.name, before, is_running: false })
+}
+
+/// Names the tables that corruption has affected.
+pub(crate) fn inspect_database(path: &Path) -> Result<DamageReport, RecoverError> {
+    Ok(salvage::inspect(&hold_member(path)?.database())?)
+}
+
+/// Accepts the database file as it is.
+pub(crate) fn salvage_database(path: &Path) -> Result<(), RecoverError> {
+    Ok(salvage::accept(&hold_member(path)?.database())?)
+}
+
+fn hold_member(path: &Path) -> Result<StateDir, RecoverError> {
+    let dir = hold(path)?;
+    finish(&dir)?;
+    member_config(dir.path()).map(|_| dir)
 }
 
 /// Locks a state directory. The calling user must be its owner.

@@ -81,13 +81,7 @@ pub(crate) fn finish(dir: &StateDir) -> Result<(), FileError> {
     // The rename that decides the recovery must be on stable storage before anything else changes.
     sync_directory(dir.path())?;
     if recovered.join(DATABASE).exists() {
-        if dir.database().exists() {
-            // This path is free: after an earlier try had moved the old database there, no database was left to move.
-            let replaced = recovered.join(REPLACED);
-            fs::rename(dir.database(), &replaced).map_err(failed("rename", &dir.database()))?;
-            sync_directory(&recovered)?;
-        }
-        move_into(&recovered.join(DATABASE), &dir.database(), dir)?;
+        dir.replace_database(&recovered.join(DATABASE), &recovered.join(REPLACED))?;
     }
     // The recovery takes the place of a rebuild that was under way.
     remove_file(&dir.join_record())?;

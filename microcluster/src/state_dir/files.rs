@@ -103,7 +103,13 @@ pub(super) fn create_directory(path: &Path) -> io::Result<()> {
     }
     let mode = fs::metadata(path)?.permissions().mode() & 0o777;
     if mode & !MODE_DIRECTORY != 0 {
-        fs::set_permissions(path, PermissionsExt::from_mode(mode & MODE_DIRECTORY))?;
+        fs::set_permissions(path, PermissionsExt::from_mode(mode & MODE_DIRECTORY)).map_err(|error| {
+            let remedy = "the daemon's user must own the directory; change its owner, or use a subdirectory of it";
+            match error.kind() {
+                kind @ io::ErrorKind::PermissionDenied => io::Error::new(kind, format!("{error}: {remedy}")),
+                _ => error,
+            }
+        })?;
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::database_volume::former_databases;
 use super::files::{
     FileError, MODE_PUBLIC, create_directory, failed, read_file, remove_directory, remove_file, remove_temporary_files,
     stems, sync_directory, write_file,
@@ -70,6 +71,7 @@ impl StateDir {
         test_breakpoints::reached("configuration removed", &self.path);
         remove_file(&self.join_record())?;
         remove_file(&self.known_members())?;
+        remove_file(&self.rebuild_count())?;
         for file in [self.recovery_archive(), self.rejected_archive(), self.last_recovery(), self.former_pairs()] {
             remove_file(&file)?;
         }
@@ -82,7 +84,8 @@ impl StateDir {
             remove_temporary_files(directory).map_err(failed("clear", directory))?;
         }
         let recovery = [self.recovering(), self.recovered()];
-        for directory in [self.truststore(), self.database(), self.path.join(CORRUPT)].into_iter().chain(recovery) {
+        self.remove_database()?;
+        for directory in [self.truststore(), self.corrupt_database()].into_iter().chain(recovery) {
             remove_directory(&directory)?;
         }
         test_breakpoints::reached("database removed", &self.path);
@@ -96,9 +99,13 @@ impl StateDir {
     /// Moves the database out of the reach of every reset. A corrupt one is moved, too, because it may have data that
     /// only this member had.
     fn keep_databases(&self) -> Result<(), FileError> {
-        for database in [self.database(), self.corrupt_database()].iter().filter(|database| database.exists()) {
-            fs::rename(database, self.kept_database()).map_err(failed("rename", database))?;
-            sync_directory(&self.path)?;
+        if self.has_database() {
+            self.move_database(&self.kept_database())?;
+        }
+        let corrupt = self.corrupt_database();
+        if corrupt.exists() {
+            fs::rename(&corrupt, self.kept_database()).map_err(failed("rename", &corrupt))?;
+            sync_directory(&former_databases(&self.path))?;
         }
         Ok(())
     }
@@ -125,21 +132,21 @@ impl StateDir {
 
     /// Where a rebuild leaves the corrupt database.
     pub fn corrupt_database(&self) -> PathBuf {
-        self.path.join(CORRUPT)
+        former_databases(&self.path).join(CORRUPT)
     }
 
     /// Moves a corrupt database, if there is one, to `database.damaged`, where an operator can examine it. Replaces an
     /// earlier one.
     pub fn set_aside_corrupt_database(&self) -> Result<(), FileError> {
         let (database, aside) = (self.database(), self.corrupt_database());
-        if database.exists() {
+        if self.has_database() {
             let has_log = fs::read_dir(database.join("log")).is_ok_and(|mut files| files.next().is_some());
-            if aside.exists() && !has_log {
+            if aside.exists() && !has_log && !self.is_moving_database() {
                 // A start after the first move has made this empty database.
-                remove_directory(&database)?;
+                self.remove_database()?;
             } else {
                 remove_directory(&aside)?;
-                fs::rename(&database, &aside).map_err(failed("rename", &database))?;
+                self.move_database(&aside)?;
             }
         }
         sync_directory(&self.path)
@@ -149,10 +156,11 @@ impl StateDir {
 /// Where the next reset of a state directory leaves the database that it keeps: the first free path of
 /// `database.removed`, `database.removed.1`, `.2` and so on.
 pub(crate) fn kept_database(state_dir: &Path) -> PathBuf {
-    let numbered = (1..).map(|number: u32| state_dir.join(format!("{REMOVED}.{number}")));
-    let mut places = std::iter::once(state_dir.join(REMOVED)).chain(numbered);
+    let parent = former_databases(state_dir);
+    let numbered = (1..).map(|number: u32| parent.join(format!("{REMOVED}.{number}")));
+    let mut places = std::iter::once(parent.join(REMOVED)).chain(numbered);
     // The search ends, because there are more numbers than files in a folder.
-    places.find(|place| !place.exists()).unwrap_or_else(|| state_dir.join(REMOVED))
+    places.find(|place| !place.exists()).unwrap_or_else(|| parent.join(REMOVED))
 }
 
 #[cfg(test)]

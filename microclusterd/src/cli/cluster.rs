@@ -4,6 +4,7 @@ mod labels;
 mod leader;
 mod recovery;
 mod registrations;
+mod salvage;
 mod settings;
 mod upgrade;
 mod verify;
@@ -36,6 +37,8 @@ pub enum Command {
     Verify(Output),
     /// Give all members the data of one member, when `cluster verify` finds no majority
     Repair(verify::Repair),
+    /// Accept this stopped member's corrupt database as it is, when no member has a sound one
+    Salvage(salvage::Arguments),
     /// Show the leader, or transfer leadership to a voter
     Leader(leader::Arguments),
     /// Show or change cluster settings: name, number of voters and stand-bys, leader's domain, and upgrade timeout
@@ -164,6 +167,7 @@ impl Command {
                 output.format.print(&member, |member| details(member, leader.as_ref()))
             }
             Command::Verify(output) => verify::verify(client, output).await,
+            Command::Salvage(arguments) => arguments.run(&context.app()?).await,
             Command::Repair(repair) => repair.run(client).await,
             Command::Remove { name, force, delete_data } => {
                 let removed = match delete_data {

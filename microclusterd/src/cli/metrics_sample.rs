@@ -10,8 +10,9 @@ use tokio::task::JoinSet;
 /// How long a member may take to tell its metrics.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The routes by which these commands look at a cluster. Their requests are not those of its clients.
-const OWN_ROUTES: [&str; 7] = [
+const OWN_ROUTES: [&str; 8] = [
     "/core/1.0/cluster",
+    "/core/1.0/cluster/{name}",
     "/core/1.0/daemon/probe",
     "/core/1.0/daemon/status",
     "/core/1.0/database/progress",

@@ -3,6 +3,7 @@
 mod cluster_health;
 mod details;
 pub(super) mod evidence;
+mod problem_metric;
 pub(super) mod problems;
 
 use std::process::exit;
@@ -20,6 +21,7 @@ use super::program_name::named;
 
 pub(super) use cluster_health::{headline, verdict};
 pub(super) use details::upgrade;
+pub(crate) use problem_metric::ProblemMetric;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -71,10 +73,7 @@ impl Arguments {
                 let status = client.status().await?;
                 // It may be joining or rebuilding.
                 let steps = client.progress().await.unwrap_or_default();
-                let damage = steps.iter().find_map(|step| {
-                    Some(Problem::AwaitsRebuild { member: step.member.clone(), reason: step.damage.clone()? })
-                });
-                let damage = damage.map(|damage| named(&damage.to_string()));
+                let damage = problems::of_pending_rebuild(&steps).map(|damage| named(&damage.to_string()));
                 if damage.is_none() {
                     steps.iter().for_each(|step| note(&step.to_string()));
                     if status.address.is_some() {

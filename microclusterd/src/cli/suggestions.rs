@@ -11,8 +11,8 @@ use clap::{Command, Parser};
 use super::program_name;
 
 /// Commands that stop or replace something. Those in [`REMOVALS`] are destructive too.
-const DESTRUCTIVE: [&str; 10] =
-    ["edit", "readdress", "refuse", "renew", "repair", "reset", "restore", "set", "shutdown", "take-over"];
+const DESTRUCTIVE: [&str; 11] =
+    ["edit", "readdress", "refuse", "renew", "repair", "reset", "restore", "salvage", "set", "shutdown", "take-over"];
 const REMOVALS: &[&str] = &["remove", "revoke", "unset", "delete", "del", "rm", "drop", "destroy", "purge"];
 
 /// Words that people know from other programs, the command that they mean here, and the tip.

@@ -160,6 +160,7 @@ async fn check_and_restore_agree_on_warnings_and_errors() {
     let state = Connection::open(crate::corruption::file(&daemon.dir().join("database/state"), ".db")).unwrap();
     state.execute_batch("CREATE VIRTUAL TABLE boxes USING rtree(id, low, high)").unwrap();
     drop(state);
+    crate::corruption::forget_checksums(daemon);
     daemon.start_again().await;
     microctl(daemon, &["backup", text(&path)]).await.done();
     for command in commands {

@@ -64,7 +64,7 @@ pub async fn write_more(cluster: &TestCluster) {
     cluster.any().sql(&format!("INSERT INTO more {more}")).await;
 }
 
-/// A changed byte in a table page goes unnoticed until the members are compared.
+/// A byte that has changed before its page had a checksum goes unnoticed until the members are compared.
 #[tokio::test]
 async fn a_member_with_different_rows_is_found_and_rebuilt() {
     for members in [3, 2] {
@@ -78,10 +78,13 @@ async fn a_member_with_different_rows_is_found_and_rebuilt() {
         assert_eq!(cluster.members[victim].stop().await.code(), Some(0));
         let state = file(&cluster.members[victim].dir().join("database/state"), ".db");
         if members == 2 {
-            // With two members no majority can tell which one is right. Only a page that SQLite itself rejects decides.
+            // With two members no majority can tell which one is right. Only a page that is rejected decides.
             overwrite_page_header(&state);
         } else {
             flip_bit(&state, NEEDLE.as_bytes());
+        }
+        if members == 3 {
+            forget_checksums(&cluster.members[victim]);
         }
         cluster.members[victim].start_again().await;
         let member = &cluster.members[victim];
@@ -222,7 +225,7 @@ pub fn restore(member: &Daemon, copy: &Path) {
 }
 
 /// Copies the content of a folder, without sockets.
-fn cp(from: &Path, to: &Path) {
+pub fn cp(from: &Path, to: &Path) {
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
         let to = to.join(entry.file_name());
         let kind = entry.file_type().unwrap();
@@ -231,6 +234,15 @@ fn cp(from: &Path, to: &Path) {
             cp(&entry.path(), &to);
         } else if kind.is_file() {
             fs::copy(entry.path(), to).unwrap();
+        }
+    }
+}
+
+/// Makes a stopped member take its state file as it is.
+pub fn forget_checksums(member: &Daemon) {
+    for entry in fs::read_dir(member.dir().join("database/state")).unwrap().map(Result::unwrap) {
+        if entry.file_name().to_string_lossy().starts_with("snapshot-sums-") {
+            fs::remove_file(entry.path()).unwrap();
         }
     }
 }

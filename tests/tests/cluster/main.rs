@@ -27,6 +27,7 @@ mod member_status;
 mod memory;
 mod oidc;
 mod operator_errors;
+mod page_faults;
 mod partitions;
 mod pending_joins;
 mod random_kills;

@@ -4,7 +4,7 @@ use cluster_tests::{Daemon, TestCluster, eventually};
 use microcluster_client::Verdict;
 use serde_json::json;
 
-use crate::corruption::{NEEDLE, file, flip_bit, write_more};
+use crate::corruption::{NEEDLE, file, flip_bit, forget_checksums, write_more};
 
 /// A future version. The daemons report it as that of their own SQLite.
 const NEXT: &str = "9001000";
@@ -12,6 +12,7 @@ const NEXT: &str = "9001000";
 async fn upgrade(daemon: &mut Daemon, meanwhile: impl FnOnce(&Daemon)) {
     assert_eq!(daemon.stop().await.code(), Some(0));
     meanwhile(daemon);
+    forget_checksums(daemon);
     daemon.arguments(["--sqlite-version", NEXT]);
     daemon.spawn();
 }

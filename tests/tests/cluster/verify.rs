@@ -5,7 +5,7 @@ use std::path::Path;
 use cluster_tests::{TestCluster, eventually, microctl, microctl_with};
 use microcluster::db::rusqlite::Connection;
 
-use crate::corruption::file;
+use crate::corruption::{file, forget_checksums};
 
 const VERIFY: [&str; 2] = ["cluster", "verify"];
 
@@ -46,6 +46,7 @@ async fn members_without_a_majority_are_repaired_from_a_named_one() {
     for member in &mut cluster.members {
         assert!(member.stop().await.success());
         open_state(&member.dir().join("database")).execute("UPDATE t SET a = ?1", [member.name().as_str()]).unwrap();
+        forget_checksums(member);
     }
     cluster.start_all().await;
     cluster.settled(&names).await;

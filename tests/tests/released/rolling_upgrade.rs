@@ -67,6 +67,9 @@ async fn clients_notice_no_upgrade_from_the_previous_release() {
     let is_whole = format!("{} AND (SELECT count(*) FROM history) >= {committed}", pgbench::IS_BALANCED);
     assert_eq!(cluster.any().sql(&is_whole).await, [[json!(1)]]);
     writers.stop_and_check(&cluster).await;
+    // The page checksums from before the rollback must be gone.
+    cluster.all_same(3).await;
+    assert!(cluster.members.iter().all(|member| !member.log().contains("does not match its checksum")));
     cluster.all_same(3).await;
 }
 

@@ -31,6 +31,7 @@ async fn the_periodic_comparison_rebuilds_a_different_member() {
     let mut files = files.map(|file| file.unwrap().path());
     let state = files.find(|path| path.extension().is_some_and(|extension| extension == "db")).unwrap();
     rusqlite::Connection::open(state).unwrap().execute("UPDATE t SET a = 40 WHERE a = 2", ()).unwrap();
+    microcluster::App::new(cluster.member(victim).dir()).salvage_database().await.unwrap();
     cluster.member_mut(victim).start().await;
     let victim = cluster.member(victim);
     eventually("the different member is rebuilt", async || {

@@ -2,34 +2,38 @@
 //! would acknowledge writes that a restart loses. Also repeats a failed checkpoint, which no write may trigger.
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::log::LogStore;
 use crate::state::{CHECKPOINT, Replica, Writer};
 use crate::support::aligned_timers::due;
-use crate::support::tasks::blocking;
+use crate::support::tasks;
 
 /// How often the files are checked while entries are applied, or while something is wrong.
 const INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Runs until a file is lost, and then has the member rebuilt.
+/// Reports a lost file as damage, until it returns.
 pub(super) async fn watch_files(log: LogStore, shared: Arc<Replica>, writer: Arc<Writer>) {
     let (mut applied, mut suspect) = (shared.applied.subscribe(), None);
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let (files, state) = (log.reader(), Arc::clone(&shared));
-        let find = move || io::Result::Ok(state.live_files.missing().or(files.missing_segment()?));
         // Whatever needs the files reports other errors.
-        let missing: Option<PathBuf> = blocking("file check", find).await.ok().and_then(Result::ok).flatten();
-        // Twice, because a snapshot or a compaction may have removed the file during the check.
-        if let Some(path) = missing.as_ref().filter(|_| missing == suspect) {
-            let reason = format!("{} was deleted or replaced while the daemon ran", path.display());
-            shared.disk.note_lost_file(reason.clone());
-            shared.corruption.send_replace(Some(reason));
-            return;
+        let Ok(missing) = missing_file(&log, &shared).await else { continue };
+        match &missing {
+            // Twice, because a snapshot or a compaction may have removed the file during the check.
+            Some(reason) if missing == suspect && shared.disk.lost_file().is_none() => {
+                shared.disk.set_lost_file(Some(reason.clone()));
+                shared.damage.report(reason.clone());
+            }
+            Some(_) => {}
+            None => {
+                if shared.disk.set_lost_file(None).is_some_and(|lost| shared.damage.reason() == Some(lost)) {
+                    tracing::info!("the files of the database are back");
+                    shared.damage.clear();
+                }
+            }
         }
         suspect = missing;
         if shared.disk.is_failing(CHECKPOINT) {
@@ -43,4 +47,12 @@ pub(super) async fn watch_files(log: LogStore, shared: Arc<Replica>, writer: Arc
             }
         }
     }
+}
+
+/// Says which file is not in its place at this moment.
+pub(super) async fn missing_file(log: &LogStore, shared: &Arc<Replica>) -> io::Result<Option<String>> {
+    let (files, shared) = (log.reader(), Arc::clone(shared));
+    let missing =
+        tasks::io(move || shared.live_files.missing().map_or_else(|| files.missing_segment(), |path| Ok(Some(path))));
+    Ok(missing.await?.map(|path| format!("{} was deleted or replaced while the daemon ran", path.display())))
 }

@@ -11,7 +11,7 @@ use tokio_util::task::TaskTracker;
 
 use super::file_watch::watch_files;
 use super::migrations::{ModuleSchemas, Upgrade};
-use super::{Database, Inner};
+use super::{Database, Inner, ReplicaCheck};
 use crate::database::methods::*;
 use crate::entry::{Error, NodeId, Peer, Scope};
 use crate::log::{LogError, LogOptions, LogStore};
@@ -105,6 +105,8 @@ impl Database {
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_space));
         let watch_files = watch_files(log.clone(), Arc::clone(&shared), Arc::clone(&writer));
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_files));
+        let replica_check = ReplicaCheck::new(Arc::clone(&shared), cancelled.clone());
+        own_tasks.spawn(Arc::clone(&replica_check).check_on_request());
         let (state, trimming) = (Arc::clone(&shared), Arc::clone(&writer));
         own_tasks
             .spawn(cancelled.clone().run_until_cancelled_owned(async move { trimming.keep_wal_small(&state).await }));
@@ -141,6 +143,7 @@ impl Database {
             transactions,
             service,
             internal_schema,
+            replica_check,
             reads: ReadScheduler::default(),
             schema_check: OnceLock::new(),
             open_transactions: Arc::default(),

@@ -10,7 +10,7 @@ use crate::database::methods::*;
 use crate::entry::{Body, Error, NodeId, Peer};
 use crate::raft::network::progress::steps_of;
 use crate::raft::{Call, Reply, ResponseTimeout};
-use crate::state::Digest;
+use crate::state::{Digest, Findings, Level};
 use crate::support::progress::{done_bytes, unless_stalled};
 
 /// How long a member may make no progress towards its digest.
@@ -20,6 +20,7 @@ const OUTAGE_MAX: Duration = Duration::from_secs(5);
 /// How long to wait for an unresponsive member.
 const PATIENCE: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_millis(800), least: Duration::from_millis(400) };
+const FINDINGS_PATIENCE: ResponseTimeout = ResponseTimeout { silence: OUTAGE_MAX, ..PATIENCE };
 /// The interval at which a pending digest is polled.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -41,10 +42,19 @@ pub enum Verdict {
 pub struct Verification {
     /// The log index that was compared.
     pub index: u64,
-    /// The digest that more than half of the members have.
+    /// The digest that more than half of the members have. Corrupt members do not count.
     pub digest: Option<String>,
     /// All members, each with its result.
     pub members: Vec<(NodeId, Peer, Verdict)>,
+}
+
+/// A [`Verification`] with the findings of the integrity checks.
+#[derive(Debug, Clone)]
+pub struct Comparison {
+    /// The verdicts.
+    pub verification: Verification,
+    /// The findings that are no corruption, by member.
+    pub warnings: BTreeMap<NodeId, String>,
 }
 
 /// Evaluates a comparison.
@@ -64,16 +74,12 @@ pub impl Verification {
         self.members.iter().find(|(member, ..)| *member == id).map(|(_, _, verdict)| verdict)
     }
 
-    /// The members to rebuild: those that differ from more than half of all members, and those with a corrupt state, if
-    /// they are at most half of all members and at least one other state could be read.
+    /// The members to rebuild: those that differ from the majority, and the corrupt ones if a sound one is left.
     fn wrong(&self) -> impl Iterator<Item = &(NodeId, Peer, Verdict)> {
-        let count = |is: fn(&Verdict) -> bool| self.members.iter().filter(|(_, _, verdict)| is(verdict)).count();
-        let corrupt = count(|verdict| matches!(verdict, Verdict::Damaged(_)));
-        let is_readable = count(|verdict| matches!(verdict, Verdict::Same)) > 0;
-        let is_rest_enough = is_readable && corrupt * 2 <= self.members.len();
+        let has_source = self.members.iter().any(|(_, _, verdict)| *verdict == Verdict::Same);
         self.members.iter().filter(move |(_, _, verdict)| match verdict {
             Verdict::Different => self.digest.is_some(),
-            Verdict::Damaged(_) => is_rest_enough,
+            Verdict::Damaged(_) => has_source,
             Verdict::Same | Verdict::Unknown(_) => false,
         })
     }
@@ -83,9 +89,21 @@ pub impl Verification {
 struct Digests {
     index: u64,
     digests: Vec<(NodeId, Peer, Result<Digest, String>)>,
+    findings: BTreeMap<NodeId, Findings>,
 }
 
 impl Digests {
+    /// Counts a member as corrupt if it has an index mismatch that another one lacks.
+    fn with_indexes(mut self) -> Digests {
+        for (id, _, digest) in &mut self.digests {
+            let Some(own) = self.findings.get(id) else { continue };
+            if let Some(mismatch) = self.findings.values().find_map(|other| own.mismatch_absent_from(other)) {
+                *digest = Ok(Digest::Damaged(mismatch.to_string()));
+            }
+        }
+        self
+    }
+
     /// Compares each member with the `right` one, or else with the majority.
     fn judge(&self, right: Option<NodeId>) -> Verification {
         let digests = &self.digests;
@@ -95,9 +113,9 @@ impl Digests {
                 *counts.entry(digest).or_default() += 1;
             }
         }
-        // More than half of all members include one of each majority that acknowledged a write, so their state is
-        // right.
-        let is_majority = |count: usize| count * 2 > digests.len();
+        // A member that could not be compared may be right, but a corrupt one says nothing about the others.
+        let counted = digests.iter().filter(|(_, _, digest)| !matches!(digest, Ok(Digest::Damaged(_)))).count();
+        let is_majority = |count: usize| count * 2 > counted;
         let digest = match right {
             None => counts.iter().find(|(_, count)| is_majority(**count)).map(|(digest, _)| (*digest).to_owned()),
             Some(right) => digests.iter().find_map(|(id, _, digest)| match digest {
@@ -125,12 +143,13 @@ impl Digests {
 }
 
 impl Database {
-    /// Compares the state of all members at one log index. Reads and writes continue meanwhile.
+    /// Compares the state of all members at one log index. Each member also verifies its page checksums, and runs
+    /// SQLite's integrity check. Reads and writes continue meanwhile.
     ///
     /// # Errors
     /// [`Error::NoQuorum`] and [`Error::OutcomeUnknown`] if the mark for the comparison cannot be committed.
     pub async fn verify(&self) -> Result<Verification, Error> {
-        Ok(self.digests().await?.judge(None))
+        Ok(self.compare(true).await?.verification)
     }
 
     async fn digests(&self) -> Result<Digests, Error> {
@@ -141,7 +160,39 @@ impl Database {
             let digest = unless_stalled(STALL_MAX, progress, self.digest_of(id, &peer, index)).await;
             (id, peer, digest.unwrap_or(Ok(Digest::Pending)))
         });
-        Ok(Digests { index, digests: futures_util::future::join_all(questions).await })
+        let (mut digests, mut findings) = (futures_util::future::join_all(questions).await, BTreeMap::new());
+        for (id, peer, digest) in digests.iter_mut().filter(|(_, _, digest)| matches!(digest, Ok(Digest::Done(_)))) {
+            match self.findings_of(*id, peer, index).await {
+                Ok(found) => findings.extend(found.map(|found| (*id, found))),
+                Err(reason) => *digest = Err(reason),
+            }
+        }
+        Ok(Digests { index, digests, findings })
+    }
+
+    /// `None` while some member may run a version without integrity checks.
+    async fn findings_of(&self, id: NodeId, peer: &Peer, index: u64) -> Result<Option<Findings>, String> {
+        if id == self.inner.service.node_id {
+            return Ok(self.inner.shared.digests.findings(index));
+        }
+        if !self.has_version(Level::ACCESS_CHECKS) {
+            return Ok(None);
+        }
+        match self.inner.consensus.peers.ask(id, &peer.address, Call::Findings(index), FINDINGS_PATIENCE).await {
+            Ok(Reply::Findings(Some(findings))) => Ok(Some(findings)),
+            Ok(_) => Err("it no longer has the result of its integrity check".to_owned()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Tells a member that its replica is corrupt. It then asks the leader for its turn to be rebuilt.
+    async fn report_damage(&self, id: NodeId, peer: &Peer, reason: String) {
+        if id == self.inner.service.node_id {
+            return self.inner.shared.damage.report(reason);
+        }
+        if let Err(error) = self.inner.consensus.peers.ask(id, &peer.address, Call::Damaged(reason), PATIENCE).await {
+            tracing::warn!(member = %peer, %error, "cannot tell the member that its database is corrupt");
+        }
     }
 
     /// A count that changes while a member applies the log up to `index`, or hashes its state. This member's own steps
@@ -183,14 +234,25 @@ impl Database {
 /// Compares replicas, and has wrong ones rebuilt.
 #[easy_ext::ext(Comparisons)]
 pub impl Database {
-    /// As [`Database::verify`], but the state of one member counts as correct.
+    /// As [`Database::verify`]. During an upgrade of SQLite, each member has indexed other rows with the new version,
+    /// so the caller turns `compares_indexes` off.
+    async fn compare(&self, compares_indexes: bool) -> Result<Comparison, Error> {
+        let digests = self.digests().await?;
+        let digests = if compares_indexes { digests.with_indexes() } else { digests };
+        let verification = digests.judge(None);
+        let sound = digests.findings.iter().filter(|(id, _)| verification.verdict(**id) == Some(&Verdict::Same));
+        let warnings = sound.filter_map(|(id, findings)| Some((*id, findings.summary()?))).collect();
+        Ok(Comparison { verification, warnings })
+    }
+
+    /// As [`Database::verify`], but the rows of one member count as correct, and indexes are not compared.
     async fn verify_against(&self, right: NodeId) -> Result<Verification, Error> {
         Ok(self.digests().await?.judge(Some(right)))
     }
 
     /// The results of [`Database::verify`] and [`Database::verify_against`] for the same log index.
     async fn verify_both_ways(&self, right: NodeId) -> Result<(Verification, Verification), Error> {
-        let digests = self.digests().await?;
+        let digests = self.digests().await?.with_indexes();
         Ok((digests.judge(None), digests.judge(Some(right))))
     }
 
@@ -202,14 +264,30 @@ pub impl Database {
     /// Tells the members that this comparison shows to be wrong to rebuild themselves.
     async fn condemn(&self, verification: &Verification) {
         let index = verification.index;
-        let wrong = verification.wrong().map(|(id, peer, verdict)| {
-            let reason = match verdict {
-                Verdict::Damaged(reason) => format!("the state cannot be read: {reason}"),
-                _ => format!("its content differed from that of the other members at log entry {index}"),
-            };
-            (*id, peer, reason)
-        });
-        futures_util::future::join_all(wrong.map(|(id, peer, reason)| self.condemn_member(id, peer, reason))).await;
+        let corrupt = verification.members.iter().filter(|(_, _, verdict)| matches!(verdict, Verdict::Damaged(_)));
+        let is_minority = corrupt.count() * 2 <= verification.members.len();
+        let takes_turns = self.has_version(Level::ACCESS_CHECKS);
+        let mut calls = Vec::new();
+        for (id, peer, verdict) in &verification.members {
+            let is_wrong = verification.wrong().any(|(wrong, ..)| wrong == id);
+            calls.push(async move {
+                let reason = match verdict {
+                    Verdict::Damaged(reason) if takes_turns => {
+                        return self.report_damage(*id, peer, reason.clone()).await;
+                    }
+                    // Up to 0.1.13, a corrupt member does not ask to be rebuilt.
+                    Verdict::Damaged(reason) if is_wrong && is_minority => {
+                        format!("the state cannot be read: {reason}")
+                    }
+                    Verdict::Different if is_wrong => {
+                        format!("its content differed from that of the other members at log entry {index}")
+                    }
+                    _ => return,
+                };
+                self.condemn_member(*id, peer, reason).await;
+            });
+        }
+        futures_util::future::join_all(calls).await;
     }
 
     /// Tells one member to move its database aside and rebuild it from the others.

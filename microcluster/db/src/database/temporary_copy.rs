@@ -9,7 +9,7 @@ use rusqlite::Connection;
 
 use super::Database;
 use crate::entry::IncomingSnapshot;
-use crate::state::{OwnState, PinnedPages, SnapshotError, state_file};
+use crate::state::{Holder, OwnState, PinnedPages, SnapshotError, state_file};
 use crate::support::files::File;
 use crate::support::tasks::{TaskLost, blocking};
 
@@ -81,7 +81,7 @@ pub impl Database {
                 state_file::set_journal_mode(&state_file::connect(file.path())?, "delete")?;
                 (meta, std::fs::metadata(file.path())?.len(), Content::File(file), read_value)
             } else {
-                let (meta, pages, read_value) = PinnedPages::take(&shared, read)?;
+                let (meta, pages, read_value) = PinnedPages::take(&shared, Holder::Copy, read)?;
                 (meta, pages.bytes(), Content::Pages(Box::new(pages)), read_value)
             };
             let log = meta.last_log_id.map_or((0, 0), |log_id| (log_id.leader_id.term, log_id.index));

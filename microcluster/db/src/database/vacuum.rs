@@ -82,6 +82,8 @@ pub impl Database {
         let step = shared.steps.start("vacuuming its database", used);
         let meter = step.meter();
         let copy = move || -> Result<IncomingSnapshot, ShrinkError> {
+            // The copy would get new checksums, and count as sound.
+            shared.check_sound()?;
             let space = *shared.space.borrow();
             check_space_for_vacuum(&dir, used, space)?;
             let file = IncomingSnapshot::create(&dir).map_err(SnapshotError::from)?;

@@ -202,6 +202,9 @@ impl From<rusqlite::Error> for Error {
             rusqlite::Error::SqliteFailure(failure, message) => {
                 let message = message.clone().unwrap_or_else(|| failure.to_string());
                 match failure.code {
+                    _ if is_checksum_mismatch(&error) => Error::Damaged {
+                        message: "a page does not match its checksum; `microctl status` has the next step".to_owned(),
+                    },
                     _ if is_corruption(&error) => Error::Damaged { message },
                     ErrorCode::ConstraintViolation => {
                         Error::Constraint { unique: error.sqlite_extended_error_code().is_some_and(is_unique), message }
@@ -229,6 +232,11 @@ pub(crate) fn is_corruption(error: &rusqlite::Error) -> bool {
     use rusqlite::ffi::{self, ErrorCode};
     matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
         && error.sqlite_extended_error_code() != Some(ffi::SQLITE_CORRUPT_VTAB)
+}
+
+/// Whether the VFS has rejected a page. That is an I/O error, so it never becomes the outcome of a request.
+pub(crate) fn is_checksum_mismatch(error: &rusqlite::Error) -> bool {
+    error.sqlite_extended_error_code() == Some(rusqlite::ffi::SQLITE_IOERR_DATA)
 }
 
 fn is_unique(extended_code: i32) -> bool {

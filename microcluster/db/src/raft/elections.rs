@@ -104,7 +104,7 @@ impl Elections {
     }
 
     pub fn stands_back(&self) -> bool {
-        self.stands_back.load(Ordering::Relaxed) || self.shared.has_shortage()
+        self.stands_back.load(Ordering::Relaxed) || self.shared.has_shortage() || self.shared.damage.is_known()
     }
 
     /// Starts an election whenever there is no leader, until Raft shuts down.

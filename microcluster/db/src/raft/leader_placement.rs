@@ -3,7 +3,8 @@
 //! - **Most voters cannot connect to the leader**, for example because of a firewall. It still commits, so no election
 //!   starts, but the others cannot forward requests to it.
 //! - **The leader is no longer a voter.**
-//! - **The leader cannot serve writes**, because it lacks disk space or memory or has stalled, and another voter can.
+//! - **The leader cannot serve writes**, because it lacks disk space or memory, has stalled or has a corrupt replica,
+//!   and another voter can.
 //! - **Another voter is much faster**, or is connected to more voters, whose clients the leader cannot serve.
 //! - **The leader is not a preferred voter**, and one of those has been fit to lead for some time.
 
@@ -77,7 +78,9 @@ impl Consensus {
             }
             let speed = self.speed();
             log_lag(speed.lag, &mut logged);
-            let is_short = self.shared.has_shortage() || !self.shared.space.borrow().accepts_writes();
+            let is_short = self.shared.has_shortage()
+                || self.shared.damage.is_known()
+                || !self.shared.space.borrow().accepts_writes();
             let is_stalled = matches!(speed.lag, Some(Lag::Stalled(_)));
             // A member learns the speeds only once it has applied the level that has them, and may stall before.
             let is_faster = |other: Option<&Speed>| other.map_or(is_stalled, |other| speed.is_slower_than(other));

@@ -12,6 +12,8 @@ use crate::entry::Error;
 
 /// A member lags once a committed entry has waited for this long to be applied.
 const LAG_MIN: Duration = Duration::from_secs(1);
+/// Requests stop waiting for a disk that has made no progress for this long. The member is unready by then.
+const HUNG_AFTER: Duration = Duration::from_millis(1_500);
 /// A member is faster than a lagging one if its delay is lower by this factor. If all disks are slow, none is.
 const FASTER_BY: u32 = 4;
 
@@ -128,6 +130,15 @@ impl Consensus {
         Speed { lag, delay: latency.max(behind), applied_index, connected: self.connected_voters() }
     }
 
+    /// Fails if this member's disk hangs while the cluster continues without it, so that its clients can move.
+    pub fn check_disk_responds(&self) -> Result<(), Error> {
+        let stalled = self.log.pace().read().wait.max(self.shared.pace.read().stalled);
+        let applied = *self.shared.applied.borrow();
+        let is_ahead = |speed: &Speed| speed.lag.is_none() && speed.applied_index > applied;
+        let is_hung = stalled >= HUNG_AFTER && self.connectivity.speeds().iter().any(|(_, speed)| is_ahead(speed));
+        if is_hung { Err(Lag::Stalled(stalled).error()) } else { Ok(()) }
+    }
+
     /// Whether another voter is applying a long write. It accepts only so many entries meanwhile.
     pub fn awaits_long_write(&self) -> bool {
         self.connectivity.speeds().iter().any(|(_, speed)| speed.lag == Some(Lag::LongWrite))
@@ -144,6 +155,7 @@ impl Consensus {
             if let Ok(reached) = timeout_at(check_at, applied.wait_for(|applied| *applied >= index)).await {
                 return reached.map(drop).map_err(|_| Error::ShuttingDown);
             }
+            self.check_disk_responds()?;
             let lag = self.speed().lag;
             if lag == Some(Lag::LongWrite) {
                 deadline = latest.min(deadline + LAG_MIN);

@@ -6,10 +6,13 @@ use std::path::Path;
 
 use super::apply::ApplyError;
 use crate::entry::{LogId, NodeId, Vote, is_corruption};
+use crate::support::errors::ignore_missing;
 use crate::support::files;
 
 /// A file in the database folder with the reason why the database must not be used any more. Removed with the folder.
 const MARKER: &str = "condemned";
+/// An empty file next to it, if the reason is a corrupt state file, which an operator may accept.
+const PARDONABLE: &str = "condemned-for-damage";
 
 /// A file in the folder of a database that has applied entries which the leader lacks. It describes them.
 pub const DIVERGENCE_NOTE: &str = "diverged";
@@ -52,6 +55,21 @@ pub(crate) fn condemn(dir: &Path, node_id: NodeId, reason: &str) -> io::Result<(
     fs::write(&path, format!("{node_id} {reason}"))?;
     files::sync(&path)?;
     files::sync(dir)
+}
+
+/// Lets [`pardon`] undo the condemnation that follows, which syncs `dir`.
+pub(crate) fn allow_pardon(dir: &Path) -> io::Result<()> {
+    fs::write(dir.join(PARDONABLE), "")
+}
+
+/// Lets a database be used again that was condemned only for its corrupt state file.
+pub(crate) fn pardon(dir: &Path) -> io::Result<()> {
+    if dir.join(PARDONABLE).try_exists()? {
+        for name in [MARKER, PARDONABLE] {
+            ignore_missing(fs::remove_file(dir.join(name))).and_then(|()| files::sync(dir))?;
+        }
+    }
+    Ok(())
 }
 
 /// Leaves a note for the member that replaces this database. The caller syncs `dir`, by condemning the database.

@@ -1,5 +1,5 @@
-//! Digests of the state, for comparing members. At a mark in the log, each member pins its state and hashes it while
-//! writes continue.
+//! Digests of the state, for comparing members. At a mark in the log, each member pins its state and hashes and checks
+//! it while writes continue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,10 +14,12 @@ use tokio::sync::Semaphore;
 use super::corruption::means_corruption;
 use super::dump::columns;
 use super::executor::is_of_machine;
+use super::integrity::Findings;
 use super::operation::without_depth_limit;
-use super::reader_pool::Readers;
+use super::scrub;
 use super::state_machine::PinnedSnapshot;
-use super::wal_limit::Hold;
+use super::wal_limit::Holder;
+use super::writer::Replica;
 use crate::sql::identifier;
 use crate::support::errors::chain;
 use crate::support::progress::Step;
@@ -42,51 +44,56 @@ pub enum Digest {
 }
 
 /// The digests of this member, by log index.
-#[derive(Clone)]
 pub struct Digests {
-    digests: Arc<Mutex<BTreeMap<u64, Digest>>>,
+    digests: Mutex<BTreeMap<u64, (Digest, Option<Findings>)>>,
     running: Arc<Semaphore>,
 }
 
 impl Default for Digests {
     fn default() -> Digests {
-        Digests { digests: Arc::default(), running: Arc::new(Semaphore::new(RUNNING_MAX)) }
+        Digests { digests: Mutex::default(), running: Arc::new(Semaphore::new(RUNNING_MAX)) }
     }
 }
 
 impl Digests {
     /// Pins the present state, which is that of `index`, and computes its digest on a separate thread.
-    pub fn start(&self, index: u64, readers: &Readers, hold: Hold, step: Step) {
+    pub fn start(&self, index: u64, shared: &Arc<Replica>) {
         // A member that catches up passes many old marks, whose digests are not needed.
         let Ok(running) = Arc::clone(&self.running).try_acquire_owned() else { return };
-        self.set(index, Digest::Pending);
-        let pinned = match PinnedSnapshot::take(readers) {
+        self.set(index, Digest::Pending, None);
+        let (hold, step) = (shared.wal.hold(Holder::Verification), shared.steps.start("verifying its database", 0));
+        let pinned = match shared.check_sound().and_then(|()| PinnedSnapshot::take(&shared.readers)) {
             Ok(pinned) => pinned,
-            Err(error) => return self.set(index, unreadable(&error)),
+            Err(error) => return self.set(index, unreadable(shared, &error), None),
         };
-        let digests = self.clone();
+        let replica = Arc::clone(shared);
         let work = move || {
             let _running = (running, hold);
-            let digest = match pinned.read(|connection| without_depth_limit(|| digest(connection, &step))) {
-                Ok(digest) => Digest::Done(digest),
-                Err(error) => unreadable(&error),
-            };
-            digests.set(index, digest);
+            let hashed = pinned.read(|connection| without_depth_limit(|| digest(connection, &step)));
+            match hashed.and_then(|hash| Ok((hash, scrub::check_view(&replica, pinned, &step.meter(), || false)?))) {
+                Ok((hash, findings)) => replica.digests.set(index, Digest::Done(hash), Some(findings)),
+                Err(error) => replica.digests.set(index, unreadable(&replica, &error), None),
+            }
         };
         // Not joined: the thread has its own connection, and exits when it is done.
         if let Err(error) = worker::detach("checksum", work) {
-            self.set(index, unreadable(&error));
+            self.set(index, unreadable(shared, &error), None);
         }
     }
 
     /// The digest of the state at `index`.
     pub fn get(&self, index: u64) -> Digest {
-        self.digests.lock().get(&index).cloned().unwrap_or(Digest::Unknown)
+        self.digests.lock().get(&index).map_or(Digest::Unknown, |(digest, _)| digest.clone())
     }
 
-    fn set(&self, index: u64, digest: Digest) {
+    /// What the integrity check has found in the state at `index`, once its digest is done.
+    pub fn findings(&self, index: u64) -> Option<Findings> {
+        self.digests.lock().get(&index)?.1.clone()
+    }
+
+    fn set(&self, index: u64, digest: Digest, findings: Option<Findings>) {
         let mut digests = self.digests.lock();
-        digests.insert(index, digest);
+        digests.insert(index, (digest, findings));
         while digests.len() > KEPT_MAX {
             digests.pop_first();
         }
@@ -94,9 +101,12 @@ impl Digests {
 }
 
 /// Whether an error shows a corrupt state, or only leaves the digest unknown.
-fn unreadable(error: &(dyn std::error::Error + 'static)) -> Digest {
+fn unreadable(shared: &Replica, error: &(dyn std::error::Error + 'static)) -> Digest {
     if means_corruption(error) {
-        return Digest::Damaged(chain(error));
+        shared.damage.report(chain(error));
+    }
+    if let Some(reason) = shared.damage.reason() {
+        return Digest::Damaged(reason);
     }
     tracing::warn!(error = chain(error), "cannot compute a digest of the state");
     Digest::Unknown

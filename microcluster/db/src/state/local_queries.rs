@@ -254,7 +254,7 @@ mod tests {
         // Each of thousands of cases has a database, which need not survive a crash.
         connection.pragma_update(None, "synchronous", "OFF").unwrap();
         connection.execute_batch("CREATE TABLE t (a, b); INSERT INTO t VALUES (1, 'x;y'), (NULL, x'00')").unwrap();
-        (dir, Readers::new(path, tokio::sync::watch::Sender::new(None)))
+        (dir, Readers::new(path, Default::default()))
     }
 
     /// Words and signs that scripts are made of, in any order.

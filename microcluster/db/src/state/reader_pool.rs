@@ -10,21 +10,21 @@ mod read_transaction;
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use rusqlite::config::DbConfig;
-use rusqlite::{Connection, InterruptHandle, OpenFlags};
+use rusqlite::{Connection, OpenFlags};
 use tokio::sync::{Semaphore, watch};
 
 use super::apply::read_applied_index;
 use super::authorizer::{Guard, Mode};
+use super::damage::Damage;
 use super::determinism::{self, Deadline};
-use super::operation::{self, Operation, vfs, without_depth_limit};
+use super::operation::{self, Operation, vfs};
 use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
 use super::table_watch::TableClock;
-use crate::entry::{Error, Scope, is_corruption};
+use crate::entry::{Error, Scope};
 use crate::sql::Directive;
 use cached_view::CachedView;
 use idle::Idle;
@@ -53,12 +53,11 @@ pub struct Readers {
     kept_view: CachedView,
     pinned: Pinned,
     tables: OnceLock<Arc<TableClock>>,
-    /// Gets the reason when a read finds that the file is corrupt.
-    corruption: watch::Sender<Option<String>>,
+    damage: Arc<Damage>,
+    /// The present state file, for those that keep connections of their own.
+    switched: watch::Sender<PathBuf>,
     /// A place for each read with memory for sorting.
     sorting: Semaphore,
-    /// The running check of the file.
-    checking: Mutex<Option<(JoinHandle<()>, InterruptHandle)>>,
 }
 
 struct Pool {
@@ -84,12 +83,12 @@ pub struct Reader {
 }
 
 impl Readers {
-    /// A pool of connections to `path`, which reports a corrupt file through `corruption`.
-    pub fn new(path: PathBuf, corruption: watch::Sender<Option<String>>) -> Readers {
+    /// A pool of connections to `path`, which asks `damage` for a check if the file seems corrupt.
+    pub fn new(path: PathBuf, damage: Arc<Damage>) -> Readers {
+        let (sorting, switched) = (Semaphore::new(SORTING_MAX), watch::Sender::new(path.clone()));
         let pool = Mutex::new(Pool { path, generation: 0, idle: Idle::default() });
-        let (sorting, checking) = (Semaphore::new(SORTING_MAX), Mutex::default());
         let (kept_view, pinned, tables) = Default::default();
-        Readers { pool, kept_view, pinned, tables, corruption, sorting, checking }
+        Readers { pool, kept_view, pinned, tables, damage, switched, sorting }
     }
 
     /// Lets read transactions find out which tables were written since they began.
@@ -100,10 +99,11 @@ impl Readers {
     /// Opens new connections on `path`. Running reads continue on their file.
     pub fn switch(&self, path: PathBuf) {
         let mut pool = self.pool.lock();
-        pool.path = path;
+        pool.path.clone_from(&path);
         pool.generation += 1;
         pool.idle.clear();
         drop(pool);
+        self.switched.send_replace(path);
         self.unpin_all();
         self.pause_view();
         self.resume_view();
@@ -142,6 +142,11 @@ impl Readers {
     /// The present state file.
     pub fn path(&self) -> PathBuf {
         self.pool.lock().path.clone()
+    }
+
+    /// Changes when the state file is replaced.
+    pub fn watch_path(&self) -> watch::Receiver<PathBuf> {
+        self.switched.subscribe()
     }
 
     /// Calls `open` with the path of the state file, and again if a snapshot, a restore or a vacuum has replaced and
@@ -241,31 +246,10 @@ impl Readers {
         }
     }
 
-    /// Checks the state file on a separate thread, after SQLite has reported a corrupt file. That may have been another
-    /// file: one of the application, or one that a snapshot has replaced.
+    /// Has the state file checked, after SQLite has reported a corrupt file. That may have been another file: one of
+    /// the application, or one that a snapshot has replaced.
     pub fn suspect(&self) {
-        let mut checking = self.checking.lock();
-        if checking.as_ref().is_some_and(|(thread, _)| !thread.is_finished()) {
-            return;
-        }
-        let connection = match open_read_only(&self.path()) {
-            Ok(connection) => connection,
-            Err(error) if is_corruption(&error) => {
-                self.corruption.send_replace(Some(error.to_string()));
-                return;
-            }
-            Err(error) => return tracing::error!(%error, "the state file may be corrupt, and cannot be checked"),
-        };
-        let (interrupt, corruption) = (connection.get_interrupt_handle(), self.corruption.clone());
-        let check = move || {
-            if let Some(reason) = corruption_in(&connection) {
-                corruption.send_replace(Some(reason));
-            }
-        };
-        match std::thread::Builder::new().name("sqlite-check".to_owned()).spawn(check) {
-            Ok(thread) => *checking = Some((thread, interrupt)),
-            Err(error) => tracing::error!(%error, "the state file may be corrupt, and cannot be checked"),
-        }
+        self.damage.request_check();
     }
 
     fn take(&self) -> Result<Reader, Error> {
@@ -380,32 +364,6 @@ impl Reader {
     }
 }
 
-impl Drop for Readers {
-    fn drop(&mut self) {
-        let checking = self.checking.get_mut().take();
-        let Some((thread, interrupt)) = checking else { return };
-        // A shutdown does not wait for the check of a large file.
-        interrupt.interrupt();
-        if thread.join().is_err() {
-            tracing::error!("the integrity check of the state file panicked");
-        }
-    }
-}
-
-/// SQLite's message about damage in a state file or its indexes. Needs a new connection. A full-text index that does
-/// not match its table is not damage, because it is the same on every member.
-pub(super) fn corruption_in(connection: &Connection) -> Option<String> {
-    let lines = without_depth_limit(|| {
-        let mut check = connection.prepare("PRAGMA integrity_check")?;
-        let rows = check.query_map([], |row| row.get::<_, String>(0))?;
-        rows.collect::<rusqlite::Result<Vec<String>>>()
-    });
-    match lines {
-        Ok(lines) => lines.into_iter().find(|line| line != "ok" && !line.contains("inverted index for FTS")),
-        Err(error) => is_corruption(&error).then(|| error.to_string()),
-    }
-}
-
 /// A connection that cannot write.
 pub(crate) fn open_read_only(path: &Path) -> rusqlite::Result<Connection> {
     open_query_only(path, OpenFlags::SQLITE_OPEN_READ_ONLY)
@@ -437,7 +395,7 @@ mod tests {
         let writer = Connection::open(&old).unwrap();
         writer.execute_batch("PRAGMA journal_mode = WAL; CREATE TABLE t AS SELECT 1 AS a").unwrap();
         Connection::open(&new).unwrap().execute_batch("CREATE TABLE t AS SELECT 2 AS a").unwrap();
-        let readers = Readers::new(old.clone(), watch::Sender::new(None));
+        let readers = Readers::new(old.clone(), Arc::default());
         let before = readers.open().unwrap();
         let during = readers.connect(|path| {
             if path == old.as_path() {
@@ -459,7 +417,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
         Connection::open(&path).unwrap().execute_batch("CREATE TABLE t(a)").unwrap();
-        let readers = Readers::new(path, watch::Sender::new(None));
+        let readers = Readers::new(path, Arc::default());
         let burst: Vec<Reader> = (0..32).map(|_| readers.take().unwrap()).collect();
         burst.into_iter().for_each(|reader| readers.put_back(reader));
         for (pause, expected) in [(9, 32), (2, 8)] {
@@ -471,7 +429,7 @@ mod tests {
 
     /// The index has an entry for a missing row. A read finds the damage, but a check of the pages alone would not.
     #[tokio::test]
-    async fn a_read_finds_and_reports_a_damaged_index() {
+    async fn a_read_that_meets_a_damaged_index_requests_a_check() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
         let script = "CREATE TABLE t(k TEXT, v TEXT); CREATE INDEX i ON t(k);
@@ -483,20 +441,20 @@ mod tests {
         let at = bytes.windows(entry.len()).position(|window| window == entry).unwrap() + entry.len() - 1;
         bytes[at] = 77;
         std::fs::write(&path, bytes).unwrap();
-        let corruption = watch::Sender::new(None);
-        let mut reported = corruption.subscribe();
-        let readers = Readers::new(path, corruption);
+        let damage = Arc::<Damage>::default();
+        let is_requested = || futures_util::FutureExt::now_or_never(damage.check_requested()).is_some();
+        let readers = Readers::new(path.clone(), Arc::clone(&damage));
         let read = |sql: &'static str| {
             readers.with(Duration::from_secs(5), move |reader| {
                 Ok(reader.connection().query_row(sql, [], |row| row.get::<_, String>(0))?)
             })
         };
         assert_eq!(read("SELECT v FROM t NOT INDEXED WHERE k = 'key2'").unwrap(), "two");
-        assert!(reported.borrow().is_none());
+        assert!(!is_requested());
         let found = read("SELECT v FROM t WHERE k = 'key2'");
         assert!(matches!(found, Err(Error::Damaged { .. })), "{found:?}");
-        let reported = tokio::time::timeout(Duration::from_secs(20), reported.wait_for(Option::is_some)).await;
-        let reason = reported.unwrap().unwrap().clone().unwrap();
-        assert!(reason.contains("index i"), "{reason}");
+        assert!(is_requested());
+        let findings = crate::state::Findings::of_file(&open_read_only(&path).unwrap()).unwrap();
+        assert_eq!(findings.suspicion().unwrap(), "index i does not match its table");
     }
 }

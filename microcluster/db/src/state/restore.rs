@@ -9,6 +9,7 @@
 
 mod connection;
 mod go_daemon;
+mod index_repair;
 mod integrity;
 mod kept_cluster_tables;
 mod prepare;

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::corruption::means_corruption;
+use super::damage::Damage;
 use super::state_machine::free_bytes;
 use crate::entry::Error;
 use crate::support::disk_health::{DiskHealth, is_transient};
@@ -109,6 +110,7 @@ pub(super) struct Retry<'a> {
     pub dir: &'a Path,
     pub shortage: &'a watch::Sender<Option<Shortage>>,
     pub disk: &'a DiskHealth,
+    pub damage: &'a Damage,
     pub cancelled: &'a CancellationToken,
 }
 
@@ -123,14 +125,16 @@ impl Retry<'_> {
         loop {
             let started = Instant::now();
             let result = step().await;
-            let need = result.as_ref().err().and_then(|error| Need::of(error)).filter(|_| self.disk.check().is_ok());
+            let need =
+                result.as_ref().err().and_then(|error| self.need_of(error)).filter(|_| self.disk.check().is_ok());
             let (Err(error), Some(need)) = (&result, need) else {
                 if failures > QUIET_ATTEMPTS && self.shortage.send_replace(None).is_some() && result.is_ok() {
                     tracing::info!(failures, "this member applies committed writes again");
                 }
                 return result;
             };
-            let shortage = Shortage { need, free_bytes: free_bytes(self.dir).ok(), cause: self.disk.explain(error) };
+            let cause = self.damage.reason().unwrap_or_else(|| self.disk.explain(error));
+            let shortage = Shortage { need, free_bytes: free_bytes(self.dir).ok(), cause };
             failures = failures.saturating_add(1);
             let mut pause = backoff.next_delay();
             if failures > QUIET_ATTEMPTS && !self.cancelled.is_cancelled() {
@@ -148,6 +152,11 @@ impl Retry<'_> {
                 () = self.space_is_freed(shortage.free_bytes), if need == Need::DiskSpace => {}
             }
         }
+    }
+
+    /// A damaged member waits too. Raft would stop otherwise, and the others may need its vote to rebuild it.
+    fn need_of(&self, error: &(dyn StdError + 'static)) -> Option<Need> {
+        Need::of(error).or((means_corruption(error) && self.damage.is_known()).then_some(Need::Repair))
     }
 
     fn publish(&self, shortage: &Shortage) {

@@ -11,6 +11,7 @@ use rusqlite::{Connection, OpenFlags, ffi};
 
 use super::apply::read_position;
 use super::operation::vfs;
+use super::page_checksums::sidecar_of;
 use super::writer::WriterError;
 use crate::support::disk_health::DiskHealth;
 use crate::support::files::{self, File, with_suffix};
@@ -159,13 +160,13 @@ pub(crate) fn cut_wal(path: &Path, bytes: u64) -> io::Result<()> {
     files::open_for_writing(&with_suffix(path, "-wal"))?.set_len(bytes)
 }
 
-/// Removes all other state files, and what interrupted snapshots left.
+/// Removes all other state files with their checksums, and what interrupted snapshots left.
 pub(crate) fn remove_others(dir: &Path) -> io::Result<()> {
     let current = current(dir)?;
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        if (is_state(name) && path != current) || name.starts_with("snapshot-") {
+        if (is_state(name) && path != current) || (name.starts_with("snapshot-") && path != sidecar_of(&current)) {
             remove(&path)?;
         }
     }

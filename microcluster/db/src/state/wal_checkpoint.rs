@@ -13,10 +13,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rusqlite::{Connection, Transaction, TransactionBehavior};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 
 use super::corruption::means_corruption;
+use super::damage::Damage;
 use super::operation::vfs::MainFile;
+use super::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use super::state_file;
 use super::state_machine::free_bytes;
 use super::writer::WriterError;
@@ -30,9 +32,6 @@ const PAGES_PER_CHECKPOINT: i32 = 4_000;
 const PAGES_LEFT_MAX: i32 = 500;
 /// The writer thread's connection waits this long for a lock.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
-/// From SQLite's file format: the WAL has a header, and then a frame with a header for each page.
-pub(super) const WAL_HEADER_BYTES: u64 = 32;
-pub(super) const FRAME_HEADER_BYTES: u64 = 24;
 const JOBS_MAX: usize = 4;
 /// The name of a checkpoint in [`DiskHealth`].
 pub(crate) const CHECKPOINT: &str = "checkpoint its database";
@@ -63,11 +62,11 @@ struct Progress {
 }
 
 impl Checkpointer {
-    /// Starts the thread, which reports a corrupt file through `corruption`, and other failures to `health`.
-    pub fn start(corruption: watch::Sender<Option<String>>, health: Arc<DiskHealth>) -> io::Result<Checkpointer> {
+    /// Starts the thread, which reports a corrupt file to `damage`, and other failures to `health`.
+    pub fn start(damage: Arc<Damage>, health: Arc<DiskHealth>) -> io::Result<Checkpointer> {
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
         let progress = Arc::new(Progress::default());
-        let thread = Thread { open: None, progress: Arc::clone(&progress), corruption, health: Arc::clone(&health) };
+        let thread = Thread { open: None, progress: Arc::clone(&progress), damage, health: Arc::clone(&health) };
         let thread = Worker::spawn(thread, receiver)?;
         Ok(Checkpointer { running: Mutex::new(Some((jobs, thread))), progress, health })
     }
@@ -164,7 +163,7 @@ impl Drop for Checkpointer {
 struct Thread {
     open: Option<Open>,
     progress: Arc<Progress>,
-    corruption: watch::Sender<Option<String>>,
+    damage: Arc<Damage>,
     health: Arc<DiskHealth>,
 }
 
@@ -219,11 +218,8 @@ impl Thread {
     fn sync(&mut self, path: &Path) -> Result<(), WriterError> {
         let copied = self.open(path).and_then(|open| checkpoint(&open.connection, path)).map(drop);
         self.note(&copied);
-        match copied {
-            Err(error) if means_corruption(&error) => Err(error),
-            // What was not copied is in the WAL, and syncing that needs no space.
-            _ => Ok(state_file::sync(path, &self.health)?),
-        }
+        // What was not copied is in the WAL, and syncing that needs no space.
+        Ok(state_file::sync(path, &self.health)?)
     }
 
     fn open(&mut self, path: &Path) -> Result<&Open, WriterError> {
@@ -240,7 +236,7 @@ impl Thread {
         self.health.note(CHECKPOINT, copied);
         let Err(error) = copied else { return };
         if means_corruption(error) {
-            self.corruption.send_replace(Some(chain(error)));
+            self.damage.report(chain(error));
         }
         // A connection that could open the wal-index only for reading would never recover.
         self.open = None;

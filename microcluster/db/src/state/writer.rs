@@ -14,12 +14,15 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::activity::Activity;
 use super::apply::{Applier, ApplyError, Candidate, Position};
 use super::budgets::Budgets;
+use super::damage::Damage;
 use super::digest::{Digest, Digests};
 use super::file_lock::FileLock;
 use super::operation::{Quotas, vfs};
+use super::page_checksums::PageChecksums;
 use super::premises::AccessIndex;
 use super::reader_pool::Readers;
 use super::recovery_history::recoveries;
+use super::scrub;
 use super::shortage::{Panicked, Shortage};
 use super::state_file::{self, LiveFiles};
 use super::state_machine::DiskSpace;
@@ -32,7 +35,7 @@ use super::wal_recovery;
 use crate::entry::{ClusterClock, Command, Entry, NodeId, RecoveryId};
 use crate::support::disk_health::DiskHealth;
 use crate::support::pace::Pace;
-use crate::support::progress::Steps;
+use crate::support::progress::{Meter, Steps};
 use crate::support::worker::Worker;
 use thread::WriterThread;
 
@@ -42,6 +45,9 @@ const JOBS_MAX: usize = 16;
 const WAL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the read of the version of the cluster's own tables may take.
 const VERSION_READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The checksums of a state file up to this size are learned when it is opened, in a few milliseconds.
+const LEARNED_AT_ONCE_BYTES: u64 = 4 << 20;
 
 /// What the writer thread shares with the rest of the database.
 pub struct Replica {
@@ -64,6 +70,7 @@ pub struct Replica {
     pub access_index: AccessIndex,
     /// The reason why this member's files must not be used any more; `None` if they may be used.
     pub corruption: watch::Sender<Option<String>>,
+    pub damage: Arc<Damage>,
     /// The last recovery from a lost quorum in the history of the state; all zeros if there was none.
     pub recovery: watch::Sender<RecoveryId>,
     pub disk: Arc<DiskHealth>,
@@ -109,6 +116,10 @@ impl Replica {
     /// The digest of this member's state at `index`. [`Digest::Pending`] also if the member has not applied `index`
     /// yet.
     pub fn digest(&self, index: u64) -> Digest {
+        // A damaged member may never reach `index`.
+        if let Some(reason) = self.damage.reason() {
+            return Digest::Damaged(reason);
+        }
         match self.digests.get(index) {
             Digest::Unknown if *self.applied.borrow() < index => Digest::Pending,
             digest => digest,
@@ -125,6 +136,8 @@ pub enum WriterError {
     Sqlite(#[from] rusqlite::Error),
     #[error("cannot replace or sync the state file")]
     Io(#[from] io::Error),
+    #[error("cannot open the state file")]
+    Damaged(#[source] io::Error),
     #[error("the state file cannot grow")]
     Checkpoint(#[source] io::Error),
     /// The state is at the entry before these.
@@ -191,6 +204,18 @@ impl Writer {
         budgets: Budgets,
         disk: Arc<DiskHealth>,
     ) -> Result<(Writer, Arc<Replica>, Position), WriterError> {
+        let damage = Arc::<Damage>::default();
+        // SQLite reports a page that does not match its checksum as an I/O error.
+        let corrupt = |reason| WriterError::Damaged(io::Error::new(io::ErrorKind::InvalidData, reason));
+        Writer::open(dir, budgets, disk, &damage).map_err(|error| damage.reason().map_or(error, corrupt))
+    }
+
+    fn open(
+        dir: &Path,
+        budgets: Budgets,
+        disk: Arc<DiskHealth>,
+        damage: &Arc<Damage>,
+    ) -> Result<(Writer, Arc<Replica>, Position), WriterError> {
         vfs::watch_directory(dir, &disk)?;
         state_file::complete_install(dir, &disk)?;
         let path = state_file::current(dir)?;
@@ -199,19 +224,22 @@ impl Writer {
         state_file::remove_others(dir)?;
         super::determinism::check_build().map_err(ApplyError::from)?;
         state_file::create_missing(&path)?;
+        let checksums = PageChecksums::attach(&path, damage)?;
         wal_recovery::recover(dir, &path, &disk)?;
-        let mut applier = Applier::open(&path)?;
+        let mut applier = open_applier(&path, &checksums, &disk)?;
+        if !checksums.is_checked() {
+            damage.request_check();
+        }
         // openraft counts the present state as a snapshot, and could purge the log up to it.
         state_file::sync(&path, &disk)?;
         let position = applier.position().clone();
         let applied = position.last_applied.map_or(0, |log_id| log_id.index);
         applier.access_index.raise(applied);
-        let corruption = watch::Sender::new(None);
         let shared = Arc::new(Replica {
             quotas: Arc::new(Quotas::new(&budgets, dir)),
             budgets,
             waiters: Waiters::default(),
-            readers: Readers::new(path.clone(), corruption.clone()),
+            readers: Readers::new(path.clone(), Arc::clone(damage)),
             gate: Arc::default(),
             activity: Arc::default(),
             digests: Digests::default(),
@@ -220,7 +248,8 @@ impl Writer {
             applied: watch::Sender::new(applied),
             visible: Arc::new(AtomicU64::new(applied)),
             access_index: applier.access_index.clone(),
-            corruption,
+            corruption: watch::Sender::new(None),
+            damage: Arc::clone(damage),
             recovery: watch::Sender::new(last_recovery(&applier)?),
             disk,
             live_files: LiveFiles::default(),
@@ -232,10 +261,10 @@ impl Writer {
             known_version: AtomicU64::default(),
         });
         let (jobs, receiver) = mpsc::channel(JOBS_MAX);
-        let checkpointer = Arc::new(Checkpointer::start(shared.corruption.clone(), Arc::clone(&shared.disk))?);
+        let checkpointer = Arc::new(Checkpointer::start(Arc::clone(damage), Arc::clone(&shared.disk))?);
         shared.live_files.set(&path);
         checkpointer.follow(applier.connection_mut())?;
-        let state = WriterThread::new(dir, path, applier, &shared, &checkpointer);
+        let state = WriterThread::new(dir, path, applier, checksums, &shared, &checkpointer);
         // A crash may have left a write-ahead log that fills the disk.
         drop(jobs.try_send(Job::CheckWal { done: oneshot::channel().0 }));
         Ok((Writer { jobs, _thread: Worker::spawn(state, receiver)?, checkpointer }, shared, position))
@@ -316,6 +345,16 @@ impl Writer {
         self.jobs.send(job(done)).await.map_err(|_| WriterError::Ended)?;
         result.await.map_err(|_| WriterError::Ended)?
     }
+}
+
+/// Opens the state file, whose write-ahead log must be durable.
+fn open_applier(path: &Path, checksums: &PageChecksums, disk: &Arc<DiskHealth>) -> Result<Applier, WriterError> {
+    checksums.start_storing(disk)?;
+    let applier = Applier::open(path)?;
+    if state_file::bytes(path) <= LEARNED_AT_ONCE_BYTES {
+        scrub::learn::<WriterError>(applier.connection(), &Meter::default())?;
+    }
+    Ok(applier)
 }
 
 fn last_recovery(applier: &Applier) -> rusqlite::Result<RecoveryId> {

@@ -33,7 +33,7 @@ pub struct DiskHealth {
     failing: Mutex<BTreeMap<&'static str, String>>,
     /// The last error of the operating system that SQLite has met. SQLite's own errors do not include it.
     os_error: Mutex<Option<OsError>>,
-    lost_file: OnceLock<String>,
+    lost_file: Mutex<Option<String>>,
 }
 
 #[derive(Debug)]
@@ -174,12 +174,13 @@ impl DiskHealth {
             .map(|last| last.error.to_string())
     }
 
-    /// Records that a file of the log or the state has lost its name, so that a restart would not find it.
-    pub(crate) fn note_lost_file(&self, reason: String) {
-        self.lost_file.get_or_init(|| reason);
+    /// Records whether a file of the log or the state has lost its name, so that a restart would not find it. Returns
+    /// the previous record.
+    pub(crate) fn set_lost_file(&self, reason: Option<String>) -> Option<String> {
+        std::mem::replace(&mut *self.lost_file.lock(), reason)
     }
 
-    pub fn lost_file(&self) -> Option<&str> {
-        self.lost_file.get().map(String::as_str)
+    pub fn lost_file(&self) -> Option<String> {
+        self.lost_file.lock().clone()
     }
 }

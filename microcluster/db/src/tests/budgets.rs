@@ -106,7 +106,7 @@ async fn large_requests_leave_disk_space_for_small_writes() {
     std::fs::write(cluster.dir(1).join("free-bytes"), (100 * MIB).to_string()).unwrap();
     assert_no_room(db.execute(&format!("INSERT INTO t {}", megabytes(8)), ()).await, "does not fit on the disk");
     let _backup = db.copy(|_| Ok(())).await.unwrap();
-    assert_eq!(cluster.state_files(1, |name| name.starts_with("snapshot-")).len(), 0, "a backup makes no copy");
+    assert_eq!(cluster.state_files(1, crate::harness::is_copy).len(), 0, "a backup makes no copy");
     db.execute("INSERT INTO t DEFAULT VALUES", ()).await.unwrap();
 }
 

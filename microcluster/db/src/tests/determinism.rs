@@ -73,6 +73,7 @@ async fn a_table_that_already_has_the_largest_rowid_gets_no_random_ones() {
     let file = rusqlite::Connection::open(state_file::current(&cluster.dir(1).join("state")).unwrap()).unwrap();
     file.execute("INSERT INTO t VALUES (?1)", [i64::MAX]).unwrap();
     drop(file);
+    cluster.forget_checksums(1);
     cluster.start(1).await;
     let (db, insert) = (cluster.db(1), "INSERT INTO t VALUES (NULL)");
     for result in [db.execute(insert, ()).await, db.local_transaction(move |tx| tx.execute(insert, ())).await] {

@@ -67,7 +67,7 @@ fn an_abandoned_copy_stops_and_leaves_no_file() {
         let abandoned = Step::unlisted("", 0).meter();
         let state = OwnState::new(Arc::clone(&cluster.db(1).inner.shared));
         state.copy_to(&cluster.dir(1).join("state"), &abandoned).unwrap_err();
-        assert_eq!(cluster.state_files(1, |name| name.starts_with("snapshot-")).len(), 0);
+        assert_eq!(cluster.state_files(1, crate::harness::is_copy).len(), 0);
     });
 }
 

@@ -247,7 +247,7 @@ async fn a_damaged_or_partial_snapshot_is_never_installed() {
     cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
     let leader = cluster.leader().await;
     let away = leader % 3 + 1;
-    let is_arriving = |name: &str| name.starts_with("snapshot-");
+    let is_arriving = harness::is_copy;
     for is_cut in [false, true] {
         cluster.kill(away).await;
         for _ in 0..20 {
@@ -321,6 +321,7 @@ async fn a_damaged_state_file_is_found() {
     assert!(verification.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same), "{verification:?}");
     cluster.kill(3).await;
     cluster.corrupt_state(3, b"brown fox", b"brown fix");
+    cluster.forget_checksums(3);
     cluster.start(3).await;
     cluster.db(3).linearize().await.unwrap();
     let verification = cluster.db(1).verify().await.unwrap();

@@ -1,9 +1,9 @@
 //! A property: after any changes of a member's log and state, and a power loss of both at any moment, the two are whole
 //! and fit each other. The state is a prefix of the log, the log reaches back to it, and together they have every
-//! acknowledged write.
+//! acknowledged write. No page fails its checksum.
 
 pub(crate) mod files;
-mod history;
+pub(super) mod history;
 mod machine;
 pub(crate) mod vfs;
 
@@ -15,7 +15,7 @@ use rand::{RngExt, SeedableRng};
 use super::seeds::seeds;
 use crate::entry::{Snapshot, Vote};
 use crate::log::{LogOptions, LogStore, open_on_disk};
-use crate::state::{Standing, StateMachine, state_file};
+use crate::state::{Standing, StateMachine, scrub, state_file};
 use history::History;
 pub(super) use machine::Machine;
 
@@ -32,9 +32,10 @@ async fn log_and_state_fit_each_other_whenever_the_power_fails() {
     }
     println!("{} rounds: {tally:?}", seeds.len());
     if seeds.len() > 1 {
-        let Tally { cut, state_lost, purges, installs, installs_cut } = tally;
+        let Tally { cut, state_lost, purges, installs, installs_cut, power_losses, trusted } = tally;
         // Otherwise the rounds have tested nothing.
         assert!([cut, state_lost, purges, installs].into_iter().min() >= Some(40) && installs_cut >= 20, "{tally:?}");
+        assert!(trusted > power_losses / 2, "{tally:?}");
     }
 }
 
@@ -49,6 +50,9 @@ struct Tally {
     installs: u32,
     /// Installations that a power loss interrupted.
     installs_cut: u32,
+    power_losses: u32,
+    /// Starts that have found complete checksums.
+    trusted: u32,
 }
 
 /// The lives of one member on one machine.
@@ -174,6 +178,7 @@ impl Round {
         assert!(last.max(applied) >= self.acknowledged, "{what}: an acknowledged write is lost");
         let entries = open.log.reader().try_get_log_entries(..).await.unwrap();
         assert!(entries == self.history.entries(purged..last), "{what}: other entries");
+        tally.trusted += u32::from(applied > 0 && open.state.shared().checksums().unwrap().is_checked());
         self.check_state(open, &what, applied.checked_sub(1)).await;
 
         tally.state_lost += u32::from(applied < self.applied);
@@ -192,6 +197,7 @@ impl Round {
         let connection = crate::state::open_read_only(&shared.readers.path()).unwrap();
         let (rows, integrity) = history::read(&connection).unwrap();
         assert_eq!(integrity, "ok", "{what}");
+        scrub::check_replica(shared, &Default::default()).expect(what);
         assert!(self.history.explains(applied, &rows), "{what}: the state holds {rows:?}");
     }
 
@@ -308,10 +314,12 @@ impl Round {
             self.machine.go_dark();
         }
         let Open { log, state, pinned, .. } = open;
+        assert_eq!(state.shared().damage.reason(), None, "{}", self.place());
         drop((pinned, state));
         log.close().await;
         drop(log);
         if dark || self.rng.random_bool(0.6) {
+            tally.power_losses += 1;
             self.machine.lose_power(&mut self.rng);
         } else {
             self.machine.restart_process();

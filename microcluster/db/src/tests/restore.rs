@@ -57,7 +57,7 @@ fn a_restore_is_one_change_of_all_members() {
             assert_eq!(texts(&db, "SELECT a FROM core_cluster_example").await, ["new"], "the cluster's tables stay");
             assert_eq!(texts(&db, "SELECT name FROM sqlite_schema WHERE name IN ('i', 'other')").await, ["i"]);
             assert_eq!(texts(&db, "SELECT number || ifnull(at, '') FROM history").await, ["11", "4"], "3 was given");
-            let files = cluster.state_files(id, |name| name.starts_with("restore-") || name.starts_with("snapshot-"));
+            let files = cluster.state_files(id, |name| name.starts_with("restore-") || crate::harness::is_copy(name));
             assert_eq!(files, [""; 0].map(std::path::PathBuf::from), "nothing is left behind");
         }
         watch.changed().await.unwrap();

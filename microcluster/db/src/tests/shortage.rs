@@ -1,7 +1,5 @@
 //! Members that cannot apply a committed entry for a while.
 
-use rusqlite::Connection;
-
 use super::restore::{restore_parameters, taken};
 use crate::database::methods::*;
 use crate::harness::{Cluster, number, until};
@@ -15,7 +13,7 @@ const UNBLOCK: &str = "DROP TRIGGER block";
 
 fn on_file(cluster: &Cluster, id: NodeId, sql: &str) {
     let path = state_file::current(&cluster.dir(id).join("state")).unwrap();
-    Connection::open(path).unwrap().execute_batch(sql).unwrap();
+    state_file::connect(&path).unwrap().execute_batch(sql).unwrap();
 }
 
 /// Makes the disk full for the file that names a new state, until the returned link is removed.
@@ -137,15 +135,19 @@ async fn a_snapshot_that_can_never_be_installed_stops_raft() {
 }
 
 #[test]
-fn a_member_notices_each_lost_file_and_accepts_no_more_writes() {
+fn a_member_notices_each_lost_file_and_accepts_no_writes_until_it_returns() {
     for lost in ["state/state-1.db", "state/state-1.db-wal", "state/current", "log/00000000000000000001.log"] {
         super::virtual_time::run(async || {
             let cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
             let (db, path) = (cluster.db(1), cluster.dir(1).join(lost));
-            std::fs::remove_file(&path).unwrap();
-            until("the loss is noticed", || async { db.corruption().borrow().is_some() }).await;
+            let away = cluster.dir(1).join("away");
+            std::fs::rename(&path, &away).unwrap();
+            until("the loss is noticed", || async { db.damage().is_known() }).await;
             let error = db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap_err().to_string();
             assert!(error.contains(&format!("{lost} was deleted")), "{error}");
+            std::fs::rename(away, path).unwrap();
+            until("the file is back", || async { !db.damage().is_known() }).await;
+            db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
         });
     }
 }

@@ -244,3 +244,21 @@ fn a_cancelled_membership_change_rolls_no_transaction_back() {
         assert_eq!(number(&leader, "SELECT sum(a) FROM t").await, 3);
     });
 }
+
+#[test]
+fn requests_do_not_wait_for_a_hung_disk() {
+    for thread in [LOG, WRITER] {
+        virtual_time::run(async || {
+            let cluster = Cluster::with_schema(3, SCHEMA).await;
+            set_latency(2, thread, 60_000);
+            let (db, hung_at) = (cluster.db(2), Instant::now());
+            write(&cluster.db(1), 0).await.unwrap();
+            let closure = db.local_transaction(|tx| tx.execute("INSERT INTO t VALUES (1)", ()));
+            let (read, begun, written) = tokio::join!(db.linearize(), db.begin(), closure);
+            for error in [read.err(), begun.err(), written.err()] {
+                assert!(matches!(error, Some(Error::Busy { detail }) if detail.contains("disk")), "{error:?}");
+            }
+            assert!(hung_at.elapsed() < Duration::from_millis(3_500), "{thread}: {:?}", hung_at.elapsed());
+        });
+    }
+}

@@ -27,6 +27,7 @@ async fn the_state_file_shrinks_while_writes_go_on() {
     };
     let (shrunk, ()) = tokio::join!(db.shrink(), write);
     shrunk.unwrap();
+    cluster.assert_replaced_files_are_closed().await;
     let after = db.state_size().await.unwrap();
     assert!(after.bytes < before.bytes / 4, "{before:?} {after:?}");
     cluster.wait_same().await;
@@ -36,7 +37,7 @@ async fn the_state_file_shrinks_while_writes_go_on() {
     cluster.restart(2).await;
     cluster.db(2).execute("INSERT INTO small VALUES ('after')", ()).await.unwrap();
     cluster.wait_same().await;
-    assert_eq!(cluster.state_files(2, |name| name.starts_with("snapshot-")).len(), 0);
+    assert_eq!(cluster.state_files(2, crate::harness::is_copy).len(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -116,7 +116,7 @@ impl Forwarder {
             return Err(shortage.rejection());
         }
         if let Some(reason) = self.shared.disk.lost_file().filter(|_| scope == Scope::User) {
-            return Err(Error::Damaged { message: reason.to_owned() });
+            return Err(Error::Damaged { message: reason });
         }
         // Whether the log has room is for the leader to say.
         if !self.shared.space.borrow().accepts_writes() && !may_use_reserve(scope, body, DiskSpace::Reserve) {

@@ -122,11 +122,11 @@ impl Transactions {
     ) -> Arc<Transactions> {
         let [running, running_core] = [(); 2].map(|()| Arc::new(Semaphore::new(CLOSURES_MAX)));
         let transactions = Arc::new(Transactions {
+            connections: Connections::new(&shared),
             shared,
             forwarder,
             tasks,
             application: Handle::current(),
-            connections: Connections::default(),
             attempts: Attempts::new(),
             queue: Queue::default(),
             running,
@@ -134,6 +134,12 @@ impl Transactions {
             group_threads: AtomicUsize::new(0),
             stuck_at: AtomicU64::new(u64::MAX),
             mismatches: AtomicU64::new(0),
+        });
+        let (handle, closed) = (Arc::clone(&transactions), cancelled.clone());
+        transactions.tasks.spawn(async move {
+            closed.run_until_cancelled(handle.connections.release_replaced_files()).await;
+            // Only the last connection checkpoints, and that should be the writer thread's.
+            drop(handle.connections.take_all());
         });
         let handle = Arc::clone(&transactions);
         transactions.tasks.spawn(async move {

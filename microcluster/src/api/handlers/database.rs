@@ -68,18 +68,21 @@ async fn serve(node: &Node, upgrade: OnUpgrade) {
 /// POST `/core/1.0/database/verify`: compares the databases of the members. A member that differs from most is rebuilt.
 pub async fn database_verify(state: State) -> Result<ApiResponse<Verification>> {
     let node = state.node()?;
-    let verification = divergence_check::verify(&node, &node.upgrades).await?;
+    let db::Comparison { verification, warnings } = divergence_check::verify(&node, &node.upgrades).await?;
     let wrong: Vec<_> = verification.wrong().map(|(id, _, _)| *id).collect();
     let members = verification.members.into_iter().map(|(id, peer, verdict)| {
         let (verdict, mut detail) = match verdict {
-            db::Verdict::Same => (Verdict::Same, String::new()),
+            db::Verdict::Same => {
+                (Verdict::Same, warnings.get(&id).map(|text| format!("warning: {text}")).unwrap_or_default())
+            }
             db::Verdict::Different => (Verdict::Different, "its content differs from that of the others".to_owned()),
             db::Verdict::Damaged(detail) => (Verdict::Damaged, detail),
             db::Verdict::Unknown(detail) => (Verdict::Unknown, detail),
         };
         if matches!(verdict, Verdict::Different | Verdict::Damaged) {
             detail.push_str(match wrong.contains(&id) {
-                true => "; it is rebuilt from them",
+                true => "; it is rebuilt from the others",
+                false if verdict == Verdict::Damaged => "; no sound member was found",
                 false => "; no majority of the members agrees on the content",
             });
         }

@@ -29,7 +29,10 @@ pub async fn probe_run(state: State) -> Result<ApiResponse<MemberProbe>> {
     (probe.settings, probe.renewal_error) = (uniform_settings(&state), node.certificates.renewal_error());
     probe.certificate_mismatches = state.certificate_mismatches();
     (probe.shortage, probe.large_wal) = (node.shortage(), node.system_db.wal_report());
-    (probe.storage_errors, probe.damage) = (node.system_db.disk().failures(), node.damage());
+    probe.storage_errors = node.system_db.disk().failures();
+    probe.damage = node.damage().filter(|_| node.system_db.status().nodes.len() == 1);
+    probe.corruption = node.system_db.damage().reason().or_else(|| node.damage());
+    probe.rebuild_obstacle = state.rebuild_obstacle();
     probe.lag = node.system_db.lag().map(|lag| lag.to_string());
     Ok(ApiResponse(probe))
 }

@@ -3,7 +3,7 @@
 use axum::extract::{FromRequest, Request};
 use axum::response::{IntoResponse, Response};
 
-use crate::api::envelope::ApiResponse;
+use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
 use crate::api::leader_forwarding::{self, Outcome};
 use crate::cluster::join::rebuild_admission::RebuildRequest;
@@ -20,5 +20,11 @@ pub async fn member_readmit(state: State, PathName(name): PathName, request: Req
         Outcome::Answered(response) => return Ok(response),
     };
     let Body(request) = Body::<RebuildRequest>::from_request(request, &state).await?;
+    if request.asks_for_turn {
+        node.rebuild_turns.grant(request.member_id).await?;
+        return Ok(EMPTY.into_response());
+    }
+    // The readmission cannot be undone, and this leader may share the member's fault.
+    node.rebuild_turns.prepare_source().await?;
     Ok(ApiResponse(node.joins.readmit(name, request).await?).into_response())
 }

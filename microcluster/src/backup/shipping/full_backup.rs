@@ -9,7 +9,7 @@ use super::retention::expired;
 use super::status::Work;
 use super::{RETRY_DELAY, ShipError, Shipper, sleep_unless_requested};
 use crate::backup::bucket::{Full, timestamp};
-use crate::backup::create::{CreateError, take};
+use crate::backup::create::{CreateError, check_source, take};
 use crate::db::methods::*;
 use crate::db::{self, Consistency, level};
 
@@ -86,6 +86,7 @@ impl Shipper<'_> {
         let bucket = &self.shipping.bucket;
         // The record must be at least as young as the backups, or a lifecycle rule would expire it first.
         bucket.renew_owner(&books.owner).await?;
+        check_source(self.node).await.map_err(ShipError::Take)?;
         let taken = take(self.state, self.node, false).await.map_err(|error| match error {
             CreateError::NoQuorum(error) => ShipError::Database(error),
             error => ShipError::Take(error),

@@ -8,7 +8,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::cluster::local::LocalMember;
 use crate::cluster::operations::upgrade::Upgrades;
 use crate::db::methods::*;
-use crate::db::{self, Verdict, Verification};
+use crate::db::{self, Comparison, Verdict};
 use crate::tasks::Tasks;
 
 /// The longest time from a start to the first comparison, so that a daemon that restarts every day compares too.
@@ -26,7 +26,7 @@ pub(crate) async fn keep_verified(local: Arc<LocalMember>, upgrades: Arc<Upgrade
         if !local.system_db.status().is_leader() {
             continue;
         }
-        match db::periodic(verify(&local, &upgrades)).await {
+        match db::periodic(verify(&local, &upgrades)).await.map(|found| found.verification) {
             Ok(found) if found.members.iter().all(|(_, _, verdict)| *verdict == Verdict::Same) => {
                 tracing::info!(index = found.index, "all members hold the same data");
             }
@@ -38,13 +38,17 @@ pub(crate) async fn keep_verified(local: Arc<LocalMember>, upgrades: Arc<Upgrade
     }
 }
 
-/// Compares the data of all members, and has those rebuilt that differ from the majority.
-pub async fn verify(local: &LocalMember, upgrades: &Upgrades) -> Result<Verification, db::Error> {
-    let mut verification = local.system_db.verify().await?;
-    if upgrades.applies_differently().await? {
-        verification
-            .excuse("members may differ until the upgrade is complete, because their versions of SQLite differ");
+/// Checks and compares the data of all members, and has those rebuilt that are corrupt or differ from the majority.
+pub async fn verify(local: &LocalMember, upgrades: &Upgrades) -> Result<Comparison, db::Error> {
+    let was_upgrading = upgrades.applies_differently().await?;
+    let mut comparison = local.system_db.compare(!was_upgrading).await?;
+    if was_upgrading || upgrades.applies_differently().await? {
+        let reason = "members may differ until the upgrade is complete, because their versions of SQLite differ";
+        comparison.verification.excuse(reason);
     }
-    local.system_db.condemn(&verification).await;
-    Ok(verification)
+    if let Some(findings) = comparison.warnings.get(&local.id) {
+        tracing::warn!(findings, "SQLite's integrity check has findings that ordinary SQL can cause");
+    }
+    local.system_db.condemn(&comparison.verification).await;
+    Ok(comparison)
 }

@@ -5,7 +5,7 @@ mod lost_writes;
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster_client::{ClusterEvent, EventKind};
+use microcluster_client::{ClusterEvent, EventKind, Name};
 
 use crate::changes::{FollowError, Follower, History};
 use crate::cluster::local::LocalMember;
@@ -137,6 +137,12 @@ impl Events {
         }
         Ok(())
     }
+}
+
+/// Records why the rebuild of a member starts.
+pub(crate) fn record_rebuild(tx: &db::Transaction<'_>, member: &Name, reason: &str) -> Result<(), db::Error> {
+    let sql = format!("INSERT INTO {TABLE} (at, kind, member, detail) VALUES ({NOW}, 'member-rebuilding', ?1, ?2)");
+    tx.execute(&sql, (member.as_str(), reason)).map(drop)
 }
 
 /// Reads the events for the followers on this member, and writes those of this member as the leader.

@@ -7,6 +7,7 @@ pub(crate) mod divergence_repair;
 pub(crate) mod eligibility;
 mod reachability;
 pub mod rebuild_admission;
+pub mod rebuild_turns;
 pub mod tokens;
 
 use microcluster_client::{Address, InitConfig, MemberLocal, Name, Secret};

@@ -41,7 +41,12 @@ pub(super) async fn verify(client: &Client, output: Output) -> anyhow::Result<()
     match (wrong.is_empty(), unknown.is_empty()) {
         (true, true) => Ok(()),
         (true, false) => bail!("not compared: {unknown}. Fix the cause under DETAIL, and run the command again"),
-        (false, _) if !verification.digest.is_empty() => {
+        (false, _) if names(&[Verdict::Same, Verdict::Different]).is_empty() => {
+            bail!(
+                "corrupt databases, and no sound one to rebuild them from: {wrong}. For advice, run `microctl status`"
+            )
+        }
+        (false, _) if !verification.digest.is_empty() || names(&[Verdict::Different]).is_empty() => {
             bail!("different or corrupt databases: {wrong}. They are being rebuilt; run the command again afterwards")
         }
         (false, _) => bail!(

@@ -48,18 +48,26 @@ impl Survey {
     }
 
     /// Asks each of these members. Does not look up the names of users.
-    pub async fn among(client: &Client, mut report: DaemonReport, members: Vec<MemberReport>) -> Survey {
+    pub async fn among(client: &Client, report: DaemonReport, members: Vec<MemberReport>) -> Survey {
+        Survey::collect(client, report, members, true).await
+    }
+
+    /// Asks only the contacted member, and leaves out the steps, for which that would ask all others.
+    pub async fn of_contact(client: &Client, report: DaemonReport) -> Survey {
+        let own = client.cluster_member_report(&report.status.name).await;
+        Survey::collect(client, report, own.into_iter().collect(), false).await
+    }
+
+    async fn collect(client: &Client, mut report: DaemonReport, members: Vec<MemberReport>, has_steps: bool) -> Survey {
         // Test writes would only queue behind a slow write, which is reported anyway and may have to be cancelled soon.
         // A slow apply may be an attempt of a member with a shortage, which only its probe reports.
         let is_apply = |write: &RunningStatement| write.kind == StatementKind::Apply;
         let probed = if report.slow_writes.iter().all(is_apply) { &members[..] } else { &[] };
         let lookup = client.timeout(LOOKUP_TIMEOUT);
-        let (samples, probes, none_serves, steps) = tokio::join!(
-            samples(client, &members),
-            probes(client, probed),
-            none_serves(client, &report),
-            lookup.progress()
-        );
+        let (samples, probes, none_serves, steps) =
+            tokio::join!(samples(client, &members), probes(client, probed), none_serves(client, &report), async {
+                if has_steps { lookup.progress().await } else { Ok(Vec::new()) }
+            });
         // The cause may be a write that was not slow yet when the report was made.
         if probes.values().any(|probe| probe.write.error.is_some())
             && let Ok(later) = lookup.daemon_report().await
@@ -103,12 +111,17 @@ async fn probe(client: &Client) -> MemberProbe {
         Err(error) if error.code() == Some(404) => client.daemon_status().await.map(|status| status.ready),
         Err(error) => Err(error),
     };
+    let is_unavailable = ready.as_ref().is_err_and(|error| error.code() == Some(503));
     let mut probe = MemberProbe::default();
     probe.write.error = match ready {
         Ok(true) => None,
         Ok(false) => Some("it is not ready".to_owned()),
         Err(error) => Some(one_line(&error.into())),
     };
+    // A member that has stopped serving for its rebuild gives the reason only here.
+    if is_unavailable && let Some(step) = client.timeout(LOOKUP_TIMEOUT).progress().await.unwrap_or_default().pop() {
+        (probe.corruption, probe.rebuild_obstacle) = (step.damage, step.error);
+    }
     probe
 }
 

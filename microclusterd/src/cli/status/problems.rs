@@ -7,11 +7,14 @@ mod disks;
 mod expiry;
 mod hooks;
 mod probes;
+mod rebuilds;
 mod shortages;
 
 pub(in crate::cli) use self::diagnosis::of;
+pub(in crate::cli) use self::rebuilds::of_pending_rebuild;
 
-/// Something that needs attention. Its message says what is wrong, and what to do.
+/// Something that needs attention. Its message says what is wrong, and what to do. The name of a variant is
+/// its `kind` in the metric `microcluster_problems`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(in crate::cli) enum Problem {
     #[error("{}", no_quorum(unresponsive))]
@@ -37,6 +40,10 @@ pub(in crate::cli) enum Problem {
          member that has its data, or bootstrap a new cluster from a backup."
     )]
     AwaitsRebuild { member: String, reason: String },
+    #[error("The database of {member} is missing or corrupt: {reason}. Its rebuild has to wait: {obstacle}")]
+    Corrupt { member: String, reason: String, obstacle: String },
+    #[error("{member} is being rebuilt. If this lasts, run there for the cause: microctl status")]
+    Rebuilding { member: String },
     #[error("{member} cannot {failure}. Fix that; it keeps trying.")]
     Storage { member: String, failure: String },
     /// The other members have a quorum.
@@ -229,6 +236,8 @@ mod tests {
             Problem::MajorityWithoutData { members: text() },
             Problem::Damaged { member: text(), reason: text() },
             Problem::AwaitsRebuild { member: text(), reason: text() },
+            Problem::Corrupt { member: text(), reason: text(), obstacle: text() },
+            Problem::Rebuilding { member: text() },
             Problem::Storage { member: text(), failure: text() },
             Problem::PossibleVoters { members: text() },
             Problem::CutOff,

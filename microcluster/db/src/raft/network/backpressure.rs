@@ -79,7 +79,10 @@ impl Backlog {
             _ => 0,
         };
         let is_disk_full = || *shared.space.borrow() == DiskSpace::None;
-        if !request.entries.is_empty() && (is_disk_full() || self.is_full(*shared.applied.borrow(), known)) {
+        // Such a member will not apply these entries, and the rebuilds may need it for their quorum.
+        let awaits_rebuild = || shared.damage.is_known() && shared.has_shortage();
+        let is_full = || self.is_full(*shared.applied.borrow(), known) && !awaits_rebuild();
+        if !request.entries.is_empty() && (is_disk_full() || is_full()) {
             // Raft hears at once from the leader, learns what is committed, and checks whether the entries fit.
             let prev_log_id = request.prev_log_id;
             let empty = AppendEntriesRequest { vote, prev_log_id, leader_commit, entries: Vec::new() };

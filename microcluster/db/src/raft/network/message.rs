@@ -16,8 +16,8 @@ use crate::entry::{
     TypeConfig, Vote, WriteResponse, codec,
 };
 use crate::raft::Speed;
-use crate::state::Digest;
 use crate::state::activity::Running;
+use crate::state::{Digest, Findings};
 use crate::support::progress::Progress;
 
 /// The version of this protocol, sent in the first frame of each connection.
@@ -93,6 +93,11 @@ pub(crate) enum Call {
     Floor,
     /// Like `Probe`, and also send your [`Speed`]. From [`Level::FAIR_LOCK`](crate::state::Level::FAIR_LOCK) on.
     Speed,
+    /// Send the findings that belong to your digest at this index. This call and the next need
+    /// [`Level::ACCESS_CHECKS`](crate::Level::ACCESS_CHECKS).
+    Findings(u64),
+    /// A comparison has shown that your replica is corrupt, for this reason.
+    Damaged(String),
 }
 
 impl Call {
@@ -102,13 +107,14 @@ impl Call {
             Call::Append(request) => request.entries.iter().map(codec::payload_bytes).sum(),
             Call::Submit(submission) | Call::Write(submission, _) => submission.request.size(),
             Call::Lock(call) => call.size(),
-            Call::Condemn(reason) => reason.len(),
+            Call::Condemn(reason) | Call::Damaged(reason) => reason.len(),
             Call::Vote(_)
             | Call::PreVote(_)
             | Call::Confirm(_)
             | Call::ReadIndex(_)
             | Call::Ping
             | Call::Digest(_)
+            | Call::Findings(_)
             | Call::Campaign
             | Call::Progress
             | Call::SnapshotAhead(_)
@@ -213,6 +219,7 @@ pub(crate) enum Reply {
     Speed(LinkReport, Speed),
     Progress(Vec<Progress>),
     Done,
+    Findings(Option<Findings>),
 }
 
 /// The answer to [`Call::Append`].
@@ -279,6 +286,8 @@ pub(crate) mod kind {
     pub const PROGRESS: u8 = 40;
     pub const SNAPSHOT_AHEAD: u8 = 41;
     pub const DISCARD_RESTORE: u8 = 42;
+    pub const FINDINGS: u8 = 50;
+    pub const DAMAGED: u8 = 51;
     pub const REPLY: u8 = 128;
 }
 
@@ -365,6 +374,8 @@ impl Frame {
             kind::PROBE => Call::Probe,
             kind::FLOOR => Call::Floor,
             kind::DIGEST => Call::Digest(self.decode()?),
+            kind::FINDINGS => Call::Findings(self.decode()?),
+            kind::DAMAGED => Call::Damaged(self.decode()?),
             kind::CONDEMN => Call::Condemn(self.decode()?),
             unknown => return Err(MessageError::Kind(unknown)),
         })
@@ -423,6 +434,8 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Probe => put_frame(buffer, kind::PROBE, number, &()),
         Call::Floor => put_frame(buffer, kind::FLOOR, number, &()),
         Call::Digest(index) => put_frame(buffer, kind::DIGEST, number, index),
+        Call::Findings(index) => put_frame(buffer, kind::FINDINGS, number, index),
+        Call::Damaged(reason) => put_frame(buffer, kind::DAMAGED, number, reason),
         Call::Condemn(reason) => put_frame(buffer, kind::CONDEMN, number, reason),
     }
 }

@@ -39,13 +39,15 @@ pub enum Stopped {
     NoSpace,
     /// A file access has failed, with this extended result code.
     Io(c_int),
+    /// A page does not match its checksum.
+    Corrupt,
 }
 
 impl Stopped {
     /// Whether the member lacked something, so that the same request may succeed later.
     pub fn is_shortage(self) -> bool {
-        use Stopped::{Io, MemoryBudget, NoMemory, NoSpace, Shutdown, TempFileLimit};
-        matches!(self, MemoryBudget(_) | TempFileLimit(_) | NoMemory | NoSpace | Io(_) | Shutdown)
+        use Stopped::{Corrupt, Io, MemoryBudget, NoMemory, NoSpace, Shutdown, TempFileLimit};
+        matches!(self, MemoryBudget(_) | TempFileLimit(_) | NoMemory | NoSpace | Io(_) | Corrupt | Shutdown)
     }
 
     pub(super) fn into_sqlite(self) -> rusqlite::Error {
@@ -53,6 +55,7 @@ impl Stopped {
             Stopped::NoMemory => ffi::SQLITE_NOMEM,
             Stopped::NoSpace => ffi::SQLITE_FULL,
             Stopped::Io(code) => code,
+            Stopped::Corrupt => ffi::SQLITE_IOERR_DATA,
             _ => ffi::SQLITE_INTERRUPT,
         };
         rusqlite::Error::SqliteFailure(ffi::Error::new(code), None)
@@ -66,6 +69,7 @@ impl Operation {
             Stopped::Deadline => Error::TooLong { what, limit: self.timeout() },
             Stopped::Contended(limit) => Error::TooLong { what, limit },
             Stopped::TooLarge(size) => Error::TooLarge { what, size, limit: REQUEST_BYTES_MAX },
+            Stopped::Corrupt => reason.into_sqlite().into(),
             reason => self.failure(reason).into(),
         }
     }
@@ -109,6 +113,8 @@ impl Operation {
                  space",
             )
             .into(),
+            // Another leader can run the request.
+            Stopped::Corrupt => Shortage::Io.into(),
             Stopped::Io(code) => {
                 tracing::warn!(error = %ffi::Error::new(code), "a request failed to read or write a database file");
                 Shortage::Io.into()
@@ -120,6 +126,7 @@ impl Operation {
 /// The error of a request for which an [`attempt`](super::attempt) has failed.
 pub(crate) fn explain(error: rusqlite::Error) -> Error {
     let reason = match error.sqlite_extended_error_code().map(|code| (code & 0xff, code)) {
+        Some((_, ffi::SQLITE_IOERR_DATA)) => return error.into(),
         Some((ffi::SQLITE_NOMEM, _)) => Stopped::NoMemory,
         Some((ffi::SQLITE_FULL, _)) => Stopped::NoSpace,
         Some((ffi::SQLITE_IOERR | ffi::SQLITE_CANTOPEN, code)) => Stopped::Io(code),

@@ -1,5 +1,6 @@
 //! A SQLite VFS over the default one. It reports each failed file access to the operation of its thread, lets `growth`
-//! limit the size of files, and keeps every connection from changing a member's state after a failed sync.
+//! limit the size of files, verifies the pages of a member's state, and keeps every connection from changing that state
+//! after a failed sync.
 
 // SQLite's interface for file systems uses raw pointers. By its documentation, a registered VFS must live until the
 // process exits, each pointer that a method gets is valid during the call, and a file's is valid until its `xClose`.
@@ -8,6 +9,7 @@
 mod growth;
 mod main_file;
 mod member_files;
+mod verification;
 mod wrapper;
 
 use std::ffi::{CStr, CString, OsStr, c_int, c_void};
@@ -18,8 +20,10 @@ use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags, ffi};
 
 use super::{Stopped, note_fault};
+use crate::state::page_checksums::{FileKind, PageChecksums};
 use growth::Growth;
 use member_files::MemberFile;
+use verification::Verification;
 
 pub(crate) use main_file::MainFile;
 pub(crate) use member_files::watch_directory;
@@ -37,6 +41,8 @@ struct File {
     growth: Growth,
     /// `None` outside of the state directories.
     member: Option<Box<MemberFile>>,
+    /// Set for a member's state file and its write-ahead log.
+    verification: Option<Verification>,
     /// For a database, its open write-ahead log; for that log, the database. Otherwise null.
     partner: *mut File,
 }
@@ -90,6 +96,7 @@ fn noted(code: c_int) -> c_int {
     match code & 0xff {
         // SQLite expects the first, and turns the second into its error for a corrupt file.
         _ if code == ffi::SQLITE_IOERR_SHORT_READ || code == ffi::SQLITE_IOERR_CORRUPTFS => {}
+        _ if code == ffi::SQLITE_IOERR_DATA => note_fault(Stopped::Corrupt),
         ffi::SQLITE_FULL => note_fault(Stopped::NoSpace),
         ffi::SQLITE_NOMEM => note_fault(Stopped::NoMemory),
         ffi::SQLITE_IOERR | ffi::SQLITE_CANTOPEN => note_fault(Stopped::Io(code)),
@@ -128,6 +135,13 @@ unsafe fn member<'a>(file: *mut ffi::sqlite3_file) -> Option<&'a MemberFile> {
     unsafe { (*file.cast::<File>()).member.as_deref() }
 }
 
+/// # Safety
+/// As for [`member`], and no other such reference may be in use.
+unsafe fn verification<'a>(file: *mut ffi::sqlite3_file) -> Option<&'a mut Verification> {
+    // SAFETY: `open_file` has initialised the field.
+    unsafe { (*file.cast::<File>()).verification.as_mut() }
+}
+
 unsafe extern "C" fn open_file(
     vfs: *mut ffi::sqlite3_vfs,
     name: ffi::sqlite3_filename,
@@ -162,13 +176,17 @@ unsafe extern "C" fn open_file(
         return code;
     }
     let (file, base) = (file.cast::<File>(), ffi::sqlite3_file { pMethods: &raw const METHODS });
+    let verified = path.and_then(PageChecksums::of).map(|checksums| Verification::new(checksums, FileKind::Database));
+    let own = File { base, growth: Growth::new(flags), member, verification: verified, partner: std::ptr::null_mut() };
     // SAFETY: SQLite aligns the memory to 8 bytes, and `close` drops the value.
-    unsafe { file.write(File { base, growth: Growth::new(flags), member, partner: std::ptr::null_mut() }) };
+    unsafe { file.write(own) };
     if flags & ffi::SQLITE_OPEN_WAL != 0 {
         // SAFETY: the name is that of a write-ahead log, whose database this connection has opened through this VFS.
         unsafe {
             let database = ffi::sqlite3_database_file_object(name).cast::<File>();
             ((*file).partner, (*database).partner) = (database, file);
+            let checksums = verification(database.cast()).map(|verified| verified.checksums.clone());
+            (*file).verification = checksums.map(|checksums| Verification::new(checksums, FileKind::Wal));
         }
     }
     code
@@ -188,6 +206,19 @@ unsafe extern "C" fn close(file: *mut ffi::sqlite3_file) -> c_int {
 }
 
 unsafe extern "C" fn read(file: *mut ffi::sqlite3_file, bytes: *mut c_void, count: c_int, offset: i64) -> c_int {
+    // SAFETY: SQLite's own call for an open file, with `count` writable bytes.
+    unsafe {
+        let read = || read_unverified(file, bytes, count, offset);
+        match verification(file) {
+            Some(verified) => verified.read(bytes.cast(), count.unsigned_abs() as usize, offset.unsigned_abs(), read),
+            None => read(),
+        }
+    }
+}
+
+/// # Safety
+/// As for `xRead` on a file of this VFS.
+unsafe fn read_unverified(file: *mut ffi::sqlite3_file, bytes: *mut c_void, count: c_int, offset: i64) -> c_int {
     // SAFETY: SQLite's own call for an open file, passed on unchanged.
     unsafe {
         let member = member(file);
@@ -204,9 +235,13 @@ unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, bytes: *const c_void, c
     unsafe {
         let written = std::slice::from_raw_parts(bytes.cast::<u8>(), count.unsigned_abs() as usize);
         let write = || call!(inner(file), xWrite(bytes, count, offset));
-        match noted((*file.cast::<File>()).growth.before_write(inner(file), written, offset)) {
+        let write = || match noted((*file.cast::<File>()).growth.before_write(inner(file), written, offset)) {
             ffi::SQLITE_OK => change_file(member(file), ffi::SQLITE_IOERR_WRITE, write),
             code => code,
+        };
+        match verification(file) {
+            Some(verified) => verified.write(written, offset.unsigned_abs(), write),
+            None => write(),
         }
     }
 }
@@ -241,6 +276,9 @@ unsafe extern "C" fn shm_lock(file: *mut ffi::sqlite3_file, offset: c_int, count
         let wal = (*file.cast::<File>()).partner;
         if offset == WAL_WRITE_LOCK && flags == ffi::SQLITE_SHM_UNLOCK | ffi::SQLITE_SHM_EXCLUSIVE && !wal.is_null() {
             (*wal).growth.end_transaction(inner(wal.cast()));
+            if let Some(verified) = verification(file) {
+                verified.end_transaction();
+            }
         }
         call!(inner(file), xShmLock(offset, count, flags))
     }
@@ -256,11 +294,40 @@ unsafe extern "C" fn shm_map(
     // SAFETY: SQLite's own call for an open file, passed on unchanged.
     unsafe {
         let member = member(file);
-        access_file(member, ffi::SQLITE_IOERR_SHMMAP, || match call!(inner(file), xShmMap(page, bytes, extend, out)) {
-            // See `MemberFile::opened`.
-            code if code & 0xff == ffi::SQLITE_READONLY && member.is_some() => ffi::SQLITE_IOERR_SHMOPEN,
-            code => code,
-        })
+        let code = access_file(member, ffi::SQLITE_IOERR_SHMMAP, || {
+            match call!(inner(file), xShmMap(page, bytes, extend, out)) {
+                // See `MemberFile::opened`.
+                code if code & 0xff == ffi::SQLITE_READONLY && member.is_some() => ffi::SQLITE_IOERR_SHMOPEN,
+                code => code,
+            }
+        });
+        if let Some(verified) = verification(file).filter(|_| page == 0 && code == ffi::SQLITE_OK) {
+            verified.wal_index = *out;
+        }
+        code
+    }
+}
+
+/// With `delete`, the last connection has checkpointed the write-ahead log, and deletes it next.
+unsafe extern "C" fn shm_unmap(file: *mut ffi::sqlite3_file, delete: c_int) -> c_int {
+    // SAFETY: SQLite's own call for an open file, passed on unchanged.
+    unsafe {
+        if let Some(verified) = verification(file) {
+            verified.wal_index = std::ptr::null();
+            if delete != 0 {
+                verified.checksums.end_wal();
+            }
+        }
+        call!(inner(file), xShmUnmap(delete))
+    }
+}
+
+/// Only whole pages can be verified, so SQLite must not read long values directly.
+unsafe extern "C" fn device_characteristics(file: *mut ffi::sqlite3_file) -> c_int {
+    // SAFETY: SQLite's own call for an open file, passed on unchanged.
+    unsafe {
+        let hidden = verification(file).map_or(0, |_| ffi::SQLITE_IOCAP_SUBPAGE_READ);
+        call!(inner(file), xDeviceCharacteristics()) & !hidden
     }
 }
 
@@ -293,8 +360,6 @@ forward!(unlock, xUnlock(level: c_int));
 forward!(check_reserved_lock, xCheckReservedLock(out: *mut c_int));
 forward!(file_control, xFileControl(operation: c_int, argument: *mut c_void));
 forward!(sector_size, xSectorSize());
-forward!(device_characteristics, xDeviceCharacteristics());
-forward!(shm_unmap, xShmUnmap(delete: c_int));
 
 /// Version 2 has no memory-mapped files, which would bypass the limits.
 static METHODS: ffi::sqlite3_io_methods = ffi::sqlite3_io_methods {

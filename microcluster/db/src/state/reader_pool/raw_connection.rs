@@ -63,7 +63,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
         Connection::open(&path).unwrap().execute_batch("CREATE TABLE t(a)").unwrap();
-        let readers = Readers::new(path, tokio::sync::watch::Sender::new(None));
+        let readers = Readers::new(path, Default::default());
         let reads: [(Read, usize); 6] = [
             (|db| db.query_row("SELECT 1 FROM json_each('[1]'), pragma_table_info('t')", [], |_| Ok(())), 1),
             (|db| db.create_scalar_function("new", 0, FLAGS, |_| Ok(1)), 0),

@@ -1,31 +1,45 @@
 //! Tells a corrupt file from one with inconsistencies that ordinary SQL can cause. `PRAGMA integrity_check` reports
 //! both, but a cluster can hold the second kind, so a restore must accept it.
 
+use std::path::Path;
+
 use rusqlite::Connection;
 
-use super::connection::{Kind, Table, outcome};
+use super::connection::{self, Kind, Table, outcome};
+use super::index_repair;
 use super::prepare::ApplicationFileError;
+use crate::state::integrity::{Findings, Mismatch};
 
-/// Fails if the file is corrupt, and returns warnings otherwise. With `may_reindex`, indexes that do not match their
-/// tables are rebuilt.
-pub(super) fn check(
-    connection: &Connection,
-    tables: &[Table],
-    may_reindex: bool,
-) -> Result<Vec<String>, ApplicationFileError> {
-    connection.pragma_update(None, "ignore_check_constraints", true)?;
-    let Findings { corruption, mut warnings } = check_structure(connection, tables)?;
-    if let Some(reason) = corruption {
-        let is_reindexed = may_reindex && outcome(connection.execute_batch("REINDEX"))?.is_ok();
-        if !is_reindexed || check_structure(connection, tables)?.corruption.is_some() {
-            return Err(ApplicationFileError::Corrupt { reason });
-        }
-        warnings.push(format!("an index did not match its table ({reason}), so all indexes were rebuilt"));
+/// Fails if the file is corrupt, and returns warnings otherwise. For a cluster's file, intact tables are enough: its
+/// indexes are repaired. No connection may have the file open.
+pub(super) fn check(path: &Path, tables: &[Table], is_from_cluster: bool) -> Result<Vec<String>, ApplicationFileError> {
+    let ((mut connection, mut findings), mut warnings) = (open_and_check(path)?, Vec::new());
+    if let Some(reason) = findings.suspicion().filter(|_| is_from_cluster) {
+        drop(connection);
+        warnings.push(format!("{reason}, so the affected indexes were rebuilt"));
+        warnings.extend(index_repair::repair(path)?);
+        (connection, findings) = open_and_check(path)?;
+        findings.mismatches.retain(|mismatch| !matches!(mismatch, Mismatch::Duplicates(_)));
     }
+    if let Some(reason) = findings.suspicion() {
+        return Err(ApplicationFileError::Corrupt { reason });
+    }
+    for table in tables.iter().filter(|table| table.kind == Kind::Virtual) {
+        let own = outcome(problems(&connection, "integrity_check", table))?.unwrap_or_else(|error| vec![error]);
+        findings.warnings.retain(|problem| !own.contains(problem));
+        warnings.extend(own.first().map(|problem| {
+            format!("full-text table {} fails its integrity check ({problem}); rebuild or drop it", table.name)
+        }));
+    }
+    if let Some(reason) = findings.warnings.first().filter(|_| !is_from_cluster) {
+        return Err(ApplicationFileError::Corrupt { reason: reason.clone() });
+    }
+    warnings.extend(findings.warnings.iter().map(|problem| format!("SQLite's integrity check reports: {problem}")));
     connection.pragma_update(None, "ignore_check_constraints", false)?;
-    // The structure is sound, so anything that SQLite finds now is a violated constraint. The filter only saves time.
+    // Anything that SQLite finds only now is a violated constraint. The filter only saves time.
     for table in tables.iter().filter(|table| table.stores_rows() && table.sql.to_lowercase().contains("check")) {
-        if outcome(problems(connection, "quick_check", Some(table)))?.is_ok_and(|found| !found.is_empty()) {
+        let found = outcome(problems(&connection, "quick_check", table))?.unwrap_or_default();
+        if found.iter().any(|problem| !findings.warnings.contains(problem)) {
             warnings.push(format!(
                 "table {} has rows that violate a CHECK constraint; updating or copying them can fail",
                 table.name
@@ -35,46 +49,19 @@ pub(super) fn check(
     Ok(warnings)
 }
 
-struct Findings {
-    corruption: Option<String>,
-    warnings: Vec<String>,
+fn open_and_check(path: &Path) -> rusqlite::Result<(Connection, Findings)> {
+    let connection = connection::open(path)?;
+    connection.pragma_update(None, "ignore_check_constraints", true)?;
+    Findings::of_file(&connection).map(|findings| (connection, findings))
 }
 
-fn check_structure(connection: &Connection, tables: &[Table]) -> rusqlite::Result<Findings> {
-    let mut found = match outcome(problems(connection, "integrity_check", None))? {
-        Ok(found) if found.is_empty() => return Ok(Findings { corruption: None, warnings: Vec::new() }),
-        Ok(found) => found,
-        // One unknown function or collation stops the whole check, so check the tables that SQLite can read.
-        Err(_) => {
-            let mut found = Vec::new();
-            for table in tables.iter().filter(|table| table.stores_rows()) {
-                found.extend(outcome(problems(connection, "integrity_check", Some(table)))?.unwrap_or_default());
-            }
-            found
-        }
-    };
-    let mut warnings = Vec::new();
-    for table in tables.iter().filter(|table| table.kind == Kind::Virtual) {
-        let own = outcome(problems(connection, "integrity_check", Some(table)))?.unwrap_or_else(|error| vec![error]);
-        found.retain(|problem| !own.contains(problem));
-        warnings.extend(own.first().map(|problem| {
-            format!("full-text table {} fails its integrity check ({problem}); rebuild or drop it", table.name)
-        }));
-    }
-    Ok(Findings { corruption: found.into_iter().next(), warnings })
-}
-
-/// The problems that one of SQLite's checks reports for a table, or for the whole file.
-fn problems(connection: &Connection, pragma: &str, table: Option<&Table>) -> rusqlite::Result<Vec<String>> {
+/// The problems that one of SQLite's checks reports for a table.
+fn problems(connection: &Connection, pragma: &str, table: &Table) -> rusqlite::Result<Vec<String>> {
     let mut lines = Vec::new();
-    let collect = |row: &rusqlite::Row<'_>| {
+    connection.pragma(None, pragma, &table.name, |row| {
         lines.push(row.get::<_, String>(0)?);
         Ok(())
-    };
-    match table {
-        Some(table) => connection.pragma(None, pragma, &table.name, collect)?,
-        None => connection.pragma_query(None, pragma, collect)?,
-    }
+    })?;
     lines.retain(|line| line != "ok");
     Ok(lines)
 }

@@ -48,6 +48,8 @@ pub enum ApplicationFileError {
     TooManyRows,
     #[error("cannot read its database")]
     Sqlite(#[from] rusqlite::Error),
+    #[error("cannot repair its indexes")]
+    Repair(#[from] std::io::Error),
 }
 
 /// What the preparation has learned about a file.
@@ -78,10 +80,13 @@ pub fn keep_application_tables(
 }
 
 fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<PreparedFile, ApplicationFileError> {
-    let connection = connection::open(path)?;
+    let open = || {
+        let connection = connection::open(path)?;
+        // The dropped tables contain the private keys of the cluster that wrote the file.
+        connection.execute_batch("PRAGMA secure_delete = ON").map(|()| connection)
+    };
+    let connection = open()?;
     set_journal_mode(&connection, "delete")?;
-    // The dropped tables contain the private keys of the cluster that wrote the file.
-    connection.execute_batch("PRAGMA secure_delete = ON")?;
     let encoding: String = connection.query_row("PRAGMA encoding", [], |row| row.get(0))?;
     if encoding != "UTF-8" {
         return Err(ApplicationFileError::Encoding { encoding });
@@ -95,8 +100,10 @@ fn prepare(path: &Path, kept: &[&str], cluster_schema: &[&str]) -> Result<Prepar
     let has_table = |name: &str| tables.iter().any(|table| table.name == name);
     // Whatever a cluster has held must remain restorable, so some errors are only warnings for its files.
     let is_from_cluster = has_table("core_schema");
+    drop(connection);
     let mut prepared =
-        PreparedFile { warnings: integrity::check(&connection, &tables, is_from_cluster)?, ..PreparedFile::default() };
+        PreparedFile { warnings: integrity::check(path, &tables, is_from_cluster)?, ..PreparedFile::default() };
+    let connection = open()?;
     for table in tables.iter().filter(|table| table.stores_rows()) {
         if outcome(has_largest_rowid(&connection, &table.name))? == Ok(true) {
             if !is_from_cluster {

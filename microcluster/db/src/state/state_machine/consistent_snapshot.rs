@@ -39,6 +39,8 @@ pub enum SnapshotError {
          disk has {free} free"
     )]
     DiskFull { needed: u64, free: u64 },
+    #[error("the database that would be copied is corrupt: {reason}")]
+    Damaged { reason: String },
 }
 
 /// The state of this member as a source of snapshots. Pins a view only during the copy, because a view stops SQLite's
@@ -83,7 +85,9 @@ impl OwnState {
 
 impl SnapshotSource for OwnState {
     fn copy_to(&self, dir: &Path, meter: &Meter) -> io::Result<(SnapshotMeta, IncomingSnapshot)> {
-        let (meta, file, ()) = self.copy(dir, meter, |_| Ok(())).map_err(io::Error::other)?;
+        let copied = self.0.check_sound().and_then(|()| self.copy(dir, meter, |_| Ok(())));
+        // The copy or a check may have found corruption meanwhile.
+        let (meta, file, ()) = self.0.check_sound().and(copied).map_err(io::Error::other)?;
         Ok((meta, file))
     }
 
@@ -133,6 +137,11 @@ impl PinnedSnapshot {
     /// openraft's description of the snapshot.
     pub fn meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.position.last_applied, last_membership: self.position.membership.clone() }
+    }
+
+    /// For installing hooks.
+    pub fn connection_mut(&mut self) -> &mut Connection {
+        &mut self.connection
     }
 
     /// Reads from the view.

@@ -1,4 +1,4 @@
-//! Reads a pinned view of the state as a SQLite file, for a backup on a disk that has no space for a copy.
+//! Reads a pinned view of the state as a SQLite file, for a scrub, or a backup on a disk without space for a copy.
 //!
 //! While a read transaction is open, SQLite changes neither the frames of the write-ahead log (WAL) that it sees, nor
 //! the pages of the file that are in none of them. A page of the view is therefore its last such frame, or else the
@@ -18,8 +18,8 @@ use super::consistent_snapshot::{PinnedSnapshot, SnapshotError};
 use super::disk_space::{RESERVE_BYTES, free_bytes};
 use crate::entry::SnapshotMeta;
 use crate::state::operation::vfs::MainFile;
+use crate::state::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use crate::state::state_file;
-use crate::state::wal_checkpoint::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use crate::state::wal_limit::{Hold, Holder};
 use crate::state::writer::Replica;
 use crate::support::files::{File, with_suffix};
@@ -59,9 +59,10 @@ impl PinnedPages {
     /// Pins the present state, and reads from the same view.
     pub fn take<T>(
         shared: &Arc<Replica>,
+        holder: Holder,
         read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
     ) -> Result<(SnapshotMeta, PinnedPages, T), SnapshotError> {
-        let pages = shared.readers.connect(|path| PinnedPages::open(path, shared.wal.hold(Holder::Copy)))?;
+        let pages = shared.readers.connect(|path| PinnedPages::open(path, shared.wal.hold(holder)))?;
         let view = pages.view.lock();
         let (meta, value) = (view.meta(), view.read(read)?);
         drop(view);
@@ -81,10 +82,15 @@ impl PinnedPages {
         let number = |pragma| view.read(|view| view.query_row(pragma, [], |row| row.get(0)).map(i64::cast_unsigned));
         let (page_bytes, pages) = (number("PRAGMA page_size")?, number("PRAGMA page_count")?);
         let (wal, mut frames) = (File::open(with_suffix(path, "-wal"))?, HashMap::new());
+        let checksums = view.read(|view| Ok(MainFile::of(view)?.checksums()))?;
+        let known = checksums.and_then(|checksums| checksums.frame_pages(frame_count as usize));
         for frame in 0..frame_count {
             let (offset, mut page) = (WAL_HEADER_BYTES + frame * (FRAME_HEADER_BYTES + page_bytes), [0; 4]);
-            wal.read_exact_at(&mut page, offset)?;
-            frames.insert(u32::from_be_bytes(page).into(), offset + FRAME_HEADER_BYTES);
+            let number = match &known {
+                Some(numbers) => numbers[frame as usize],
+                None => wal.read_exact_at(&mut page, offset).map(|()| u32::from_be_bytes(page))?,
+            };
+            frames.insert(number.into(), offset + FRAME_HEADER_BYTES);
         }
         let (dir, wal_bytes) = (path.parent().unwrap_or(path).to_owned(), wal.metadata()?.len());
         Ok(PinnedPages { view: Mutex::new(view), dir, wal, wal_bytes, frames, page_bytes, pages, _hold: hold })
@@ -94,13 +100,11 @@ impl PinnedPages {
         if number.is_multiple_of(PAGES_PER_CHECK) {
             self.check_growth()?;
         }
-        match self.frames.get(&number) {
-            Some(offset) => self.wal.read_exact_at(page, *offset)?,
-            None => {
-                let read = |view: &Connection| MainFile::of(view)?.read(page, (number - 1) * self.page_bytes);
-                self.view.lock().read(read).map_err(io::Error::other)?;
-            }
-        }
+        let read = |view: &Connection| match self.frames.get(&number) {
+            Some(offset) => MainFile::of(view)?.read_wal(page, *offset),
+            None => MainFile::of(view)?.read(page, (number - 1) * self.page_bytes),
+        };
+        self.view.lock().read(read).map_err(io::Error::other)?;
         if number == 1 {
             page[JOURNAL_MODE].fill(1);
         }
@@ -111,7 +115,7 @@ impl PinnedPages {
     fn check_growth(&self) -> io::Result<()> {
         let growth = self.wal.metadata()?.len().saturating_sub(self.wal_bytes);
         if growth > GROWTH_BYTES_FREE && free_bytes(&self.dir)? < growth + RESERVE_BYTES {
-            let message = "the writes during the backup need the free disk space; free some, or write less meanwhile";
+            let message = "concurrent writes need the free disk space; free some, or write less meanwhile";
             return Err(io::Error::new(io::ErrorKind::StorageFull, message));
         }
         Ok(())

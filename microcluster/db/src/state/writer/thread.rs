@@ -10,19 +10,20 @@ use std::sync::atomic::Ordering;
 use rusqlite::config::DbConfig;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Executed, Job, Replica, WriterError, last_recovery};
+use super::{Executed, Job, Replica, WriterError, last_recovery, open_applier};
 use crate::entry::{Entry, NodeId, is_mark, is_restore};
 use crate::state::activity::Kind;
 use crate::state::apply::{Applier, ApplyError, Candidate, Position};
 use crate::state::corruption::means_corruption;
 use crate::state::digest::Digest;
 use crate::state::operation::{Operation, without_depth_limit};
+use crate::state::page_checksums::{Attached, PageChecksums};
 use crate::state::restore;
 use crate::state::shortage::{Need, Panicked};
 use crate::state::state_file::{self, Staged};
 use crate::state::vacuum::{ReadEntries, catch_up, finish};
 use crate::state::wal_checkpoint::{Checkpointer, check_growth};
-use crate::state::wal_limit::{Holder, WalLimit};
+use crate::state::wal_limit::WalLimit;
 use crate::state::written_tables::Written;
 use crate::support::errors::chain;
 use crate::support::files;
@@ -35,6 +36,7 @@ pub(super) struct WriterThread {
     dir: PathBuf,
     path: PathBuf,
     applier: Applier,
+    checksums: Attached,
     shared: Arc<Replica>,
     checkpointer: Arc<Checkpointer>,
     wal_limit: WalLimit,
@@ -84,6 +86,7 @@ impl WriterThread {
         dir: &Path,
         path: PathBuf,
         applier: Applier,
+        checksums: Attached,
         shared: &Arc<Replica>,
         checkpointer: &Arc<Checkpointer>,
     ) -> WriterThread {
@@ -91,6 +94,7 @@ impl WriterThread {
             dir: dir.to_owned(),
             path,
             applier,
+            checksums,
             shared: Arc::clone(shared),
             checkpointer: Arc::clone(checkpointer),
             wal_limit: WalLimit::new(Arc::clone(shared), Arc::clone(checkpointer)),
@@ -125,7 +129,7 @@ impl WriterThread {
             Err(Panicked(panic_message(&*panic).to_owned()).into())
         });
         if let Some(error) = result.as_ref().err().filter(|error| means_corruption(*error)) {
-            self.shared.corruption.send_replace(Some(chain(error)));
+            self.shared.damage.report(chain(error));
         }
         result
     }
@@ -237,9 +241,7 @@ impl WriterThread {
     /// Pins the state for a digest, if `entry` is a mark. It must be the last applied entry.
     fn start_digest(&self, entry: &Entry) {
         if is_mark(entry) {
-            let Replica { digests, readers, wal, steps, .. } = &*self.shared;
-            let step = steps.start("verifying its database", 0);
-            digests.start(entry.log_id.index, readers, wal.hold(Holder::Verification), step);
+            self.shared.digests.start(entry.log_id.index, &self.shared);
         }
     }
 
@@ -335,7 +337,8 @@ impl WriterThread {
     fn switch_to_staged(&mut self) -> Result<(), WriterError> {
         let Some(staged) = &self.staged else { return Ok(()) };
         let path = staged.activate(&self.shared.disk)?;
-        let mut applier = Applier::open(&path)?;
+        let checksums = PageChecksums::attach(&path, &self.shared.damage)?;
+        let mut applier = open_applier(&path, &checksums, &self.shared.disk)?;
         let recovery = last_recovery(&applier)?;
         self.checkpointer.follow(applier.connection_mut())?;
         applier.access_index = self.shared.access_index.clone();
@@ -344,7 +347,9 @@ impl WriterThread {
         let old = std::mem::replace(&mut self.path, path.clone());
         self.shared.live_files.set(&path);
         self.shared.readers.switch(path);
-        if let Err(error) = state_file::remove(&old) {
+        let discarded = std::mem::replace(&mut self.checksums, checksums).discard();
+        self.shared.damage.clear();
+        if let Err(error) = state_file::remove(&old).and(discarded) {
             tracing::warn!(%error, file = %old.display(), "cannot remove a replaced state file until the next start");
         }
         self.shared.recovery.send_replace(recovery);

@@ -12,11 +12,11 @@ use crate::entry::{
 };
 
 /// The rows of the only table by their key: a number, and the length and byte of a blob. `None` without a table.
-pub(super) type Rows = Option<BTreeMap<i64, (i64, Blob)>>;
+pub(crate) type Rows = Option<BTreeMap<i64, (i64, Blob)>>;
 type Blob = (usize, u8);
 
 /// All entries, including those that this machine never got.
-pub(super) struct History {
+pub(crate) struct History {
     entries: Vec<Entry>,
     /// The effects of the requests in each entry.
     meanings: Vec<Vec<Meaning>>,
@@ -179,11 +179,15 @@ impl Meaning {
 }
 
 /// The rows of a state, and SQLite's check of the file.
-pub(super) fn read(connection: &Connection) -> rusqlite::Result<(Rows, String)> {
+pub(crate) fn read(connection: &Connection) -> rusqlite::Result<(Rows, String)> {
     let integrity = connection.query_row("PRAGMA integrity_check", [], |row| row.get(0))?;
+    Ok((rows(connection)?, integrity))
+}
+
+pub(crate) fn rows(connection: &Connection) -> rusqlite::Result<Rows> {
     let exists = connection.query_row("SELECT 1 FROM sqlite_schema WHERE name = 't_n'", [], |_| Ok(())).optional()?;
     if exists.is_none() {
-        return Ok((None, integrity));
+        return Ok(None);
     }
     let mut statement = connection.prepare("SELECT id, n, b FROM t")?;
     let rows = statement.query_map([], |row| {
@@ -191,5 +195,5 @@ pub(super) fn read(connection: &Connection) -> rusqlite::Result<(Rows, String)> 
         assert!(bytes.iter().all(|byte| *byte == bytes[0]), "a blob is made of several");
         Ok((row.get(0)?, (row.get(1)?, (bytes.len(), bytes[0]))))
     })?;
-    Ok((Some(rows.collect::<rusqlite::Result<_>>()?), integrity))
+    rows.collect::<rusqlite::Result<_>>().map(Some)
 }

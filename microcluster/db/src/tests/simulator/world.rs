@@ -138,7 +138,11 @@ impl World {
         for id in self.operator.members().into_iter().filter(|id| self.is_up(*id)).collect::<Vec<_>>() {
             let db = self.cluster.db(id);
             assert!(!db.status().is_shut_down(), "Raft has stopped on member {id}: {}", db.stop_reason());
-            assert_eq!(*db.corruption().borrow(), None, "member {id} takes its state for corrupt");
+            assert_eq!(
+                db.corruption().borrow().clone().or(db.damage().reason()),
+                None,
+                "member {id} takes its state for corrupt"
+            );
             assert_eq!(db.result_mismatches(), 0, "member {id} has committed something else than a client saw");
             if self.members[&id].clients.is_empty() {
                 // Each user has a client on every member.

@@ -158,7 +158,7 @@ impl Site {
         self.settle().await;
         let mut stopped = 0;
         for (id, db) in self.running() {
-            assert_eq!(*db.corruption().borrow(), None, "member {id}");
+            assert_eq!(db.corruption().borrow().clone().or(db.damage().reason()), None, "member {id}");
             let failed = self.injection(id).map(|injection| injection.failed_syncs).unwrap_or_default();
             let is_database = |name: &String| name.is_empty() || name.starts_with("state-") || name.ends_with(".log");
             let may_stop = failed.iter().any(|name| is_database(name) || name.starts_with("restore-"));
@@ -249,9 +249,11 @@ impl Site {
         let mut replicas = Vec::new();
         for (id, db) in self.running() {
             until("the member catches up", || async { *db.applied_index_watch().borrow() >= last }).await;
-            assert_eq!(*db.corruption().borrow(), None, "member {id}");
+            assert_eq!(db.corruption().borrow().clone().or(db.damage().reason()), None, "member {id}");
+            db.replica_check().run().await.unwrap();
             replicas.push(self.check_file(&open_read_only(&db.inner.shared.readers.path()).unwrap()));
         }
+        self.cluster.assert_replaced_files_are_closed().await;
         assert!(replicas.len() == 3 && replicas.iter().all(|rows| *rows == replicas[0]), "{replicas:?}");
     }
 

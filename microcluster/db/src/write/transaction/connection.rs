@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::overlap::Changes;
 use crate::entry::{Error, Key, Permissions, Scope, Seed};
 use crate::sql::Verb;
 use crate::state::operation::{Operation, attempt, explain};
 use crate::state::{Analysis, DeferredKeys, Executor, KnownTables, Replica, Rules, read_applied_index};
+use crate::support::tasks;
 
 /// How many idle connections are kept.
 const IDLE_MAX: usize = 8;
@@ -20,8 +22,10 @@ const ANALYSES_MAX: usize = 512;
 const ANALYSED_BYTES_MAX: usize = 8 << 10;
 
 /// The idle connections.
-#[derive(Default)]
-pub(super) struct Connections(Mutex<Vec<Connection>>);
+pub(super) struct Connections {
+    idle: Mutex<Vec<Connection>>,
+    state_file: watch::Receiver<PathBuf>,
+}
 
 /// One SQLite transaction, in which one or more closures run.
 ///
@@ -69,8 +73,8 @@ impl ConnectionSlot {
         let executor = &connection.executor;
         // Closing the connection rolls back too.
         if !connection.is_spent && (!executor.is_in_transaction() || executor.engine_execute("ROLLBACK", ()).is_ok()) {
-            let mut idle = connections.0.lock();
-            if idle.len() < IDLE_MAX {
+            let mut idle = connections.idle.lock();
+            if idle.len() < IDLE_MAX && connection.path == *connections.state_file.borrow() {
                 idle.push(connection);
             }
         }
@@ -78,8 +82,26 @@ impl ConnectionSlot {
 }
 
 impl Connections {
+    pub fn new(shared: &Replica) -> Connections {
+        Connections { idle: Mutex::default(), state_file: shared.readers.watch_path() }
+    }
+
+    /// Closes the idle connections whenever the state file is replaced, because they would keep its disk space.
+    pub async fn release_replaced_files(&self) {
+        let mut state_file = self.state_file.clone();
+        while state_file.changed().await.is_ok() {
+            let idle = self.take_all();
+            // The file system frees the file in the last `close`.
+            drop(tasks::caught(move || drop(idle)).await);
+        }
+    }
+
+    pub fn take_all(&self) -> Vec<Connection> {
+        std::mem::take(&mut *self.idle.lock())
+    }
+
     fn take(&self, path: &Path) -> rusqlite::Result<Connection> {
-        let mut idle = self.0.lock();
+        let mut idle = self.idle.lock();
         // After a snapshot, the state is another file. After an upgrade, some rules need another connection.
         idle.retain(|connection| connection.path == path && connection.executor.has_present_rules());
         if let Some(connection) = idle.pop() {

@@ -28,6 +28,9 @@ const WAITING_MAX: usize = 4_096;
 /// How many of their claimants the leader is told.
 const CLAIMANTS_MAX: usize = 32;
 
+/// How often a waiting transaction checks whether the disk hangs.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
 #[derive(Default)]
 pub(super) struct Queue {
     jobs: Mutex<Jobs>,
@@ -132,17 +135,22 @@ impl Queued {
 
     /// Waits until the transaction has been committed or has failed. Cancel-safe.
     pub async fn outcome(&mut self) -> Result<Returned, Error> {
-        let done = match tokio::time::timeout_at(self.deadline, &mut self.done).await {
-            Ok(done) => done,
-            Err(_) => {
-                // A job that has started is not in the queue, and is waited for.
-                let Transactions { queue, forwarder, .. } = &*self.transactions;
+        let Transactions { queue, forwarder, .. } = &*self.transactions;
+        loop {
+            let check_at = self.deadline.min(Instant::now() + DISK_CHECK_INTERVAL);
+            if let Ok(done) = tokio::time::timeout_at(check_at, &mut self.done).await {
+                return done.unwrap_or(Err(Error::ShuttingDown));
+            }
+            // A job that has started is not in the queue, and is waited for.
+            if check_at == self.deadline {
                 let lag = forwarder.consensus().speed().lag;
                 queue.fail(|job| job.id == self.id, || lag.map_or_else(|| forwarder.busy(), Lag::error));
-                (&mut self.done).await
+                return (&mut self.done).await.unwrap_or(Err(Error::ShuttingDown));
             }
-        };
-        done.unwrap_or(Err(Error::ShuttingDown))
+            if let Err(Error::Busy { detail }) = forwarder.consensus().check_disk_responds() {
+                queue.fail(|_| true, || Error::Busy { detail });
+            }
+        }
     }
 }
 

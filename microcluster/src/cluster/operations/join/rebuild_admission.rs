@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use microcluster_client::{JoinResponse, Name, Secret, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::operations::events;
 use crate::cluster::operations::join::admission::Joins;
 use crate::cluster::tables::members::{self, MemberRow, NewMember, RowRole};
 use crate::cluster::tables::tokens::{self, TokenRow};
@@ -16,10 +17,22 @@ use crate::db::{self, Level, NodeId};
 use crate::join_token;
 
 /// What a member with corrupt files sends.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RebuildRequest {
     /// The id that the corrupt files belong to.
     pub member_id: NodeId,
+    /// What is wrong with them. 0.1.13 neither sends nor reads it.
+    #[serde(default)]
+    pub reason: Option<String>,
+    /// Only asks whether the rebuild can start. Needs [`Level::ACCESS_CHECKS`].
+    #[serde(default)]
+    pub asks_for_turn: bool,
+}
+
+impl RebuildRequest {
+    pub fn path(member: &Name) -> String {
+        format!("/core/internal/cluster/{member}/rebuild")
+    }
 }
 
 /// The answer: that of a joiner, and the secret of the token to join with.
@@ -66,6 +79,11 @@ impl Joins {
                 return Ok((gone, row.id, secret));
             }
             gone.insert(row.id);
+            if let Some(reason) = &request.reason
+                && db::level_in(tx)?.internal >= Level::ACCESS_CHECKS
+            {
+                events::record_rebuild(tx, &joiner, reason)?;
+            }
             let token_id = tokens::replace(tx, &joiner, &new_secret)?;
             members::delete(tx, row.id, row.role)?;
             let new = members::insert(tx, &NewMember::rebuilding(row, db::level_in(tx)?, token_id))?;

@@ -6,6 +6,7 @@ const KINDS = {
   "leader": "accent",
   "member-silent": "bad",
   "member-diverged": "bad",
+  "member-rebuilding": "bad",
   "member-left": "warning",
   "member-back": "good",
   "member-joined": "good",

@@ -64,7 +64,7 @@ pub(super) fn of_member(survey: &Survey, report: &MemberReport, is_upgrading: bo
         _ if failing.is_empty() || name == contact && !survey.report.not_reached_by.is_empty() => None,
         _ if !is_unreachable || is_reached(survey, name) => Some(Problem::Link { from: list(failing), to: member }),
         // Without a quorum, that is reported instead. With one, its rebuild is starting.
-        _ if report.lacks_data => has_quorum(survey).then_some(Problem::Joining { member }),
+        _ if report.lacks_data => has_quorum(survey).then_some(Problem::Rebuilding { member }),
         _ if report.reaches_others => Some(Problem::OneWay { member }),
         // The member may be restarting, and `cluster upgrade --without` needs no removal.
         _ if is_upgrading => Some(Problem::UnresponsiveInUpgrade { member }),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use microcluster_client::{Member, MemberReport, MemberStatus, Role, RunningStatement, StatementKind, Timestamp};
 
 use super::disks::{disk, has_space};
-use super::{Problem, backups, connectivity, expiry, hooks, probes, shortages};
+use super::{Problem, backups, connectivity, expiry, hooks, probes, rebuilds, shortages};
 use crate::cli::status::details::upgrade;
 use crate::cli::status::evidence::Survey;
 
@@ -19,6 +19,7 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let Survey { report, members, samples, .. } = survey;
     let (status, has_quorum) = (&report.status, connectivity::has_quorum(survey));
     let mut problems = connectivity::of_quorum(survey);
+    problems.extend(rebuilds::of(survey));
     problems.extend(shortages::of(survey));
     // A shortage causes the other symptoms of its member.
     let is_short = |name: &str| shortages::is_short(survey, name);
@@ -43,12 +44,14 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let diverged = report.divergences.iter().filter_map(|event| event.member.clone());
     problems.extend(diverged.map(|member| Problem::Diverged { member }));
     for member in members {
-        if member.disk_hangs && !is_short(member.member.name.as_str()) {
+        // A write that fails and is repeated looks like one that hangs.
+        let is_failing = survey.probes.get(&member.member.name).is_some_and(|probe| !probe.storage_errors.is_empty());
+        if member.disk_hangs && !is_failing && !is_short(member.member.name.as_str()) {
             problems.push(Problem::DiskHangs { member: member.member.name.to_string() });
         }
         let name = &member.member.name;
         let is_told = member.disk_hangs || report.slow_writes.iter().any(|write| write.member == name.as_str());
-        let lag = probes::lag(survey, name).filter(|_| !is_told);
+        let lag = probes::lag(survey, name).filter(|_| !is_told && !is_failing);
         problems.extend(lag.map(|lag| Problem::Lagging { member: name.to_string(), lag: lag.clone() }));
         problems.extend(connectivity::of_member(survey, member, waits.is_some()));
     }
@@ -68,12 +71,12 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
         problems.push(Problem::NotStarted);
     }
     let voters = members.iter().filter(|member| member.member.role == Role::Voter).count();
-    let full = members.iter().filter(|member| member.member.role != Role::Pending).count();
+    let full = members.iter().filter(|member| member.member.role != Role::Pending && !member.is_rebuilding).count();
     if full >= MEMBERS_SAFE && voters < MEMBERS_SAFE {
         problems.push(Problem::FewVoters { voters });
     }
     let entries = status.database.last_log_index.saturating_sub(status.database.applied_index);
-    if entries > BACKLOG_MAX && probes::lag(survey, &status.name).is_none() {
+    if entries > BACKLOG_MAX && !is_short(status.name.as_str()) && probes::lag(survey, &status.name).is_none() {
         problems.push(Problem::Behind { entries });
     }
     problems.extend(probes::of_joiners(survey));

@@ -21,10 +21,10 @@ pub(super) fn of_writes(survey: &Survey, is_upgrading: bool) -> Vec<Problem> {
         return vec![Problem::Unconfirmed { members, reason }];
     }
     let is_any_writing = survey.probes.values().any(|probe| probe.write.error.is_none());
-    let is_explained = |MemberReport { member, disk_hangs, .. }: &MemberReport| {
+    let is_explained = |MemberReport { member, disk_hangs, is_rebuilding, .. }: &MemberReport| {
         let is_disk_full = survey.samples.get(&member.name).is_some_and(|sample| sample.disk_full > 0.0);
         let is_short = super::shortages::is_short(survey, member.name.as_str());
-        let is_joining = transfers(survey).any(|step| step.member == member.name.as_str());
+        let is_joining = *is_rebuilding || transfers(survey).any(|step| step.member == member.name.as_str());
         let is_slow = *disk_hangs || lag(survey, &member.name).is_some() && is_any_writing;
         is_joining || is_slow || is_disk_full || is_short || is_upgrading && member.status == MemberStatus::Upgrading
     };
@@ -51,7 +51,7 @@ pub(super) fn of_joiners(survey: &Survey) -> impl Iterator<Item = Problem> {
 }
 
 fn transfers(survey: &Survey) -> impl Iterator<Item = &StepProgress> {
-    let joiners = survey.members.iter().filter(|report| report.member.role == Role::Pending);
+    let joiners = survey.members.iter().filter(|report| report.member.role == Role::Pending || report.is_rebuilding);
     joiners.filter_map(|joiner| survey.steps.iter().find(|step| step.member == joiner.member.name.as_str()))
 }
 

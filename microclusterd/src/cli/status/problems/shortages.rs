@@ -7,31 +7,32 @@ use crate::cli::status::evidence::Survey;
 /// What each member lacks. If the leader is one of them, that stops all writes, and comes first.
 pub(super) fn of(survey: &Survey) -> Vec<Problem> {
     let leader = survey.report.status.leader.as_ref();
-    let stops_writes = leader.is_some_and(|leader| is_short(survey, leader.name.as_str()));
-    let members = survey.probes.iter().filter_map(|(name, probe)| {
+    let short = || survey.probes.iter().filter(|(_, probe)| probe.shortage.is_some() && probe.corruption.is_none());
+    let stops_writes = leader.is_some_and(|leader| short().any(|(name, _)| *name == leader.name));
+    let members = short().filter_map(|(name, probe)| {
         Some(Problem::Shortage { member: name.to_string(), reason: probe.shortage.clone()? })
     });
     let snapshots = survey
         .steps
         .iter()
         .filter_map(|step| Some(Problem::Snapshot { member: step.member.clone(), reason: step.error.clone()? }));
-    let damaged = survey
-        .probes
-        .iter()
-        .filter_map(|(name, probe)| Some(Problem::Damaged { member: name.to_string(), reason: probe.damage.clone()? }));
-    damaged.chain(stops_writes.then_some(Problem::NoneApplies)).chain(members).chain(snapshots).collect()
+    stops_writes.then_some(Problem::NoneApplies).into_iter().chain(members).chain(snapshots).collect()
 }
 
 /// The failing file operations, except on members whose shortage has the same cause.
 pub(super) fn storage_errors(survey: &Survey) -> impl Iterator<Item = Problem> {
-    survey.probes.iter().filter(|(_, probe)| probe.shortage.is_none()).flat_map(|(name, probe)| {
+    survey.probes.iter().filter(|(name, _)| !is_short(survey, name.as_str())).flat_map(|(name, probe)| {
         let failures = probe.storage_errors.iter().cloned();
         failures.map(|failure| Problem::Storage { member: name.to_string(), failure })
     })
 }
 
+/// Whether a shortage or a corrupt database explains the member's other symptoms.
 pub(super) fn is_short(survey: &Survey, member: &str) -> bool {
-    survey.probes.iter().any(|(name, probe)| name.as_str() == member && probe.shortage.is_some())
+    survey
+        .probes
+        .iter()
+        .any(|(name, probe)| name.as_str() == member && (probe.shortage.is_some() || probe.corruption.is_some()))
 }
 
 pub(super) fn large_wals(survey: &Survey) -> impl Iterator<Item = Problem> {

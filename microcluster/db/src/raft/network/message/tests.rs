@@ -97,6 +97,8 @@ fn call() -> impl Strategy<Value = Call> {
         option(log_id()).prop_map(Call::PreVote),
         any::<u64>().prop_map(Call::Digest),
         any::<String>().prop_map(Call::Condemn),
+        any::<u64>().prop_map(Call::Findings),
+        any::<String>().prop_map(Call::Damaged),
     ]
 }
 

@@ -3,16 +3,18 @@
 
 use std::ffi::{c_int, c_void};
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use rusqlite::{Connection, ffi};
 
-use super::{Inner, call};
+use super::{Inner, METHODS, call, read_unverified, verification};
+use crate::state::page_checksums::PageChecksums;
 
 /// From SQLite's WAL format: the wal-index is mapped in regions of this size, and starts with two copies of its header.
 const INDEX_REGION_BYTES: c_int = 32 << 10;
 const INDEX_HEADERS_BYTES: usize = 96;
 
-/// The file of a connection's main database.
+/// The file of a connection's main database, which must use this VFS.
 pub(crate) struct MainFile<'a>(Inner, PhantomData<&'a Connection>);
 
 impl<'a> MainFile<'a> {
@@ -24,7 +26,7 @@ impl<'a> MainFile<'a> {
             ffi::sqlite3_file_control(connection.handle(), c"main".as_ptr(), operation, out)
         })?;
         // SAFETY: as above. An in-memory database has a file without methods.
-        let is_open = unsafe { file.as_ref() }.is_some_and(|file| !file.pMethods.is_null());
+        let is_open = unsafe { file.as_ref() }.is_some_and(|file| std::ptr::eq(file.pMethods, &raw const METHODS));
         checked(if is_open { ffi::SQLITE_OK } else { ffi::SQLITE_MISUSE })?;
         Ok(MainFile(Inner(file), PhantomData))
     }
@@ -42,6 +44,30 @@ impl<'a> MainFile<'a> {
             ffi::SQLITE_IOERR_SHORT_READ => Ok(()),
             code => checked(code),
         }
+    }
+
+    /// Like [`MainFile::read`], but ignores the checksum.
+    pub fn read_unverified(&self, page: &mut [u8], offset: u64) -> rusqlite::Result<()> {
+        let count = c_int::try_from(page.len()).unwrap_or(c_int::MAX);
+        // SAFETY: the file is open in this VFS, and `page` has at least `count` bytes.
+        match unsafe { read_unverified(self.0.0, page.as_mut_ptr().cast(), count, offset.cast_signed()) } {
+            ffi::SQLITE_IOERR_SHORT_READ => Ok(()),
+            code => checked(code),
+        }
+    }
+
+    /// Reads a page from the write-ahead log, which the connection must have opened.
+    pub fn read_wal(&self, page: &mut [u8], offset: u64) -> rusqlite::Result<()> {
+        // SAFETY: the file is open in this VFS, and so is its partner unless that is null.
+        let wal = unsafe { (*self.0.0.cast::<super::File>()).partner };
+        checked(if wal.is_null() { ffi::SQLITE_MISUSE } else { ffi::SQLITE_OK })?;
+        MainFile(Inner(wal.cast()), PhantomData).read(page, offset)
+    }
+
+    /// `None` unless the file is a member's state.
+    pub fn checksums(&self) -> Option<Arc<PageChecksums>> {
+        // SAFETY: the file is open in this VFS, and the connection is not running.
+        unsafe { verification(self.0.0) }.map(|verified| Arc::clone(&verified.checksums))
     }
 
     /// Makes the next transaction rebuild the wal-index from the write-ahead log, as after a writer's crash. SQLite

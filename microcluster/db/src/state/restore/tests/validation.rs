@@ -112,6 +112,45 @@ fn an_index_that_does_not_match_is_corruption_unless_a_cluster_held_it() {
 }
 
 #[test]
+fn a_backup_with_intact_tables_is_restored_and_its_duplicate_keys_are_named() {
+    let tables = [
+        "t(email UNIQUE, n)",
+        "t(email, n PRIMARY KEY, UNIQUE (email COLLATE NOCASE DESC)) WITHOUT ROWID",
+        "t(email, n); CREATE UNIQUE INDEX i ON t(lower(email)) WHERE n > 0",
+    ];
+    for (table, fault) in tables.into_iter().flat_map(|table| ["key", "index", "table"].map(|fault| (table, fault))) {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        let run = |sql: &str| Connection::open(&path).unwrap().execute_batch(sql).unwrap();
+        let text = |sql: &str| Connection::open(&path).unwrap().query_row(sql, [], |row| row.get::<_, String>(0));
+        run(&format!("CREATE TABLE {table}; INSERT INTO t VALUES ('ann', 1), (NULL, 2), (NULL, 3); {CLUSTER}"));
+        let root = "SELECT rootpage || '' FROM sqlite_schema WHERE tbl_name = 't' AND type = 'index'";
+        let root = text(&if fault == "table" { root.replace("index", "table") } else { root.to_owned() }).unwrap();
+        let mut bytes = std::fs::read(&path).unwrap();
+        let page = bytes.chunks_mut(4096).nth(root.parse::<usize>().unwrap() - 1).unwrap();
+        match page.windows(3).position(|window| window == b"ann").filter(|_| fault == "key") {
+            Some(key) => page[key + 2] ^= 1,
+            None => page.fill(0),
+        }
+        std::fs::write(&path, bytes).unwrap();
+        if fault == "key" {
+            run("INSERT INTO t VALUES ('ann', 4)");
+        }
+        let prepared = keep_application_tables(&path, &[], &[]);
+        if fault == "table" {
+            assert_eq!(prepared.unwrap_err().to_string(), "its database is corrupt: table t is malformed");
+            continue;
+        }
+        let warnings = prepared.unwrap().warnings.join("\n");
+        assert_eq!(warnings.contains(": ('ann'). All rows were kept"), fault == "key", "{table}: {warnings}");
+        assert_eq!(text("SELECT sum(n) || '' FROM t NOT INDEXED").unwrap(), if fault == "key" { "10" } else { "6" });
+        run("DELETE FROM t WHERE n = 4");
+        assert_eq!(text("PRAGMA integrity_check").unwrap(), "ok");
+        assert!(text("INSERT INTO t VALUES ('ann', 5)").unwrap_err().to_string().contains("UNIQUE"));
+    }
+}
+
+#[test]
 fn scripts_load_whatever_their_database_could_hold() {
     let dir = tempfile::tempdir().unwrap();
     for (number, script) in [

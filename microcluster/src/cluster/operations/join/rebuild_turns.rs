@@ -1,0 +1,108 @@
+//! The leader lets members with a corrupt replica be rebuilt one at a time.
+//!
+//! A rebuild takes a member's vote and its copy out of service. So the member keeps both until the leader is known to
+//! be sound, and the other voters have a majority without it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use microcluster_client::Name;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::cluster::local::LocalMember;
+use crate::cluster::operations::source_check::SourceCheck;
+use crate::cluster::tables::members::RowRole;
+use crate::db::methods::*;
+use crate::db::{self, NodeId, ResponseTimeout};
+use crate::error::Error;
+
+/// How long a member may take from its turn to its readmission.
+const TURN_LIFETIME: Duration = Duration::from_secs(60);
+const PING: ResponseTimeout = ResponseTimeout { silence: Duration::from_secs(1), least: Duration::from_millis(500) };
+
+/// Why a rebuild cannot start yet. `status` shows these messages.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error(
+        "no member with a sound database leads. If no voter has one, restore a backup, or stop a member and run there: \
+         microctl cluster salvage"
+    )]
+    NoSource,
+    #[error("the cluster has no leader; start the other members")]
+    NoLeader,
+    #[error("{0} is being rebuilt first")]
+    Busy(Name),
+    #[error("the other voters would have no majority; start or remove {0}")]
+    NoMajority(String),
+    #[error("the leader cannot check its own database: {0}")]
+    Database(#[source] db::Error),
+}
+
+pub(crate) struct RebuildTurns {
+    local: Arc<LocalMember>,
+    source: Arc<SourceCheck>,
+    granted: Mutex<Option<(NodeId, Instant)>>,
+}
+
+impl RebuildTurns {
+    pub fn new(local: Arc<LocalMember>, source: Arc<SourceCheck>) -> RebuildTurns {
+        RebuildTurns { local, source, granted: Mutex::default() }
+    }
+
+    /// Succeeds if the rebuild of a running member can start now.
+    pub async fn grant(&self, id: NodeId) -> Result<(), Obstacle> {
+        if self.local.system_db.damage().is_known() {
+            return Err(Obstacle::NoSource);
+        }
+        let mut granted = self.granted.lock().await;
+        self.local.system_db.linearize().await?;
+        let holder = granted.filter(|(_, at)| at.elapsed() < TURN_LIFETIME).map(|(holder, _)| holder);
+        let mut others = self.local.member_rows().await?.into_iter().filter(|row| row.id != id);
+        if let Some(row) = others.find(|row| row.role == RowRole::Rebuilding || Some(row.id) == holder) {
+            return Err(Obstacle::Busy(row.identity.name));
+        }
+        self.check_majority_without(id).await?;
+        self.prepare_source().await?;
+        *granted = Some((id, Instant::now()));
+        Ok(())
+    }
+
+    /// Checks this leader's replica, and makes it the source of the rebuild. Replaying the log would not reproduce a
+    /// replica that an operator has salvaged.
+    pub async fn prepare_source(&self) -> Result<(), Obstacle> {
+        self.source.run().await?;
+        Ok(self.local.system_db.require_snapshot_for_joiners().await?)
+    }
+
+    async fn check_majority_without(&self, id: NodeId) -> Result<(), Obstacle> {
+        let (system_db, mut pings) = (&self.local.system_db, Vec::new());
+        let status = system_db.status();
+        for (voter, peer) in status.nodes {
+            if voter != id && status.voters.contains(&voter) {
+                pings
+                    .push(async move { system_db.is_there(voter, &peer.address, PING).await.err().map(|_| peer.name) });
+            }
+        }
+        let voters = pings.len();
+        let down: Vec<String> = join_all(pings).await.into_iter().flatten().collect();
+        if down.len() * 2 < voters { Ok(()) } else { Err(Obstacle::NoMajority(down.join(", "))) }
+    }
+}
+
+impl From<db::Error> for Obstacle {
+    fn from(error: db::Error) -> Obstacle {
+        match error {
+            db::Error::Damaged { .. } => Obstacle::NoSource,
+            db::Error::NoQuorum { .. } => Obstacle::NoLeader,
+            error => Obstacle::Database(error),
+        }
+    }
+}
+
+impl From<Obstacle> for Error {
+    fn from(obstacle: Obstacle) -> Error {
+        Error::conflict(obstacle.to_string())
+    }
+}

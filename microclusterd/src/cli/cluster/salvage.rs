@@ -1,0 +1,45 @@
+//! `microctl cluster salvage`: accepts the corrupt database of a stopped member as it is.
+
+use anyhow::ensure;
+use clap::Args;
+use microcluster::App;
+
+use crate::cli::confirmation::{confirm, is_asking};
+use crate::cli::output::{advise, print};
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Use it only if no member has a sound database; otherwise the cluster repairs itself. Stop this member's daemon first. \
+The command names the affected tables, and then discards the page checksums. The member serves whatever those tables \
+contain, and other members are rebuilt from it.")]
+pub struct Arguments {
+    /// Accept the database without asking
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl Arguments {
+    pub(super) async fn run(self, app: &App) -> anyhow::Result<()> {
+        let report = app.inspect_database().await?;
+        let list = |tables: &[String]| tables.join(", ");
+        print(&match &report.changed_tables[..] {
+            [] => "No table has a page that differs from a stored checksum.\n".to_owned(),
+            tables => format!("These tables have changed on disk, and may hold wrong values: {}\n", list(tables)),
+        })?;
+        if !report.malformed_tables.is_empty() {
+            advise(&format!(
+                "These tables fail SQLite's integrity check: {}\nAfterwards, run `microctl backup --local FILE` and \
+                 `microctl restore FILE` to rebuild their indexes. If the restore finds a table malformed, restore an \
+                 earlier backup.\n",
+                list(&report.malformed_tables)
+            ))?;
+        }
+        if is_asking(self.yes) {
+            confirm("This member will serve its database as it is.").await?;
+        } else {
+            ensure!(self.yes, "nothing was changed; to accept the database as it is, add --yes");
+        }
+        app.salvage_database().await?;
+        advise("The database is accepted. Start the daemon, run `microctl cluster verify`, and check your data.\n")
+    }
+}
