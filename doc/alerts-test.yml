@@ -234,3 +234,28 @@ tests:
               description: "`microctl status` shows what happened."
       - eval_time: 25h
         alertname: MicroclusterBucketHasForeignWriter
+  - interval: 1m
+    input_series:
+      - series: microcluster_problems{job="db", instance="a", kind="corrupt"}
+        values: 1x20
+      - series: microcluster_problems{job="db", instance="b", kind="corrupt"}
+        values: 1x20
+      - series: microcluster_rebuilds_total{job="db", instance="a"}
+        values: 2x20
+      - series: microcluster_rebuilds_total{job="db", instance="b"}
+        values: 0x5 1x14
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MicroclusterHasProblem
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, kind: corrupt }
+            exp_annotations:
+              summary: The cluster db has a problem of the kind corrupt
+              description: "`microctl status` shows the cause and the remedy, on the member that exports the problem."
+      - eval_time: 10m
+        alertname: MicroclusterMemberRebuilt
+        exp_alerts:
+          - exp_labels: { severity: warning, job: db, instance: b }
+            exp_annotations:
+              summary: The database of b was rebuilt
+              description: "`microctl events` shows the reason. Check the disk of that member."

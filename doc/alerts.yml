@@ -185,3 +185,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejects requests with 429 because it is overloaded"
           description: Spread the clients over more members, or raise `--requests`.
+      - alert: MicroclusterHasProblem
+        expr: max by (job, kind) (microcluster_problems) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The cluster {{ $labels.job }} has a problem of the kind {{ $labels.kind }}
+          description: "`microctl status` shows the cause and the remedy, on the member that exports the problem."
+      - alert: MicroclusterMemberRebuilt
+        expr: increase(microcluster_rebuilds_total[1d]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: The database of {{ $labels.instance }} was rebuilt
+          description: "`microctl events` shows the reason. Check the disk of that member."
