@@ -17,8 +17,8 @@ use crate::tls::{CertificateCell, KeyPair, server_config};
 
 /// How many connections are answered at the same time; others wait in the system's queue.
 const HANDSHAKES_MAX: usize = 16;
-/// How long a handshake may take.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a handshake may take. A busy leader is slow, and rejects the join if the connection closes.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause after a failed accept: the process is out of files, so an immediate retry would fail, too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
