@@ -134,7 +134,7 @@ impl Round {
             // Such a fault matters only on a member, and only if it outlasts the checks of a removal.
             machines.sort_by_key(|machine| members.contains_key(machine));
         }
-        let shortest_ms = if are_faults_early { 2000 } else { 100 };
+        let durations_ms = if are_faults_early { 4000..6000 } else { 100..3000 };
         let kinds = [
             FaultKind::Crash,
             FaultKind::Crash,
@@ -149,8 +149,11 @@ impl Round {
             // Another member must stay with the old version, because a migration cannot be rolled back.
             let can_wait = staying >= 2 && machines.last().is_some_and(|machine| members.contains_key(machine));
             let kind = if kind == FaultKind::Upgrade && !can_wait { FaultKind::Stop } else { kind };
+            // With the extra response time, a paused or partitioned member never counts as down.
+            let is_silent = matches!(kind, FaultKind::Pause | FaultKind::Partition);
+            let kind = if are_faults_early && is_silent && faults.is_empty() { FaultKind::Crash } else { kind };
             let count = if kind == FaultKind::Partition { random.random_range(1..=2) } else { 1 };
-            let (delay_ms, duration_ms) = (random.random_range(0..1000), random.random_range(shortest_ms..3000));
+            let (delay_ms, duration_ms) = (random.random_range(0..1000), random.random_range(durations_ms.clone()));
             if faults.is_empty() || random.random_bool(0.4) {
                 faults.push(Fault {
                     kind,
