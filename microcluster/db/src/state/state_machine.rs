@@ -138,6 +138,8 @@ impl StateMachine {
         let fetch = self.fetch.get().ok_or(WriterError::Ended)?;
         let (index, file) = fetch(least, self.dir.clone()).await.ok_or(WriterError::Ended)?;
         let position = self.retry(|| self.writer.install(file.path().to_owned(), index)).await?;
+        // A leader has skipped the restore that its caller waits for. The caller sends it again, and gets the outcome.
+        self.shared.waiters.close();
         let applied = position.last_applied.map_or(0, |log_id| log_id.index);
         entries.retain(|entry| entry.log_id.index > applied);
         Ok(entries)
