@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cluster_tests::eventually;
+use cluster_tests::{DEADLINE, eventually};
 use futures_util::future::join_all;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use self::checker::{History, Tenure};
 use self::holders::{Holder, Kind, Site};
 use self::operations::Operation;
-use crate::clients::Session;
+use crate::clients::{Run, Session};
 use crate::test_bed::assert_whole;
 use crate::{assert_none, setting};
 
@@ -71,6 +71,7 @@ async fn a_revoked_caller_writes_nothing_and_reads_nothing_newer() {
         site.bed.cluster.members.iter().map(|member| member.log().matches("receiving a snapshot").count()).sum();
     println!("access: {counts:?}, {snapshots} snapshots received; {history}");
     assert_none(&history.violations());
+    assert_none(&history.never_rejected);
     assert!(snapshots > 0 || !counts.contains_key(&Absence::Snapshot), "no member needed a snapshot");
     assert_whole(&site.bed.cluster).await;
     history.finds_what_is_planted();
@@ -113,18 +114,26 @@ async fn run_round(site: &mut Site, notes: &Notes, round: usize, absence: Absenc
         site.compact_log(present).await;
     }
 
-    let until_rejected = join_all(uses().map(async |(holder, operation): (_, Operation)| {
-        while !matches!(operation.attempt(holder, absent, &run, notes, false).await, Some(401 | 403)) {
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-    }));
-    let (rejected, ()) = tokio::join!(
-        tokio::time::timeout(cluster_tests::DEADLINE * 2, until_rejected),
-        bring_back(site, absent, absence)
-    );
-    rejected.expect("the member rejects all revoked callers in the end");
+    let retries = join_all(uses().map(|(holder, operation)| until_rejected(holder, operation, absent, &run, notes)));
+    tokio::join!(retries, bring_back(site, absent, absence));
     notes.lock().unwrap().caught_up_at.push(run.now());
     clients
+}
+
+async fn until_rejected(holder: &Holder, operation: Operation, member: usize, run: &Run, notes: &Notes) {
+    let mut statuses = Vec::new();
+    let retry = async {
+        while !matches!(statuses.last(), Some(Some(401 | 403))) {
+            statuses.push(operation.attempt(holder, member, run, notes, false).await);
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    };
+    if tokio::time::timeout(DEADLINE, retry).await.is_err() {
+        let (Holder { kind, round, .. }, count, last) = (holder, statuses.len(), statuses.last());
+        let text =
+            format!("{operation:?} of {kind:?} in round {round}: {count} attempts ended, the last with {last:?}");
+        notes.lock().unwrap().never_rejected.push(text);
+    }
 }
 
 async fn keep_trying(holder: Arc<Holder>, mut session: Session, notes: Notes) {

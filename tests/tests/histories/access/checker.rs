@@ -18,6 +18,8 @@ pub struct History {
     /// For each round, a time before its secret was written, and one after all members had its revocations.
     pub secrets_at: Vec<u64>,
     pub caught_up_at: Vec<u64>,
+    /// The revoked callers that the returning member had not rejected by the deadline.
+    pub never_rejected: Vec<String>,
     /// The numbers that the database has at the end.
     pub written: BTreeSet<u64>,
 }
@@ -115,6 +117,7 @@ impl fmt::Display for History {
             self.written.len()
         )?;
         writeln!(f, "responses after a revocation: {statuses:?}")?;
+        writeln!(f, "never rejected: {:?}", self.never_rejected)?;
         writeln!(f, "violations: {:?}", counts(violations.iter().map(|(violation, _)| *violation)))?;
         writeln!(f, "  by round: {:?}", counts(violations.iter().map(|(_, attempt)| attempt.round)))?;
         writeln!(f, "  by holder: {:?}", counts(violations.iter().map(|(_, attempt)| attempt.kind)))?;
