@@ -297,6 +297,23 @@ async fn a_restore_killed_at_any_step_is_done_everywhere_or_nowhere() {
     }
 }
 
+/// As after a change of the leader between the distribution of the file and the log entry.
+#[tokio::test]
+async fn a_restore_returns_although_the_leader_lacks_its_file() {
+    let cluster = steppable_cluster(3).await;
+    let leader = cluster.leader().await;
+    let asked = &cluster.members[(leader + 1) % 3];
+    let client = asked.client().timeout(DEADLINE);
+    let mut restore = Box::pin(client.restore(std::io::Cursor::new("CREATE TABLE t (a);"), false));
+    until_held(&[asked], "restore sent", &mut restore).await.expect("the member sends the file");
+    let mut files = std::fs::read_dir(cluster.members[leader].dir().join("database/state")).unwrap().flatten();
+    let file = files.find(|file| file.file_name().to_string_lossy().starts_with("restore-")).unwrap();
+    std::fs::remove_file(file.path()).unwrap();
+    asked.release();
+    restore.await.unwrap();
+    cluster.members[leader].sql("SELECT a FROM t").await;
+}
+
 /// Each write is one of two rows with the same number, so a backup between two writes has pairs alone.
 #[tokio::test]
 async fn a_backup_of_a_busy_cluster_is_consistent() {
