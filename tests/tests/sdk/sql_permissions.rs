@@ -359,6 +359,24 @@ async fn no_way_around_the_permissions_works() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_has_missed_a_wider_grant_does_not_forbid() {
+    let mut cluster = start(3).await;
+    let leader = cluster.leader().await;
+    let (stale, admin) = ((leader + 1) % 3, cluster.member(leader).client());
+    let reader = user(cluster.member(stale), "reporting", &SqlPermissions::default().read(tables(&["products"]))).await;
+    let read = async |table: &str| {
+        let request = SqlRequest::new(format!("SELECT * FROM {table}"));
+        reader.sql(&request.with_consistency(microcluster_client::Consistency::Local)).await
+    };
+    assert_eq!(read("orders").await.unwrap_err().code(), Some(403));
+
+    cluster.partition(&[stale]);
+    admin.grant_sql("reporting", &SqlPermissions::default().read(tables(&["products", "orders"]))).await.unwrap();
+    assert_eq!(read("orders").await.unwrap_err().code(), Some(503));
+    read("products").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reader_does_not_write_and_grants_can_change() {
     let cluster = start(1).await;
     let (member, admin) = (cluster.member(0), cluster.member(0).client());

@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt;
+use http::StatusCode;
 use parking_lot::Mutex;
 use tracing::{Instrument, Span};
 
@@ -114,6 +115,11 @@ async fn forward_or_handle(
         let usual = state.settings().request_timeout.filter(|_| !route.is_core());
         let may_use_cache = !route.is_core() && request.method().is_safe();
         let response = within(route.timeout.or(usual), (route.handler)(std::mem::take(request), state)).await;
+        if let Some(access) = access.filter(|_| response.status() == StatusCode::FORBIDDEN)
+            && let Err(e) = Box::pin(access.confirm_rejection()).await
+        {
+            break 'response e.into_response();
+        }
         match access.filter(|_| may_use_cache).and_then(Revocation::check) {
             Some(check) => check.await.map_or_else(|e| Error::from(e).into_response(), |()| response),
             None => response,

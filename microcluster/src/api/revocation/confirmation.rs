@@ -11,8 +11,9 @@ use futures_util::FutureExt;
 use hyper::body::Frame;
 
 use super::Revocation;
+use crate::cluster::includes;
 use crate::db::methods::*;
-use crate::db::{self, AccessCheck, Authorization, Database, Denial};
+use crate::db::{self, AccessCheck, Authorization, Consistency, Database, Denial};
 use crate::error::Error;
 
 /// How long a request that also works without a quorum waits for a read barrier.
@@ -43,6 +44,18 @@ impl Revocation {
         if let Some(database) = self.database().filter(|database| database.status().has_quorum) {
             let timeout = database.extend_timeout(BARRIER_TIMEOUT);
             drop(tokio::time::timeout(timeout, barrier(&database, self.authorization())).await);
+        }
+        self.verdict()
+    }
+
+    /// Called before a 403, which clients take for final. Fails if the request may have run with fewer SQL permissions
+    /// than its user has by now.
+    pub(in crate::api) async fn confirm_rejection(&self) -> Result<(), Error> {
+        let used = self.0.sql.lock().last().cloned().filter(|_| !self.is_revoked());
+        let Some((used, credential)) = used.zip(self.0.credential.as_ref()) else { return Ok(()) };
+        let grants = self.0.state.joined_node()?.users.stored_grants(&credential.user, Consistency::Linearizable).await;
+        if !grants.is_ok_and(|grants| includes(&used, &grants.permissions(&credential.user))) {
+            self.authorization().deny(Denial::Unconfirmed);
         }
         self.verdict()
     }
