@@ -123,7 +123,11 @@ async fn supervise(cluster: &mut TestCluster, check: &str) -> Outcome {
                 assert_eq!(rows, [[json!(400)]], "{} returns wrong values", member.name());
                 reads += 1;
             }
-            corrupt += usize::from(member.client().probe().await.is_ok_and(|probe| probe.corruption.is_some()));
+            // The source of a rebuild can become corrupt after its check, and then sends no snapshot.
+            let steps = member.client().progress().await.unwrap_or_default();
+            let lacks_source = steps.iter().any(|step| step.member == member.name().as_str() && step.error.is_some());
+            let is_corrupt = member.client().probe().await.is_ok_and(|probe| probe.corruption.is_some());
+            corrupt += usize::from(is_corrupt || lacks_source && steps.iter().all(|step| step.damage.is_none()));
         }
         if corrupt + out_of_service == 3 {
             return Ok(Outcome::NeedsOperator);
