@@ -1,4 +1,4 @@
-//! Daemons of a product in the test process: hooks and upgrades.
+//! Daemons of an application in the test process: hooks, additional servers and upgrades.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 #[path = "../../src/testing/address.rs"]
@@ -7,6 +7,7 @@ mod hook_rollback;
 mod hooks;
 mod member;
 mod recorder;
+mod servers;
 mod upgrades;
 
 use std::panic::{RefUnwindSafe, UnwindSafe};

@@ -23,7 +23,6 @@ mod replica_comparison;
 mod resources;
 mod responses;
 mod restore;
-mod servers;
 mod shutdown;
 mod sql_permissions;
 mod stale_reads;

@@ -11,11 +11,14 @@ use microcluster::{
     Access, Action, App, Builder, DaemonConfig, Endpoint, Error, Hooks, InitConfig, Json, Resources, Response, Result,
     Server, State, action,
 };
-use microcluster_client::{Address, Client, Error as ClientError, Fingerprint, Name, ServerTrust};
+use microcluster_client::{Address, Client, Error as ClientError, Fingerprint, KeyPair, Name, Secret, ServerTrust};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use cluster_tests::self_signed;
+fn self_signed(name: &str) -> KeyPair {
+    let pair = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+    KeyPair { cert: pair.cert.pem(), key: Secret::new(pair.signing_key.serialize_pem()), ca: String::new() }
+}
 
 async fn member_name(state: State) -> Json<Option<Name>> {
     Json(state.name())
