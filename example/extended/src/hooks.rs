@@ -67,6 +67,12 @@ impl Hooks for LoggingHooks {
         Ok(())
     }
 
+    async fn on_member_update(&self, _state: &State, before: &MemberLocal, after: &MemberLocal) -> Result<()> {
+        let (from, to) = (before.address, after.address);
+        info!(name = %after.name, %from, %to, "on_member_update: another member has a new address or certificate");
+        Ok(())
+    }
+
     async fn on_heartbeat(&self, _state: &State, roles: &BTreeMap<Name, RoleStatus>) -> Result<()> {
         info!(?roles, "on_heartbeat: the leader has checked the members");
         Ok(())
