@@ -18,7 +18,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -54,8 +54,8 @@ class Member:
             self.address = "{}:{}".format(*unused.getsockname())
         self.start()
 
-    def start(self, *flags: str) -> None:
-        command = [str(self.binaries / "microclusterd"), "--state-dir", str(self.state), "--verbose", *flags]
+    def start(self, *flags: str, wrapper: Sequence[str] = ()) -> None:
+        command = [*wrapper, str(self.binaries / "microclusterd"), "--state-dir", str(self.state), "--verbose", *flags]
         with self.state.with_suffix(".log").open("a") as log:
             self.process = subprocess.Popen(command, env=self.environment, stdout=log, stderr=log)
 
