@@ -28,7 +28,7 @@ const CREDENTIALS_MAX: usize = 32;
 #[derive(Debug, Args)]
 pub struct Arguments {
     /// Address at which clients reach the API server, if it differs from the advertised address
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = without_scheme)]
     server: Option<String>,
     /// User to issue the token for; a user that does not exist is created in the admins group
     #[arg(long, value_name = "NAME", default_value = "kubectl")]
@@ -123,6 +123,15 @@ fn plug_in(issuer: &Issuer) -> Value {
         "command": "kubectl",
         "args": arguments,
     }})
+}
+
+/// Also accepts a URL, which kubectl's flag of the same name takes.
+fn without_scheme(server: &str) -> Result<String, &'static str> {
+    match server.split_once("://") {
+        None => Ok(server.to_owned()),
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => Ok(rest.trim_end_matches('/').to_owned()),
+        Some(_) => Err("the API server requires TLS; give HOST:PORT or https://HOST:PORT"),
+    }
 }
 
 /// How clients reach and verify the API server of a member. `server` overrides its address.
