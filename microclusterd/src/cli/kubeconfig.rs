@@ -186,3 +186,16 @@ fn config(servers: &[(Name, Value)], user: &Name, credential: &Value) -> Value {
         "users": [{"name": user, "user": credential}],
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_server_may_be_an_https_url() {
+        for server in ["[::1]:6443", "https://[::1]:6443", "HTTPS://[::1]:6443/"] {
+            assert_eq!(without_scheme(server).as_deref(), Ok("[::1]:6443"));
+        }
+        assert!(without_scheme("http://[::1]:6443").is_err());
+    }
+}
