@@ -306,9 +306,9 @@ async fn a_restore_returns_although_the_leader_lacks_its_file() {
     let client = asked.client().timeout(DEADLINE);
     let mut restore = Box::pin(client.restore(std::io::Cursor::new("CREATE TABLE t (a);"), false));
     until_held(&[asked], "restore sent", &mut restore).await.expect("the member sends the file");
-    let mut files = std::fs::read_dir(cluster.members[leader].dir().join("database/state")).unwrap().flatten();
+    let mut files = fs::read_dir(cluster.members[leader].dir().join("database/state")).unwrap().flatten();
     let file = files.find(|file| file.file_name().to_string_lossy().starts_with("restore-")).unwrap();
-    std::fs::remove_file(file.path()).unwrap();
+    fs::remove_file(file.path()).unwrap();
     asked.release();
     restore.await.unwrap();
     cluster.members[leader].sql("SELECT a FROM t").await;
