@@ -76,12 +76,15 @@ impl Command {
                 match name.as_str() {
                     "server" => {}
                     "cluster" => {
-                        if let Some(advice) = token_advice(&client.tokens().await.unwrap_or_default()) {
+                        if let Some(advice) = token_advice(&outdated_tokens(client).await) {
                             note(&advice);
                         }
                         mismatches::check_member(client).await;
                     }
-                    _ => servers::warn(client.server_reports().await.unwrap_or_default().get(&name)),
+                    _ => match servers::reports(client).await {
+                        Ok(reports) => servers::warn(reports.unwrap_or_default().get(&name)),
+                        Err(error) => note(&format!("Cannot check the server: {error}. Run `microctl servers list`.")),
+                    },
                 }
                 Ok(())
             }
@@ -148,9 +151,18 @@ async fn renew(client: &Client, name: &Name, cert_names: Option<Vec<CertificateN
         ));
     }
     let renewed = client.renew_cluster_certificate(&renewal).await?;
-    // Ignores an error, because the certificate is already replaced.
-    let tokens = client.tokens().await.unwrap_or_default();
-    advise(&consequences(&renewed, &tokens))
+    advise(&consequences(&renewed, &outdated_tokens(client).await))
+}
+
+/// The unused join tokens. An error only prints a warning, because the cluster certificate is already replaced.
+async fn outdated_tokens(client: &Client) -> Vec<TokenRecord> {
+    client.tokens().await.unwrap_or_else(|error| {
+        note(&format!(
+            "Cannot list the join tokens: {error}. Unused tokens pin the old certificate; `microctl tokens list` shows \
+             their replacements."
+        ));
+        Vec::new()
+    })
 }
 
 async fn rotate_signing_key(client: &Client) -> anyhow::Result<()> {
