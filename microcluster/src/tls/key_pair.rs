@@ -109,7 +109,7 @@ impl KeyPair {
         KeyPair::generate_for(request.name, &addresses)
     }
 
-    /// The same with any names beside the first one, not only addresses. Repeated names are listed once.
+    /// The same with additional names of any kind, not only addresses. Repeated names are listed once.
     pub fn generate_for(name: &str, others: &[CertificateName]) -> Result<KeyPair, KeyPairError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();

@@ -43,7 +43,7 @@ pub struct Requirement {
     /// The cause to report.
     pub denial: Denial,
     /// Applies only until the request has written or is [settled](Authorization::settle), because the request itself
-    /// may go on to change the premise.
+    /// may change the premise later.
     pub is_initial: bool,
 }
 

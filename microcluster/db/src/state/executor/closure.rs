@@ -85,7 +85,7 @@ impl Executor {
     }
 
     /// Runs the `index`th writing statement of a closure, with the random values of `stream`. A failed statement
-    /// changes nothing. It also fails if it has a hazard that `accept` rejects, or if its rows do not fit beside the
+    /// changes nothing. It also fails if it has a hazard that `accept` rejects, or if its rows do not fit with the
     /// `results_bytes` of the earlier writes.
     pub fn run_in_closure(
         &self,
