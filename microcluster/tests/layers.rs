@@ -63,7 +63,7 @@ const CYCLIC: &[&str] = &[
     "db/src/entry",
     "db/src/raft/network",
     "db/src/state",
-    "db/src/state/authorizer",
+    "db/src/state/execution/authorizer",
     "db/src/state/operation",
     "db/src/state/restore",
     "db/src/state/state_machine",

@@ -43,12 +43,11 @@ use super::raft::{Consensus, PeerStream, RecoveryGeneration, Status};
 use super::rpc_server::{self, Service};
 use super::state::activity::{Kind, Listing};
 use super::state::operation::Operation;
-use super::state::{
-    Damage, DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, corruption, level,
-};
+use super::state::{Damage, DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level};
 use super::timeouts::{Timings, WriteTimeouts};
 use super::write::{AccessCheck, Authorization, Caller, Fence, Forwarder, Transactions, client};
 use crate::database::methods::*;
+use crate::state::disk::corruption;
 use crate::support::opaque::Opaque;
 use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{self, Erased, unerase};

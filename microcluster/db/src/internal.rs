@@ -14,9 +14,9 @@ pub use crate::raft::{
 };
 pub use crate::sql::{Pragma, Verb, created_tables, identifier, tokens};
 pub use crate::state::activity;
-pub use crate::state::authorizer::is_reserved;
-pub use crate::state::corruption::DIVERGENCE_NOTE;
+pub use crate::state::disk::corruption::DIVERGENCE_NOTE;
 pub use crate::state::dump::DUMP_BYTES_MAX;
+pub use crate::state::execution::authorizer::is_reserved;
 pub use crate::state::operation::{check_hooks, without_depth_limit};
 pub use crate::state::restore::{ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, load_sql};
 pub use crate::state::{

@@ -50,7 +50,7 @@ pub use rusqlite;
 pub use rusqlite::{TransactionBehavior, params_from_iter};
 pub use sql::TransactionControl;
 pub use state::Watch;
-pub use state::determinism::{declare_deterministic, register_functions};
+pub use state::execution::determinism::{declare_deterministic, register_functions};
 pub use timeouts::WriteTimeouts;
 pub use write::{AsyncPrepared, AsyncSavepoint, AsyncTransaction, OptionalExtension, Prepared, Savepoint, Transaction};
 

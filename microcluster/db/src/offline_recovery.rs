@@ -20,13 +20,14 @@ use super::entry::{
     ERA_TERMS, Entry, IncomingSnapshot, LogId, NOBODY, NodeId, Peer, StoredMembership, Vote, is_restore,
 };
 use super::log::{LogError, LogOptions, LogStore, LogView};
-use super::state::page_checksums::PageChecksums;
 use super::state::{
-    Applier, ApplyError, Damage, PinnedSnapshot, Position, Readers, SnapshotError, corruption, open_read_only,
-    put_position, read_position, recovery_history, restore, state_file,
+    Applier, ApplyError, Damage, PinnedSnapshot, Position, Readers, SnapshotError, open_read_only, put_position,
+    read_position, recovery_history, restore, state_file,
 };
 use super::support::files;
 use super::support::progress::Meter;
+use crate::state::disk::corruption;
+use crate::state::disk::page_checksums::PageChecksums;
 
 pub use super::entry::RecoveryId;
 pub use super::state::recovery_history::recoveries;

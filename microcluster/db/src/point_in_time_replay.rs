@@ -8,8 +8,8 @@ use rusqlite::Connection;
 use super::entry::{
     Batch, Body, CodecError, CompletedWrite, Entry, Execution, Failure, Outcome, chunk, command_of, is_restore,
 };
-use super::state::determinism::unknown_name;
 use super::state::{Applier, ApplyError, Level, level, state_file};
+use crate::state::execution::determinism::unknown_name;
 
 /// The write-ahead log is checkpointed after this many bytes of entries.
 const CHECKPOINT_BYTES: usize = 1 << 20;

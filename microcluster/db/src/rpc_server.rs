@@ -21,8 +21,9 @@ use super::log::LogStore;
 use super::raft::network::connection::next_frame;
 use super::raft::network::message::{self, Call, Frame, Hello, Pong, Reply, VERSION, Welcome, kind};
 use super::raft::{Consensus, PeerStream, Route};
-use super::state::{Replica, corruption};
+use super::state::Replica;
 use super::write::{IN_FLIGHT_MAX, Sequencer};
+use crate::state::disk::corruption;
 
 /// How many calls of one connection run at once. Further ones wait unread. A member seldom has more in flight,
 /// including calls that it has given up, so its pings are still read and answered.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use axum::extract::Request;
 use http::{Extensions, HeaderValue, Method, Uri};
 
+use super::auth::revocation::Revocation;
 use super::caller::Caller;
-use super::revocation::Revocation;
 use super::route::{Connection, Peer};
 use crate::cluster::Credential;
 use crate::error::Error;

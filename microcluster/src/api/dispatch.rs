@@ -1,7 +1,11 @@
 //! Routes a request by its path and method, and gives it an ID, a span and metrics. `request_pipeline` then checks it,
 //! and `handler_execution` runs or forwards it.
 
+pub(super) mod audited_requests;
+pub(super) mod cors;
 mod handler_execution;
+pub(super) mod release_signal;
+pub(super) mod request_metrics;
 mod request_pipeline;
 
 use std::collections::{BTreeMap, HashMap};
@@ -24,13 +28,10 @@ use tokio::sync::Semaphore;
 use tower::Service;
 use tracing::{Instrument, Span, field};
 
-use super::access_checks::is_on_socket;
-use super::body_limits::{BODY_MAX, drain_rejected};
+use super::auth::access_checks::is_on_socket;
 use super::context::{RequestContext, RequestId};
-use super::cors::{self, AllowedOrigin};
 use super::envelope::log_error;
-use super::release_signal::ReleaseSignal;
-use super::request_metrics::Meter;
+use super::limits::body_limits::{BODY_MAX, drain_rejected};
 use super::route::{Access, Connection, ListenerKind, Route};
 use super::route_table::{health_routes, table};
 use crate::cluster::Credential;
@@ -40,6 +41,9 @@ use crate::readiness::Held;
 use crate::runtimes::Runtimes;
 use crate::state::State;
 use crate::tasks::Tasks;
+use cors::{self, AllowedOrigin};
+use release_signal::ReleaseSignal;
+use request_metrics::Meter;
 
 /// Most requests with a token that are handled at the same time, because any client may send them.
 const TOKEN_REQUESTS_MAX: usize = 64;

@@ -7,8 +7,8 @@ use http::request::Parts;
 use microcluster_client::{Address, Name};
 use serde::de::DeserializeOwned;
 
-use super::body_limits::read_body;
 use super::context::RequestContext;
+use super::limits::body_limits::read_body;
 use crate::error::Error;
 use crate::state::State;
 

@@ -12,6 +12,7 @@ pub(super) mod daemon;
 pub(super) mod database;
 pub(super) mod diagnostics;
 pub(super) mod events;
+pub(super) mod go_joiner;
 pub(super) mod health;
 pub(super) mod internal;
 pub(super) mod log_levels;

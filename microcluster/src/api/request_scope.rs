@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::admission_control::Admitted;
-use super::revocation::Revocation;
+use super::auth::revocation::Revocation;
+use super::limits::admission_control::Admitted;
 use crate::db::{Authorization, Requester};
 use crate::memory_budget::RequestMemory;
 

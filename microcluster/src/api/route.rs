@@ -13,12 +13,12 @@ use axum::response::Response;
 use http::{HeaderMap, Method, Uri};
 use microcluster_client::Fingerprint;
 
-use super::admission_control::ConnectionSlot;
+use super::auth::user_authentication::ConnectionUser;
 use super::caller::{Caller, ClientCertificates};
+use super::limits::admission_control::ConnectionSlot;
 use super::openapi::Operation;
 use super::rbac::Users;
-use super::user_authentication::ConnectionUser;
-use super::websocket_close::StreamOwner;
+use super::streams::websocket_close::StreamOwner;
 use crate::error::Error;
 use crate::state::State;
 

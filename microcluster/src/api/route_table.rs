@@ -8,6 +8,7 @@ mod daemon;
 mod database;
 mod fleet;
 mod internal;
+pub(super) mod permitted_routes;
 mod row;
 #[cfg(test)]
 mod tests;

@@ -18,7 +18,7 @@ use super::Consistency;
 use crate::Database;
 use crate::database::methods::*;
 use crate::entry::{Error, Statement};
-use crate::state::feature_level::{SELECT, from_row};
+use crate::state::versions::feature_level::{SELECT, from_row};
 use crate::state::{Level, ModuleVersions, SchemaCopy};
 use crate::write::Transaction;
 

@@ -18,9 +18,8 @@ use crate::log::{LogError, LogOptions, LogStore};
 use crate::raft::{Consensus, Options, Start};
 use crate::rpc_server::Service;
 use crate::state::activity::SHUTDOWN_GRACE;
-use crate::state::{
-    Budgets, Level, ReadScheduler, Standing, StateMachine, corruption, means_corruption, state_file, watch_space,
-};
+use crate::state::disk::corruption;
+use crate::state::{Budgets, Level, ReadScheduler, Standing, StateMachine, means_corruption, state_file, watch_space};
 use crate::support::errors::chain;
 use crate::support::opaque::Opaque;
 use crate::support::own_tasks::OwnTasks;

@@ -9,7 +9,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::entry::Error;
-use crate::state::{Findings, Replica, scrub};
+use crate::state::verification::scrub;
+use crate::state::{Findings, Replica};
 use crate::support::tasks::{blocking, io};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);

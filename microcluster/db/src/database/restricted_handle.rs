@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::{Consistency, Database};
 use crate::entry::{Error, Permissions, QueryResult, Statement, Value};
-use crate::state::{Read, Reader, local_queries};
+use crate::state::reads::local_queries;
+use crate::state::{Read, Reader};
 
 impl Database {
     /// Returns a handle for the daemon's own reads.

@@ -8,7 +8,8 @@ use crate::database::methods::*;
 use crate::entry::ValueSize as _;
 use crate::entry::{Error, QueryResult, REQUEST_BYTES_MAX, Statement, Value, places};
 use crate::sql::{Verb, contains, tokens};
-use crate::state::{Read, local_queries};
+use crate::state::Read;
+use crate::state::reads::local_queries;
 
 impl Database {
     /// Executes an SQL script in one transaction, as the REST API does. `consistency` applies if the script is

@@ -19,7 +19,7 @@ use super::scripts::without_end;
 use super::{Consistency, Database};
 use crate::entry::{Description, Error, Parameters, Statement, StatementResult, Value};
 use crate::sql::{Directive, Pragma, TransactionControl, Verb, is_bare_vacuum, tokens, unsupported_vacuum};
-use crate::state::local_queries::Limits;
+use crate::state::reads::local_queries::Limits;
 use crate::timeouts::WriteTimeouts;
 use counters::Counters;
 use settings::{Setting, Settings, supported_pragma};

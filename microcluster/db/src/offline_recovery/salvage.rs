@@ -7,10 +7,11 @@ use rusqlite::Connection;
 
 use super::{OfflineError, current, file_error};
 use crate::entry::{is_checksum_mismatch, is_corruption};
-use crate::state::integrity::{Findings, table_names};
+use crate::state::disk::corruption;
+use crate::state::disk::page_checksums::{PageChecksums, sidecar_of};
+use crate::state::open_read_only;
 use crate::state::operation::attempt;
-use crate::state::page_checksums::{PageChecksums, sidecar_of};
-use crate::state::{corruption, open_read_only};
+use crate::state::verification::integrity::{Findings, table_names};
 use crate::support::errors::ignore_missing;
 use crate::support::files;
 

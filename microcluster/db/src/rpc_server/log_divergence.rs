@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::Service;
 use crate::entry::{LogId, Vote};
 use crate::raft::AppendRequest;
-use crate::state::corruption;
+use crate::state::disk::corruption;
 
 /// How long to delay the answer that the logs differ, because the leader asks again at once.
 const HOLD: Duration = Duration::from_millis(50);

@@ -14,14 +14,14 @@ use std::path::{Path, PathBuf};
 use openraft::EntryPayload;
 use rusqlite::Connection;
 
-use super::deduplication::{self, Deduplication};
-use super::determinism::mend_checks;
-use super::executor::Executor;
-use super::idempotency;
+use super::execution::determinism::mend_checks;
+use super::execution::executor::Executor;
+use super::execution::replay::Rules;
+use super::execution::written_tables::Written;
 use super::operation::{self, without_depth_limit};
-use super::premises::AccessIndex;
-use super::replay::Rules;
-use super::written_tables::Written;
+use super::outcomes::deduplication::{self, Deduplication};
+use super::outcomes::idempotency;
+use super::reads::premises::AccessIndex;
 use crate::entry::{
     Batch, CompletedWrite, DecodeError, Entry, Execution, Failure, LogId, Outcome, Request, RequestId, Scope,
     StoredMembership,

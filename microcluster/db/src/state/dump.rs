@@ -9,7 +9,7 @@ use std::fmt::Write;
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
-use super::authorizer::{BOOKKEEPING_PREFIX, feed_of, is_cluster_table, readable_tables};
+use super::execution::authorizer::{BOOKKEEPING_PREFIX, feed_of, is_cluster_table, readable_tables};
 use super::operation;
 use crate::entry::{Error, Permissions, Value};
 use crate::sql::{identifier, tokens};

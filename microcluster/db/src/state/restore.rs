@@ -26,10 +26,10 @@ use openraft::EntryPayload;
 use rusqlite::{Connection, OptionalExtension};
 
 use super::apply::{Applier, ApplyError, is_sound, read_position};
-use super::deduplication::Deduplication;
-use super::executor::{cut, is_of_machine};
+use super::execution::executor::{cut, is_of_machine};
 use super::operation::attempt;
-use super::reader_pool::open_read_only;
+use super::outcomes::deduplication::Deduplication;
+use super::reads::reader_pool::open_read_only;
 use super::state_file;
 use crate::entry::{
     Batch, Body, CompletedWrite, Counter, DecodeError, Entry, Failure, LogId, Outcome, Request, RestoreParameters,

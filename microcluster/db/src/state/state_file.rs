@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags, ffi};
 
 use super::apply::read_position;
+use super::disk::page_checksums::sidecar_of;
 use super::operation::vfs;
-use super::page_checksums::sidecar_of;
 use super::writer::WriterError;
 use crate::support::disk_health::DiskHealth;
 use crate::support::files::{self, File, with_suffix};

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::apply::Position;
 use super::budgets::Budgets;
-use super::shortage::{Need, Retry};
+use super::disk::shortage::{Need, Retry};
 use super::writer::{Replica, Writer, WriterError};
 use crate::entry::{
     Applied, Entry, IncomingSnapshot, LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig,

@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use rusqlite::OpenFlags;
 
 use super::apply::{Applier, ApplyError};
-use super::determinism::install_for_schema;
+use super::execution::determinism::install_for_schema;
 use super::operation::{vfs, without_depth_limit};
 use super::state_machine::SnapshotError;
 use crate::entry::{Entry, IncomingSnapshot, is_restore};

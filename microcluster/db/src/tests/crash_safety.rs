@@ -10,7 +10,7 @@ use rusqlite::config::DbConfig;
 use super::seeds::seeds;
 use crate::harness::Cluster;
 use crate::sql::Script;
-use crate::state::determinism::{math, with_clock_in_checks};
+use crate::state::execution::determinism::{math, with_clock_in_checks};
 use crate::state::open_read_only;
 use crate::tests::virtual_time;
 use crate::{Consistency, Database, Error, QueryResult, Statement, Value, Verdict};

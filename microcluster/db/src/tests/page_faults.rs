@@ -21,7 +21,8 @@ use crate::entry::SnapshotSource;
 use crate::harness::disk_faults::{Fault, Image, Target};
 use crate::harness::scratch_dir;
 use crate::log::{LogError, LogOptions, LogStore};
-use crate::state::{OwnState, StateMachine, WriterError, means_corruption, open_read_only, scrub};
+use crate::state::verification::scrub;
+use crate::state::{OwnState, StateMachine, WriterError, means_corruption, open_read_only};
 use crate::support::progress::Meter;
 
 const FAULTS_PER_SEED: usize = 50;

@@ -15,7 +15,8 @@ use rand::{RngExt, SeedableRng};
 use super::seeds::seeds;
 use crate::entry::{Snapshot, Vote};
 use crate::log::{LogOptions, LogStore, open_on_disk};
-use crate::state::{Standing, StateMachine, scrub, state_file};
+use crate::state::verification::scrub;
+use crate::state::{Standing, StateMachine, state_file};
 use history::History;
 pub(super) use machine::Machine;
 

@@ -11,11 +11,12 @@ use microcluster_client::{
     UpgradeReport, UpgradeRequest,
 };
 
+use super::go_joiner;
+use crate::api::ListenerKind;
 use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, BothBodies, Flags, PathName};
-use crate::api::leader_forwarding::{self, MaybeBegun, Outcome};
-use crate::api::{ListenerKind, go_joiner};
+use crate::api::forwarding::leader_forwarding::{self, MaybeBegun, Outcome};
 use crate::cluster::fleet::filter::members_where;
 use crate::cluster::join::{Claim, JoinerVersions};
 use crate::cluster::{ConfirmError, Confirmation, HookRejection, JoinerState, Membership, Peers, Removal, RemoveError};

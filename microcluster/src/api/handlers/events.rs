@@ -6,7 +6,7 @@ use http::HeaderMap;
 
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
-use crate::api::server_sent_events::{ServerSent, begins_after, stream_events};
+use crate::api::streams::server_sent_events::{ServerSent, begins_after, stream_events};
 use crate::error::Result;
 use crate::events::StoredEvent;
 use crate::state::State;

@@ -9,7 +9,7 @@ use microcluster_client::{Empty, HeartbeatInfo, Hook, MemberLocal};
 use crate::api::caller::Notification;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName};
-use crate::api::leader_forwarding::{self, Outcome};
+use crate::api::forwarding::leader_forwarding::{self, Outcome};
 use crate::backup::{BackupPhase, Backups};
 use crate::cluster::{Candidacy, HookError, Votes};
 use crate::error::{Error, Result};

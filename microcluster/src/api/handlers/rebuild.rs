@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, PathName};
-use crate::api::leader_forwarding::{self, Outcome};
+use crate::api::forwarding::leader_forwarding::{self, Outcome};
 use crate::cluster::join::rebuild_admission::RebuildRequest;
 use crate::error::Result;
 use crate::state::State;

@@ -15,10 +15,10 @@ use http::header::CONTENT_TYPE;
 use microcluster_client::{Consistency, Envelope, SqlDump};
 use serde::Deserialize;
 
+use crate::api::auth::sql_access::CallerDatabase;
 use crate::api::envelope::json_response;
 use crate::api::extract::{Body, Flags};
 use crate::api::internal_error_mapping::of_given_sql;
-use crate::api::sql_access::CallerDatabase;
 use crate::backup::Restores;
 use crate::db::methods::*;
 use crate::db::{self, Contents, DUMP_BYTES_MAX, Database, QueryResult, Statement, WriteForm, written_rows};

@@ -5,9 +5,9 @@ use microcluster_client::{Empty, SqlGrant, SqlPermissions, TablePattern};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::api::auth::sql_access::module_tables;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::Body;
-use crate::api::sql_access::module_tables;
 use crate::error::Result;
 use crate::state::State;
 

@@ -8,12 +8,12 @@ use microcluster_client::{
     TablePattern, UserRecord, UserRemoval, UserRequest, WhoAmI,
 };
 
+use crate::api::auth::session_cookies::{COOKIE_BYTES_MAX, with_cookie};
+use crate::api::auth::user_authentication::issued_token;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName};
-use crate::api::session_cookies::{COOKIE_BYTES_MAX, with_cookie};
-use crate::api::user_authentication::issued_token;
 use crate::cluster::{Revoked, SESSION_TIME, UserError};
 use crate::error::{Error, Result};
 use crate::oidc::Issuers;

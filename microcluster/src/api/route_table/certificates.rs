@@ -1,8 +1,8 @@
 //! Certificate routes.
 
 use super::row::{delete, get, post, put};
-use crate::api::body_limits::CERTIFICATE_BODY_MAX;
 use crate::api::handlers::certificates;
+use crate::api::limits::body_limits::CERTIFICATE_BODY_MAX;
 use crate::api::route::{Phase, Route};
 use crate::db::Level;
 

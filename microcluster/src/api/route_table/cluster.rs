@@ -4,8 +4,8 @@ use microcluster_client::Empty;
 
 use super::FILTER_ERRORS;
 use super::row::{delete, get, patch, post, put};
-use crate::api::body_limits::CONTROL_BODY_MAX;
 use crate::api::handlers::{cluster, events};
+use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::api::openapi::Success;
 use crate::api::rbac::{APPROVERS, VIEWERS};
 use crate::api::route::{Access, Route};

@@ -1,8 +1,8 @@
 //! Control socket routes: bootstrap, join, shutdown and repair.
 
 use super::row::post;
-use crate::api::body_limits::CONTROL_BODY_MAX;
 use crate::api::handlers::{control, repair};
+use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::api::route::{Phase, Route};
 
 pub(super) fn routes() -> Vec<Route> {

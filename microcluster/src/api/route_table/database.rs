@@ -7,8 +7,8 @@ use microcluster_client::{SqlBatch, SqlDump, SqlRequest, SqlResults};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use super::row::{delete, get, post};
-use crate::api::body_limits::SQL_BODY_MAX;
 use crate::api::handlers::{activity, backup, bench, control_sql, database, sql};
+use crate::api::limits::body_limits::SQL_BODY_MAX;
 use crate::api::openapi::Success;
 use crate::api::rbac::VIEWERS;
 use crate::api::route::{Phase, Route};

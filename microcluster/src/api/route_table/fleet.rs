@@ -2,8 +2,8 @@
 
 use super::FILTER_ERRORS;
 use super::row::{delete, get, post};
-use crate::api::body_limits::CONTROL_BODY_MAX;
 use crate::api::handlers::{registrations, tickets};
+use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::api::rbac::{APPROVERS, VIEWERS};
 use crate::api::route::Route;
 use crate::db::Level;

@@ -2,8 +2,8 @@
 
 use http::Method;
 
-use crate::api::body_limits::CONTROL_BODY_MAX;
 use crate::api::handlers::{certificates, cluster, database, internal, rebuild, registrations, repair, users};
+use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::api::route::{Access, Phase, Route, TLS};
 use crate::db::Level;
 

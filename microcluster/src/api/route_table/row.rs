@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::Method;
 
-use crate::api::body_limits::BODY_MAX;
+use crate::api::limits::body_limits::BODY_MAX;
 use crate::api::openapi::{IntoOperation, Parameter, Success};
 use crate::api::rbac::Users;
 use crate::api::route::{Access, Handler, ListenerKind, Owner, Phase, Route, UNIX, UNIX_AND_TLS, WhileStopping, erase};

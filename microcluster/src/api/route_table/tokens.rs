@@ -1,8 +1,8 @@
 //! Join token routes.
 
 use super::row::{delete, get, post};
-use crate::api::body_limits::CONTROL_BODY_MAX;
 use crate::api::handlers::tokens;
+use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::api::route::Route;
 
 pub(super) fn routes() -> Vec<Route> {

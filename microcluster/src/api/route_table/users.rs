@@ -2,11 +2,11 @@
 
 use microcluster_client::{Empty, SignedIn};
 
+use super::permitted_routes;
 use super::row::{delete, get, post, put};
-use crate::api::body_limits::CONTROL_BODY_MAX;
 use crate::api::handlers::{sql_grants, users};
+use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::api::openapi::Success;
-use crate::api::permitted_routes;
 use crate::api::route::{Access, Phase, Route};
 use crate::db::Level;
 

@@ -283,7 +283,7 @@ const WRITE_LOCK: &str = "
 /// Also records that all members enforce SQL permissions.
 ///
 /// `core_cluster_sql_grants` has the permissions of each group as JSON. `core_cluster_idempotency_keys` is written by
-/// the state machine: see `db/state/idempotency.rs`.
+/// the state machine: see `db/state/outcomes/idempotency.rs`.
 const SQL_PERMISSIONS: &str = "
 CREATE TABLE core_cluster_sql_grants (group_name TEXT PRIMARY KEY, permissions TEXT NOT NULL);
 CREATE TABLE core_cluster_idempotency_keys (

@@ -11,7 +11,7 @@ use crate::database::methods::*;
 use crate::database::{Consistency, WriteForm, WriteOptions};
 use crate::entry::{Description, Error, QueryResult, Statement, StatementResult, Value};
 use crate::sql::{Verb, contains, names_last_write, unused_temporary};
-use crate::state::local_queries::{self, Limits};
+use crate::state::reads::local_queries::{self, Limits};
 
 /// The statements of a request, and where the caller's statements are among them.
 struct Request {

@@ -10,7 +10,7 @@ use super::{Session, SessionError};
 use crate::database::Consistency;
 use crate::entry::{Error, Statement, StatementResult};
 use crate::sql::tokens;
-use crate::state::local_queries::Limits;
+use crate::state::reads::local_queries::Limits;
 use crate::write::AsyncTransaction;
 
 impl Session {

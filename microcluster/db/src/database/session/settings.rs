@@ -4,7 +4,7 @@ use super::Session;
 use crate::entry::{Error, Statement};
 pub(super) use crate::sql::Setting;
 use crate::sql::{Directive, Pragma, UNCHECKED, Verb, unsupported_setting};
-use crate::state::authorizer::denied_directive;
+use crate::state::execution::authorizer::denied_directive;
 
 /// The settings that differ from their defaults, one bit each.
 #[derive(Debug, Clone, Copy, Default)]

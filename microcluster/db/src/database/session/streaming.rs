@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Session, SessionError};
 use crate::database::blocking;
 use crate::entry::{Failure, Parameters, Shortage, Spool, Statement, StatementResult, Value};
-use crate::state::local_queries::Limits;
+use crate::state::reads::local_queries::Limits;
 
 /// The size of the values that a streamed result keeps in memory.
 const MEMORY_BYTES: usize = 8 << 20;

@@ -9,8 +9,9 @@ use super::{Session, SessionError, Step};
 use crate::database::{Consistency, Database};
 use crate::entry::{Description, Error, Statement, StatementResult};
 use crate::sql::{TransactionControl, Verb};
-use crate::state::local_queries::Limits;
-use crate::state::{ReadTransaction, Replica, local_queries};
+use crate::state::reads::local_queries;
+use crate::state::reads::local_queries::Limits;
+use crate::state::{ReadTransaction, Replica};
 use crate::write::AsyncTransaction;
 
 /// The name of the savepoint around a batch. SQL cannot contain it.

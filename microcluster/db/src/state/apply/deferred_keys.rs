@@ -6,7 +6,7 @@
 
 use rusqlite::Connection;
 
-use crate::state::executor::Executor;
+use crate::state::execution::executor::Executor;
 
 /// The probe's table, which is empty between requests. It is part of the cluster's own schema from
 /// [`Level::EXACT_COMMITS`](crate::state::Level::EXACT_COMMITS) on.

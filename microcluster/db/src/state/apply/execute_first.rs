@@ -27,9 +27,9 @@ use crate::entry::{
 };
 use crate::state::Rules;
 use crate::state::activity::{Activity, Kind, Listing};
-use crate::state::corruption::means_corruption;
-use crate::state::determinism::Hazard;
-use crate::state::executor::cut;
+use crate::state::disk::corruption::means_corruption;
+use crate::state::execution::determinism::Hazard;
+use crate::state::execution::executor::cut;
 use crate::state::operation::{self, Operation, Quotas, Stopped};
 use crate::support::client_key::ClientKey;
 

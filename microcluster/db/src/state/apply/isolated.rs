@@ -11,9 +11,9 @@ use rusqlite::Connection;
 
 use super::{Applier, ApplyError, Place, RESET, rolled_back};
 use crate::entry::{CompletedWrite, Entry, Failure, Outcome, Request, is_corruption};
-use crate::state::executor::{cut, is_of_machine};
+use crate::state::execution::executor::{cut, is_of_machine};
+use crate::state::execution::schema_copy::SchemaCopy;
 use crate::state::operation;
-use crate::state::schema_copy::SchemaCopy;
 use crate::support::errors::chain;
 
 impl Applier {

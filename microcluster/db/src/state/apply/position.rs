@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 
 use super::ApplyError;
 use crate::entry::{LogId, StoredMembership};
-use crate::state::executor::Executor;
+use crate::state::execution::executor::Executor;
 
 /// The position of the state in the log. The table is in the state file, so it changes in the same transactions.
 pub(super) const TABLE: &str = "CREATE TABLE IF NOT EXISTS microcluster_raft(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Operation, Stopped, allocator};
 use crate::state::Executor;
-use crate::state::determinism::clock;
+use crate::state::execution::determinism::clock;
 
 /// Fails with the cause and its remedy.
 pub fn check_hooks() -> Result<(), String> {

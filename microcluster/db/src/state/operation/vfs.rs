@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags, ffi};
 
 use super::{Stopped, note_fault};
-use crate::state::page_checksums::{FileKind, PageChecksums};
+use crate::state::disk::page_checksums::{FileKind, PageChecksums};
 use growth::Growth;
 use member_files::MemberFile;
 use verification::Verification;

@@ -7,8 +7,8 @@ use rusqlite::functions::FunctionFlags;
 use rusqlite::{Connection, OpenFlags};
 
 use crate::entry::is_corruption;
-use crate::state::determinism::install_for_schema;
-use crate::state::executor::is_of_machine;
+use crate::state::execution::determinism::install_for_schema;
+use crate::state::execution::executor::is_of_machine;
 use crate::state::operation::{self, vfs};
 
 const STEPS_PER_CHECK: i32 = 10_000;

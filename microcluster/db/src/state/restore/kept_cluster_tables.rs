@@ -6,9 +6,9 @@ use rusqlite::{Connection, Row};
 
 use crate::sql::identifier;
 use crate::state::apply::ApplyError;
-use crate::state::authorizer::{BOOKKEEPING_PREFIX, SEQUENCES, is_cluster_table};
-use crate::state::determinism::install_for_schema;
 use crate::state::dump::{columns, rowid_name};
+use crate::state::execution::authorizer::{BOOKKEEPING_PREFIX, SEQUENCES, is_cluster_table};
+use crate::state::execution::determinism::install_for_schema;
 use crate::state::state_file;
 
 /// Copies the tables of the cluster and of the replication from `present` into `file`, in one transaction.

@@ -13,12 +13,12 @@ use super::{go_daemon, integrity, warnings};
 use crate::entry::{Statement, Value, is_corruption};
 use crate::sql::identifier;
 use crate::state::Rules;
-use crate::state::determinism::allow_list::TABLE_MODULES;
-use crate::state::determinism::mend_checks;
 use crate::state::dump::{columns, rowid_name};
-use crate::state::executor::rejected_key;
-use crate::state::feature_level::{Level, level};
+use crate::state::execution::determinism::allow_list::TABLE_MODULES;
+use crate::state::execution::determinism::mend_checks;
+use crate::state::execution::executor::rejected_key;
 use crate::state::state_file::set_journal_mode;
+use crate::state::versions::feature_level::{Level, level};
 
 /// The size limit of the rows that a restore takes from the cluster's own tables, because they go through the log.
 const KEPT_BYTES_MAX: usize = 8 << 20;

@@ -10,7 +10,7 @@ use rusqlite::limits::Limit;
 
 use super::connection;
 use crate::sql::begins_with;
-use crate::state::determinism::with_clock_in_checks;
+use crate::state::execution::determinism::with_clock_in_checks;
 use crate::state::{SnapshotError, check_space};
 
 /// The longest statement: two digits for each byte of the largest value.

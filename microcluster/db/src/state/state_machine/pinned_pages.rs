@@ -17,10 +17,10 @@ use rusqlite::{Connection, ffi};
 use super::consistent_snapshot::{PinnedSnapshot, SnapshotError};
 use super::disk_space::{RESERVE_BYTES, free_bytes};
 use crate::entry::SnapshotMeta;
+use crate::state::disk::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use crate::state::operation::vfs::MainFile;
-use crate::state::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use crate::state::state_file;
-use crate::state::wal_limit::{Hold, Holder};
+use crate::state::wal::limit::{Hold, Holder};
 use crate::state::writer::Replica;
 use crate::support::files::{File, with_suffix};
 

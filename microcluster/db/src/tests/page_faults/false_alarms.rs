@@ -11,8 +11,9 @@ use rusqlite::Connection;
 
 use crate::harness::disk_faults::Image;
 use crate::harness::scratch_dir;
-use crate::state::page_checksums::{Attached, PageChecksums, sidecar_of};
-use crate::state::{Findings, WriterError, scrub, state_file};
+use crate::state::disk::page_checksums::{Attached, PageChecksums, sidecar_of};
+use crate::state::verification::scrub;
+use crate::state::{Findings, WriterError, state_file};
 use crate::support::disk_health::DiskHealth;
 use crate::support::fuzz::scaled;
 use crate::tests::seeds::seeds;

@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::run::Run;
 use crate::entry::{Error, Value};
-use crate::state::local_queries::Limits;
+use crate::state::reads::local_queries::Limits;
 use crate::state::{Analysis, Footprint};
 
 /// The rows that the transactions of a group have written, by the table's name in lower case. Undone writes stay.

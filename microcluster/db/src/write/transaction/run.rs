@@ -10,9 +10,9 @@ use super::savepoint::Mark;
 use super::trial::Trial;
 use crate::entry::{Body, Error, Permissions, QueryResult, REQUEST_BYTES_MAX, Scope, Seed, Seeded, Statement, Value};
 use crate::sql::{Script, TransactionControl, Verb, tokens};
-use crate::state::determinism::Hazard;
-use crate::state::local_queries::Limits;
+use crate::state::execution::determinism::Hazard;
 use crate::state::operation::{Operation, Stopped, allocated_bytes};
+use crate::state::reads::local_queries::Limits;
 use crate::state::{Analysis, Effects, Executor, Queried, Replica, run_query};
 use crate::write::forwarder::Recorded;
 

@@ -15,8 +15,8 @@ use super::overlap::Test;
 use super::run::{Run, affected, lock_lost};
 use crate::entry::{Error, QueryResult, Statement, Value};
 use crate::state::Analysis;
-use crate::state::local_queries::{Limits, select};
 use crate::state::operation::{Operation, Stopped};
+use crate::state::reads::local_queries::{Limits, select};
 use crate::write::durations::TRIAL_TIME_MAX;
 
 /// One call on trial.

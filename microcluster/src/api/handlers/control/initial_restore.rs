@@ -11,11 +11,11 @@ use microcluster_client::{ControlRequest, RestoreReport};
 use tokio::sync::{mpsc, oneshot};
 
 use super::initialise;
-use crate::api::body_limits::CONTROL_BODY_MAX;
 use crate::api::context::RequestContext;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Flags, parse_object};
 use crate::api::handlers::backup::{CHUNKS_MAX, Upload};
+use crate::api::limits::body_limits::CONTROL_BODY_MAX;
 use crate::error::{Error, Result};
 use crate::state::{InitialRestore, State};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::StatusCode;
 use microcluster_db::internal::support::held::Held;
 
-use crate::api::revocation::Revocation;
+use crate::api::auth::revocation::Revocation;
 use crate::db::Session;
 use crate::error::{Error, Result};
 use crate::fair_share::{ClientKey, FairShare, Share};

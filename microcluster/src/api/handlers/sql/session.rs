@@ -13,12 +13,12 @@ use serde::Deserialize;
 
 use super::held_sessions::{HeldSessions, OpenSession};
 use super::{respond, with_timeout};
-use crate::api::admission_control::client_key;
+use crate::api::auth::revocation::CancelOnDisconnect;
+use crate::api::auth::sql_access::CallerDatabase;
 use crate::api::context::RequestContext;
 use crate::api::extract::{Body, Flags};
 use crate::api::internal_error_mapping::of_given_sql;
-use crate::api::revocation::CancelOnDisconnect;
-use crate::api::sql_access::CallerDatabase;
+use crate::api::limits::admission_control::client_key;
 use crate::db::{Database, QueryResult, Session, Statement, StatementResult, written_rows};
 use crate::error::{Error, Result};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rusqlite::{Connection, ffi};
 
 use super::{Inner, METHODS, call, read_unverified, verification};
-use crate::state::page_checksums::PageChecksums;
+use crate::state::disk::page_checksums::PageChecksums;
 
 /// From SQLite's WAL format: the wal-index is mapped in regions of this size, and starts with two copies of its header.
 const INDEX_REGION_BYTES: c_int = 32 << 10;

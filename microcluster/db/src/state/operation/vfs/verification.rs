@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rusqlite::ffi;
 
 use super::noted;
-use crate::state::page_checksums::{FileKind, PageChecksums};
+use crate::state::disk::page_checksums::{FileKind, PageChecksums};
 
 /// From SQLite's WAL format: the position of `mxFrame` among the 32-bit words of the wal-index.
 const COMMITTED_FRAMES_WORD: usize = 4;

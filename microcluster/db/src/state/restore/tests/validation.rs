@@ -3,7 +3,7 @@
 use rusqlite::functions::FunctionFlags;
 
 use super::*;
-use crate::state::determinism::math;
+use crate::state::execution::determinism::math;
 
 /// The table by which a file counts as the state of a cluster.
 const CLUSTER: &str = "CREATE TABLE core_schema(kind TEXT PRIMARY KEY, version INTEGER);";

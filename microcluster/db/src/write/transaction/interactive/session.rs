@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::{AsyncTransaction, Command};
 use crate::entry::{Description, Error, Statement, StatementResult};
 use crate::sql::TransactionControl;
-use crate::state::local_queries::{Limits, collect};
+use crate::state::reads::local_queries::{Limits, collect};
 use crate::state::{Effects, ReadTransaction};
 
 impl AsyncTransaction {

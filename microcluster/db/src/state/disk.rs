@@ -1,0 +1,6 @@
+//! Detects and records the faults of a member's disk: corruption and a lack of space.
+
+pub(crate) mod corruption;
+pub(super) mod damage;
+pub(crate) mod page_checksums;
+pub(super) mod shortage;

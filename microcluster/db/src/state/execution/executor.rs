@@ -1,0 +1,432 @@
+//! Executes requests on a write connection. Separates deterministic outcomes, which are the same on every member, from
+//! local failures.
+
+mod autoincrement;
+mod closure;
+mod effects;
+mod error_classification;
+mod footprint;
+mod foreign_keys;
+mod hazards;
+mod permissions;
+mod progress_handler;
+mod rebuilds;
+mod request_state;
+mod reserved_names;
+mod rows;
+mod savepoints;
+mod statements;
+mod temporary;
+pub(crate) mod time_zones;
+mod unchanged_schema;
+mod virtual_tables;
+
+use std::borrow::Cow;
+use std::cell::{Cell, RefCell};
+use std::path::Path;
+use std::sync::Arc;
+
+use rusqlite::config::DbConfig;
+use rusqlite::{Connection, OpenFlags};
+
+use super::authorizer::{Guard, Mode};
+use super::determinism::{self, Environment, Hazard, UnlistedUse, clock, with_clock_in_checks};
+use super::replay::Rules;
+use super::replay::step_limits::Work;
+use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
+use super::written_tables::{WriteNotes, Written};
+use crate::entry::{AccessedTables, Failure, Permissions, QueryResult, Receipt, Request, Scope};
+use crate::state::operation;
+use crate::state::state_file::set_journal_mode;
+use error_classification::Stop;
+use hazards::Rowids;
+use request_state::RequestState;
+
+pub(crate) use closure::{Analysis, ConnectionState};
+pub(crate) use effects::Effects;
+pub(crate) use error_classification::{cut, is_of_machine};
+pub(crate) use footprint::{Footprint, KnownTables};
+pub(crate) use rebuilds::rebuild_marker;
+pub(crate) use reserved_names::rejected_key;
+pub(crate) use rows::{Limits, Queried, copy_row, fetch, query, reserve_row};
+
+/// A failure of this machine, which leaves a request without an outcome.
+pub(crate) type MachineError = rusqlite::Error;
+
+/// A connection that may write, with deterministic functions and an authorizer.
+pub(crate) struct Executor {
+    connection: Connection,
+    guard: Guard,
+    environment: Arc<Environment>,
+    work: Arc<Work>,
+    /// The rights of a closure's statements.
+    scope: Cell<Scope>,
+    /// The permissions of a restricted client whose SQL is running.
+    permissions: RefCell<Option<Arc<Permissions>>>,
+    rowids: Arc<Rowids>,
+    /// The worst hazard since [`Executor::take_hazard`].
+    hazard: RefCell<Option<Hazard>>,
+    unlisted: UnlistedUse,
+    /// A compiled statement, perhaps one that a full-text table has cached, uses something that writes may not.
+    has_unsafe_statements: Cell<bool>,
+    /// The part of the schema with reserved names; `None` if it must be read again.
+    reserved: RefCell<Option<String>>,
+    rules: Cell<Rules>,
+    /// The effects of earlier statements of the running request.
+    request_state: RefCell<RequestState>,
+    cache_size: CacheSize,
+    /// The random start of privileged statements, so that the text of a user never matches them in the statement cache.
+    nonce: String,
+    /// A statement has changed the schema since [`Executor::take_schema_changed`].
+    schema_changed: Cell<bool>,
+    notes: WriteNotes,
+    /// The results of `last_insert_rowid()` and `changes()` for the next statement of a closure.
+    seen: Cell<Option<ConnectionState>>,
+    effects: Cell<Effects>,
+    written_rows: Cell<Option<Vec<i64>>>,
+    /// `last_insert_rowid()` after each statement of the last request, unless it was a script.
+    rowids_after: RefCell<Vec<i64>>,
+}
+
+impl Executor {
+    /// Opens the file, creating it if it is absent.
+    pub fn open(path: &Path) -> rusqlite::Result<Executor> {
+        Executor::open_with(path, |_| Ok(()))
+    }
+
+    /// As [`Executor::open`], for transactions. Their queries may use the application's functions for reads.
+    pub fn open_for_transactions(path: &Path) -> rusqlite::Result<Executor> {
+        Executor::open_with(path, determinism::install_for_reads)
+    }
+
+    fn open_with(path: &Path, define: fn(&Connection) -> rusqlite::Result<()>) -> rusqlite::Result<Executor> {
+        let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        let mut connection = clock::open(path, flags)?;
+        determinism::install_declared(&connection)?;
+        define(&connection)?;
+        let unlisted = UnlistedUse::new(&connection)?;
+        connection.set_prepared_statement_cache_capacity(STATEMENTS_CACHED);
+        // With WAL and synchronous=NORMAL, a power loss may undo the newest transactions, but only as a whole. The log
+        // replays them.
+        set_journal_mode(&connection, "wal")?;
+        connection.execute_batch(
+            "PRAGMA synchronous = NORMAL; PRAGMA foreign_keys = ON;
+             PRAGMA wal_autocheckpoint = 0; PRAGMA journal_size_limit = 67108864; PRAGMA busy_timeout = 5000",
+        )?;
+        let environment = Arc::new(Environment::default());
+        let work = Arc::new(Work::default());
+        determinism::install(&connection, &environment, &work)?;
+        let rowids = Arc::<Rowids>::default();
+        let (written, counted) = (Arc::clone(&rowids), Arc::clone(&work));
+        connection.update_hook(Some(move |action, _: &str, table: &str, rowid: i64| {
+            counted.add_changed_row();
+            written.note(action, table, rowid);
+        }))?;
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
+        // Otherwise SQLite reads the name of a missing column as a string. An index with it would be wrong once the
+        // column exists.
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DDL, false)?;
+        let guard = Guard::install(&mut connection)?;
+        progress_handler::install(&mut connection, Arc::clone(&work), guard.clone())?;
+        let nonce = format!("/*{:032x}*/", rand::random::<u128>());
+        let executor = Executor {
+            connection,
+            guard,
+            environment,
+            work,
+            scope: Cell::new(Scope::User),
+            permissions: RefCell::default(),
+            rowids,
+            hazard: RefCell::default(),
+            unlisted,
+            has_unsafe_statements: Cell::new(false),
+            reserved: RefCell::default(),
+            rules: Cell::new(Rules::Bounded),
+            request_state: RefCell::default(),
+            cache_size: CacheSize::default(),
+            nonce,
+            schema_changed: Cell::new(false),
+            notes: WriteNotes::default(),
+            seen: Cell::default(),
+            effects: Cell::default(),
+            written_rows: Cell::default(),
+            rowids_after: RefCell::default(),
+        };
+        executor.install_rules(Rules::Bounded)?;
+        Ok(executor)
+    }
+
+    /// The connection for the database's own statements, which the authorizer does not restrict.
+    pub fn engine(&self) -> &Connection {
+        self.guard.set_mode(Mode::Engine);
+        &self.connection
+    }
+
+    /// As [`Executor::engine`], to set hooks.
+    pub fn engine_mut(&mut self) -> &mut Connection {
+        self.guard.set_mode(Mode::Engine);
+        &mut self.connection
+    }
+
+    /// Runs one of the database's own statements.
+    pub fn engine_execute(&self, sql: &str, parameters: impl rusqlite::Params) -> rusqlite::Result<usize> {
+        self.work.aside(|| self.engine().prepare_cached(&self.privileged(sql))?.execute(parameters))
+    }
+
+    /// Maps the first row of one of the database's own queries.
+    pub fn engine_query_row<T>(
+        &self,
+        sql: &str,
+        parameters: impl rusqlite::Params,
+        map: impl FnOnce(&rusqlite::Row<'_>) -> rusqlite::Result<T>,
+    ) -> rusqlite::Result<T> {
+        self.work.aside(|| self.engine().prepare_cached(&self.privileged(sql))?.query_row(parameters, map))
+    }
+
+    /// The text of one of the database's own statements in the statement cache.
+    pub fn privileged(&self, sql: &str) -> String {
+        [&self.nonce, sql].concat()
+    }
+
+    /// The text of a statement in the statement cache. It depends on the rights, because SQLite asks the authorizer
+    /// only when it compiles a statement.
+    fn keyed<'a>(&self, sql: &'a str, scope: Scope) -> Cow<'a, str> {
+        let sql = self.by_rules(sql);
+        if let Some(permissions) = &*self.permissions.borrow() {
+            return Cow::Owned(permissions.tagged(&sql));
+        }
+        match scope {
+            Scope::User => sql,
+            Scope::Core => Cow::Owned(self.privileged(&sql)),
+        }
+    }
+
+    /// The text that SQLite gets for a text of a request.
+    fn by_rules<'a>(&self, sql: &'a str) -> Cow<'a, str> {
+        if self.rules.get() >= Rules::Bounded { with_clock_in_checks(sql) } else { Cow::Borrowed(sql) }
+    }
+
+    pub fn rules(&self) -> Rules {
+        self.rules.get()
+    }
+
+    /// Whether [`Executor::set_rules`] can give this connection the present rules of the cluster.
+    pub fn has_present_rules(&self) -> bool {
+        self.rules.get() >= Rules::Bounded || Rules::of(self.engine()).is_ok_and(|present| present < Rules::Bounded)
+    }
+
+    /// Switches to the present rules of the cluster. Must not be called while a statement runs. Returns `false` if only
+    /// a newly opened connection can have these rules.
+    pub fn set_rules(&self, rules: Rules) -> rusqlite::Result<bool> {
+        // Callers set the rules after each change of the schema.
+        self.unlisted.forget_schema();
+        if self.rules.get() < Rules::Bounded && rules >= Rules::Bounded {
+            return Ok(false);
+        }
+        if self.rules.get() != rules {
+            self.install_rules(rules)?;
+        }
+        Ok(true)
+    }
+
+    fn install_rules(&self, rules: Rules) -> rusqlite::Result<()> {
+        let connection = self.engine();
+        connection.execute_batch(match rules {
+            Rules::First => "PRAGMA recursive_triggers = ON; PRAGMA trusted_schema = OFF",
+            Rules::Sqlite => "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = OFF",
+            // With a trusted schema, views can use full-text search. The authorizer rejects what differs between
+            // members, also in views and triggers.
+            Rules::Bounded | Rules::Frameworks | Rules::Exact => {
+                "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = ON"
+            }
+        })?;
+        determinism::set_rules(connection, &self.environment, rules)?;
+        self.guard.set_rules(rules);
+        self.rules.set(rules);
+        self.reserved.replace(None);
+        Ok(())
+    }
+
+    /// Runs all statements of a request in the open transaction. With `in_any_order`, its rows may refer to rows it
+    /// adds later, and the foreign keys are checked at its end: see [`Executor::may_be_in_any_order`].
+    pub fn run(
+        &self,
+        request: &Request,
+        in_any_order: bool,
+    ) -> Result<Result<Vec<QueryResult>, Failure>, MachineError> {
+        let allocated = operation::allocated_bytes();
+        let (seed, streams) = request.randomness();
+        self.environment.begin_request(request.time_ms, seed, streams);
+        self.rowids_after.take();
+        self.begin_work(request.scope);
+        if self.reserved.borrow().is_none() {
+            let reserved = reserved_names::reserved(self.engine(), self.rules.get())?;
+            self.reserved.replace(Some(reserved));
+        }
+        self.restrict(request.body.permissions().cloned().map(Arc::new))?;
+        self.begin_request(request.body.sql(), in_any_order)?;
+        self.guard.set_mode(Mode::Write(request.scope));
+        let mut collected = Collected::default();
+        let ran = self
+            .run_body(request, &mut collected)
+            .and_then(|()| match self.finish_request(request.scope) {
+                Err(Stop::Sqlite(error)) => Err(Stop::Sqlite(error)),
+                // A denial comes first, because a violated foreign key reveals what its parent table contains.
+                finished => self.check_schema_changes().and(finished),
+            })
+            .and_then(|()| if self.schema_changed.get() { self.check_schema(request.scope) } else { Ok(()) })
+            .and_then(|()| Ok(self.check_growth()?));
+        let ran = match ran {
+            Ok(()) => Ok(Ok(collected.results)),
+            Err(Stop::Failure(failure)) => Ok(Err(failure)),
+            Err(Stop::Sqlite(error)) => self.sort(error).map(Err),
+        };
+        if let Ok(Err(failure)) = &ran {
+            self.note_failure(failure);
+        }
+        if request.scope == Scope::Core && self.schema_changed.get() {
+            self.notes.note_everything();
+        }
+        self.end_request()?;
+        self.limit_cache(allocated);
+        // SQLite may have turned the interruption into another error, or ignored it.
+        operation::check_running().and(ran)
+    }
+
+    /// The receipts for the `results` of the last request, which consisted of single statements.
+    pub fn receipts(&self, results: &[QueryResult]) -> Vec<Receipt> {
+        results.iter().zip(self.rowids_after.take()).map(|(result, rowid)| Receipt::of(result, rowid)).collect()
+    }
+
+    /// Commits the open transaction, unless a failure that SQLite has ignored may have changed what it does.
+    pub fn commit(&self) -> rusqlite::Result<()> {
+        operation::check_running()?;
+        self.engine_execute("COMMIT", []).map(drop)
+    }
+
+    /// Stops a first run whose new pages fit into the write-ahead log, but not into the state file as well.
+    fn check_growth(&self) -> rusqlite::Result<()> {
+        if operation::has_spilled() && operation::is_first_run() {
+            let pragma = |name| self.as_engine(|db| db.pragma_query_value(None, name, |row| row.get::<_, u32>(0)));
+            let bytes = u64::from(pragma("page_count")?) * u64::from(pragma("page_size")?);
+            // If the size is unknown, all pages count as new.
+            let present = self.connection.path().and_then(|path| std::fs::metadata(path).ok());
+            operation::require_disk_space(bytes.saturating_sub(present.map_or(0, |file| file.len())));
+        }
+        Ok(())
+    }
+
+    /// See [`CacheSize::limit`].
+    pub fn limit_cache(&self, allocated_before: i64) {
+        self.cache_size.limit(&self.connection, &self.guard, allocated_before);
+    }
+
+    /// Sets whether the [step limits](super::replay::step_limits) apply to the following requests. Initially they do.
+    pub fn limit_steps(&self, is_limited: bool) {
+        self.work.set_limited(is_limited);
+    }
+
+    /// Begins to count the work of a request.
+    fn begin_work(&self, scope: Scope) {
+        self.work.begin(self.rules.get() >= Rules::Bounded && scope == Scope::User);
+    }
+
+    /// Runs the database's own SQL between the statements of a request.
+    fn as_engine<T>(&self, work: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> rusqlite::Result<T> {
+        let mode = self.guard.swap_mode(Mode::Engine);
+        let done = self.work.aside(|| work(&self.connection));
+        self.guard.swap_mode(mode);
+        done
+    }
+
+    /// Whether a transaction is open.
+    pub fn is_in_transaction(&self) -> bool {
+        !self.connection.is_autocommit()
+    }
+
+    /// SQLite's rowid of the last insert.
+    pub fn last_insert_rowid(&self) -> i64 {
+        self.connection.last_insert_rowid()
+    }
+
+    /// Whether the schema was changed since the last call.
+    pub fn take_schema_changed(&self) -> bool {
+        self.begin_compiling();
+        self.schema_changed.take()
+    }
+
+    /// Whether the schema was changed since [`Executor::take_schema_changed`], or the last request had temporary
+    /// objects.
+    pub fn has_changed_schema(&self) -> bool {
+        self.begin_compiling();
+        self.schema_changed.get() || self.request_state.borrow().has_temporary
+    }
+
+    /// Makes all connections read the schema and the planner's statistics again, once they see this transaction.
+    pub fn make_all_reload_schema(&self) -> rusqlite::Result<()> {
+        let connection = self.engine();
+        let version: i32 = connection.query_row("PRAGMA schema_version", [], |row| row.get(0))?;
+        // In the DEFENSIVE mode, SQLite ignores a new schema version.
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, false)?;
+        let changed = connection.execute_batch(&format!("PRAGMA schema_version = {}", version.wrapping_add(1)));
+        connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
+        changed
+    }
+
+    /// Makes this connection read the schema and the planner's statistics again. SQLite then no longer knows that an
+    /// open transaction has changed the schema, so this must be repeated after each rollback of such a change.
+    pub fn forget_schema(&self) -> rusqlite::Result<()> {
+        self.engine().execute_batch("PRAGMA writable_schema = RESET")
+    }
+
+    /// Counts all tables as written.
+    pub fn note_everything_written(&self) {
+        self.notes.note_everything();
+    }
+
+    /// The tables written since the last call, also by requests that were rolled back.
+    pub fn take_written(&self) -> Written {
+        self.notes.take()
+    }
+
+    /// Separates the tables of the next statement from those of earlier statements.
+    fn begin_compiling(&self) {
+        self.end_compiling();
+    }
+
+    /// The tables of the last statement; empty if the statement came from the cache.
+    fn end_compiling(&self) -> AccessedTables {
+        let touched = self.guard.take_touched();
+        self.schema_changed.set(self.schema_changed.get() | touched.schema);
+        touched
+    }
+
+    /// Whether any statement so far uses `last_insert_rowid()` or `changes()`.
+    pub fn asks_for_connection_state(&self) -> bool {
+        self.guard.asks_for_connection_state()
+    }
+
+    /// Reads the reserved names again, because a rollback may have changed them.
+    pub fn forget_reserved(&self) {
+        self.reserved.replace(None);
+    }
+}
+
+/// The results of a request so far.
+#[derive(Default)]
+struct Collected {
+    results: Vec<QueryResult>,
+    size: usize,
+}
+
+impl Collected {
+    fn add(&mut self, result: QueryResult) {
+        self.size += result.size();
+        self.results.push(result);
+    }
+
+    /// The number of the next statement, from 0 on: each has one result.
+    fn next(&self) -> u64 {
+        self.results.len() as u64
+    }
+}

@@ -1,0 +1,328 @@
+//! Executes the statements of a request in order.
+
+use std::sync::atomic::Ordering;
+
+use rusqlite::{CachedStatement, StatementStatus};
+
+use super::rows::{Queried, query};
+use super::virtual_tables::schema_row;
+use super::{Collected, Executor, Stop, time_zones};
+use crate::entry::{Body, Failure, QueryResult, RESULT_BYTES_MAX, Request, Scope, Statement, Value};
+use crate::sql::{Script, begins_with, lacks_statement, names_last_write, prepare_one, tokens};
+use crate::state::Rules;
+use crate::state::execution::authorizer::NO_LAST_WRITE;
+use crate::state::execution::replay::Rejection;
+use crate::state::operation::{self, interrupted};
+
+/// The result of a statement that does nothing.
+const NOTHING: QueryResult = QueryResult::Changed { rows_affected: 0 };
+
+/// The next step for a compiled statement.
+enum Next {
+    /// Run the statement, and keep it in the cache.
+    Run,
+    /// Run the statement, and compile it again the next time.
+    RunOnce,
+    /// Nothing: the statement was a directive.
+    Done,
+}
+
+impl Executor {
+    pub(super) fn run_body(&self, request: &Request, collected: &mut Collected) -> Result<(), Stop> {
+        match request.body.sql() {
+            Body::Statements(statements) => (0..)
+                .zip(statements)
+                .try_for_each(|(index, statement)| self.run_statement(index, statement, request.scope, collected)),
+            Body::Settled(statements) => self.run_settled(statements, request.scope, collected),
+            Body::Script(script) => self.run_script(script, collected),
+            Body::Parts { parts, .. } => {
+                parts.iter().try_for_each(|part| self.run_part(part, request.scope, collected))
+            }
+            // `restore` runs the statements of a restore itself.
+            Body::Mark | Body::Restore(_) => Ok(()),
+            Body::Client(_) | Body::Seeded(_) => Err(Stop::refused("the request is malformed")),
+            Body::Rejected(failure) => Err(Stop::Failure(failure.clone())),
+        }
+    }
+
+    pub(super) fn run_statement(
+        &self,
+        index: u64,
+        statement: &Statement,
+        scope: Scope,
+        collected: &mut Collected,
+    ) -> Result<(), Stop> {
+        if index > 0 && operation::should_stop() {
+            return Err(interrupted().into());
+        }
+        self.environment.begin_statement(index);
+        self.begin_compiling();
+        self.begin_restricted_statement()?;
+        operation::note_statement(&statement.sql);
+        let (sql, version) = (self.keyed(&statement.sql, scope), self.version_before(&statement.sql)?);
+        match prepare_one(&self.connection, &sql) {
+            Err(error) if lacks_statement(&self.connection, &sql, &error) => {
+                run_nothing(&statement.parameters, collected)?;
+            }
+            prepared => {
+                if self.run_prepared(prepared?, statement, collected)? {
+                    match self.end_without_change(version)? {
+                        Some(touched) => self.notes.note_once(touched),
+                        None => self.notes.note(&statement.sql, self.end_compiling()),
+                    }
+                }
+            }
+        }
+        self.rowids_after.borrow_mut().push(self.last_insert_rowid());
+        Ok(())
+    }
+
+    /// Runs a compiled statement, and returns whether it writes.
+    pub(super) fn run_prepared(
+        &self,
+        mut prepared: CachedStatement<'_>,
+        statement: &Statement,
+        collected: &mut Collected,
+    ) -> Result<bool, Stop> {
+        let is_planned_by_time = self.environment.is_time_read();
+        let next = match self.before_run(&statement.sql) {
+            Ok(next) => next,
+            Err(stop) => {
+                // A cached statement would not be rejected again.
+                prepared.discard();
+                return Err(stop);
+            }
+        };
+        let writes = !prepared.readonly() && !matches!(next, Next::Done);
+        let ran = if matches!(next, Next::Done) {
+            collected.add(NOTHING);
+            Ok(())
+        } else {
+            self.run_one(&mut prepared, &statement.parameters, collected)
+                .and_then(|()| self.check_temporary(&prepared, &statement.sql))
+                .map(|()| self.check_rebuild(&statement.sql))
+        };
+        // SQLite may have compiled the statement again before it ran.
+        let is_planned_again = self.environment.is_time_read() && prepared.get_status(StatementStatus::RePrepare) > 0;
+        let is_once = is_planned_by_time || is_planned_again || self.environment.is_zone_read();
+        if self.note_hazard(&statement.sql) || is_once || self.guard.is_recursive() || !matches!(next, Next::Run) {
+            // SQLite asks the authorizer only when it compiles a statement, and some must be checked each time. A plan
+            // that depends on the time must be that of this request on all members.
+            prepared.discard();
+        }
+        self.request_state.borrow_mut().has_written |= writes && ran.is_ok();
+        ran.map(|()| writes)
+    }
+
+    /// Runs one statement with parameters, or a text of several statements without.
+    fn run_part(&self, part: &Statement, scope: Scope, collected: &mut Collected) -> Result<(), Stop> {
+        if part.parameters.is_empty() {
+            return self.run_script(&part.sql, collected);
+        }
+        let index = collected.next();
+        let place = || if index == 0 { String::new() } else { format!("statement {}: ", index + 1) };
+        self.run_statement(index, part, scope, collected).map_err(|stop| self.placed(stop, place()))
+    }
+
+    fn run_script(&self, text: &str, collected: &mut Collected) -> Result<(), Stop> {
+        let mut script = Script::after(collected.next(), &self.by_rules(text));
+        loop {
+            match self.run_next(&mut script, collected) {
+                Ok(true) => {}
+                Ok(false) => return Ok(()),
+                Err(stop) if self.rules.get() == Rules::First => return Err(stop),
+                Err(stop) => {
+                    self.request_state.borrow_mut().has_more = script.has_more();
+                    let place = match &stop {
+                        Stop::Sqlite(error) => script.place(Some(error)),
+                        Stop::Failure(_) => script.place(None),
+                    };
+                    return Err(self.placed(stop, place));
+                }
+            }
+        }
+    }
+
+    /// Runs the next statement of a text; `false` after the last.
+    fn run_next(&self, script: &mut Script, collected: &mut Collected) -> Result<bool, Stop> {
+        // The progress handler never runs in a script of short statements.
+        if operation::should_stop() {
+            return Err(interrupted().into());
+        }
+        let index = collected.next();
+        if self.request_state.borrow().writes_schema && schema_row(script.rest()).is_some() {
+            self.begin_compiling();
+            self.take_virtual_table(schema_row(script.next_text()).unwrap_or_default())?;
+            collected.add(NOTHING);
+            return Ok(true);
+        }
+        self.begin_compiling();
+        self.begin_restricted_statement()?;
+        self.environment.begin_statement(index);
+        let version = self.version_before(script.rest())?;
+        let mut prepared = match script.next(&self.connection) {
+            Ok(Some(prepared)) => prepared,
+            Ok(None) => return Ok(false),
+            Err(error) if self.creates_internal_table(&error, script)? => {
+                script.skip();
+                collected.add(NOTHING);
+                return Ok(true);
+            }
+            Err(error) => return Err(error.into()),
+        };
+        if matches!(self.before_run(script.sql())?, Next::Done) {
+            collected.add(NOTHING);
+            return Ok(true);
+        }
+        operation::note_statement(script.sql());
+        let ran = self.run_one(&mut prepared, &[], collected);
+        self.note_hazard(script.sql());
+        ran?;
+        self.check_temporary(&prepared, script.sql())?;
+        self.check_rebuild(script.sql());
+        self.request_state.borrow_mut().has_written |= !prepared.readonly();
+        let touched = self.end_without_change(version)?.unwrap_or_else(|| self.end_compiling());
+        self.note_written(&touched);
+        self.notes.note_once(touched);
+        Ok(true)
+    }
+
+    /// Checks a compiled statement before it runs, and carries out a directive.
+    fn before_run(&self, sql: &str) -> Result<Next, Stop> {
+        self.check_text(sql)?;
+        if self.rules.get() == Rules::First {
+            return Ok(Next::Run);
+        }
+        if let Some(directive) = self.guard.take_directive() {
+            self.note_rebuild_marker(sql);
+            self.carry_out(directive, sql)?;
+            return Ok(Next::Done);
+        }
+        time_zones::check_definition(sql)?;
+        self.note_old_orphans(sql)?;
+        self.find_cascade(sql);
+        if self.request_state.borrow().is_unordered && is_replacing(sql) {
+            return Err(Stop::refused("what replaces rows has to follow the foreign keys"));
+        }
+        let asks_for_last_write = self.rules.get() >= Rules::Bounded && self.guard.take_asks_for_last_write();
+        if asks_for_last_write && !self.request_state.borrow().has_written && names_last_write(sql) {
+            return Err(Stop::refused(NO_LAST_WRITE));
+        }
+        if self.guard.take_writes_sequences() {
+            self.keep_sequences(sql)?;
+            return Ok(Next::RunOnce);
+        }
+        Ok(if asks_for_last_write { Next::RunOnce } else { Next::Run })
+    }
+
+    /// Whether a statement failed only because it creates a table that SQLite creates by itself. The output of
+    /// `.schema` has such statements.
+    fn creates_internal_table(&self, error: &rusqlite::Error, script: &Script) -> rusqlite::Result<bool> {
+        let message = match error {
+            rusqlite::Error::SqliteFailure(_, Some(message)) => message,
+            rusqlite::Error::SqlInputError { msg, .. } => msg,
+            _ => return Ok(false),
+        };
+        let Some((_, name)) = message.split_once("object name reserved for internal use: ") else { return Ok(false) };
+        if self.rules.get() == Rules::First || !begins_with(script.rest(), &["CREATE", "TABLE"]) {
+            return Ok(false);
+        }
+        if ["sqlite_sequence", "sqlite_stat1", "sqlite_stat4"].contains(&name) {
+            return Ok(true);
+        }
+        let exists = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?1)";
+        Ok(begins_with(script.rest(), &["CREATE", "TABLE", "IF", "NOT", "EXISTS"])
+            && self.as_engine(|connection| connection.query_row(exists, [name], |row| row.get(0)))?)
+    }
+
+    /// Adds the place in the request to the message of a failure.
+    fn placed(&self, stop: Stop, place: String) -> Stop {
+        let failure = match stop {
+            Stop::Failure(failure) => failure,
+            Stop::Sqlite(error) => match self.sort(error) {
+                Ok(failure) => failure,
+                Err(error) => return Stop::Sqlite(error),
+            },
+        };
+        Stop::Failure(failure.at(&place))
+    }
+
+    pub(super) fn run_one(
+        &self,
+        prepared: &mut rusqlite::Statement<'_>,
+        parameters: &[Value],
+        collected: &mut Collected,
+    ) -> Result<(), Stop> {
+        let ran = self.end_recursion(self.run_bounded(prepared, parameters, collected));
+        if let Some(failure) = self.take_denial() {
+            return Err(Stop::Failure(failure));
+        }
+        // Also after an error, which may depend on the time zone.
+        time_zones::check_write(&self.environment)?;
+        ran
+    }
+
+    fn run_bounded(
+        &self,
+        prepared: &mut rusqlite::Statement<'_>,
+        parameters: &[Value],
+        collected: &mut Collected,
+    ) -> Result<(), Stop> {
+        if is_empty(prepared) {
+            // Where rusqlite would panic.
+            return run_nothing(parameters, collected);
+        }
+        self.work.begin_statement();
+        self.rowids.has_largest.store(false, Ordering::Relaxed);
+        prepared.reset_status(StatementStatus::VmStep);
+        if prepared.readonly() && prepared.column_count() == 1 && prepared.column_name(0)? == "data_version" {
+            return Err(Stop::refused(self.rules.get().worded(Rejection::DataVersion)));
+        }
+        if prepared.is_explain() != 0 {
+            return Err(Stop::refused(self.rules.get().worded(Rejection::Explain)));
+        }
+        let changes_before = self.connection.total_changes();
+        let result = query(prepared, parameters, RESULT_BYTES_MAX.saturating_sub(collected.size), usize::MAX)?;
+        let result = match result {
+            Queried::Rows { columns, rows } => QueryResult::Rows { columns, rows },
+            Queried::TooLarge { size } => {
+                let limit = RESULT_BYTES_MAX as u64;
+                return Err(Stop::Failure(Failure::ResultTooLarge { size: (collected.size + size) as u64, limit }));
+            }
+            // If a statement changes no rows, `changes()` still has the count of an earlier one.
+            Queried::None => QueryResult::Changed {
+                rows_affected: if self.connection.total_changes() == changes_before {
+                    0
+                } else {
+                    self.connection.changes()
+                },
+            },
+        };
+        if self.rowids.has_largest.load(Ordering::Relaxed) {
+            return Err(Stop::refused(self.rules.get().worded(Rejection::LastRowid)));
+        }
+        collected.add(result);
+        Ok(())
+    }
+}
+
+fn run_nothing(parameters: &[Value], collected: &mut Collected) -> Result<(), Stop> {
+    if !parameters.is_empty() {
+        return Err(Stop::sql("the text has no statement, so it takes no parameters"));
+    }
+    collected.add(NOTHING);
+    Ok(())
+}
+
+/// Whether the text has no statement, but for example a comment.
+fn is_empty(prepared: &rusqlite::Statement<'_>) -> bool {
+    let may_be = prepared.column_count() == 0 && prepared.parameter_count() == 0 && prepared.readonly();
+    // The copy of the text is not made for statements that return or change rows.
+    may_be && prepared.expanded_sql().is_none()
+}
+
+/// Whether a statement may replace rows that other rows refer to.
+fn is_replacing(sql: &str) -> bool {
+    let mut words = tokens(sql).map(|(_, token)| token).take(3);
+    words.any(|word| word.eq_ignore_ascii_case("REPLACE"))
+}

@@ -1,0 +1,7 @@
+//! Serves reads from the local replica, and notifies readers of changes.
+
+pub(crate) mod local_queries;
+pub(super) mod premises;
+pub(super) mod read_scheduler;
+pub(super) mod reader_pool;
+pub(super) mod table_watch;

@@ -1,0 +1,49 @@
+//! Evaluates the [`Premise`]s of a request on a replica, unless no entry can have changed them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rusqlite::params_from_iter;
+
+use super::reader_pool::Reader;
+use crate::entry::{Error, Premise, Statement};
+use crate::state::execution::executor::{Executor, is_of_machine};
+
+/// The index of the last entry that may have changed the cluster's own tables, such as its users. It rises before the
+/// change is visible to any read, and may therefore name an entry that is never committed. Clones share one value.
+#[derive(Clone, Debug, Default)]
+pub struct AccessIndex(Arc<AtomicU64>);
+
+impl AccessIndex {
+    pub fn current(&self) -> u64 {
+        self.0.load(Ordering::SeqCst)
+    }
+
+    pub fn raise(&self, index: u64) {
+        self.0.fetch_max(index, Ordering::SeqCst);
+    }
+}
+
+impl Executor {
+    /// Whether all premises are true in the open transaction.
+    pub fn upholds(&self, premises: &[Arc<Premise>], access_index: u64) -> rusqlite::Result<bool> {
+        for premise in premises.iter().filter(|premise| !premise.is_known(access_index, u64::MAX)) {
+            let Statement { sql, parameters } = &premise.query;
+            match self.engine_query_row(sql, params_from_iter(parameters), |row| row.get(0)) {
+                Ok(true) => {}
+                Err(error) if is_of_machine(&error) || !self.is_in_transaction() => return Err(error),
+                // An invalid query must not fail other writes. Its caller repeats it, and gets the error then.
+                Ok(false) | Err(_) => return Ok(false),
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl Reader {
+    /// Whether the premise is true in the latest state.
+    pub(crate) fn upholds(&self, premise: &Premise) -> Result<bool, Error> {
+        let Statement { sql, parameters } = &premise.query;
+        Ok(self.connection().prepare_cached(sql)?.query_row(params_from_iter(parameters), |row| row.get(0))?)
+    }
+}

@@ -1,0 +1,5 @@
+//! Checks a whole replica, by itself and against the other members.
+
+pub(super) mod digest;
+pub(crate) mod integrity;
+pub(crate) mod scrub;

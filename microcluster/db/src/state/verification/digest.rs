@@ -1,0 +1,271 @@
+//! Digests of the state, for comparing members. At a mark in the log, each member pins its state and hashes and checks
+//! it while writes continue.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rusqlite::Connection;
+use rusqlite::types::ValueRef;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use tokio::sync::Semaphore;
+
+use super::integrity::Findings;
+use super::scrub;
+use crate::sql::identifier;
+use crate::state::disk::corruption::means_corruption;
+use crate::state::dump::columns;
+use crate::state::execution::executor::is_of_machine;
+use crate::state::operation::without_depth_limit;
+use crate::state::state_machine::PinnedSnapshot;
+use crate::state::wal::limit::Holder;
+use crate::state::writer::Replica;
+use crate::support::errors::chain;
+use crate::support::progress::Step;
+use crate::support::worker;
+
+/// How many digests are kept.
+const KEPT_MAX: usize = 4;
+/// How many digests are computed concurrently.
+const RUNNING_MAX: usize = 2;
+
+/// The digest of a member's state at a log index.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Digest {
+    /// The member has not computed the digest yet.
+    Pending,
+    /// SHA-256 over the schema and all rows, in hexadecimal.
+    Done(String),
+    /// The state could not be read.
+    Damaged(String),
+    /// This member has no digest for the index: it was down, has dropped the digest since, or could not compute it.
+    Unknown,
+}
+
+/// The digests of this member, by log index.
+pub struct Digests {
+    digests: Mutex<BTreeMap<u64, (Digest, Option<Findings>)>>,
+    running: Arc<Semaphore>,
+}
+
+impl Default for Digests {
+    fn default() -> Digests {
+        Digests { digests: Mutex::default(), running: Arc::new(Semaphore::new(RUNNING_MAX)) }
+    }
+}
+
+impl Digests {
+    /// Pins the present state, which is that of `index`, and computes its digest on a separate thread.
+    pub fn start(&self, index: u64, shared: &Arc<Replica>) {
+        // A member that catches up passes many old marks, whose digests are not needed.
+        let Ok(running) = Arc::clone(&self.running).try_acquire_owned() else { return };
+        self.set(index, Digest::Pending, None);
+        let (hold, step) = (shared.wal.hold(Holder::Verification), shared.steps.start("verifying its database", 0));
+        let pinned = match shared.check_sound().and_then(|()| PinnedSnapshot::take(&shared.readers)) {
+            Ok(pinned) => pinned,
+            Err(error) => return self.set(index, unreadable(shared, &error), None),
+        };
+        let replica = Arc::clone(shared);
+        let work = move || {
+            let _running = (running, hold);
+            let hashed = pinned.read(|connection| without_depth_limit(|| digest(connection, &step)));
+            match hashed.and_then(|hash| Ok((hash, scrub::check_view(&replica, pinned, &step.meter(), || false)?))) {
+                Ok((hash, findings)) => replica.digests.set(index, Digest::Done(hash), Some(findings)),
+                Err(error) => replica.digests.set(index, unreadable(&replica, &error), None),
+            }
+        };
+        // Not joined: the thread has its own connection, and exits when it is done.
+        if let Err(error) = worker::detach("checksum", work) {
+            self.set(index, unreadable(shared, &error), None);
+        }
+    }
+
+    /// The digest of the state at `index`.
+    pub fn get(&self, index: u64) -> Digest {
+        self.digests.lock().get(&index).map_or(Digest::Unknown, |(digest, _)| digest.clone())
+    }
+
+    /// What the integrity check has found in the state at `index`, once its digest is done.
+    pub fn findings(&self, index: u64) -> Option<Findings> {
+        self.digests.lock().get(&index)?.1.clone()
+    }
+
+    fn set(&self, index: u64, digest: Digest, findings: Option<Findings>) {
+        let mut digests = self.digests.lock();
+        digests.insert(index, (digest, findings));
+        while digests.len() > KEPT_MAX {
+            digests.pop_first();
+        }
+    }
+}
+
+/// Whether an error shows a corrupt state, or only leaves the digest unknown.
+fn unreadable(shared: &Replica, error: &(dyn std::error::Error + 'static)) -> Digest {
+    if means_corruption(error) {
+        shared.damage.report(chain(error));
+    }
+    if let Some(reason) = shared.damage.reason() {
+        return Digest::Damaged(reason);
+    }
+    tracing::warn!(error = chain(error), "cannot compute a digest of the state");
+    Digest::Unknown
+}
+
+/// The digest of the state that `connection` sees. Reads the tables in the order of their names, and the rows in the
+/// order of their keys, so the digest does not depend on their places in the file.
+fn digest(connection: &Connection, step: &Step) -> rusqlite::Result<String> {
+    let mut hash = Sha256::new();
+    let mut tables: Vec<String> = Vec::new();
+    let mut schema =
+        connection.prepare("SELECT type, name, sql, rootpage > 0 FROM sqlite_schema ORDER BY name, type")?;
+    let mut rows = schema.query([])?;
+    while let Some(row) = rows.next()? {
+        for column in 0..3 {
+            feed(&mut hash, row.get_ref(column)?);
+        }
+        // The content of a virtual table is in ordinary tables.
+        if row.get_ref(0)?.as_str()? == "table" && row.get(3)? {
+            tables.push(row.get(1)?);
+        }
+    }
+    for table in tables {
+        feed(&mut hash, ValueRef::Text(table.as_bytes()));
+        feed_table(connection, &table, &mut hash, step)?;
+    }
+    Ok(hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+/// Hashes all columns, as released versions do. If SQLite cannot compute a generated column (it depends on itself,
+/// calls an unknown function, or fails for a row), only the columns that are stored in the file are hashed.
+fn feed_table(connection: &Connection, table: &str, hash: &mut Sha256, step: &Step) -> rusqlite::Result<()> {
+    let before = hash.clone();
+    match feed_rows(connection, table, "*", hash, step) {
+        Err(error) if !is_of_machine(&error) && !means_corruption(&error) => {
+            *hash = before;
+            let stored = columns(connection, table)?.into_iter().filter(|column| !column.is_virtual);
+            let names: Vec<String> = stored.map(|column| identifier(&column.name)).collect();
+            feed_rows(connection, table, &names.join(","), hash, step)
+        }
+        result => result,
+    }
+}
+
+fn feed_rows(
+    connection: &Connection,
+    table: &str,
+    columns: &str,
+    hash: &mut Sha256,
+    step: &Step,
+) -> rusqlite::Result<()> {
+    let has_no_rowid = "SELECT wr FROM pragma_table_list WHERE schema = 'main' AND name = ?1";
+    let without_rowid: bool = connection.query_row(has_no_rowid, [table], |row| row.get(0))?;
+    let name = identifier(table);
+    // NOT INDEXED reads the table itself instead of an index. Tables without a rowid are in the order of their key.
+    let sql = if without_rowid {
+        format!("SELECT {columns} FROM {name}")
+    } else if table.starts_with("sqlite_stat") {
+        // ANALYZE visits the tables in an order that depends on the connection. So the rows are the same on all
+        // members, but not their rowids.
+        let order = if table == "sqlite_stat1" { "tbl, idx, stat" } else { "tbl, idx, nlt, sample" };
+        format!("SELECT * FROM {name} NOT INDEXED ORDER BY {order}")
+    } else {
+        format!("SELECT _rowid_, {columns} FROM {name} NOT INDEXED ORDER BY _rowid_")
+    };
+    let mut statement = connection.prepare(&sql)?;
+    let width = statement.column_count();
+    let mut rows = statement.query([])?;
+    while let Some(row) = rows.next()? {
+        let mut bytes = 0;
+        for column in 0..width {
+            let value = row.get_ref(column)?;
+            bytes += size_of::<u64>() + value.as_bytes().map_or(0, <[u8]>::len);
+            feed(hash, value);
+        }
+        step.advance(bytes as u64);
+    }
+    Ok(())
+}
+
+fn feed(hash: &mut Sha256, value: ValueRef<'_>) {
+    let (kind, bytes): (u8, &[u8]) = match value {
+        ValueRef::Null => (0, &[]),
+        ValueRef::Integer(value) => return hash.update([&[1][..], &value.to_le_bytes()].concat()),
+        ValueRef::Real(value) => return hash.update([&[2][..], &value.to_bits().to_le_bytes()].concat()),
+        ValueRef::Text(bytes) => (3, bytes),
+        ValueRef::Blob(bytes) => (4, bytes),
+    };
+    hash.update([kind]);
+    hash.update((bytes.len() as u64).to_le_bytes());
+    hash.update(bytes);
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn digest(connection: &Connection) -> rusqlite::Result<String> {
+        let step = Step::unlisted("", 0);
+        super::digest(connection, &step)
+    }
+
+    fn database(sql: &str) -> String {
+        let connection = Connection::open_in_memory().unwrap();
+        connection
+            .execute_batch("CREATE TABLE t(a PRIMARY KEY, b); CREATE TABLE w(k PRIMARY KEY, v) WITHOUT ROWID")
+            .unwrap();
+        connection.execute_batch(sql).unwrap();
+        digest(&connection).unwrap()
+    }
+
+    #[test]
+    fn the_digest_depends_only_on_the_rows() {
+        let direct = database("INSERT INTO t VALUES (1, 'x'), (2, 'y'); INSERT INTO w VALUES ('a', 1), ('b', 2)");
+        let detour = database(
+            "INSERT INTO w VALUES ('b', 2), ('a', 1), ('c', 3); DELETE FROM w WHERE k = 'c';
+             INSERT INTO t VALUES (1, 'x'), (2, 'z'), (3, zeroblob(100000)); DELETE FROM t WHERE a = 3;
+             UPDATE t SET b = 'y' WHERE a = 2",
+        );
+        assert_eq!(direct, detour);
+    }
+
+    #[test]
+    fn statistics_are_compared_without_their_order() {
+        let analyzed = |first: &str, second: &str| {
+            let rows = "INSERT INTO t VALUES (1, 'x'), (2, 'y'); INSERT INTO w VALUES ('a', 1), ('b', 2)";
+            database(&format!("{rows}; ANALYZE {first}; ANALYZE {second}"))
+        };
+        assert_eq!(analyzed("t", "w"), analyzed("w", "t"));
+        assert_ne!(analyzed("t", "w"), analyzed("w", "w"));
+    }
+
+    #[test]
+    fn rows_are_compared_although_a_generated_column_fails() {
+        let with_row = |text: &str| {
+            database(&format!("INSERT INTO t VALUES (1, '{text}'); ALTER TABLE t ADD COLUMN g AS (json(b))"))
+        };
+        assert_eq!(with_row("no JSON"), with_row("no JSON"));
+        assert_ne!(with_row("no JSON"), with_row("neither"));
+    }
+
+    #[test]
+    fn every_difference_changes_the_digest() {
+        let base = "INSERT INTO t VALUES (1, 'x'); ";
+        let mut digests = std::collections::BTreeSet::new();
+        for more in [
+            "",
+            "INSERT INTO t VALUES (2, NULL)",
+            "INSERT INTO t VALUES (2, '')",
+            "INSERT INTO t VALUES (2, x'')",
+            "INSERT INTO t VALUES (2, 1)",
+            "INSERT INTO t VALUES (2, 1.0)",
+            "INSERT INTO t VALUES (2, '1')",
+            "UPDATE t SET rowid = 7",
+            "INSERT INTO w VALUES (1, 1)",
+            "CREATE INDEX i ON t(b)",
+        ] {
+            assert!(digests.insert(database(&format!("{base}{more}"))), "{more}");
+        }
+    }
+}

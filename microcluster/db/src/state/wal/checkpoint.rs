@@ -1,0 +1,373 @@
+//! Background checkpoints: a separate thread copies SQLite's write-ahead log (WAL) into the state file, so that writes
+//! do not wait for it.
+//!
+//! A snapshot transfer, a check or a long read can delay a checkpoint, which then has many pages to copy. This thread
+//! copies most of them while the writer thread continues. The writer thread copies only the last few, and SQLite then
+//! resets the WAL.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rusqlite::{Connection, Transaction, TransactionBehavior};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::state::disk::corruption::means_corruption;
+use crate::state::disk::damage::Damage;
+use crate::state::disk::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
+use crate::state::operation::vfs::MainFile;
+use crate::state::state_file;
+use crate::state::state_machine::free_bytes;
+use crate::state::writer::WriterError;
+use crate::support::disk_health::DiskHealth;
+use crate::support::errors::chain;
+use crate::support::worker::{Serve, Worker};
+
+/// A checkpoint begins after this many new pages of 4 KiB.
+const PAGES_PER_CHECKPOINT: i32 = 4_000;
+/// The writer thread copies up to this many pages itself.
+const PAGES_LEFT_MAX: i32 = 500;
+/// The writer thread's connection waits this long for a lock.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
+const JOBS_MAX: usize = 4;
+/// The name of a checkpoint in [`DiskHealth`].
+pub(crate) const CHECKPOINT: &str = "checkpoint its database";
+
+enum Job {
+    Checkpoint { path: PathBuf },
+    Sync { path: PathBuf, done: oneshot::Sender<Result<(), WriterError>> },
+    Close,
+}
+
+/// The handle of the checkpoint thread. [`stop`](Self::stop) or dropping the handle ends and joins the thread.
+pub(crate) struct Checkpointer {
+    running: Mutex<Option<(mpsc::Sender<Job>, Worker)>>,
+    progress: Arc<Progress>,
+    health: Arc<DiskHealth>,
+}
+
+/// Shared by the writer thread and the checkpoint thread.
+#[derive(Default)]
+struct Progress {
+    /// The number of pages in the WAL after the last commit.
+    pages: AtomicI32,
+    /// The number of pages in the WAL when the last checkpoint began.
+    begun_at: AtomicI32,
+    is_running: AtomicBool,
+    /// Few pages are left, and the writer thread copies them.
+    is_nearly_done: AtomicBool,
+}
+
+impl Checkpointer {
+    /// Starts the thread, which reports a corrupt file to `damage`, and other failures to `health`.
+    pub fn start(damage: Arc<Damage>, health: Arc<DiskHealth>) -> io::Result<Checkpointer> {
+        let (jobs, receiver) = mpsc::channel(JOBS_MAX);
+        let progress = Arc::new(Progress::default());
+        let thread = Thread { open: None, progress: Arc::clone(&progress), damage, health: Arc::clone(&health) };
+        let thread = Worker::spawn(thread, receiver)?;
+        Ok(Checkpointer { running: Mutex::new(Some((jobs, thread))), progress, health })
+    }
+
+    /// Replaces SQLite's automatic checkpoints on the writer thread's connection.
+    pub fn follow(&self, connection: &mut Connection) -> rusqlite::Result<()> {
+        let progress = Arc::clone(&self.progress);
+        progress.pages.store(0, Ordering::Relaxed);
+        progress.begun_at.store(0, Ordering::Relaxed);
+        connection.wal_hook(Some(move |_: &mut rusqlite::hooks::Wal, pages| {
+            progress.pages.store(pages, Ordering::Relaxed);
+            Ok(())
+        }))
+    }
+
+    /// Called by the writer thread after each transaction, with its connection. Fails only if the file is corrupt.
+    pub fn after_commit(&self, connection: &Connection, path: &Path) -> Result<(), WriterError> {
+        let progress = &*self.progress;
+        if progress.is_nearly_done.swap(false, Ordering::AcqRel) {
+            match checkpoint(connection, path) {
+                Err(error) if means_corruption(&error) => return Err(error),
+                copied => self.health.note(CHECKPOINT, &copied),
+            }
+            return Ok(());
+        }
+        let (pages, begun_at) = (self.pages(), progress.begun_at.load(Ordering::Relaxed));
+        if pages < begun_at {
+            // The WAL has begun again from its start.
+            progress.begun_at.store(0, Ordering::Relaxed);
+        } else if pages >= begun_at.saturating_add(PAGES_PER_CHECKPOINT) {
+            self.begin(path);
+        }
+        Ok(())
+    }
+
+    /// Starts a checkpoint. Returns `false` if one is running, or the thread is busy.
+    pub fn begin(&self, path: &Path) -> bool {
+        if self.progress.is_running.swap(true, Ordering::AcqRel) {
+            return false;
+        }
+        self.progress.begun_at.store(self.pages(), Ordering::Relaxed);
+        // If the queue is full, the next attempt comes after the same number of pages.
+        let is_sent = self.try_send(Job::Checkpoint { path: path.to_owned() });
+        if !is_sent {
+            self.progress.is_running.store(false, Ordering::Release);
+        }
+        is_sent
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.progress.is_running.load(Ordering::Acquire)
+            && self.running.lock().as_ref().is_some_and(|(jobs, _)| !jobs.is_closed())
+    }
+
+    /// The number of pages in the WAL after the last commit; 0 until the first commit of a new connection.
+    fn pages(&self) -> i32 {
+        self.progress.pages.load(Ordering::Relaxed)
+    }
+
+    /// Brings all committed transactions of the file at `path` onto stable storage.
+    pub async fn sync(&self, path: PathBuf) -> Result<(), WriterError> {
+        let (done, result) = oneshot::channel();
+        let jobs = self.running.lock().as_ref().map(|(jobs, _)| jobs.clone()).ok_or(WriterError::Ended)?;
+        jobs.send(Job::Sync { path, done }).await.map_err(|_| WriterError::Ended)?;
+        drop(jobs);
+        result.await.map_err(|_| WriterError::Ended)?
+    }
+
+    /// Makes the thread close a file that a snapshot has replaced.
+    pub fn close(&self) {
+        // If the queue is full, the next job closes the file.
+        self.try_send(Job::Close);
+    }
+
+    /// Ends the thread and joins it, so that its file is closed.
+    pub fn stop(&self) {
+        let Some((jobs, mut thread)) = self.running.lock().take() else { return };
+        // Closing the channel ends the thread after the waiting jobs.
+        drop(jobs);
+        thread.join();
+    }
+
+    fn try_send(&self, job: Job) -> bool {
+        self.running.lock().as_ref().is_some_and(|(jobs, _)| jobs.try_send(job).is_ok())
+    }
+}
+
+impl Drop for Checkpointer {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+struct Thread {
+    open: Option<Open>,
+    progress: Arc<Progress>,
+    damage: Arc<Damage>,
+    health: Arc<DiskHealth>,
+}
+
+/// The open state file.
+struct Open {
+    path: PathBuf,
+    connection: Connection,
+}
+
+impl Serve for Thread {
+    type Job = Job;
+    const NAME: &'static str = "sqlite-checkpoint";
+
+    fn serve(mut self: Box<Self>, job: Job, _: &mut mpsc::Receiver<Job>) -> Option<Box<Self>> {
+        match job {
+            Job::Checkpoint { path } => {
+                let copied = self.copy_most(&path);
+                self.note(&copied);
+                self.progress.is_running.store(false, Ordering::Release);
+            }
+            // The receiver is gone if the caller was cancelled.
+            Job::Sync { path, done } => drop(done.send(self.sync(&path))),
+            Job::Close => self.open = None,
+        }
+        Some(self)
+    }
+}
+
+impl Thread {
+    fn copy_most(&mut self, path: &Path) -> Result<(), WriterError> {
+        let open = self.open(path)?;
+        let mut rest = i32::MAX;
+        loop {
+            let left = checkpoint(&open.connection, path)?;
+            if left >= rest {
+                // A read or a snapshot pins the WAL. A later checkpoint continues.
+                return Ok(());
+            }
+            rest = left;
+            if rest <= PAGES_LEFT_MAX {
+                break;
+            }
+        }
+        // SQLite syncs the file only with the last page. Without this sync, the writer thread would have to wait for
+        // all pages.
+        MainFile::of(&open.connection)?.sync()?;
+        // Even if no page is left, because the writer thread may have added some since.
+        self.progress.is_nearly_done.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    fn sync(&mut self, path: &Path) -> Result<(), WriterError> {
+        let copied = self.open(path).and_then(|open| checkpoint(&open.connection, path)).map(drop);
+        self.note(&copied);
+        // What was not copied is in the WAL, and syncing that needs no space.
+        Ok(state_file::sync(path, &self.health)?)
+    }
+
+    fn open(&mut self, path: &Path) -> Result<&Open, WriterError> {
+        if self.open.as_ref().is_none_or(|open| open.path != path) {
+            self.open = None;
+            let connection = state_file::connect(path)?;
+            connection.execute_batch("PRAGMA synchronous = NORMAL; PRAGMA wal_autocheckpoint = 0")?;
+            self.open = Some(Open { path: path.to_owned(), connection });
+        }
+        self.open.as_ref().ok_or(WriterError::Ended)
+    }
+
+    fn note(&mut self, copied: &Result<(), WriterError>) {
+        self.health.note(CHECKPOINT, copied);
+        let Err(error) = copied else { return };
+        if means_corruption(error) {
+            self.damage.report(chain(error));
+        }
+        // A connection that could open the wal-index only for reading would never recover.
+        self.open = None;
+    }
+}
+
+/// Copies the pages that no read needs in the WAL, and returns how many are left.
+fn checkpoint(connection: &Connection, path: &Path) -> Result<i32, WriterError> {
+    check_growth(connection, path)?;
+    let left = connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |row| {
+        let (in_log, moved): (i32, i32) = (row.get(1)?, row.get(2)?);
+        Ok(in_log.saturating_sub(moved))
+    });
+    Ok(left?)
+}
+
+/// Copies all pages and empties the WAL's file. Returns `false`, without waiting, if another connection prevents that.
+pub(crate) fn truncate(connection: &Connection, path: &Path) -> Result<bool, WriterError> {
+    check_growth(connection, path)?;
+    let is_busy = without_waiting(connection, || {
+        connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get::<_, bool>(0))
+    });
+    Ok(!is_busy?)
+}
+
+/// Frees the end of the WAL's file, behind its last commit. No read needs that, but SQLite keeps it until the WAL is
+/// reset. If a transaction has filled the disk and rolled back, the checkpoint for that reset needs the space first.
+///
+/// Only the writer thread commits, so only it may call this.
+pub(crate) fn cut_unused(connection: &Connection, path: &Path) -> Result<(), WriterError> {
+    let counts = |row: &rusqlite::Row<'_>| Ok((row.get::<_, bool>(0)?, row.get::<_, i64>(1)?));
+    let (false, frames @ 0..) = connection.query_row("PRAGMA wal_checkpoint(NOOP)", [], counts)? else { return Ok(()) };
+    let page_bytes: i64 = connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
+    let used = WAL_HEADER_BYTES + frames.cast_unsigned() * (FRAME_HEADER_BYTES + page_bytes.cast_unsigned());
+    if state_file::wal_bytes(path) <= used {
+        return Ok(());
+    }
+    // With the write lock, no other connection has uncommitted pages there.
+    let lock = without_waiting(connection, || Transaction::new_unchecked(connection, TransactionBehavior::Immediate))?;
+    state_file::cut_wal(path, used)?;
+    Ok(lock.rollback()?)
+}
+
+fn without_waiting<T>(connection: &Connection, work: impl FnOnce() -> rusqlite::Result<T>) -> rusqlite::Result<T> {
+    connection.busy_timeout(Duration::ZERO)?;
+    let result = work();
+    connection.busy_timeout(BUSY_TIMEOUT).and(result)
+}
+
+/// Fails if the disk has no space for the pages that a checkpoint would add to the state file. Such a checkpoint would
+/// free nothing, and would take the space that the Raft log needs.
+pub(crate) fn check_growth(connection: &Connection, path: &Path) -> Result<(), WriterError> {
+    let number = |pragma| connection.query_row(pragma, [], |row| row.get(0)).map(i64::cast_unsigned);
+    let growth = (number("PRAGMA page_count")? * number("PRAGMA page_size")?).saturating_sub(state_file::bytes(path));
+    // If the free space is unknown, the checkpoint finds out.
+    match path.parent().and_then(|dir| free_bytes(dir).ok()) {
+        Some(free) if growth > free => {
+            let message = format!("it needs {} MiB more disk space", (growth - free).div_ceil(1 << 20));
+            Err(WriterError::Checkpoint(io::Error::new(io::ErrorKind::StorageFull, message)))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use crate::Consistency;
+    use crate::harness::Cluster;
+
+    /// More than twice the pages of a checkpoint.
+    const ROWS: usize = 600;
+    const ROW_BYTES: u64 = 80_000;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "slow"]
+    async fn the_wal_stays_small_unless_a_read_pins_it() {
+        let cluster = Cluster::new(1).await;
+        let db = cluster.db(1);
+        let wal_bytes = || cluster.state_bytes(1, ".db-wal");
+        db.execute("CREATE TABLE t(a)", ()).await.unwrap();
+        let fill = async || {
+            for _ in 0..ROWS {
+                db.execute("INSERT INTO t VALUES (zeroblob(?1))", [ROW_BYTES.cast_signed()]).await.unwrap();
+            }
+        };
+        fill().await;
+        assert!(wal_bytes() < ROWS as u64 * ROW_BYTES * 3 / 4, "{} bytes", wal_bytes());
+        // A pinned view keeps all later pages in the WAL.
+        let pinned = crate::state::state_machine::PinnedSnapshot::take(&db.inner.shared.readers).unwrap();
+        fill().await;
+        assert!(wal_bytes() > ROWS as u64 * ROW_BYTES, "{} bytes", wal_bytes());
+        drop(pinned);
+        // A snapshot that waits for a silent member pins nothing.
+        let _snapshot = db.inner.consensus.openraft().get_snapshot().await.unwrap().unwrap();
+        for _ in 0..4 {
+            fill().await;
+        }
+        let most = ROWS as u64 * ROW_BYTES * 5 / 2;
+        assert!(wal_bytes() < most, "{} bytes", wal_bytes());
+        let count = db.query_row(Consistency::Local, "SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0)).await;
+        assert_eq!(count.unwrap(), Some(6 * ROWS as i64));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "slow"]
+    async fn constant_reads_do_not_let_the_wal_grow() {
+        let cluster = Cluster::new(1).await;
+        let db = cluster.db(1);
+        db.execute("CREATE TABLE t(a)", ()).await.unwrap();
+        let done = AtomicBool::new(false);
+        let read = async || {
+            while !done.load(Ordering::Relaxed) {
+                let read = db
+                    .query_row(Consistency::Local, "SELECT max(rowid) FROM t", (), |row| row.get::<_, Option<i64>>(0));
+                read.await.unwrap();
+                tokio::task::yield_now().await;
+            }
+        };
+        let write = async {
+            for _ in 0..6 * ROWS {
+                db.execute("INSERT INTO t VALUES (zeroblob(?1))", [ROW_BYTES.cast_signed()]).await.unwrap();
+            }
+            done.store(true, Ordering::Relaxed);
+        };
+        tokio::join!(write, read(), read());
+        // A read at the wrong moment delays the new start of the WAL until the next checkpoint. A permanent view would
+        // always prevent it.
+        let (bytes, written) = (cluster.state_bytes(1, ".db-wal"), 6 * ROWS as u64 * ROW_BYTES);
+        assert!(bytes < written / 2, "{bytes} bytes");
+    }
+}

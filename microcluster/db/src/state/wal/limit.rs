@@ -1,0 +1,301 @@
+//! Bounds SQLite's write-ahead log (WAL), and shrinks it again.
+//!
+//! SQLite can reset the WAL only at a moment when no read uses it. Without help, one long read or a series of
+//! overlapping ones therefore makes it grow with every write. The writer thread escalates:
+//!
+//! 1. From half the limit on, idle read transactions lose their connections, and new slow reads wait while the running
+//!    ones finish. Writes then wait for the brief reads, and the WAL is truncated. No request fails.
+//! 2. Above the limit, the slow reads are stopped.
+//!
+//! Growth that is no client's fault does not count: the largest transaction, and all that is written during a copy of
+//! the database. A dump may also use as much space as such a copy would. On a small disk, the limit is lower.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rusqlite::Connection;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::checkpoint::{Checkpointer, cut_unused, truncate};
+use crate::state::activity::Activity;
+use crate::state::disk::corruption::means_corruption;
+use crate::state::operation::Stopped;
+use crate::state::state_file;
+use crate::state::state_machine::{ENOUGH_BYTES, free_bytes};
+use crate::state::writer::{Replica, WriterError};
+use crate::support::errors::chain;
+use crate::support::worker::wait_for_other_threads;
+
+/// Writes may wait for a read of this length. It is never held back.
+pub(crate) const BRIEF_READ: Duration = Duration::from_millis(100);
+/// A read that has run for this long is not waited for.
+const SLOW_READ: Duration = Duration::from_millis(150);
+/// How long new slow reads wait for a reset.
+const READS_HELD_MAX: Duration = Duration::from_secs(5);
+/// How long writes wait for a reset, not counting the checkpoint.
+const WRITES_HELD_MAX: Duration = Duration::from_millis(300);
+/// After a failed reset or checkpoint, writes are not held for this long.
+const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// A WAL that is reset within this time is not reported.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
+/// The file is measured after a commit, but at most this often. Little can be written in that time.
+const CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// A full disk does not lower the limit below this.
+const LIMIT_BYTES_MIN: u64 = 8 << 20;
+
+/// What the rest of the database knows of the WAL.
+#[derive(Default)]
+pub struct Wal {
+    holders: Arc<Mutex<Vec<Holder>>>,
+    /// Set from half the limit on.
+    oversize: watch::Sender<Option<Oversize>>,
+}
+
+/// A task that reads all of the database from one state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holder {
+    /// For a backup, or a snapshot for another member.
+    Copy,
+    Verification,
+    Vacuum,
+    /// Unlike the others, it runs at its client's pace, and can be stopped.
+    Dump,
+}
+
+/// Keeps a [`Holder`] registered until it is dropped.
+pub struct Hold(Arc<Mutex<Vec<Holder>>>, Holder);
+
+#[derive(Clone, Debug)]
+struct Oversize {
+    since: Instant,
+    bytes: u64,
+    limit: u64,
+    reads_held_until: Option<Instant>,
+    /// Why the last checkpoint has failed.
+    failure: Option<String>,
+}
+
+impl Wal {
+    pub fn hold(&self, holder: Holder) -> Hold {
+        self.holders.lock().push(holder);
+        Hold(Arc::clone(&self.holders), holder)
+    }
+
+    /// Whether a slow read should call [`Wal::admit_slow_read`] first.
+    pub fn holds_reads(&self) -> bool {
+        self.reads_held_until().is_some_and(|until| Instant::now() < until)
+    }
+
+    /// Waits for the reset of the WAL, if one is under way, for at most [`READS_HELD_MAX`].
+    pub async fn admit_slow_read(&self) {
+        if let Some(until) = self.reads_held_until() {
+            let mut oversize = self.oversize.subscribe();
+            // The read starts in either case.
+            drop(tokio::time::timeout_at(until, oversize.wait_for(Option::is_none)).await);
+        }
+    }
+
+    /// Returns once the WAL has to be reset.
+    pub async fn oversized(&self) {
+        // The sender lives as long as `self`.
+        drop(self.oversize.subscribe().wait_for(Option::is_some).await);
+    }
+
+    /// The size of the WAL and what holds it, if that needs attention. Viewers see this, so it has no SQL.
+    pub fn report(&self, activity: &Activity) -> Option<String> {
+        let oversize = self.oversize.borrow().clone().filter(|oversize| oversize.since.elapsed() >= REPORT_AFTER)?;
+        let (holders, read) = (self.holders.lock().clone(), activity.oldest_read(SLOW_READ));
+        let copy = holders.iter().find_map(|holder| match holder {
+            Holder::Copy => Some("a backup, or a snapshot for another member,"),
+            Holder::Verification => Some("a comparison of the replicas"),
+            Holder::Vacuum => Some("a vacuum"),
+            Holder::Dump => None,
+        });
+        let is_over = oversize.bytes > oversize.limit;
+        let cause = match (oversize.failure, copy, read) {
+            (Some(failure), ..) => format!("a checkpoint has failed: {failure}"),
+            (None, Some(copy), _) if is_over => format!("{copy} holds it; wait for that to finish"),
+            (None, None, Some((id, elapsed))) => format!(
+                "{} has held it for {} s; see microctl sql --running, or run: microctl sql --cancel {id:08x}",
+                if holders.is_empty() { "a read" } else { "a dump or a read" },
+                elapsed.as_secs()
+            ),
+            (None, None, None) if is_over => "a checkpoint, or a process that has the file open, holds it".to_owned(),
+            _ => return None,
+        };
+        Some(format!("{} MiB, with a limit of {} MiB; {cause}", oversize.bytes >> 20, oversize.limit >> 20))
+    }
+
+    fn reads_held_until(&self) -> Option<Instant> {
+        self.oversize.borrow().as_ref()?.reads_held_until
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        let mut holders = self.0.lock();
+        if let Some(at) = holders.iter().position(|holder| *holder == self.1) {
+            holders.swap_remove(at);
+        }
+    }
+}
+
+/// Enforces the limit, on the writer thread.
+pub(crate) struct WalLimit {
+    shared: Arc<Replica>,
+    checkpointer: Arc<Checkpointer>,
+    checked_at: Instant,
+    /// The size of the file at the last check.
+    bytes: u64,
+    /// The part of it that does not count against the limit.
+    excused: u64,
+    /// The size when reads were last held back.
+    reads_held_at: u64,
+    /// Whether the checkpoint thread has started since the last slow read finished.
+    is_copying: bool,
+    next_attempt: Instant,
+}
+
+impl WalLimit {
+    pub fn new(shared: Arc<Replica>, checkpointer: Arc<Checkpointer>) -> WalLimit {
+        WalLimit {
+            shared,
+            checkpointer,
+            checked_at: Instant::now(),
+            bytes: 0,
+            excused: 0,
+            reads_held_at: 0,
+            is_copying: false,
+            next_attempt: Instant::now(),
+        }
+    }
+
+    /// Whether the last commit calls for a [`WalLimit::check`]. A small file that is being reused needs none.
+    pub fn is_due(&mut self, path: &Path) -> bool {
+        if self.checked_at.elapsed() < CHECK_INTERVAL {
+            return false;
+        }
+        self.checked_at = Instant::now();
+        self.shared.wal.oversize.borrow().is_some() || state_file::wal_bytes(path) != self.bytes
+    }
+
+    /// Takes the next step towards a reset, if the WAL needs one. With `needs_space`, it does at any size. The caller
+    /// has no transaction, and has paused the kept view.
+    ///
+    /// # Errors
+    /// Only if the file is corrupt. Other failures are reported, and the next check tries again.
+    pub fn check(&mut self, connection: &Connection, path: &Path, needs_space: bool) -> Result<(), WriterError> {
+        self.checked_at = Instant::now();
+        let mut bytes = state_file::wal_bytes(path);
+        // `watch_space` logs if the free space is unknown.
+        let free = path.parent().and_then(|dir| free_bytes(dir).ok()).unwrap_or(u64::MAX);
+        let space = free.saturating_add(bytes).saturating_sub(ENOUGH_BYTES);
+        let limit = self.shared.budgets.wal_bytes.min((space / 2).max(LIMIT_BYTES_MIN));
+        if bytes >= limit / 2 || needs_space {
+            match cut_unused(connection, path) {
+                Ok(()) => bytes = state_file::wal_bytes(path),
+                Err(error) => tracing::debug!(error = %chain(&error), "cannot shorten the write-ahead log yet"),
+            }
+        }
+        let grown = bytes.checked_sub(std::mem::replace(&mut self.bytes, bytes));
+        self.excused = grown.map_or(0, |grown| self.excused.max(grown));
+        if bytes == 0 || bytes < limit / 2 && !needs_space {
+            self.relax();
+            return Ok(());
+        }
+        self.update(limit, |_| ());
+        self.shared.readers.unpin_all();
+
+        let holders = self.shared.wal.holders.lock().clone();
+        if holders.iter().any(|holder| *holder != Holder::Dump) {
+            (self.excused, self.is_copying) = (bytes, false);
+            return Ok(());
+        }
+        if !holders.is_empty() {
+            self.excused = self.excused.max(bytes.min(state_file::bytes(path)));
+        }
+        let is_over = needs_space || bytes > limit.saturating_add(self.excused).min(limit.max(space / 4 * 3));
+        if !is_over && self.shared.activity.oldest_read(SLOW_READ).is_some() {
+            self.is_copying = false;
+            // Each time costs latency, so only a WAL that keeps growing repeats it. A dump would outlast the wait.
+            if holders.is_empty() && bytes >= self.reads_held_at + limit / 8 {
+                self.reads_held_at = bytes;
+                self.update(limit, |oversize| oversize.reads_held_until = Some(Instant::now() + READS_HELD_MAX));
+            }
+            return Ok(());
+        }
+        if !is_over && !self.is_mostly_copied(path) {
+            return Ok(());
+        }
+        match self.reset(connection, path, is_over.then_some(Stopped::WalLimit(limit))) {
+            Ok(true) => {
+                (self.bytes, self.excused) = (0, 0);
+                self.relax();
+            }
+            Ok(false) => self.update(limit, |oversize| oversize.failure = None),
+            Err(error) if means_corruption(&error) => return Err(error),
+            Err(error) => self.update(limit, |oversize| oversize.failure = Some(chain(&error))),
+        }
+        Ok(())
+    }
+
+    /// Has the checkpoint thread copy the WAL while writes continue, and returns whether it has finished.
+    fn is_mostly_copied(&mut self, path: &Path) -> bool {
+        if !self.is_copying {
+            self.is_copying = Instant::now() >= self.next_attempt && self.checkpointer.begin(path);
+            return false;
+        }
+        self.is_copying = self.checkpointer.is_running();
+        !self.is_copying
+    }
+
+    /// Holds writes back until the WAL is truncated, and returns whether it is. Stops slow reads for `reason`, if any.
+    fn reset(&mut self, connection: &Connection, path: &Path, reason: Option<Stopped>) -> Result<bool, WriterError> {
+        let patience = if Instant::now() >= self.next_attempt { WRITES_HELD_MAX } else { Duration::ZERO };
+        let mut deadline = Instant::now() + patience;
+        let is_reset = loop {
+            if self.checkpointer.is_running() {
+                deadline = Instant::now() + patience;
+            } else {
+                match truncate(connection, path) {
+                    Ok(false) => {}
+                    done => break done,
+                }
+                if let Some(reason) = reason {
+                    self.shared.activity.stop_reads(SLOW_READ, reason);
+                }
+                if Instant::now() >= deadline {
+                    break Ok(false);
+                }
+            }
+            if !wait_for_other_threads(POLL_INTERVAL) {
+                break Ok(false);
+            }
+            self.shared.readers.unpin_all();
+        };
+        if !matches!(is_reset, Ok(true)) && !patience.is_zero() {
+            self.next_attempt = Instant::now() + ATTEMPT_INTERVAL;
+        }
+        is_reset
+    }
+
+    fn update(&self, limit: u64, change: impl FnOnce(&mut Oversize)) {
+        self.shared.wal.oversize.send_if_modified(|oversize| {
+            let (is_new, bytes) = (oversize.is_none(), self.bytes);
+            let new = || Oversize { since: Instant::now(), bytes, limit, reads_held_until: None, failure: None };
+            let oversize = oversize.get_or_insert_with(new);
+            (oversize.bytes, oversize.limit) = (bytes, limit);
+            change(oversize);
+            is_new
+        });
+    }
+
+    fn relax(&mut self) {
+        (self.reads_held_at, self.is_copying) = (0, false);
+        self.shared.wal.oversize.send_if_modified(|oversize| oversize.take().is_some());
+    }
+}

@@ -1,0 +1,101 @@
+//! Checks that run before a request body is read: the caller's permissions, the daemon's lifecycle phase, the cluster
+//! version and the announced body size.
+
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use http::header::CONTENT_LENGTH;
+use http::{HeaderMap, StatusCode};
+
+use super::member_authentication::{check_member, check_recovery};
+use super::revocation::{RECHECK_INTERVAL, Revocation};
+use super::sql_access;
+use crate::api::caller::Caller;
+use crate::api::context::RequestContext;
+use crate::api::lifecycle_checks::{check_phase, wait_for_start};
+use crate::api::limits::body_limits::too_large;
+use crate::api::rare_headers;
+use crate::api::rbac;
+use crate::api::rbac::Users;
+use crate::api::route::{Access, AccessCheck, Head, ListenerKind, Phase, Route};
+use crate::cluster::Peers;
+use crate::error::Error;
+use crate::state::State;
+use crate::tasks::panic_message;
+
+/// How long an application's check may take when it is repeated for an open request.
+const RECHECK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Checks what can be checked before the body is read.
+pub(crate) async fn check(route: &Route, context: &RequestContext, head: Head<'_>) -> Result<(), Error> {
+    let headers = head.headers;
+    if route.phase != Phase::Always && context.state.is_starting() {
+        // Boxed, because few requests need it, and it would make the future of every request larger.
+        Box::pin(wait_for_start(&context.state)).await;
+    }
+    check_access(route, context, headers).await?;
+    check_recovery(context, rare_headers::find(headers, &Peers::RECOVERY))?;
+    check_phase(route, context)?;
+    if let Some(check) = &route.check {
+        let caller = context.caller.clone().unwrap_or(Caller::Anonymous);
+        run_check(check, &context.state, caller, head).await?;
+    }
+    let length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
+    if length.is_some_and(|length| length > route.body_max) {
+        return Err(too_large(route.body_max));
+    }
+    Ok(())
+}
+
+/// Runs the application's check again from time to time, and revokes the request once the check rejects its caller.
+pub(crate) fn repeat_check(check: &AccessCheck, context: &RequestContext, head: Head<'_>, revocation: &Revocation) {
+    let Some(check) = check.is_repeated.then(|| check.clone()) else { return };
+    let (state, caller) = (context.state.clone(), context.caller.clone().unwrap_or(Caller::Anonymous));
+    let (method, uri, headers) = (head.method.clone(), head.uri.clone(), head.headers.clone());
+    revocation.revoke_when(async move {
+        loop {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+            let checked =
+                run_check(&check, &state, caller.clone(), Head { method: &method, uri: &uri, headers: &headers });
+            // Other errors, such as a lost quorum, say nothing about the caller.
+            if let Ok(Err(error)) = tokio::time::timeout(RECHECK_TIMEOUT, checked).await
+                && matches!(error.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+            {
+                return;
+            }
+        }
+    });
+}
+
+async fn run_check(check: &AccessCheck, state: &State, caller: Caller, head: Head<'_>) -> Result<(), Error> {
+    let checked = AssertUnwindSafe((check.run)(state.clone(), caller, head)).catch_unwind();
+    checked.await.unwrap_or_else(|panic| {
+        tracing::error!(path = head.uri.path(), panic = panic_message(&*panic), "an access check panicked");
+        Err(Error::internal("internal error; see the daemon's log for details"))
+    })
+}
+
+async fn check_access(route: &Route, context: &RequestContext, headers: &HeaderMap) -> Result<(), Error> {
+    if is_on_socket(context) {
+        return Ok(());
+    }
+    match route.access {
+        Access::Open | Access::Token => Ok(()),
+        // The table serves such routes on the socket alone. This check holds even if the table is wrong.
+        Access::Socket => Err(Error::forbidden("only users of the control socket may do this")),
+        Access::Member | Access::Joiner => {
+            if let Some(user) = &context.user {
+                if route.users == Users::WithSql && !user.user.is_admin() {
+                    return Box::pin(sql_access::granted(&context.state, &user.user)).await.map(drop);
+                }
+                return rbac::check(&route.users, user);
+            }
+            check_member(route, context, headers).await
+        }
+    }
+}
+
+pub(crate) fn is_on_socket(context: &RequestContext) -> bool {
+    context.connection.listener == ListenerKind::Unix
+}

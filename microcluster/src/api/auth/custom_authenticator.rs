@@ -1,0 +1,63 @@
+//! Authenticates clients that the cluster does not know with the application's own function.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+
+use super::access_checks::is_on_socket;
+use crate::api::caller::Caller;
+use crate::api::context::RequestContext;
+use crate::api::route::{AccessCheck, Head, Route};
+use crate::cluster::{Credential, User};
+use crate::error::Error;
+use crate::state::State;
+use crate::tasks::panic_message;
+
+type Function = dyn Fn(State, Caller, Head<'_>) -> BoxFuture<'static, Result<Option<User>, Error>> + Send + Sync;
+
+/// The function of [`Builder::authenticate`](crate::Builder::authenticate).
+pub(crate) struct Authenticator(pub Box<Function>);
+
+impl Authenticator {
+    /// The application's authenticator, if it decides about this request.
+    pub(crate) fn of(route: &Route, context: &RequestContext) -> Option<Arc<Authenticator>> {
+        if is_on_socket(context) || context.user.is_some() || !(route.is_for_users() || route.check.is_some()) {
+            return None;
+        }
+        let (authenticator, node) = (context.state.shared::<Authenticator>()?, context.state.joined_node().ok()?);
+        match context.connected() {
+            Caller::Anonymous => Some(authenticator),
+            Caller::Certificate(certificate) if !node.trust.is_trusted(&certificate) => Some(authenticator),
+            _ => None,
+        }
+    }
+
+    /// Sets the request's user, if the application knows the client. Returns the check that fails once the application
+    /// no longer sees the same user in the request.
+    pub(crate) async fn sign_in(
+        self: Arc<Self>,
+        context: &mut RequestContext,
+        head: Head<'_>,
+    ) -> Result<Option<AccessCheck>, Error> {
+        let client = context.connected();
+        let call = AssertUnwindSafe(async { (self.0)(context.state.clone(), client.clone(), head).await });
+        let user = call.catch_unwind().await.unwrap_or_else(|panic| {
+            tracing::error!(panic = panic_message(&*panic), "the application's authenticator panicked");
+            Err(Error::internal("internal error; see the daemon's log for details"))
+        });
+        let Some(user) = user? else { return Ok(None) };
+        context.user = Some(Arc::new(Credential::of_application(user.clone(), context.state.joined_node()?.now())));
+        Ok(Some(AccessCheck {
+            run: Arc::new(move |state, _, head| {
+                let (current, user) = ((self.0)(state, client.clone(), head), user.clone());
+                Box::pin(async move {
+                    let is_same = current.await? == Some(user);
+                    if is_same { Ok(()) } else { Err(Error::forbidden("the user's access has changed")) }
+                })
+            }),
+            is_repeated: true,
+        }))
+    }
+}

@@ -1,0 +1,380 @@
+//! Stops a request, its stream and its transactions when the access that admitted it is revoked.
+
+mod abort;
+mod confirmation;
+mod disconnect;
+mod forwarded;
+
+use std::fmt;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use axum::extract::FromRequestParts;
+use futures_util::future::OptionFuture;
+use http::HeaderMap;
+use http::request::Parts;
+use microcluster_client::{Fingerprint, SqlPermissions};
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::user_authentication::invalid;
+use crate::api::caller::{Caller, PASSED_ON};
+use crate::api::context::RequestContext;
+use crate::api::request_scope::RequestScope;
+use crate::api::route::{Access, Route};
+use crate::api::streams::websocket_close::End;
+use crate::cluster::Credential;
+use crate::db::methods::*;
+use crate::db::{Authorization, Denial, Requirement, Revocable, RevocableWrites};
+use crate::error::Error;
+use crate::fair_share::ClientKey;
+use crate::memory_budget::{Bound, RequestMemory};
+use crate::state::State;
+use crate::tasks::Tasks;
+
+pub(crate) use abort::{cut_off_request, while_valid};
+pub(crate) use disconnect::{CancelOnDisconnect, NoteDisconnect};
+pub(crate) use forwarded::ForwardedCredential;
+
+const UNCONFIRMED: &str = "this member cannot confirm the caller's access";
+/// The pause after each attempt to cancel the writes. A write that is on its way to the leader escapes one attempt.
+const CANCEL_PAUSES: [Duration; 3] = [Duration::from_millis(250), Duration::from_secs(1), Duration::ZERO];
+/// How often a check that has no change notification is repeated for an open request.
+pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Signals that the access which admitted a request was revoked. Handlers use it as an extractor.
+///
+/// Access is revoked when the user's credential is revoked or expires, when the calling member is removed, when the
+/// action's [`Access::check`](crate::Access::check) no longer accepts the caller, or when the user loses an SQL
+/// permission after [`Caller::database`]. The daemon then closes the response stream or WebSocket, and cancels the
+/// request's transactions, whether they hold the write lock or wait for it. It drops the handler of a `GET`. Other
+/// handlers continue, but cannot read more of the request body or write to the database.
+///
+/// Each read and write of a handler also confirms the caller's access on the state that it uses, so a member that has
+/// missed a revocation grants nothing by catching up.
+///
+/// Work that a handler moves to another task is covered once it runs in [`Revocation::guard`]:
+///
+/// ```
+/// use microcluster::{Result, Revocation, State};
+///
+/// /// Serves a session of the application's own protocol.
+/// async fn session(state: State, revocation: Revocation) -> Result<()> {
+///     let work = async {
+///         let tx = state.database()?.begin().await?;
+///         tx.execute("DELETE FROM carts", ()).await?;
+///         Ok(tx.commit().await?)
+///     };
+///     revocation.guard(work).await?
+/// }
+/// ```
+#[derive(Clone)]
+pub struct Revocation(Arc<Admitted>);
+
+/// What a request was admitted with. `writes` and `over` are created on first use, which many requests never reach.
+struct Admitted {
+    state: State,
+    tasks: Tasks,
+    credential: Option<Arc<Credential>>,
+    /// The certificates of the members that sent and forwarded the request.
+    members: [Option<Fingerprint>; 2],
+    /// When the credential behind a forwarded request expires, if no table has it.
+    expires_at: Option<tokio::time::Instant>,
+    authorization: Arc<Authorization>,
+    writes: OnceLock<Arc<RevocableWrites>>,
+    client: Mutex<Option<ClientKey>>,
+    /// The SQL permissions that the request has used, and that are therefore checked again.
+    sql: Mutex<Vec<SqlPermissions>>,
+    end: OnceLock<End>,
+    /// Cancelled on revocation, and when the request is over.
+    over: OnceLock<CancellationToken>,
+    /// Cancelled when the client disconnects while its handler continues.
+    client_left: OnceLock<CancellationToken>,
+}
+
+impl Revocation {
+    /// Completes when the access is revoked.
+    pub async fn revoked(&self) {
+        self.ended().await;
+    }
+
+    /// Revokes the access when `condition` completes. Use this for permissions that the application checks itself.
+    ///
+    /// A task polls the condition until the request, its response and all clones of this value are dropped, so the
+    /// condition must not hold a clone.
+    pub fn revoke_when(&self, condition: impl Future<Output = ()> + Send + 'static) {
+        let (admitted, over, tasks) = (Arc::downgrade(&self.0), self.0.over().clone(), self.0.tasks.clone());
+        self.0.tasks.spawn("revocation", async move {
+            tokio::select! {
+                biased;
+                () = over.cancelled() => {}
+                () = tasks.stopping() => {}
+                () = condition => if let Some(admitted) = admitted.upgrade() {
+                    admitted.revoke(End::Forbidden);
+                },
+            }
+        });
+    }
+
+    /// Runs `work` until the access is revoked. It is then dropped, and its unfinished transactions are cancelled.
+    /// In a task of its own, its database calls and [memory](crate::MemoryReservation) count against the same client.
+    ///
+    /// # Errors
+    /// 401 or 403 if the access is revoked first; 503 or 504 if it cannot be confirmed.
+    pub async fn guard<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
+        let done = self.until_ended(self.scope().enter(work)).await.map_err(|end| self.rejection(end))?;
+        // The work itself may have found the revocation.
+        self.verdict().map(|()| done)
+    }
+
+    /// For a request that has passed the access checks. `forwarded_user` is the credential behind a forwarded one.
+    pub(crate) fn of(
+        route: &Route,
+        context: &RequestContext,
+        headers: &HeaderMap,
+        forwarded_user: Option<Arc<Credential>>,
+    ) -> Revocation {
+        let (credential, mut members, mut expires_at) =
+            (forwarded_user.or_else(|| context.user.clone()), [None; 2], None);
+        let mut requirements = credential.as_ref().and_then(|it| it.requirement()).map_or_else(Vec::new, |it| vec![it]);
+        if let (None, Some(certificate)) = (&context.user, context.connection.certificate)
+            && let Ok(node) = context.state.joined_node()
+        {
+            let is_forwarded = headers.contains_key(PASSED_ON);
+            // The member may have been removed since the checks.
+            let is_member = is_forwarded
+                || matches!(route.access, Access::Member | Access::Joiner)
+                || matches!(context.caller, Some(Caller::Member(_)))
+                || node.trust.is_trusted(&certificate);
+            // A mutating request outlives the member that has only forwarded it: it may be what removes that member.
+            let is_initial = is_forwarded && route.detached;
+            members[0] = (is_member && !is_initial).then_some(certificate);
+            let mut sender = None;
+            match (&context.caller, ForwardedCredential::read(headers)) {
+                (Some(Caller::Member(name)), named) if is_forwarded => {
+                    members[1] = node.trust.current().named(name).map(|member| member.fingerprint);
+                    // The name may have a new owner. 0.1.13 sends nothing else.
+                    sender = named.map(|named| named.fingerprint).or(members[1]);
+                }
+                (_, Some(named)) if credential.is_none() => {
+                    let seconds =
+                        u64::try_from(named.expires_at.saturating_sub(node.now().unix_seconds())).unwrap_or_default();
+                    expires_at = tokio::time::Instant::now().checked_add(Duration::from_secs(seconds));
+                }
+                _ => {}
+            }
+            // Members find and diagnose each other with these reads, also while their member tables differ.
+            let is_internal =
+                route.is_core() && (!route.is_for_users() || route.works_without_quorum && !route.detached);
+            if is_member && !is_internal {
+                requirements.push(Requirement { is_initial, ..node.users.members.of(certificate) });
+                requirements.extend(sender.map(|sender| node.users.members.of(sender)));
+            }
+        }
+        let (state, tasks) = (context.state.clone(), context.tasks.clone());
+        Revocation(Arc::new_cyclic(|admitted: &Weak<Admitted>| {
+            let authorization = Authorization::new(admitted.clone(), requirements, route.is_operation());
+            let (writes, client, sql, end, over, client_left) = Default::default();
+            Admitted {
+                state,
+                tasks,
+                credential,
+                members,
+                expires_at,
+                authorization,
+                writes,
+                client,
+                sql,
+                end,
+                over,
+                client_left,
+            }
+        }))
+    }
+
+    pub(crate) fn authorization(&self) -> &Arc<Authorization> {
+        &self.0.authorization
+    }
+
+    /// The error for a request that was stopped.
+    fn rejection(&self, end: End) -> Error {
+        if end == End::Unconfirmed && self.authorization().is_in_doubt() {
+            return Error::timeout(format!(
+                "{UNCONFIRMED}, and the request may have made changes; check before you retry"
+            ));
+        }
+        rejection(end)
+    }
+
+    /// Runs `work` until the access is revoked, and returns the cause then.
+    pub(crate) async fn until_ended<T>(&self, work: impl Future<Output = T>) -> Result<T, End> {
+        tokio::select! {
+            biased;
+            end = self.ended() => Err(end),
+            done = work => Ok(done),
+        }
+    }
+
+    /// Runs `work` to completion, and notices a revocation meanwhile.
+    pub(crate) async fn finish<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        tokio::select! {
+            biased;
+            _ = self.ended() => work.await,
+            done = &mut work => done,
+        }
+    }
+
+    pub(crate) fn writes(&self) -> &Arc<RevocableWrites> {
+        self.0.writes()
+    }
+
+    /// Names the client whose shares guarded work uses.
+    pub(crate) fn count_against(&self, client: Option<ClientKey>) {
+        *self.0.client.lock() = client;
+    }
+
+    /// The scope of guarded work. In another task, it may outlive the request, so it gets a memory account of its own.
+    fn scope(&self) -> RequestScope {
+        let mut scope = RequestScope::current().revoked_by(self);
+        if !RequestScope::is_entered()
+            && let Some(client) = *self.0.client.lock()
+        {
+            scope.requester.key = Some(client);
+            scope.memory = RequestMemory::new(self.0.state.budgets().memory.charge(Some(client)), Bound::None, 0).ok();
+        }
+        scope
+    }
+
+    /// Notes that the current task's request uses these SQL permissions. Returns its revocation the first time.
+    pub(crate) fn on_first_use(permissions: &SqlPermissions) -> Option<Revocation> {
+        let revocation = RequestScope::current().grant.revocation?;
+        {
+            let mut used = revocation.0.sql.lock();
+            if used.contains(permissions) {
+                return None;
+            }
+            used.push(permissions.clone());
+        }
+        Some(revocation)
+    }
+
+    /// Whether a revocation has been noticed.
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.0.end.get().is_some()
+    }
+
+    /// Waits for the revocation, and returns its cause.
+    pub(crate) async fn ended(&self) -> End {
+        let admitted = &*self.0;
+        let credential = OptionFuture::from(admitted.credential.as_ref().map(|credential| credential.ended()));
+        let end = tokio::select! {
+            biased;
+            () = admitted.over().cancelled() => End::Forbidden,
+            Some(()) = credential => End::Revoked,
+            Some(()) = OptionFuture::from(admitted.expires_at.map(tokio::time::sleep_until)) => End::Revoked,
+            Some(()) = admitted.member_removed() => End::Removed,
+            Some(never) = admitted.yield_to_revocations() => match never {},
+        };
+        admitted.revoke(end)
+    }
+}
+
+impl Admitted {
+    fn writes(&self) -> &Arc<RevocableWrites> {
+        self.writes.get_or_init(Arc::default)
+    }
+
+    fn over(&self) -> &CancellationToken {
+        self.over.get_or_init(CancellationToken::new)
+    }
+
+    /// `None` for a caller that is not a member.
+    async fn member_removed(&self) -> Option<()> {
+        self.members.iter().flatten().next()?;
+        let mut trust = self.state.joined_node().ok()?.trust.watch();
+        // The watch closes when this daemon leaves the cluster.
+        trust.wait_for(|trusted| self.members.iter().flatten().any(|member| trusted.get(member).is_none())).await.ok();
+        Some(())
+    }
+
+    /// Cancels the request's writes whenever a revocation of its access waits for the write lock. The request stays
+    /// valid, because the revocation may fail. `None` for a caller that is no user.
+    async fn yield_to_revocations(&self) -> Option<std::convert::Infallible> {
+        let (credential, node) = (self.credential.as_ref()?, self.state.joined_node().ok()?);
+        loop {
+            node.users.revocation_announced(credential).await;
+            if let Some(tag) = self.writes().tag() {
+                Box::pin(node.system_db.cancel_tagged(tag)).await;
+            }
+        }
+    }
+
+    /// Returns the first cause.
+    fn revoke(&self, end: End) -> End {
+        if self.end.set(end).is_err() {
+            return self.end.get().copied().unwrap_or(end);
+        }
+        if let (Some(tag), Ok(node)) = (self.writes().revoke(), self.state.joined_node()) {
+            let database = node.system_db.clone();
+            self.tasks.spawn("cancel revoked writes", async move {
+                for pause in CANCEL_PAUSES {
+                    database.cancel_tagged(tag).await;
+                    tokio::time::sleep(pause).await;
+                }
+            });
+        }
+        self.over().cancel();
+        end
+    }
+}
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        if let Some(over) = self.over.get() {
+            over.cancel();
+        }
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Revocation {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Revocation, Error> {
+        RequestContext::of(&parts.extensions)?.revocation()
+    }
+}
+
+impl fmt::Debug for Revocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Revocation").field(&self.0.end.get()).finish()
+    }
+}
+
+impl Revocable for Admitted {
+    fn deny(&self, denial: Denial) {
+        self.revoke(denial.into());
+    }
+}
+
+impl From<Denial> for End {
+    fn from(denial: Denial) -> End {
+        match denial {
+            Denial::Credential => End::Revoked,
+            Denial::Member => End::Removed,
+            Denial::Permission => End::Forbidden,
+            Denial::Unconfirmed => End::Unconfirmed,
+        }
+    }
+}
+
+fn rejection(end: End) -> Error {
+    match end {
+        End::Revoked => invalid("the user's credential was revoked or has expired"),
+        End::Removed => Error::forbidden("the calling member was removed from the cluster"),
+        End::Unconfirmed => {
+            Error::unavailable(format!("{UNCONFIRMED}; try again, or use another member")).retry_after(1)
+        }
+        _ => Error::forbidden("the caller's access was revoked while the request was running"),
+    }
+}

@@ -1,0 +1,81 @@
+//! Applies a revocation to the handler and the bodies of an HTTP request.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use axum::body::{Body, Bytes, HttpBody};
+use axum::extract::Request;
+use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use http::StatusCode;
+use hyper::body::{Frame, SizeHint};
+
+use super::{Revocation, rejection};
+use crate::api::streams::websocket_close::End;
+
+/// A response up to this size is sent in full, even if the access has been revoked in the meantime.
+const WHOLE_BYTES_MAX: u64 = 64 << 10;
+
+/// Makes reading the request body fail after a revocation, so that a slow upload cannot outlast it.
+pub(in crate::api) fn cut_off_request(revocation: &Revocation, request: &mut Request) {
+    if !request.body().is_end_stream() {
+        *request.body_mut() = cut_off(revocation, std::mem::take(request.body_mut()));
+    }
+}
+
+/// Runs a request until its access is revoked. A detached request is awaited, because it continues anyway.
+pub(in crate::api) async fn while_valid(
+    revocation: &Revocation,
+    is_detached: bool,
+    run: Pin<Box<impl Future<Output = Response>>>,
+) -> Response {
+    let response = if is_detached { Ok(run.await) } else { revocation.until_ended(run).await };
+    let response = response.and_then(|response| match (revocation.0.end.get(), response.status()) {
+        // The handler reports a truncated body or a cancelled write. The client has to learn the cause.
+        (Some(end), StatusCode::BAD_REQUEST | StatusCode::SERVICE_UNAVAILABLE) => Err(*end),
+        (None, StatusCode::SERVICE_UNAVAILABLE) if revocation.authorization().is_in_doubt() => Err(End::Unconfirmed),
+        _ => Ok(response),
+    });
+    match response {
+        Ok(response) if response.body().size_hint().exact().is_some_and(|bytes| bytes <= WHOLE_BYTES_MAX) => response,
+        Ok(response) => response.map(|body| cut_off(revocation, revocation.confirmed(body))),
+        Err(end) => revocation.rejection(end).into_response(),
+    }
+}
+
+fn cut_off(revocation: &Revocation, body: Body) -> Body {
+    let revocation = revocation.clone();
+    Body::new(CutOff { body, ended: async move { revocation.ended().await }.boxed() })
+}
+
+/// A body that is aborted on revocation.
+struct CutOff {
+    body: Body,
+    ended: BoxFuture<'static, End>,
+}
+
+impl HttpBody for CutOff {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        // Checked first, because the next chunk may always be ready.
+        if let Poll::Ready(end) = self.ended.poll_unpin(context) {
+            (self.body, self.ended) = (Body::empty(), std::future::pending().boxed());
+            return Poll::Ready(Some(Err(axum::Error::new(rejection(end)))));
+        }
+        Pin::new(&mut self.body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

@@ -1,0 +1,66 @@
+//! The cookie of a browser session: its attributes, and the origin check against cross-site request forgery (CSRF).
+
+use axum::extract::Request;
+use axum::response::Response;
+use http::header::{CACHE_CONTROL, COOKIE, HOST, ORIGIN, SET_COOKIE};
+use http::{HeaderMap, HeaderValue};
+
+/// The name of the cookie. The prefix has browsers accept it only from this host, over TLS, and for all paths.
+const SESSION_COOKIE: &str = "__Host-microcluster";
+/// Browsers drop a cookie that has more than 4,096 bytes with its name.
+pub(crate) const COOKIE_BYTES_MAX: usize = 4000;
+
+/// The answer with a cookie, which the browser keeps for that time.
+pub(crate) fn with_cookie(mut response: Response, secret: &str, seconds: u64) -> Response {
+    let cookie = format!("{SESSION_COOKIE}={secret}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Strict");
+    // The characters of a secret or a token, and these attributes are always valid in a header.
+    let cookie = HeaderValue::try_from(cookie).unwrap_or(HeaderValue::from_static(""));
+    response.headers_mut().insert(SET_COOKIE, cookie);
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+pub(crate) fn session_cookie(headers: &HeaderMap) -> Option<&str> {
+    let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
+    let mut pairs = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
+    pairs.find(|(name, _)| *name == SESSION_COOKIE).map(|(_, value)| value)
+}
+
+/// Whether the page that sends the request comes from this server. Browsers send cookies also for pages of other ports.
+/// They name the origin in every request that changes something or opens a websocket.
+pub(crate) fn is_same_origin(request: &Request) -> bool {
+    let Some(origin) = request.headers().get(ORIGIN) else { return true };
+    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
+    let host = host.or(request.uri().authority().map(|authority| authority.as_str()));
+    let origin = origin.to_str().ok().and_then(|origin| origin.strip_prefix("https://"));
+    origin.is_some() && origin == host
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use axum::body::Body;
+
+    use super::*;
+
+    fn request(headers: &[(&str, &str)]) -> Request {
+        let request = headers.iter().fold(Request::get("/x"), |request, (name, value)| request.header(*name, *value));
+        request.body(Body::empty()).unwrap()
+    }
+
+    #[test]
+    fn the_cookie_is_found_among_others() {
+        let cookie = |value: &str| session_cookie(request(&[("cookie", value)]).headers()).map(str::to_owned);
+        assert_eq!(cookie("a=b; __Host-microcluster=ab12; c=d").as_deref(), Some("ab12"));
+        assert_eq!(cookie("a=__Host-microcluster; x__Host-microcluster=ab"), None);
+    }
+
+    #[test]
+    fn a_cookie_counts_only_for_pages_of_this_server() {
+        let is_same = |origin: &str| is_same_origin(&request(&[("host", "a.example:8443"), ("origin", origin)]));
+        assert!(is_same("https://a.example:8443") && is_same_origin(&request(&[("host", "a.example")])));
+        for other in ["https://a.example:9999", "http://a.example:8443", "https://b.example:8443", "null", ""] {
+            assert!(!is_same(other), "{other}");
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Request count and latency metrics for each route.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use http::{Method, StatusCode};
+use parking_lot::Mutex;
+
+use crate::metrics::{Counter, Histogram, Metrics};
+
+/// The number of requests with a method and a code, and their times.
+type Known = BTreeMap<(&'static str, u16), (Counter, Histogram)>;
+
+/// The requests of one path of the route table.
+pub(crate) struct Meter {
+    metrics: Metrics,
+    /// With the names of its parameters, so that there are few.
+    route: String,
+    /// The metrics of the methods and codes so far.
+    known: Mutex<Known>,
+}
+
+impl Meter {
+    pub fn new(metrics: &Metrics, route: &str) -> Meter {
+        Meter { metrics: metrics.clone(), route: route.to_owned(), known: Mutex::default() }
+    }
+
+    /// Notes an answer whose headers are ready.
+    pub fn note(&self, method: &Method, status: StatusCode, begun: Instant) {
+        let (method, code) = (name(method), status.as_u16());
+        let mut known = self.known.lock();
+        let (count, times) = known.entry((method, code)).or_insert_with(|| {
+            let count =
+                self.metrics.counter("microcluster_http_requests_total", "Requests by route, method and status");
+            let times = self.metrics.histogram(
+                "microcluster_http_request_seconds",
+                "Request latency in seconds, until the response headers are ready",
+            );
+            let count = count.with("route", &self.route).with("method", method).with("code", code);
+            (count, times.with("route", &self.route).with("method", method))
+        });
+        count.inc();
+        times.observe_since(begun);
+    }
+}
+
+/// The name of a method. Unknown methods share one, because clients can invent any number.
+fn name(method: &Method) -> &'static str {
+    const KNOWN: [&str; 7] = ["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"];
+    KNOWN.into_iter().find(|known| *known == method.as_str()).unwrap_or("other")
+}

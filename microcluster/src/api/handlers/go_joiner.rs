@@ -1,0 +1,30 @@
+//! Rejects joining daemons that run the Go implementation. They send the same request, but their log and database
+//! formats differ.
+
+use http::HeaderMap;
+use http::header::USER_AGENT;
+use microcluster_client::Secret;
+
+use crate::cluster::tokens;
+use crate::db::Consistency;
+use crate::error::Error;
+use crate::state::State;
+
+/// The user agent of programs in Go begins with this.
+const GO_AGENT: &[u8] = b"Go-http-client/";
+
+/// Rejects a joiner in Go with a valid token. Without one, the later check of the token rejects it, and so tells it
+/// nothing about the cluster.
+pub(crate) async fn reject(state: &State, headers: &HeaderMap, secret: &Secret) -> Result<(), Error> {
+    if !headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(GO_AGENT)) {
+        return Ok(());
+    }
+    let tokens = state.node()?.system_db.read(Consistency::Linearizable, tokens::all).await?;
+    if tokens::find(&tokens, secret).is_none() {
+        return Ok(());
+    }
+    Err(Error::conflict(
+        "the joining daemon is a different implementation, with incompatible log and database formats; install the \
+         binary that the members run on that machine, then join",
+    ))
+}

@@ -1,0 +1,5 @@
+//! Limits the number, the size and the memory of requests.
+
+pub(super) mod admission_control;
+pub(super) mod body_limits;
+pub(super) mod memory_metering;

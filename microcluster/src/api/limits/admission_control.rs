@@ -1,0 +1,139 @@
+//! Admission control: the slots that a request needs before its handler runs.
+
+use std::hash::Hash;
+use std::sync::Arc;
+
+use http::StatusCode;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::User;
+use crate::api::caller::Caller;
+use crate::api::context::RequestContext;
+use crate::api::request_scope::RequestScope;
+use crate::api::route::Peer;
+use crate::error::Error;
+use crate::fair_share::{ClientKey, Share};
+use crate::state::State;
+
+const NO_SLOT: &str = "this member is handling too many concurrent requests; try again, or use another member";
+
+/// The slot that a connection holds in its listener.
+pub(crate) trait ConnectionSlot: Send + Sync {
+    /// Decides whether the connection may carry a request. The first request of a `user` moves an unauthenticated
+    /// connection to the users' slots.
+    fn admit(&self, user: Option<ClientKey>) -> Admission;
+}
+
+pub(crate) enum Admission {
+    Granted,
+    /// The client is unauthenticated, and the request needs a permit.
+    Limited(Arc<Semaphore>),
+    /// The client has too many connections, and this one is closing.
+    Full,
+}
+
+/// What a running request holds. Dropping it frees the slots.
+pub(crate) enum Admitted {
+    Unlimited,
+    Share(Share),
+    Token(#[expect(dead_code, reason = "held until the request ends")] OwnedSemaphorePermit),
+}
+
+impl Admitted {
+    /// The client in whose queue the request's slow reads wait.
+    pub fn client(&self) -> Option<ClientKey> {
+        match self {
+            Admitted::Share(share) => Some(share.client),
+            Admitted::Unlimited | Admitted::Token(_) => None,
+        }
+    }
+
+    /// Counts the slot against another client. `false` if that client could not have taken it.
+    fn transfer(&mut self, client: ClientKey) -> bool {
+        match self {
+            Admitted::Share(share) => share.transfer(client),
+            Admitted::Unlimited | Admitted::Token(_) => true,
+        }
+    }
+}
+
+impl State {
+    /// Runs `work` as a request of `client`, for a handler that authenticates its callers itself.
+    ///
+    /// The daemon shares request slots, memory, slow reads and turns at the write lock fairly among clients. It knows a
+    /// caller that is not one of its users only by the IP address, which all callers behind a load balancer share. From
+    /// this call on, the current request and its response count against `client` instead. No such client is the same as
+    /// a user of the cluster. Outside of a request, only the database calls of `work` count.
+    ///
+    /// ```
+    /// use microcluster::{Result, State};
+    ///
+    /// async fn visit_record(state: &State, tenant: &str) -> Result<()> {
+    ///     let database = state.database()?;
+    ///     state.on_behalf_of(tenant, database.execute("INSERT INTO visits VALUES (?1)", [tenant])).await??;
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// 429 if the client's other requests hold its share of the request slots or of the memory budget, and 507 if this
+    /// request alone exceeds its share of the memory. `work` does not run then.
+    pub async fn on_behalf_of<F: Future>(&self, client: impl Hash, work: F) -> Result<F::Output, Error> {
+        let client = ClientKey::of(("application", client));
+        let mut scope = RequestScope::current();
+        if scope.grant.slot.as_ref().is_some_and(|slot| !slot.lock().transfer(client)) {
+            return Err(too_many(NO_SLOT));
+        }
+        if let Some(memory) = &scope.memory {
+            memory.transfer(self.budgets().memory.charge(Some(client)))?;
+        }
+        scope.requester.key = Some(client);
+        if let Some(revocation) = &scope.grant.revocation {
+            revocation.count_against(Some(client));
+        }
+        Ok(scope.enter(work).await)
+    }
+}
+
+pub(crate) fn user_key(user: &User) -> ClientKey {
+    ClientKey::of(("user", user.full_name()))
+}
+
+/// The client that a request counts against: its user, the Unix user on the control socket, or the IP address.
+pub(crate) fn client_key(context: &RequestContext) -> ClientKey {
+    match (&context.caller, &context.user, context.connection.peer) {
+        (Some(Caller::User(user)), ..) => user_key(user),
+        (_, Some(credential), _) => user_key(&credential.user),
+        (.., Peer::Process { user, .. }) => ClientKey::of(("uid", user)),
+        (.., Peer::Network(address)) => ClientKey::of_address(address.ip()),
+        (.., Peer::Unknown) => ClientKey::of(()),
+    }
+}
+
+/// Takes one of the member's request slots.
+pub(crate) fn request_slot(context: &RequestContext, client: ClientKey) -> Result<Share, Error> {
+    context.state.request_slots().take(client).ok_or_else(|| too_many(NO_SLOT))
+}
+
+/// Admits a request on its connection. Unauthenticated requests beyond the connection's limit wait.
+pub(crate) async fn on_connection(context: &RequestContext) -> Result<Option<OwnedSemaphorePermit>, Error> {
+    let Some(slot) = &context.connection.slot else { return Ok(None) };
+    match slot.admit(context.user.as_ref().map(|credential| user_key(&credential.user))) {
+        Admission::Granted => Ok(None),
+        Admission::Limited(permits) => {
+            if let Ok(permit) = Arc::clone(&permits).try_acquire_owned() {
+                return Ok(Some(permit));
+            }
+            // Limits the waiting requests of all connections together.
+            let _waiting = request_slot(context, ClientKey::of("waiting for a connection"))?;
+            Ok(Box::pin(permits.acquire_owned()).await.ok())
+        }
+        Admission::Full => Err(too_many(
+            "too many connections to this member are open; close some, share one with HTTP/2, or use another member",
+        )),
+    }
+}
+
+fn too_many(message: &str) -> Error {
+    Error::new(StatusCode::TOO_MANY_REQUESTS, message).retry_after(1)
+}

@@ -1,0 +1,248 @@
+//! Request bodies: size and time limits, and draining what a handler leaves unread.
+//!
+//! Many HTTP/1.1 clients send the whole request before they read the response. If the daemon closes the connection
+//! first, they see a broken pipe and lose the response. The daemon therefore reads and discards the rest of the body.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::{Body, Bytes, HttpBody};
+use axum::extract::{DefaultBodyLimit, Request};
+use http::StatusCode;
+use http::header::EXPECT;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::{Frame, SizeHint};
+use tokio::sync::oneshot;
+
+use crate::api::context::RequestContext;
+use crate::error::Error;
+
+/// Most bytes of a body, unless a route says otherwise.
+pub(crate) const BODY_MAX: usize = 1 << 20;
+/// Enough for names, addresses and a token.
+pub(crate) const CONTROL_BODY_MAX: usize = 64 << 10;
+/// Enough for chains of certificates and a key.
+pub(crate) const CERTIFICATE_BODY_MAX: usize = 256 << 10;
+/// Enough for 16 MiB of SQL, because JSON writes a quote or a line end in two bytes.
+pub(crate) const SQL_BODY_MAX: usize = 33 << 20;
+/// Most bytes that are read only to throw them away, for how long, and the longest pause between them.
+const DRAIN_BYTES_MAX: usize = 64 << 20;
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+const DRAIN_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Most bytes that are thrown away for an unknown client, and for a request that succeeded.
+const SHORT_BODY_BYTES: u64 = 64 << 10;
+
+/// What a handler leaves unread of a body.
+pub(crate) struct Unread(Option<oneshot::Receiver<Body>>);
+
+/// A body that returns to its owner if it is dropped before it is fully read.
+struct Lent {
+    body: Body,
+    owner: Option<oneshot::Sender<Body>>,
+}
+
+/// Bounds the body of a request before a handler gets it. Past the bound, every reader of the body gets an error.
+pub(crate) fn bound(request: &mut Request, bytes_max: usize) -> Unread {
+    // The default bound of axum's extractors is lower than that of some routes.
+    DefaultBodyLimit::disable().apply(request);
+    if request.body().is_end_stream() {
+        return Unread(None);
+    }
+    let (owner, unread) = oneshot::channel();
+    let owner = (!is_withheld(request)).then_some(owner);
+    let body = std::mem::take(request.body_mut());
+    *request.body_mut() = Body::new(Limited::new(Lent { body, owner }, bytes_max));
+    Unread(Some(unread))
+}
+
+/// Reads the whole body, up to its route's limit. The future does not hold the request head, which keeps it small.
+pub(crate) fn read_body(request: Request) -> impl Future<Output = Result<Bytes, Error>> + Send {
+    let bounds = RequestContext::of(request.extensions()).map(bounds);
+    let body = request.into_body();
+    async { read_within(bounds?, body).await }
+}
+
+pub(crate) async fn read(context: &RequestContext, body: Body) -> Result<Bytes, Error> {
+    read_within(bounds(context), body).await
+}
+
+/// How long the body may take, and its largest size.
+fn bounds(context: &RequestContext) -> (Duration, usize) {
+    (context.connection.body_timeout, context.body_max)
+}
+
+async fn read_within((timeout, bytes_max): (Duration, usize), body: Body) -> Result<Bytes, Error> {
+    // A short body usually arrives with the head, and hyper hands it over after the first poll. It needs no timer.
+    let (mut collected, mut polls) = (pin!(body.collect()), 0);
+    let arrived = poll_fn(|context| {
+        polls += 1;
+        match collected.as_mut().poll(context) {
+            Poll::Ready(body) => Poll::Ready(Some(body)),
+            Poll::Pending if polls > 1 => Poll::Ready(None),
+            Poll::Pending => {
+                context.waker().wake_by_ref();
+                Poll::Pending
+            }
+        }
+    });
+    let body = match arrived.await {
+        Some(body) => Ok(body),
+        None => Box::pin(tokio::time::timeout(timeout, collected)).await,
+    };
+    match body {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(e)) if is_over_limit(&e) => Err(too_large(bytes_max)),
+        Ok(Err(e)) => Err(Error::bad_request("the request body is truncated").caused_by(e)),
+        Err(_) => {
+            let late = format!("the request body did not arrive within {timeout:?}");
+            Err(Error::new(StatusCode::REQUEST_TIMEOUT, late))
+        }
+    }
+}
+
+/// The answer to a body over its bound.
+pub(crate) fn too_large(max: usize) -> Error {
+    Error::too_large(format!("the request body is larger than {max} bytes"))
+}
+
+/// Throws away the body of a request that is rejected before its handler runs.
+pub(crate) async fn drain_rejected(request: &mut Request, is_known: bool) {
+    if (is_known || is_short(request.body())) && !is_withheld(request) {
+        Box::pin(drain(request.body_mut(), DRAIN_BYTES_MAX)).await;
+    }
+}
+
+impl Unread {
+    /// Throws the rest of the body away before an answer with this status is sent.
+    pub async fn drain(self, status: StatusCode, bytes_max: usize) {
+        // A body that came too slowly has had its time.
+        if status != StatusCode::REQUEST_TIMEOUT
+            && let Some(mut rest) = self.take()
+            && (is_short(&rest) || !status.is_success())
+        {
+            Box::pin(drain(&mut rest, bytes_max.max(DRAIN_BYTES_MAX))).await;
+        }
+    }
+
+    /// `None` when the handler read everything, or still reads: its answer may be a stream made of the body.
+    fn take(self) -> Option<Body> {
+        self.0?.try_recv().ok().filter(|body| !body.is_end_stream())
+    }
+}
+
+async fn drain(body: &mut Body, bytes_max: usize) {
+    // Unknown clients send only short bodies, and get no more time by sending them slowly.
+    let (mut left, timeout) = (bytes_max, if is_short(body) { DRAIN_PAUSE_MAX } else { DRAIN_TIMEOUT });
+    let read = async {
+        while let Ok(Some(Ok(frame))) = tokio::time::timeout(DRAIN_PAUSE_MAX, body.frame()).await {
+            let Some(less) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { break };
+            left = less;
+        }
+    };
+    // After the timeout the answer is sent anyway.
+    let _ = tokio::time::timeout(timeout, read).await;
+}
+
+/// Whether the client sends the body only after `100 Continue`.
+fn is_withheld(request: &Request) -> bool {
+    request.headers().contains_key(EXPECT)
+}
+
+fn is_short(body: &Body) -> bool {
+    body.size_hint().upper().is_some_and(|bytes| bytes <= SHORT_BODY_BYTES)
+}
+
+/// Looks at all causes, because layers between may have wrapped the error.
+fn is_over_limit(error: &(dyn std::error::Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |&error| error.source()).any(|error| error.is::<LengthLimitError>())
+}
+
+impl HttpBody for Lent {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let frame = Pin::new(&mut self.body).poll_frame(context);
+        if let Poll::Ready(None | Some(Err(_))) = frame {
+            self.owner = None;
+        }
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for Lent {
+    fn drop(&mut self) {
+        if let Some(owner) = self.owner.take() {
+            // The owner is gone if the client hung up.
+            drop(owner.send(std::mem::take(&mut self.body)));
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn request(body: &'static str) -> Request {
+        Request::new(Body::from_stream(futures_util::stream::iter(
+            body.split(' ').map(|part| Ok::<_, std::io::Error>(Bytes::from(part))),
+        )))
+    }
+
+    #[tokio::test]
+    async fn unread_part_of_a_body_is_returned() {
+        let mut dropped = request("one two");
+        let unread = bound(&mut dropped, 100);
+        drop(dropped);
+        assert_eq!(unread.take().unwrap().collect().await.unwrap().to_bytes(), "onetwo");
+
+        let mut begun = request("one two");
+        let unread = bound(&mut begun, 100);
+        let first = begun.body_mut().frame().await.unwrap().unwrap().into_data().unwrap();
+        assert_eq!(first, "one");
+        drop(begun);
+        assert_eq!(unread.take().unwrap().collect().await.unwrap().to_bytes(), "two");
+    }
+
+    #[tokio::test]
+    async fn nothing_is_returned_of_a_body_that_was_read_or_is_in_use() {
+        let mut read = request("one two");
+        let unread = bound(&mut read, 100);
+        assert_eq!(read.into_body().collect().await.unwrap().to_bytes(), "onetwo");
+        assert!(unread.take().is_none());
+
+        let mut kept = request("one two");
+        let unread = bound(&mut kept, 100);
+        assert!(unread.take().is_none());
+        drop(kept);
+
+        assert!(bound(&mut Request::new(Body::empty()), 100).take().is_none());
+        let mut withheld = request("one");
+        withheld.headers_mut().insert(EXPECT, http::HeaderValue::from_static("100-continue"));
+        let unread = bound(&mut withheld, 100);
+        drop(withheld);
+        assert!(unread.take().is_none());
+    }
+
+    #[tokio::test]
+    async fn a_body_over_its_bound_is_an_error_and_its_rest_is_returned() {
+        let mut large = request("one two three");
+        let unread = bound(&mut large, 5);
+        assert!(is_over_limit(&large.into_body().collect().await.unwrap_err()));
+        assert_eq!(unread.take().unwrap().collect().await.unwrap().to_bytes(), "three");
+    }
+}
