@@ -28,30 +28,32 @@ pub(crate) use metrics::{measure, measure_certificate};
 pub(crate) use node::{Node, NodeParts};
 pub(crate) use observation::fan_out;
 pub use observation::liveness::RoleStatus;
-pub(crate) use observation::liveness::{RoleChanges, keep_time};
-pub(crate) use observation::trust::{Membership, keep_searching, keep_trust, removal_found, was_removed};
-pub(crate) use operations::certificates::{InstallError, RenewalError, keep_certificates, keep_own_certificate};
-pub(crate) use operations::events::keep_events;
-pub(crate) use operations::fleet::{MarkError, RegisterError, TicketError, keep_fleet};
+pub(crate) use observation::liveness::{RoleChanges, correct_clock_skew};
+pub(crate) use observation::trust::{Membership, discover_peers, refresh_trust_store, removal_found, was_removed};
+pub(crate) use operations::certificates::{
+    InstallError, RenewalError, install_certificates, rotate_member_certificate,
+};
+pub(crate) use operations::events::run_event_log;
+pub(crate) use operations::fleet::{MarkError, RegisterError, TicketError, track_registrations};
 pub(crate) use operations::join::{AdmitError, ConfirmError, JoinerState};
 pub(crate) use operations::leader_preference::{LeaderError, make_leader};
-pub(crate) use operations::member_config::{ConfigError, keep_own_row};
+pub(crate) use operations::member_config::{ConfigError, publish_failure_domain};
 pub(crate) use operations::membership::{
     Candidacy, DUPLICATE, Move, MoveError, Moved, QUEUE_TIMEOUT, Removal, RemoveError, Votes, already_running,
-    keep_address, keep_reconciled,
+    announce_address, reconcile_membership,
 };
-pub(crate) use operations::recovery_counters::{jump_ahead, keep_counters};
+pub(crate) use operations::recovery_counters::{jump_ahead, record_recovery_counters};
 pub use operations::recovery_members::{MembersError, RaftMember};
 pub(crate) use operations::settings::SettingsError;
 pub(crate) use operations::upgrade::{
-    LeaveOutError, Standing, TooOld, WaitsForUpgrade, keep_feeds, keep_upgraded, serves_since,
+    LeaveOutError, Standing, TooOld, WaitsForUpgrade, coordinate_upgrades, maintain_feeds, serves_since,
 };
 pub use operations::users::User;
 pub(crate) use operations::users::{
     Credential, GrantError, GrantTable, ModuleTables, Owner, Revoked, SESSION_TIME, TOKEN_PREFIX, UserError, includes,
-    keep_users,
+    refresh_users,
 };
-pub(crate) use operations::vacuum::keep_small;
+pub(crate) use operations::vacuum::vacuum_when_due;
 pub(crate) use operations::{certificates, divergence_check, fleet, join, member_config, recovery_members};
 pub(crate) use tables::versions::Versions;
 pub(crate) use tables::{departures, members, schema, settings, tokens};

@@ -14,4 +14,4 @@ mod scheduler;
 
 pub(crate) use definition::{Job, Kind, check};
 pub(crate) use progress::{Progress, Running, report};
-pub(crate) use runner_failover::keep_jobs;
+pub(crate) use runner_failover::run_jobs;

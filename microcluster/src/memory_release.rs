@@ -23,7 +23,7 @@ const WORK_MIN: Duration = Duration::from_millis(100);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Gives free memory back until it is dropped.
-pub(crate) async fn keep_releasing(budget: MemoryBudget) {
+pub(crate) async fn release_free_memory(budget: MemoryBudget) {
     if cfg!(all(target_os = "linux", target_env = "gnu")) {
         map_large_blocks();
         tokio::join!(when_idle(), under_load(budget));

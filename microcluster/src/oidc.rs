@@ -88,8 +88,8 @@ impl Issuers {
     }
 
     /// Keeps the keys of all issuers current, with a copy in `dir`. Returns only if there are no issuers.
-    pub(crate) async fn keep_keys(&self, dir: &Path) {
-        join_all(self.0.iter().map(|issuer| issuer.keys.keep(dir))).await;
+    pub(crate) async fn refresh_keys(&self, dir: &Path) {
+        join_all(self.0.iter().map(|issuer| issuer.keys.refresh_periodically(dir))).await;
     }
 
     /// The issuers' names, each with a digest of its rules. Equal on members that admit the same users.

@@ -114,7 +114,7 @@ fn late(interval: Duration, newest: Option<Timestamp>, up: Duration, now: Timest
 }
 
 /// Makes a backup whenever one is due, until the member stops.
-pub(crate) async fn keep_backups(state: State, node: Arc<Node>) {
+pub(crate) async fn run_backup_schedule(state: State, node: Arc<Node>) {
     node.upgrades.wait_until_usable().await;
     tokio::select! {
         () = make_all(&state, &node) => {}
@@ -126,7 +126,7 @@ pub(crate) async fn keep_backups(state: State, node: Arc<Node>) {
 /// Runs the backups to a bucket, if the daemon has one. Never returns.
 async fn ship(state: &State, node: &Node) {
     match state.shared::<Shipping>() {
-        Some(shipping) => shipping.keep(state, node).await,
+        Some(shipping) => shipping.ship_log(state, node).await,
         None => std::future::pending().await,
     }
 }

@@ -103,7 +103,7 @@ impl Shipping {
     }
 
     /// Ships while this member is the leader, and mirrors the leader's status otherwise. Never returns.
-    pub async fn keep(&self, state: &State, node: &Node) {
+    pub async fn ship_log(&self, state: &State, node: &Node) {
         let mut statuses = node.system_db.status_watch();
         loop {
             let status = statuses.borrow_and_update().clone();
@@ -135,7 +135,7 @@ impl Shipping {
                 self.known.send_modify(Known::start_run);
                 match self.start_run(state, node).await {
                     Ok((shipper, books, shipped)) => {
-                        tokio::join!(shipper.ship_log(shipped, &hold), shipper.keep_fulls(books));
+                        tokio::join!(shipper.ship_log(shipped, &hold), shipper.upload_full_backups(books));
                         backoff.reset();
                     }
                     Err(error) => {
@@ -145,7 +145,7 @@ impl Shipping {
                 }
             }
         };
-        tokio::join!(ship, self.keep_comparing(node));
+        tokio::join!(ship, self.monitor_settings(node));
     }
 
     fn check_interval(&self) -> Duration {

@@ -11,7 +11,7 @@ use crate::state::State;
 pub(crate) enum Shipping {}
 
 impl Shipping {
-    pub async fn keep(&self, _: &State, _: &Node) {
+    pub async fn ship_log(&self, _: &State, _: &Node) {
         match *self {}
     }
 

@@ -9,22 +9,23 @@ use tokio::sync::{Notify, mpsc};
 use super::dns_refresh::follow_host;
 use super::rebuild_turn::rebuild_in_turn;
 use super::second_cluster_guard::WatchingResolver;
-use super::servers::keep_servers;
+use super::servers::reconcile_servers;
 use super::upgrade_hook::watch_versions;
 use super::{CoreShared, Internal};
 use crate::api::{Api, ListenerKind};
-use crate::backup::{Restores, keep_backups};
+use crate::backup::{Restores, run_backup_schedule};
 use crate::changes::{Feeds, Histories};
-use crate::cluster::divergence_check::keep_verified;
+use crate::cluster::divergence_check::detect_divergence;
 use crate::cluster::{
-    LocalMember, Node, NodeParts, Peers, Versions, keep_address, keep_certificates, keep_counters, keep_events,
-    keep_feeds, keep_fleet, keep_own_certificate, keep_own_row, keep_reconciled, keep_searching, keep_small, keep_time,
-    keep_trust, keep_upgraded, keep_users, removal_found, schema, send_heartbeats, serves_since,
+    LocalMember, Node, NodeParts, Peers, Versions, announce_address, coordinate_upgrades, correct_clock_skew,
+    discover_peers, install_certificates, maintain_feeds, publish_failure_domain, reconcile_membership,
+    record_recovery_counters, refresh_trust_store, refresh_users, removal_found, rotate_member_certificate,
+    run_event_log, schema, send_heartbeats, serves_since, track_registrations, vacuum_when_due,
 };
 use crate::config::MemberConfig;
 use crate::db::methods::*;
 use crate::db::{Database, Options, RaftState, Timings};
-use crate::jobs::keep_jobs;
+use crate::jobs::run_jobs;
 use crate::listener::Listener;
 use crate::oidc::Issuers;
 use crate::runtimes::Runtimes;
@@ -143,38 +144,41 @@ impl CoreShared {
         let tasks = Tasks::new("keepers");
         let settings = self.state.settings();
         let (interval, verify_interval) = (settings.heartbeat_interval, settings.verify_interval);
-        tasks.spawn_until_stop("trust", keep_trust(node.trust_refresher.clone()));
-        tasks.spawn_until_stop("search for members", keep_searching(node.trust_refresher.clone()));
-        tasks.spawn("time", keep_time(node.liveness.clone(), tasks.clone()));
-        tasks.spawn_until_stop("users", keep_users(node.users.clone(), node.liveness.clone()));
+        tasks.spawn_until_stop("trust", refresh_trust_store(node.trust_refresher.clone()));
+        tasks.spawn_until_stop("search for members", discover_peers(node.trust_refresher.clone()));
+        tasks.spawn("time", correct_clock_skew(node.liveness.clone(), tasks.clone()));
+        tasks.spawn_until_stop("users", refresh_users(node.users.clone(), node.liveness.clone()));
         if let Some(issuers) = self.state.shared::<Issuers>() {
             let state = self.state.clone();
-            tasks.spawn_until_stop("issuers", async move { issuers.keep_keys(state.state_dir()).await });
+            tasks.spawn_until_stop("issuers", async move { issuers.refresh_keys(state.state_dir()).await });
         }
-        tasks.spawn("tickets and machines", keep_fleet(node.fleet.clone(), tasks.clone()));
-        tasks.spawn_until_stop("certificates", keep_certificates(node.certificates.clone()));
-        let own_certificate = keep_own_certificate(node.certificates.clone(), node.upgrades.clone());
+        tasks.spawn("tickets and machines", track_registrations(node.fleet.clone(), tasks.clone()));
+        tasks.spawn_until_stop("certificates", install_certificates(node.certificates.clone()));
+        let own_certificate = rotate_member_certificate(node.certificates.clone(), node.upgrades.clone());
         tasks.spawn_until_stop("own certificate", own_certificate);
         self.servers.attach(node);
-        tasks.spawn("servers", keep_servers(self.servers.clone(), node.clone(), tasks.clone()));
-        tasks.spawn("own row", keep_own_row(node.local.clone(), node.config.clone(), tasks.clone()));
-        tasks.spawn("reconciler", keep_reconciled(node.membership.clone(), tasks.clone()));
+        tasks.spawn("servers", reconcile_servers(self.servers.clone(), node.clone(), tasks.clone()));
+        tasks.spawn("own row", publish_failure_domain(node.local.clone(), node.config.clone(), tasks.clone()));
+        tasks.spawn("reconciler", reconcile_membership(node.membership.clone(), tasks.clone()));
         let Runtimes { app, control, .. } = self.state.runtimes();
         let heartbeat = send_heartbeats(node.hooks.clone(), interval, tasks.clone(), app);
         tasks.spawn_on(&control, "heartbeat", heartbeat);
-        let verification = keep_verified(node.local.clone(), node.upgrades.clone(), verify_interval, tasks.clone());
+        let verification = detect_divergence(node.local.clone(), node.upgrades.clone(), verify_interval, tasks.clone());
         tasks.spawn("verification", verification);
         tasks.spawn("upgrade", report_if_too_old(node.clone(), self.control.clone(), tasks.clone()));
         if !self.application.jobs.is_empty() {
             let (jobs, state) = (self.application.jobs.clone(), self.state.clone());
-            tasks.spawn("jobs", keep_jobs(jobs, state, node.clone(), tasks.clone()));
+            tasks.spawn("jobs", run_jobs(jobs, state, node.clone(), tasks.clone()));
         }
-        tasks.spawn_until_stop("feeds", keep_feeds(node.upgrades.clone()));
-        tasks.spawn_until_stop("events", keep_events(node.events.clone()));
-        tasks.spawn("size of the database", keep_small(node.system_db.clone(), node.id, tasks.clone()));
+        tasks.spawn_until_stop("feeds", maintain_feeds(node.upgrades.clone()));
+        tasks.spawn_until_stop("events", run_event_log(node.events.clone()));
+        tasks.spawn("size of the database", vacuum_when_due(node.system_db.clone(), node.id, tasks.clone()));
         let mut counters = self.state.shared::<Restores>().map_or_else(Vec::new, |restores| restores.counters());
         counters.extend(node.feeds.counters().into_iter().chain([node.events.history.counter()]));
-        tasks.spawn_until_stop("counters", keep_counters(node.system_db.clone(), node.upgrades.clone(), counters));
+        tasks.spawn_until_stop(
+            "counters",
+            record_recovery_counters(node.system_db.clone(), node.upgrades.clone(), counters),
+        );
         tasks.spawn_until_stop("histories", run_histories(self.application.histories.clone(), node.clone()));
         tasks.spawn("database watch", watch_database(node.system_db.clone(), self.control.clone(), tasks.clone()));
         *self.running.lock().await = Some(Running { node: node.clone(), listener, tasks });
@@ -184,17 +188,18 @@ impl CoreShared {
     /// Starts the tasks that run only once a bootstrap or a join is complete.
     pub(super) async fn watch_membership(&self, node: &Arc<Node>) {
         if let Some(running) = &*self.running.lock().await {
-            let (kept, control) = (keep_address(node.announcer.clone(), running.tasks.clone()), self.control.clone());
+            let (kept, control) =
+                (announce_address(node.announcer.clone(), running.tasks.clone()), self.control.clone());
             running.tasks.spawn("address", async move {
                 if let Err(fatal) = kept.await {
                     control.send(Internal::Fatal(fatal)).await.ok();
                 }
             });
             let (hooks, state) = (self.application.hooks.clone(), self.state.clone());
-            running.tasks.spawn_until_stop("hooks", hooks.clone().keep_reconciled(state.clone(), node.clone()));
+            running.tasks.spawn_until_stop("hooks", hooks.clone().deliver_missed_changes(state.clone(), node.clone()));
             running.tasks.spawn_until_stop("newer members", watch_versions(hooks, state, node.clone()));
             // Not earlier, because a bootstrap that is rolled back must not have claimed an S3 prefix.
-            running.tasks.spawn_until_stop("backups", keep_backups(self.state.clone(), node.clone()));
+            running.tasks.spawn_until_stop("backups", run_backup_schedule(self.state.clone(), node.clone()));
             let rebuild = rebuild_in_turn(self.state.clone(), node.clone(), self.control.clone());
             running.tasks.spawn_until_stop("rebuild", rebuild);
             running.tasks.spawn_until_stop("index mismatches", node.source_check.clone().compare_mismatches());
@@ -230,7 +235,7 @@ async fn run_histories(histories: Histories, node: Arc<Node>) {
 
 /// Carries out upgrades, and tells the daemon if the cluster was upgraded past its version.
 async fn report_if_too_old(node: Arc<Node>, control: mpsc::Sender<Internal>, tasks: Tasks) {
-    if let Err(too_old) = keep_upgraded(node.upgrades.clone(), tasks).await {
+    if let Err(too_old) = coordinate_upgrades(node.upgrades.clone(), tasks).await {
         control.send(Internal::TooOld(too_old)).await.ok();
     }
 }

@@ -285,7 +285,7 @@ pub(super) fn check_plain_http(
 
 /// Until the daemon stops, makes the open servers present new certificates. While the daemon is uninitialised this also
 /// retries to open the servers of that phase.
-pub(super) async fn keep_certificates(servers: Arc<Servers>) {
+pub(super) async fn reload_certificates(servers: Arc<Servers>) {
     if servers.described.is_empty() {
         return;
     }
@@ -303,7 +303,7 @@ pub(super) async fn keep_certificates(servers: Arc<Servers>) {
 }
 
 /// Keeps the servers of a member open at the addresses in its configuration, until the tasks are stopped.
-pub(super) async fn keep_servers(servers: Arc<Servers>, node: Arc<Node>, tasks: Tasks) {
+pub(super) async fn reconcile_servers(servers: Arc<Servers>, node: Arc<Node>, tasks: Tasks) {
     let mut config = node.config.watch();
     let mut backoff = Backoff::default();
     loop {

@@ -15,7 +15,7 @@ use super::identity_check::StoredMember;
 use super::member_tasks::Identity;
 use super::rebuild::CorruptMember;
 use super::second_cluster_guard::PreviousCluster;
-use super::servers::{Servers, check_plain_http, keep_certificates};
+use super::servers::{Servers, check_plain_http, reload_certificates};
 use super::unusable_files::with_remedy;
 use super::{
     Application, COMMANDS_MAX, Core, CoreShared, Handle, StartError, auto_init, dns_refresh, identity_check,
@@ -34,7 +34,7 @@ use crate::extension::{self, Described};
 use crate::hooks::Runner;
 use crate::jobs::{self, Job, Progress};
 use crate::listener::{self, Listener, Proxies, group_id, raise_files_max};
-use crate::memory_release::keep_releasing;
+use crate::memory_release::release_free_memory;
 use crate::presence::Memory;
 use crate::readiness::Health;
 use crate::runtimes::Runtimes;
@@ -304,9 +304,9 @@ impl CoreShared {
     /// Starts the tasks that run until the daemon stops.
     fn begin_background_tasks(&self) {
         self.retry_own_removal();
-        self.changes.spawn_until_stop("unattended join", registration::keep_member(self.state.clone()));
-        self.changes.spawn("server certificates", keep_certificates(self.servers.clone()));
-        self.changes.spawn_until_stop("memory", keep_releasing(self.state.budgets().memory.clone()));
+        self.changes.spawn_until_stop("unattended join", registration::join_automatically(self.state.clone()));
+        self.changes.spawn("server certificates", reload_certificates(self.servers.clone()));
+        self.changes.spawn_until_stop("memory", release_free_memory(self.state.budgets().memory.clone()));
         if let Some(import) = self.application.import.clone() {
             self.changes.spawn_until_stop("imported file", import.watch(self.state.clone()));
         }

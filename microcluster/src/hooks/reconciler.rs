@@ -38,7 +38,7 @@ enum DeliveryError {
 
 impl Runner {
     /// Delivers the changes that this member has missed, until its database closes.
-    pub async fn keep_reconciled(self, state: State, node: Arc<Node>) {
+    pub async fn deliver_missed_changes(self, state: State, node: Arc<Node>) {
         if !self.is_reconciling() {
             return;
         }

@@ -49,7 +49,7 @@ struct Held {
 }
 
 /// Runs the jobs whenever this member is the job runner, until the tasks are stopped.
-pub(crate) async fn keep_jobs(jobs: Vec<Job>, state: State, node: Arc<Node>, tasks: Tasks) {
+pub(crate) async fn run_jobs(jobs: Vec<Job>, state: State, node: Arc<Node>, tasks: Tasks) {
     let stopping = state.stopping().clone();
     let is_ready = async {
         state.has_settled().await;
@@ -64,19 +64,19 @@ pub(crate) async fn keep_jobs(jobs: Vec<Job>, state: State, node: Arc<Node>, tas
     else {
         return;
     };
-    let mut keeper = Supervisor { jobs, state, node, progress, tasks: tasks.clone(), held: None };
+    let mut supervisor = Supervisor { jobs, state, node, progress, tasks: tasks.clone(), held: None };
     tokio::select! {
         // Everything ends with the tasks.
         () = tasks.stopping() => return,
         () = stopping.cancelled() => {}
-        () = keeper.keep() => {}
+        () = supervisor.supervise() => {}
     }
-    keeper.end().await;
+    supervisor.end().await;
 }
 
 impl Supervisor {
     /// Returns when the database is closed.
-    async fn keep(&mut self) {
+    async fn supervise(&mut self) {
         let (mut raft, mut rows) = (self.node.system_db.status_watch(), self.node.system_db.watch([TABLE]));
         let mut is_due = false;
         loop {
@@ -160,7 +160,7 @@ impl Supervisor {
                 cancelled: cancelled.clone(),
                 progress: self.progress.clone(),
             };
-            self.tasks.spawn("job", runs.track_future(run.keep()));
+            self.tasks.spawn("job", runs.track_future(run.run_on_schedule()));
         }
         self.held = Some(Held { generation, cancelled, runs, confirmed: Instant::now() });
     }

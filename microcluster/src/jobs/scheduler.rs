@@ -58,7 +58,7 @@ struct Record {
 
 impl Runs {
     /// Runs the job until the member has to stop it.
-    pub async fn keep(self) {
+    pub async fn run_on_schedule(self) {
         let span = tracing::info_span!("job", job = &*self.job.name, member = self.node.name.as_str());
         self.repeat().instrument(span).await;
     }

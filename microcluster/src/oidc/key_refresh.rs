@@ -74,7 +74,7 @@ impl KeyRefresher {
     }
 
     /// Reads the keys again and again. Their copy in `dir` serves after a start while the issuer is down.
-    pub async fn keep(&self, dir: &Path) {
+    pub async fn refresh_periodically(&self, dir: &Path) {
         // By the URL, because the operator may give the name to another issuer.
         let path = dir.join(format!("issuer.{:.16}.json", Fingerprint::of_der(self.url.as_bytes()).to_string()));
         let mut stored = Bytes::from(tokio::fs::read(&path).await.unwrap_or_default());

@@ -17,7 +17,7 @@ impl KeyRefresher {
         match *self {}
     }
 
-    pub async fn keep(&self, _: &Path) {
+    pub async fn refresh_periodically(&self, _: &Path) {
         match *self {}
     }
 }

@@ -104,7 +104,7 @@ impl Server {
             served = async { serve(listener, app).await } => served.context("cannot serve the console"),
             () = console.live.look(&console.contact) => Ok(()),
             () = console.live.follow_events(&console.contact) => Ok(()),
-            () = console.contact.keep() => Ok(()),
+            () = console.contact.renew_before_expiry() => Ok(()),
         }
     }
 }

@@ -108,7 +108,7 @@ impl Database {
         own_tasks.spawn(Arc::clone(&replica_check).check_on_request());
         let (state, trimming) = (Arc::clone(&shared), Arc::clone(&writer));
         own_tasks
-            .spawn(cancelled.clone().run_until_cancelled_owned(async move { trimming.keep_wal_small(&state).await }));
+            .spawn(cancelled.clone().run_until_cancelled_owned(async move { trimming.shrink_idle_wal(&state).await }));
         let (waiting, freeing) = (log.clone(), Arc::clone(&writer));
         own_tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move {
             loop {

@@ -310,7 +310,7 @@ impl Writer {
     }
 
     /// Shrinks the write-ahead log of `shared` also while no entries are applied, until the thread ends.
-    pub async fn keep_wal_small(&self, shared: &Replica) {
+    pub async fn shrink_idle_wal(&self, shared: &Replica) {
         loop {
             shared.wal.oversized().await;
             tokio::time::sleep(WAL_INTERVAL).await;

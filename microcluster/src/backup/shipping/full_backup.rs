@@ -23,7 +23,7 @@ const AHEAD_MAX_MS: i64 = 3_600_000;
 impl Shipper<'_> {
     /// Makes the full backups of the run until it ends. A running upload finishes first, so that a bucket that is
     /// slower than the writes still receives full backups.
-    pub(super) async fn keep_fulls(&self, mut books: Expectation) {
+    pub(super) async fn upload_full_backups(&self, mut books: Expectation) {
         let (mut backoff, mut requests) = (BACKOFF, self.shipping.requests.subscribe());
         loop {
             let (level, request) = (self.level().await.ok(), *requests.borrow_and_update());

@@ -60,7 +60,7 @@ impl Shipping {
     }
 
     /// Repeats the comparison periodically, and when members join or leave. Never returns.
-    pub(super) async fn keep_comparing(&self, node: &Node) {
+    pub(super) async fn monitor_settings(&self, node: &Node) {
         let (mut statuses, mut is_settled) = (node.system_db.status_watch(), false);
         loop {
             let nodes = statuses.borrow_and_update().nodes.len();

@@ -15,7 +15,7 @@ use microcluster_client::{Name, Role};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-pub(crate) use self::clock_skew::{ClockDifference, keep_time};
+pub(crate) use self::clock_skew::{ClockDifference, correct_clock_skew};
 use self::failure_detector::FailureDetector;
 pub(crate) use self::heartbeat::RoleChanges;
 pub use self::heartbeat::RoleStatus;

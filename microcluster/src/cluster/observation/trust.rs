@@ -10,8 +10,8 @@ use microcluster_client::{Address, Fingerprint};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-pub(crate) use self::peer_discovery::keep_searching;
-pub(crate) use self::refresh::keep_trust;
+pub(crate) use self::peer_discovery::discover_peers;
+pub(crate) use self::refresh::refresh_trust_store;
 pub(crate) use self::removal_detection::{Membership, removal_found, was_removed};
 use crate::cluster::local::{LINEARIZE_TIMEOUT, LocalMember};
 use crate::cluster::observation::liveness::Liveness;
@@ -27,7 +27,7 @@ pub(crate) struct TrustRefresher {
     /// Members that are trusted although this replica may not have their rows yet: from the last run, from the answer
     /// to a joiner, and from other members.
     learned: Mutex<Arc<TrustSet>>,
-    /// Wakes `keep_trust` after a client has shown an unknown certificate.
+    /// Wakes `refresh_trust_store` after a client has shown an unknown certificate.
     unauthenticated: Notify,
     /// Addresses of members from a newer join token, in case all known members have left.
     pub token_addresses: Mutex<Vec<Address>>,

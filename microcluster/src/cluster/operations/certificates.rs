@@ -18,8 +18,8 @@ use rusqlite::Connection;
 use tokio::sync::Notify;
 
 pub(crate) use self::cluster_rotation::{RenewError, cluster_pair};
-pub(crate) use self::install::keep_certificates;
-pub(crate) use self::member_rotation::{RenewalError, SERVER, keep_own_certificate};
+pub(crate) use self::install::install_certificates;
+pub(crate) use self::member_rotation::{RenewalError, SERVER, rotate_member_certificate};
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::trust::TrustRefresher;
 use crate::cluster::tables::schema;
@@ -52,7 +52,7 @@ pub(crate) struct Certificates {
     installed: tokio::sync::Mutex<Vec<CertificateRow>>,
     /// The CA of the installed cluster certificate.
     authority: parking_lot::Mutex<Option<ClusterAuthority>>,
-    /// Wakes `keep_certificates` after another certificate was installed.
+    /// Wakes `install_certificates` after another certificate was installed.
     changed: Notify,
 }
 
@@ -81,7 +81,7 @@ pub(crate) struct CertificateRow {
     pub authority: String,
 }
 
-/// Why a certificate of the table was not installed here. `keep_certificates` retries.
+/// Why a certificate of the table was not installed here. `install_certificates` retries.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InstallError {
     #[error("cannot read the cluster-wide certificates")]

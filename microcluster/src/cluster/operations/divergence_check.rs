@@ -15,7 +15,12 @@ use crate::tasks::Tasks;
 const VERIFY_FIRST: Duration = Duration::from_secs(600);
 
 /// Compares the members once per `interval` while this member leads, until the tasks are stopped.
-pub(crate) async fn keep_verified(local: Arc<LocalMember>, upgrades: Arc<Upgrades>, interval: Duration, tasks: Tasks) {
+pub(crate) async fn detect_divergence(
+    local: Arc<LocalMember>,
+    upgrades: Arc<Upgrades>,
+    interval: Duration,
+    tasks: Tasks,
+) {
     let mut times = tokio::time::interval_at(Instant::now() + interval.min(VERIFY_FIRST), interval);
     times.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

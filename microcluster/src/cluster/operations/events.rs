@@ -146,7 +146,7 @@ pub(crate) fn record_rebuild(tx: &db::Transaction<'_>, member: &Name, reason: &s
 }
 
 /// Reads the events for the followers on this member, and writes those of this member as the leader.
-pub(crate) async fn keep_events(events: Arc<Events>) {
+pub(crate) async fn run_event_log(events: Arc<Events>) {
     let kept = async {
         events.wait_until_enabled().await?;
         let written = async { tokio::join!(events.record_leadership(), events.record_divergence()).0 };

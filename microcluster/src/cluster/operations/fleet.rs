@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 pub(crate) use self::labels_and_voting::MarkError;
 use self::registrations::Polls;
-pub(crate) use self::registrations::{RegisterError, keep_fleet};
+pub(crate) use self::registrations::{RegisterError, track_registrations};
 pub(crate) use self::tickets::TicketError;
 use crate::cluster::local::LocalMember;
 use crate::cluster::operations::join::tokens::JoinTokens;

@@ -258,7 +258,7 @@ impl CurrentConfig {
 }
 
 /// Keeps the failure domain in this member's row up to date, until the tasks are stopped.
-pub(crate) async fn keep_own_row(local: Arc<LocalMember>, config: Arc<CurrentConfig>, tasks: Tasks) {
+pub(crate) async fn publish_failure_domain(local: Arc<LocalMember>, config: Arc<CurrentConfig>, tasks: Tasks) {
     let (mut config, mut changes) = (config.watch(), local.system_db.applied_index_watch());
     loop {
         let wanted = config.borrow_and_update().failure_domain;

@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 pub(crate) use self::address_change::{DUPLICATE, Move, MoveError, Moved, already_running};
-pub(crate) use self::announce::{Announcer, keep_address};
-pub(crate) use self::reconcile::keep_reconciled;
+pub(crate) use self::announce::{Announcer, announce_address};
+pub(crate) use self::reconcile::reconcile_membership;
 use self::removal::RunningRemovals;
 pub(crate) use self::removal::{Removal, RemoveError};
 pub(crate) use self::vote_transfer::{Candidacy, Votes};

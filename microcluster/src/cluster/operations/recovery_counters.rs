@@ -17,7 +17,7 @@ use crate::error::Chain;
 const ROWS: i64 = 1_000_000;
 
 /// Notes the counters once the cluster is upgraded, and again when this member begins to lead.
-pub(crate) async fn keep_counters(system_db: Database, upgrades: Arc<Upgrades>, counters: Vec<Counter>) {
+pub(crate) async fn record_recovery_counters(system_db: Database, upgrades: Arc<Upgrades>, counters: Vec<Counter>) {
     // Texts always have a JSON form.
     let counters: BTreeSet<String> =
         counters.iter().filter_map(|counter| serde_json::to_string(counter).ok()).collect();

@@ -42,8 +42,8 @@ use crate::db::methods::*;
 use crate::db::{self, Consistency, Database, Level, ModuleSchemas, SchemaUpdate, Upgrade};
 
 pub(crate) use absent_members::LeaveOutError;
-pub(crate) use coordinator::keep_upgraded;
-pub(crate) use feed_triggers::keep_feeds;
+pub(crate) use coordinator::coordinate_upgrades;
+pub(crate) use feed_triggers::maintain_feeds;
 pub(crate) use version_compatibility::serves_since;
 
 /// Pause before a starting member asks its leader again how far the cluster is.

@@ -292,7 +292,7 @@ fn records((users, credentials): table::Rows, filter: impl Fn(&CredentialRow) ->
 }
 
 /// Keeps the users in memory equal to the tables, and ends credentials when they expire.
-pub(crate) async fn keep_users(users: Arc<Users>, liveness: Arc<Liveness>) {
+pub(crate) async fn refresh_users(users: Arc<Users>, liveness: Arc<Liveness>) {
     let mut changes = users.system_db.watch(table::TABLES);
     loop {
         let read = users.refresh().await;

@@ -21,7 +21,7 @@ const URGENT_BYTES_MIN: u64 = 8 << 20;
 const VACUUM: &str = "vacuum its database";
 
 /// Makes the database smaller when much of the file is unused, and it is this member's turn or its disk is nearly full.
-pub(crate) async fn keep_small(system_db: Database, id: NodeId, tasks: Tasks) {
+pub(crate) async fn vacuum_when_due(system_db: Database, id: NodeId, tasks: Tasks) {
     let (mut space, disk) = (system_db.space(), system_db.disk());
     let mut pause = URGENT_INTERVAL;
     loop {

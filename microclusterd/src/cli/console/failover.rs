@@ -87,7 +87,7 @@ impl Contact {
     }
 
     /// Keeps the credential valid; never returns.
-    pub async fn keep(&self) {
+    pub async fn renew_before_expiry(&self) {
         self.credential.renew(|| self.renewed_client()).await;
     }
 

@@ -64,13 +64,13 @@ impl Account {
                 };
                 let (sender, receiver) = watch::channel(tokens.id_token);
                 drop(first_sender.send(Ok(receiver)));
-                account.keep_renewed(&dir, tokens.renew_at, &sender).await;
+                account.renew_before_expiry(&dir, tokens.renew_at, &sender).await;
             });
         });
         first.recv()?
     }
 
-    async fn keep_renewed(&self, dir: &Path, mut renew_at: Timestamp, sender: &watch::Sender<Secret>) {
+    async fn renew_before_expiry(&self, dir: &Path, mut renew_at: Timestamp, sender: &watch::Sender<Secret>) {
         let mut has_failed = false;
         while !sender.is_closed() {
             let is_due = || Timestamp::now() >= renew_at;

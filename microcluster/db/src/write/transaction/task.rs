@@ -58,7 +58,7 @@ impl Transactions {
         tokio::select! {
             biased;
             () = self.use_lock(&lock, &group, share) => {}
-            () = self.keep_lease(&lock, &group) => {}
+            () = self.renew_lease(&lock, &group) => {}
         }
         // Catches up as far as it can without the lock.
         self.has_applied(lock.grant.index, self.forwarder.timeout()).await;
@@ -134,7 +134,7 @@ impl Transactions {
     }
 
     /// Renews the lease until the future is dropped, and stops the group if the lease is lost.
-    async fn keep_lease(&self, lock: &Lock, group: &Group) {
+    async fn renew_lease(&self, lock: &Lock, group: &Group) {
         let granted_at = Instant::now();
         loop {
             tokio::time::sleep(self.forwarder.lease_time() / RENEWALS_PER_LEASE).await;

@@ -131,7 +131,7 @@ impl Liveness {
 }
 
 /// Keeps the time of the cluster right on this member.
-pub(crate) async fn keep_time(liveness: Arc<Liveness>, tasks: Tasks) {
+pub(crate) async fn correct_clock_skew(liveness: Arc<Liveness>, tasks: Tasks) {
     let mut status = liveness.system_db.status_watch();
     loop {
         if let Err(e) = liveness.sync_time().await {

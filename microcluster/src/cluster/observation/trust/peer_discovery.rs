@@ -24,13 +24,13 @@ const CURRENT_TIMEOUT: Duration = Duration::from_secs(1);
 const SEARCHES_MAX: usize = 16;
 
 /// Runs the requested searches until the tasks are stopped.
-pub(crate) async fn keep_searching(keeper: Arc<TrustRefresher>) {
-    // The cached members lack their ids, and have outdated addresses after a recovery. `keep_trust` retries.
-    keeper.refresh().await.ok();
+pub(crate) async fn discover_peers(refresher: Arc<TrustRefresher>) {
+    // The cached members lack their ids, and have outdated addresses after a recovery. `refresh_trust_store` retries.
+    refresher.refresh().await.ok();
     loop {
-        let suspects = keeper.local.peers.locations.next_suspects().await;
+        let suspects = refresher.local.peers.locations.next_suspects().await;
         stream::iter(suspects)
-            .for_each_concurrent(SEARCHES_MAX, |(name, hints)| search(&keeper.local, name, hints))
+            .for_each_concurrent(SEARCHES_MAX, |(name, hints)| search(&refresher.local, name, hints))
             .await;
         tokio::time::sleep(PAUSE).await;
     }

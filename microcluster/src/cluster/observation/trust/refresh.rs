@@ -34,19 +34,20 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// While a member was down, a new member may have joined and become the leader. The log would tell of that leader, but
 /// only the leader sends the log. So when a client shows an unknown certificate, this member asks the members that it
 /// knows for the list.
-pub(crate) async fn keep_trust(keeper: Arc<TrustRefresher>) {
-    let (mut changes, mut trusted) = (keeper.system_db.watch(["core_cluster_members"]), keeper.local.trust.watch());
+pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>) {
+    let (mut changes, mut trusted) =
+        (refresher.system_db.watch(["core_cluster_members"]), refresher.local.trust.watch());
     // The members that are trusted at the start may not be on disk yet.
     trusted.mark_changed();
     loop {
-        let is_behind = !keeper.catch_up_with_table().await;
-        if let Err(e) = keeper.refresh().await {
+        let is_behind = !refresher.catch_up_with_table().await;
+        if let Err(e) = refresher.refresh().await {
             tracing::warn!(error = %e, "cannot read the member table");
         }
         // Requests can change the trusted members too.
-        if trusted.has_changed().unwrap_or(false) || keeper.system_db.disk().is_failing(STORE) {
+        if trusted.has_changed().unwrap_or(false) || refresher.system_db.disk().is_failing(STORE) {
             trusted.mark_unchanged();
-            store(&keeper).await;
+            store(&refresher).await;
         }
         tokio::time::sleep(PAUSE).await;
         tokio::select! {
@@ -56,11 +57,11 @@ pub(crate) async fn keep_trust(keeper: Arc<TrustRefresher>) {
                 if changed.is_err() {
                     return;
                 }
-                store(&keeper).await;
+                store(&refresher).await;
             }
-            () = tokio::time::sleep(STORE_RETRY_PAUSE), if keeper.system_db.disk().is_failing(STORE) => {}
-            () = keeper.unauthenticated.notified() => {
-                keeper.fetch_members().await;
+            () = tokio::time::sleep(STORE_RETRY_PAUSE), if refresher.system_db.disk().is_failing(STORE) => {}
+            () = refresher.unauthenticated.notified() => {
+                refresher.fetch_members().await;
                 tokio::time::sleep(ASK_INTERVAL).await;
             }
         }
@@ -202,15 +203,15 @@ async fn ask(client: Client) -> Result<Vec<Member>, NoResponse> {
     response.map_err(|e| if matches!(e, Error::Tls { .. }) { NoResponse::OtherCertificate } else { NoResponse::Failed })
 }
 
-/// Writes the cache. A failure stops nothing, because the table is authoritative; [`keep_trust`] retries.
-async fn store(keeper: &TrustRefresher) {
-    let _storing = keeper.storing.lock().await;
-    let members = keeper.local.trust.current();
-    keeper.local.peers.retain(&members);
-    let path = keeper.local.dir.truststore();
+/// Writes the cache. A failure stops nothing, because the table is authoritative; [`refresh_trust_store`] retries.
+async fn store(refresher: &TrustRefresher) {
+    let _storing = refresher.storing.lock().await;
+    let members = refresher.local.trust.current();
+    refresher.local.peers.retain(&members);
+    let path = refresher.local.dir.truststore();
     match blocking("trust store", move || members.store(&path)).await {
-        Ok(stored) => keeper.system_db.disk().note(STORE, &stored),
-        Err(lost) => keeper.system_db.disk().note_failure(STORE, &lost),
+        Ok(stored) => refresher.system_db.disk().note(STORE, &stored),
+        Err(lost) => refresher.system_db.disk().note_failure(STORE, &lost),
     }
 }
 

@@ -78,19 +78,19 @@ struct PeerResponse {
 }
 
 /// Returns true as soon as it is certain that this member was removed, and false when the tasks are stopped.
-pub(crate) async fn removal_found(keeper: Arc<TrustRefresher>, tasks: Tasks) -> bool {
-    keeper.store_recovery().await;
+pub(crate) async fn removal_found(refresher: Arc<TrustRefresher>, tasks: Tasks) -> bool {
+    refresher.store_recovery().await;
     tokio::select! {
         () = tasks.stopping() => false,
-        found = find_removal(&keeper) => found,
+        found = find_removal(&refresher) => found,
     }
 }
 
-async fn find_removal(keeper: &TrustRefresher) -> bool {
-    let (mut status, mut backoff) = (keeper.system_db.status_watch(), BACKOFF);
+async fn find_removal(refresher: &TrustRefresher) -> bool {
+    let (mut status, mut backoff) = (refresher.system_db.status_watch(), BACKOFF);
     loop {
         if status.borrow().has_quorum {
-            keeper.liveness.set_not_reached_by(Vec::new());
+            refresher.liveness.set_not_reached_by(Vec::new());
         }
         if status.wait_for(|status| !status.has_quorum).await.is_err() {
             return false;
@@ -102,16 +102,17 @@ async fn find_removal(keeper: &TrustRefresher) -> bool {
             backoff.reset();
             continue;
         }
-        let (known, cluster) = (keeper.local.trust.current(), keeper.local.cluster_certificate.current().fingerprint());
-        let others = known.iter().filter(|member| member.name != keeper.local.name);
+        let (known, cluster) =
+            (refresher.local.trust.current(), refresher.local.cluster_certificate.current().fingerprint());
+        let others = known.iter().filter(|member| member.name != refresher.local.name);
         let calls = others
-            .map(|member| async { (member.name.clone(), ask(&keeper.local.peers, cluster, member.address).await) });
+            .map(|member| async { (member.name.clone(), ask(&refresher.local.peers, cluster, member.address).await) });
         let answers = join_all(calls).await;
         if is_removed(&answers.iter().map(|(_, response)| response.finding).collect::<Vec<_>>()) {
             return true;
         }
         let without_way = answers.into_iter().filter(|(_, response)| response.reaches == Some(false));
-        keeper.liveness.set_not_reached_by(without_way.map(|(name, _)| name).collect());
+        refresher.liveness.set_not_reached_by(without_way.map(|(name, _)| name).collect());
         backoff.wait().await;
     }
 }

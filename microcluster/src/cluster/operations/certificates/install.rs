@@ -13,7 +13,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Follows the table until the tasks are stopped.
-pub(crate) async fn keep_certificates(certificates: Arc<Certificates>) {
+pub(crate) async fn install_certificates(certificates: Arc<Certificates>) {
     let mut changes = certificates.system_db.watch(["core_certificates"]);
     let mut dates = tokio::time::interval(DATES_INTERVAL);
     loop {

@@ -71,7 +71,7 @@ pub(crate) enum RenewalError {
 
 /// Takes the next pair from the state directory, and renews a generated certificate before its end, until the tasks are
 /// stopped.
-pub(crate) async fn keep_own_certificate(certificates: Arc<Certificates>, upgrades: Arc<Upgrades>) {
+pub(crate) async fn rotate_member_certificate(certificates: Arc<Certificates>, upgrades: Arc<Upgrades>) {
     loop {
         upgrades.wait_until_usable().await;
         let pause = match certificates.renew_if_due().await {

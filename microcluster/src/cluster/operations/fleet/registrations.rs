@@ -342,7 +342,7 @@ fn approve(
 }
 
 /// Follows the tickets, and forgets machines that do not ask any more.
-pub(crate) async fn keep_fleet(fleet: Arc<Fleet>, tasks: Tasks) {
+pub(crate) async fn track_registrations(fleet: Arc<Fleet>, tasks: Tasks) {
     let mut changes = fleet.system_db.watch([tickets::TABLE]);
     let mut looked = Instant::now();
     loop {

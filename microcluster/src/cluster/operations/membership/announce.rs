@@ -34,7 +34,7 @@ const TELL_TIMEOUT: Duration = Duration::from_secs(10);
 const HOST_PAUSE: Duration = Duration::from_secs(1);
 
 /// Keeps this member's address recorded until the tasks are stopped. Fails if another daemon runs as this member.
-pub(crate) async fn keep_address(announcer: Arc<Announcer>, tasks: Tasks) -> Result<(), Fatal> {
+pub(crate) async fn announce_address(announcer: Arc<Announcer>, tasks: Tasks) -> Result<(), Fatal> {
     let kept = async {
         loop {
             if let Err(fatal) = announcer.announce().await {

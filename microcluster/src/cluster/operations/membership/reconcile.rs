@@ -70,7 +70,7 @@ struct View<'a> {
 }
 
 /// Reconciles the membership while this member leads, until the tasks are stopped.
-pub(crate) async fn keep_reconciled(membership: Arc<MembershipChanges>, tasks: Tasks) {
+pub(crate) async fn reconcile_membership(membership: Arc<MembershipChanges>, tasks: Tasks) {
     let mut changes = membership.system_db.watch(DECIDING_TABLES);
     let mut raft = membership.system_db.status_watch();
     let (mut pending_since, mut remarks) = (HashMap::new(), Remarks::default());

@@ -56,7 +56,7 @@ struct Postponed {
 }
 
 /// Runs until the member stops. Once the member has the versions of its cluster, they change only with a restore.
-pub(crate) async fn keep_upgraded(upgrades: Arc<Upgrades>, tasks: Tasks) -> Result<(), TooOld> {
+pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, tasks: Tasks) -> Result<(), TooOld> {
     let (mut changes, mut restores) = (upgrades.system_db.applied_index_watch(), upgrades.system_db.watch([TABLE]));
     let (mut deciding, mut raft) = (upgrades.system_db.watch(DECIDING_TABLES), upgrades.system_db.status_watch());
     let mut keeper = Coordinator {

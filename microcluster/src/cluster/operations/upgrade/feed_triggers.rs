@@ -10,7 +10,7 @@ use crate::db::{self, Consistency, Level, Upgrade, level};
 
 /// Reads the feeds for this member's subscribers. On the leader, also trims the feeds and recreates
 /// their triggers after each schema change.
-pub(crate) async fn keep_feeds(upgrades: Arc<Upgrades>) {
+pub(crate) async fn maintain_feeds(upgrades: Arc<Upgrades>) {
     if upgrades.feeds.is_empty() {
         return;
     }

@@ -31,11 +31,11 @@ impl Users {
         tokio::select! {
             biased;
             written = write => written,
-            never = self.keep_announcing(revoked) => match never {},
+            never = self.repeat_announcement(revoked) => match never {},
         }
     }
 
-    async fn keep_announcing(&self, revoked: Revoked) -> std::convert::Infallible {
+    async fn repeat_announcement(&self, revoked: Revoked) -> std::convert::Infallible {
         loop {
             tokio::time::sleep(INTERVAL).await;
             self.announce(revoked.clone());

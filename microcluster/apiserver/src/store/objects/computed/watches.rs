@@ -100,7 +100,7 @@ impl Computed {
         let task = tokio::spawn(async move {
             tokio::select! {
                 () = state.cancelled() => {}
-                () = keep_listing(&objects, &state) => {}
+                () = poll_objects(&objects, &state) => {}
             }
             drop(running);
         });
@@ -110,7 +110,7 @@ impl Computed {
     }
 }
 
-async fn keep_listing(objects: &Computed, state: &State) {
+async fn poll_objects(objects: &Computed, state: &State) {
     let mut is_failing = false;
     loop {
         // The wait for the next change begins before the list, so that no change is missed between the two.
