@@ -104,7 +104,6 @@ pub(crate) fn decode<T: DeserializeOwned, E>(
 const JOIN_TOKEN: &[u8] = br#""join_addresses""#;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use proptest::prelude::*;
 

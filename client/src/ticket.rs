@@ -63,7 +63,6 @@ impl FromStr for Ticket {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use proptest::prelude::*;
 

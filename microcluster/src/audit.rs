@@ -116,7 +116,6 @@ fn write(mut file: RotatedFile, lines: &Receiver<Message>) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -36,7 +36,6 @@ mod retention;
 mod ring_buffer;
 mod subscriber;
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests;
 mod topics;
 mod type_erased;

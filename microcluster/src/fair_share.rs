@@ -93,7 +93,6 @@ impl Drop for Share {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -95,7 +95,6 @@ pub(crate) fn is_secret(text: &str) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use std::net::{IpAddr, SocketAddr};
 

@@ -96,7 +96,6 @@ fn give_back() {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::cell::{Cell, RefCell};
 

@@ -217,7 +217,6 @@ pub(crate) fn number(number: u64) -> f64 {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

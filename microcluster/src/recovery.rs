@@ -254,7 +254,6 @@ fn own_fingerprint(dir: &StateDir) -> Result<Fingerprint, RecoverError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::db::Peer;

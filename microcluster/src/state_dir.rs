@@ -219,7 +219,6 @@ impl StateDir {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;

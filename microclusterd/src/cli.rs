@@ -19,7 +19,6 @@ mod envtest;
 mod events;
 mod exit_code;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod handbook_tests;
 mod help;
 mod init;

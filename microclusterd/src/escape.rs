@@ -39,7 +39,6 @@ fn escape(text: &str, is_kept: impl Fn(&str) -> bool) -> Cow<'_, str> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -182,7 +182,6 @@ fn explain(text: &str) -> AddressError {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

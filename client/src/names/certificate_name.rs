@@ -95,7 +95,6 @@ impl fmt::Debug for CertificateName {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

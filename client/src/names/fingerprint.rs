@@ -104,7 +104,6 @@ impl fmt::Debug for Fingerprint {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

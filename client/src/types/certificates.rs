@@ -136,7 +136,6 @@ impl ClusterAuthority {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -81,7 +81,6 @@ pub struct TokenRequest {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -92,7 +92,6 @@ impl<'de> Deserialize<'de> for Empty {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -200,7 +200,6 @@ impl IntoIterator for InitConfig {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde::Deserialize;
 

@@ -189,7 +189,6 @@ pub struct SqlDump {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

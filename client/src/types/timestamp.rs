@@ -108,7 +108,6 @@ impl fmt::Debug for Timestamp {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -34,7 +34,6 @@ mod bench;
 #[allow(missing_docs)]
 mod harness;
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 pub(crate) mod tests;
 
 pub use database::{

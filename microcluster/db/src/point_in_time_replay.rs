@@ -128,7 +128,6 @@ fn check_names(entries: &[Entry], (id, index, outcome): CompletedWrite) -> Resul
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use openraft::{EntryPayload, LogId};
 

@@ -224,7 +224,6 @@ fn is_rgb_colour(text: &str) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

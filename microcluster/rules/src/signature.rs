@@ -135,7 +135,6 @@ fn resolve(result: &Type, bindings: &Bindings) -> Type {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

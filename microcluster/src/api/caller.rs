@@ -183,7 +183,6 @@ impl<S: Sync> FromRequestParts<S> for Notification {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -325,7 +325,6 @@ pub(crate) fn allow_header<'a>(methods: impl Iterator<Item = &'a Method>) -> Hea
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use axum::body::Bytes;
     use futures_util::future::join_all;

@@ -190,7 +190,6 @@ fn check_object(bytes: &[u8]) -> Result<&[u8], Error> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::collections::BTreeMap;
 

@@ -156,7 +156,6 @@ fn folder(path: &Path) -> &Path {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::io::Read;
     use std::os::unix::fs::{FileTypeExt, symlink};

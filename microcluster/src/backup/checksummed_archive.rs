@@ -79,7 +79,6 @@ impl Read for Hashing<'_> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster_client::{Fingerprint, Timestamp};
     use proptest::prelude::*;

@@ -184,7 +184,6 @@ fn is_mounted(dir: &Path) -> io::Result<bool> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 pub(super) mod tests {
     use super::*;
     use crate::backup::checksummed_archive;

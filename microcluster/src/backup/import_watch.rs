@@ -65,7 +65,6 @@ fn stamp(file: &Path) -> io::Result<String> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use rusqlite::Connection;
 

@@ -95,7 +95,6 @@ fn begun<'a>(mut source: impl Read + 'a) -> io::Result<(Vec<u8>, Box<dyn Read + 
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::io::Write;
 

@@ -284,7 +284,6 @@ fn ensure_space(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::fs;
 

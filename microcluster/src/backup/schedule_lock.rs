@@ -105,7 +105,6 @@ fn next(member: &Name, others: &[(Name, Phase)]) -> Next {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -2,7 +2,6 @@
 
 mod table;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 mod trigger_repair;
 mod triggers;

@@ -113,7 +113,6 @@ fn find(dir: &StateDir) -> Result<Stored, StartError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use proptest::prelude::*;
 

@@ -45,7 +45,6 @@ impl<T, F: Future> HedgedCalls<T, F> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use futures_util::future::BoxFuture;
 

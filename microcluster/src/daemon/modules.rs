@@ -105,7 +105,6 @@ fn check_name(name: &str) -> Result<(), ModuleError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::Arc;
 

@@ -17,7 +17,6 @@ pub(crate) fn printable_path(path: &Path) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -82,7 +82,6 @@ impl Describe for Response {}
 impl Describe for WebSocketUpgrade {}
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster_client::{Change, Name};
     use serde::{Deserialize, Serialize};

@@ -345,7 +345,6 @@ fn without_prefix(mut request: Request, below: &str) -> Result<Request, Error> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use axum::body::Body;
 

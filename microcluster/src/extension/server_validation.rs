@@ -273,7 +273,6 @@ impl Paths {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::extension::{Endpoint, Resources, Response, action};

@@ -212,7 +212,6 @@ impl<H: Hooks> ErasedHooks for H {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use parking_lot::Mutex;
 

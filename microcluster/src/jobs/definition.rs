@@ -100,7 +100,6 @@ pub(crate) fn check(jobs: &[Job]) -> Result<(), String> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -189,7 +189,6 @@ impl hyper::body::Body for Counted {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use http_body_util::BodyExt;
     use hyper::body::Body as _;

@@ -143,7 +143,6 @@ impl ConnectionSlot for Slot {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

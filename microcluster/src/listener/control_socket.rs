@@ -79,7 +79,6 @@ fn find_group(groups: &str, name: &str) -> Option<u32> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -282,7 +282,6 @@ impl AsRef<[u8]> for HeldBytes {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::fair_share::ClientKey;

@@ -194,7 +194,6 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Several<T> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -192,7 +192,6 @@ fn header(bytes: u64) -> tar::Header {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster_client::Role;
     use proptest::prelude::*;

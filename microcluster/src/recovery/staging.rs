@@ -101,7 +101,6 @@ fn move_into(from: &Path, to: &Path, dir: &StateDir) -> Result<(), FileError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

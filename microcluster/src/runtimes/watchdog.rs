@@ -75,7 +75,6 @@ fn waits_for_disk(stat: &str) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::mpsc;
 

@@ -79,7 +79,6 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use object_store::aws::AwsAuthorizer;
     use object_store::client::HttpRequestBody;

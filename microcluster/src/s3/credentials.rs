@@ -207,7 +207,6 @@ impl HttpService for TokenTransport {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

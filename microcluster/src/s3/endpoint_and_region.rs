@@ -112,7 +112,6 @@ pub(super) fn is_set_to(variable: Variable<'_>, name: &str, expected: &str) -> b
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

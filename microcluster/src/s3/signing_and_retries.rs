@@ -210,7 +210,6 @@ async fn content_md5(body: Bytes) -> Result<HeaderValue, S3Error> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::http_client::stall_max;

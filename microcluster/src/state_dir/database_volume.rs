@@ -121,7 +121,6 @@ fn copy_content(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::super::tests::files;
     use super::*;

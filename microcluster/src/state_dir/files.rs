@@ -148,7 +148,6 @@ pub(super) fn stems(directory: &Path, extension: &str) -> Result<Vec<String>, Fi
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -164,7 +164,6 @@ pub(crate) fn kept_database(state_dir: &Path) -> PathBuf {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::super::files::MODE_SECRET;
     use super::super::tests::files;

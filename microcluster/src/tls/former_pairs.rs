@@ -48,7 +48,6 @@ impl FormerPairs {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::tls::Generate;

@@ -311,7 +311,6 @@ fn dns_name(name: &GeneralName<'_>) -> Option<String> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
 

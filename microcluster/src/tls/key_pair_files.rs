@@ -139,7 +139,6 @@ impl Replacement {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::tls::Generate;

@@ -73,7 +73,6 @@ fn verify(pair: &KeyPair, authority: &str, now: Timestamp) -> Result<(), PairErr
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::time::Duration;
 

@@ -84,7 +84,6 @@ fn interface_addresses(fib_trie: &str, if_inet6: &str) -> BTreeSet<IpAddr> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::tls::KeyPair;

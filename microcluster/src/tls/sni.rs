@@ -46,7 +46,6 @@ pub(crate) fn for_server_name<'a>(pairs: &'a [KeyPair], name: &str) -> Option<&'
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

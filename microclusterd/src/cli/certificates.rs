@@ -213,7 +213,6 @@ pub(super) fn read(path: &Path) -> anyhow::Result<String> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster_client::{Fingerprint, Timestamp};
 

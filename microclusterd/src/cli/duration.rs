@@ -70,7 +70,6 @@ fn part(number: &str, unit: u128) -> Result<u128, DurationError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -232,7 +232,6 @@ fn settings(text: &str) -> Result<Settings, String> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -198,7 +198,6 @@ impl Rendered {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use clap::ValueEnum;
 

@@ -153,7 +153,6 @@ pub(super) fn tell_rest(report: &RestoreReport) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster_client::Fingerprint;
 

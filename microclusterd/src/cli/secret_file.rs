@@ -39,7 +39,6 @@ pub(super) fn read(path: &Path, what: &str) -> anyhow::Result<Secret> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -120,7 +120,6 @@ fn setting(text: &str) -> Result<(Name, Option<Address>), String> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

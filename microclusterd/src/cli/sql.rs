@@ -276,7 +276,6 @@ fn render(results: &SqlResults, form: Form, look: Look) -> anyhow::Result<Render
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster_client::SqlResult;
     use serde_json::{Value, json};

@@ -152,7 +152,6 @@ fn listing(users: &[UserRecord]) -> Listing {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster_client::{CredentialKind, Fingerprint, Timestamp};
 

@@ -31,7 +31,6 @@ fn is_absent(flag: &str) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use clap::{Args, Command, CommandFactory};
 

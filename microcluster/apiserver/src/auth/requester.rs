@@ -177,7 +177,6 @@ impl Requester {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster::axum::http::{HeaderName, HeaderValue};
 

@@ -93,7 +93,6 @@ fn keep_metadata(mut before: Value, after: &mut Value) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
 

@@ -194,7 +194,6 @@ fn has_type(value: &Value, wanted: Type) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

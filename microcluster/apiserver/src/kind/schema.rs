@@ -36,7 +36,6 @@ mod parse;
 mod prune;
 mod structural;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 mod validation;
 

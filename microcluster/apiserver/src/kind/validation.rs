@@ -42,7 +42,6 @@ mod formats;
 mod run;
 mod table;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 
 use microcluster_rules::{Pattern, Rule};

@@ -156,7 +156,6 @@ impl Collector {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster::testing::{Cluster, address_free};
     use serde_json::json;

@@ -234,7 +234,6 @@ fn schema_name(kind: &Kind, version: &str) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::kind::crd::Builtin;

@@ -8,7 +8,6 @@ mod managed_fields;
 mod merge;
 mod path_element;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;
 mod versions;
 

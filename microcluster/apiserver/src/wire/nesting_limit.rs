@@ -76,7 +76,6 @@ pub(crate) fn readable(body: String) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
 

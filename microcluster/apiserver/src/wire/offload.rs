@@ -39,7 +39,6 @@ fn has_other_threads() -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::mpsc::channel;
 

@@ -101,7 +101,6 @@ fn with_type(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;

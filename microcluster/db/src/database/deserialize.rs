@@ -405,7 +405,6 @@ impl<'de> de::Deserializer<'de> for Column<'_> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::collections::BTreeMap;
 

@@ -349,7 +349,6 @@ fn arrived(to: &Level) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::level;

@@ -106,7 +106,6 @@ pub(super) fn parts(sql: &str, values: &[Value]) -> Result<Option<Vec<Statement>
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

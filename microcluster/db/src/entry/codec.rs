@@ -142,7 +142,6 @@ fn decode_membership(payload: &[u8]) -> Result<Membership<NodeId, Peer>, CodecEr
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 

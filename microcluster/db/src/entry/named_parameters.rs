@@ -88,7 +88,6 @@ pub(crate) fn places(sql: &str) -> Vec<Option<&str>> {
 const PARAMETERS_MAX: usize = 32_766;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use proptest::prelude::*;
     use rusqlite::Connection;

@@ -69,7 +69,6 @@ fn numbers(sql: &str, used: &mut usize) -> Vec<usize> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

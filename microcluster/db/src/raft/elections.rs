@@ -409,5 +409,4 @@ fn position(voters: &[NodeId], leader: Option<NodeId>, preferred: &BTreeSet<Node
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -139,7 +139,6 @@ pub(crate) fn expect_one(connection: &Connection, sql: &str) -> rusqlite::Result
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -340,7 +340,6 @@ impl std::fmt::Display for Hex<'_> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use rand::rngs::StdRng;
     use rand::{RngExt, SeedableRng};

@@ -234,7 +234,6 @@ impl fmt::Display for OverBudget {
 impl std::error::Error for OverBudget {}
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

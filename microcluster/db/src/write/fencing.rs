@@ -60,7 +60,6 @@ impl Fence {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::database::methods::*;

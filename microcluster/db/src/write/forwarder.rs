@@ -313,7 +313,6 @@ impl Drop for Ticket<'_> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::io;
     use std::pin::Pin;

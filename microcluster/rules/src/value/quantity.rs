@@ -136,7 +136,6 @@ impl fmt::Display for Quantity {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

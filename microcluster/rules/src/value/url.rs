@@ -108,7 +108,6 @@ impl fmt::Display for Url {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -37,7 +37,6 @@ pub(crate) fn is_same_origin(request: &Request) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use axum::body::Body;
 

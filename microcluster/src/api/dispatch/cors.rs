@@ -90,7 +90,6 @@ pub(crate) fn response_headers(allowed: &[AllowedOrigin], method: &Method, reque
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -119,7 +119,6 @@ fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitReque
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use proptest::prelude::*;
 

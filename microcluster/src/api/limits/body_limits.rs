@@ -193,7 +193,6 @@ impl Drop for Lent {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

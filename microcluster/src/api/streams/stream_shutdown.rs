@@ -56,7 +56,6 @@ impl HttpBody for Ended {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use axum::response::IntoResponse;
     use futures_util::stream;

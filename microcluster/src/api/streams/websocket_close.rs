@@ -259,7 +259,6 @@ impl AsyncWrite for OwnedStream {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use tokio::io::duplex;
 

@@ -283,7 +283,6 @@ fn before_last(length: usize, chunk_bytes: usize) -> usize {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

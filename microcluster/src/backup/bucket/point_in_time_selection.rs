@@ -244,7 +244,6 @@ pub(super) fn newest_in_log(fulls: &[Full]) -> Option<(Run, &Full)> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::backup::bucket::object_names::merge;

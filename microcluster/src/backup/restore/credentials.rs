@@ -137,7 +137,6 @@ pub(super) fn replace_rows(file: &Path, current: &[Rows]) -> rusqlite::Result<Re
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::db::methods::*;

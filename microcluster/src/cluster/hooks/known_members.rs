@@ -244,7 +244,6 @@ fn last_number(abandoned: &[AbandonedJoin]) -> i64 {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::RowRole::{Leaving, Pending, Rebuilding, Spare, Voter};
     use super::*;

@@ -93,7 +93,6 @@ fn drawbacks(address: Address, is_local: fn(Address) -> bool) -> (bool, bool) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -387,7 +387,6 @@ fn listed(known: &BTreeSet<Name>) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
 

@@ -70,7 +70,6 @@ pub(crate) fn jump_ahead(db: &Connection) -> rusqlite::Result<()> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

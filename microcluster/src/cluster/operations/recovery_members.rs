@@ -192,7 +192,6 @@ pub(crate) fn rewrite(db: &Connection, members: &[RaftMember]) -> rusqlite::Resu
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::cluster::tables::members::tests::row;

@@ -73,7 +73,6 @@ fn is_turn(now: Duration, nodes: &[NodeId], id: NodeId) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

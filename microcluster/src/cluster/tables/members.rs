@@ -363,7 +363,6 @@ fn from_row(row: &Row<'_>) -> rusqlite::Result<MemberRow> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 pub(crate) mod tests {
     use super::*;
 

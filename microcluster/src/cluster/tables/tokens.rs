@@ -170,7 +170,6 @@ fn from_row(row: &Row<'_>) -> rusqlite::Result<TokenRow> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::cluster::tables::members::NewMember;

@@ -210,7 +210,6 @@ fn checked(response: JoinResponse) -> Result<JoinResponse, InitError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster_client::{Fingerprint, Server};
 

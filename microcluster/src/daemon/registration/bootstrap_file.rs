@@ -62,7 +62,6 @@ fn cluster_address<'de, D: Deserializer<'de>>(deserializer: D) -> Result<HostAdd
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::tls::{Generate, KeyPair};

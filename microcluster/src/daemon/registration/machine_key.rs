@@ -36,7 +36,6 @@ pub(super) fn load_or_make(dir: &StateDir) -> Result<KeyPair, JoinError> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

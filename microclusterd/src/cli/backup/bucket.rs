@@ -127,7 +127,6 @@ fn moment(text: &str, now: SystemTime) -> Result<Timestamp, String> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

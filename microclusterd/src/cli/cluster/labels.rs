@@ -122,7 +122,6 @@ pub(in crate::cli) fn pair(text: &str) -> Result<(LabelText, LabelText), String>
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

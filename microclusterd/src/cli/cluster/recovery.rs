@@ -179,7 +179,6 @@ fn report(recovery: &Recovery, before: &[RaftMember]) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

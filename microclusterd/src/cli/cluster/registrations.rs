@@ -132,7 +132,6 @@ fn listing(machines: &[RegistrationRecord]) -> Listing {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster_client::Fingerprint;
 

@@ -40,7 +40,6 @@ fn hexadecimal(address: SocketAddr) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::net::{TcpListener, TcpStream};
 

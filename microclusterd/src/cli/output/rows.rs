@@ -47,7 +47,6 @@ fn text(json: &RawValue) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::super::Look;
     use super::*;

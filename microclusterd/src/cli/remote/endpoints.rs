@@ -101,7 +101,6 @@ fn start_lookup(host: HostAddress) -> mpsc::Receiver<Vec<Address>> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -219,7 +219,6 @@ async fn with_code(client: &OAuthClient, endpoint: &str, token_endpoint: &str) -
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

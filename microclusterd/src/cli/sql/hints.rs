@@ -92,7 +92,6 @@ fn odd_space(text: &str) -> Option<(usize, &'static str)> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

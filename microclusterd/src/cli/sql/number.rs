@@ -110,7 +110,6 @@ fn has_digits(real: f64, mantissa: &str) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -70,7 +70,6 @@ pub(in crate::cli) fn verdict(survey: &Survey, problems: &[Problem]) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster_client::Timestamp;
 

@@ -223,7 +223,6 @@ fn expiry_in_words(left: Option<&str>) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

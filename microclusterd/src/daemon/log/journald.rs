@@ -40,7 +40,6 @@ fn priority(level: Level) -> u8 {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::io::{self, Write};
     use std::sync::Arc;

@@ -98,7 +98,6 @@ impl<S: Subscriber> Layer<S> for Levels {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use tracing::Level;
 

@@ -189,7 +189,6 @@ impl fmt::Display for Action {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster::axum::http::Request;
 

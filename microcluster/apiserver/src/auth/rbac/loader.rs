@@ -182,7 +182,6 @@ fn read_scope(connection: &Connection, rowid: i64) -> rusqlite::Result<bool> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;

@@ -37,7 +37,6 @@ pub(crate) fn roles_unchanged(version: i64, subject: Option<(&Requester, Option<
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster::db::rusqlite::{Connection, params_from_iter};
 

@@ -168,7 +168,6 @@ fn selectable_of_events() -> Option<Vec<Selectable>> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::Schema;

@@ -121,7 +121,6 @@ fn value(field: &Field) -> Value {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -136,7 +136,6 @@ fn check_versions(versions: &[Value], is_label: fn(&str) -> bool, report: &mut i
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

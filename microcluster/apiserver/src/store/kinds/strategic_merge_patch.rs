@@ -147,7 +147,6 @@ impl KeyedList<'_> {
 type Places = HashMap<String, usize>;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -152,7 +152,6 @@ pub(super) fn check_name(object: &Value, expected: &str) -> Result<()> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster::axum::http::StatusCode;
     use serde_json::json;

@@ -108,7 +108,6 @@ async fn pause(limit: Duration) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use futures_util::FutureExt as _;
 

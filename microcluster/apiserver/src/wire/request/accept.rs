@@ -109,7 +109,6 @@ fn parse_range(range: &str) -> Option<Accept> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster::axum::http::HeaderValue;
 

@@ -61,7 +61,6 @@ fn rewrite(field: &Field, value: &mut Value) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
 

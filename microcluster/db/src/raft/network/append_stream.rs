@@ -148,5 +148,4 @@ async fn response(network: &Network, (reply, sent): &mut (ReplyReceiver, Sent)) 
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

@@ -256,7 +256,6 @@ pub(crate) async fn bounded<T>(limit: Duration, work: impl Future<Output = io::R
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::pin::Pin;
 

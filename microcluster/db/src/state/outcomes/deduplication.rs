@@ -147,7 +147,6 @@ pub(crate) fn kept(outcome: &Outcome) -> Outcome {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::entry::{Body, Scope};

@@ -58,7 +58,6 @@ fn decode(bytes: &[u8]) -> rusqlite::Result<Outcome> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

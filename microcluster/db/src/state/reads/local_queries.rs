@@ -236,7 +236,6 @@ pub(crate) fn read_rows(
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use std::time::Duration;
 

@@ -136,7 +136,6 @@ async fn turn([of_client, of_all]: [Arc<Semaphore>; 2]) -> Option<Turn> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use futures_util::FutureExt;
 

@@ -383,7 +383,6 @@ fn open_query_only(path: &Path, access: OpenFlags) -> rusqlite::Result<Connectio
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

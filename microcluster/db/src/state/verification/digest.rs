@@ -201,7 +201,6 @@ fn feed(hash: &mut Sha256, value: ValueRef<'_>) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -302,7 +302,6 @@ pub(crate) fn check_growth(connection: &Connection, path: &Path) -> Result<(), W
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -34,7 +34,6 @@ fn cgroup_limit(cgroups: &str, root: &Path) -> Option<u64> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -112,7 +112,6 @@ impl Drop for Waiting<'_> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::Barrier;
 

@@ -150,7 +150,6 @@ fn put(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster_client::{Envelope, SqlResult, SqlResults};
     use serde_json::json;

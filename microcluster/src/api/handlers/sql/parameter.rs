@@ -122,7 +122,6 @@ impl<'de> Visitor<'de> for ShallowVisitor {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use serde_json::json;
 

@@ -131,7 +131,6 @@ fn changes(before: &BTreeMap<Name, Role>, now: &BTreeMap<Name, Role>) -> RoleCha
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -216,7 +216,6 @@ async fn store(refresher: &TrustRefresher) {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::cell::RefCell;
 

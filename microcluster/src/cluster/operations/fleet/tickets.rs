@@ -215,7 +215,6 @@ fn from_row(row: &Row<'_>) -> rusqlite::Result<TicketRow> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::cluster::tables::schema;

@@ -116,7 +116,6 @@ pub(crate) fn admit(situation: &Situation<'_>, joiner: &Joiner) -> Result<Admiss
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::cluster::tables::members::tests::{row, versions};

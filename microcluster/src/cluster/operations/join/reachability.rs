@@ -80,7 +80,6 @@ fn failed(error: &dyn std::fmt::Display) -> ReachabilityError {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;

@@ -158,7 +158,6 @@ impl NewMember {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::cluster::tables::members::tests::row;

@@ -281,7 +281,6 @@ fn outcome(answers: &[(Name, Result<Moved, Error>)]) -> AnnounceError {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

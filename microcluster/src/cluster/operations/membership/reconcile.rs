@@ -289,7 +289,6 @@ fn plan_roles(view: &View<'_>) -> Vec<Action> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster_client::Timestamp;
 

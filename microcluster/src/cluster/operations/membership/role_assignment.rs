@@ -191,7 +191,6 @@ fn rank(role: Option<FullRole>) -> u8 {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use FullRole::{Spare, StandBy, Voter};
     use proptest::prelude::*;

@@ -152,7 +152,6 @@ impl Upgrades {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::super::version_compatibility::tests::{level_of, view};
     use super::*;

@@ -100,7 +100,6 @@ fn pauses(changes_sqlite: bool, next: Option<&UpgradeMember>, members: &[Upgrade
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::super::version_compatibility::tests::level_of;
     use super::*;

@@ -79,7 +79,6 @@ pub(crate) fn serves_since(settings: &Settings) -> Level {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 pub(super) mod tests {
     use microcluster_client::MemberStatus;
 

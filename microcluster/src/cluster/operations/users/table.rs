@@ -251,7 +251,6 @@ fn credential(row: &Row<'_>) -> rusqlite::Result<CredentialRow> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::time::Duration;
 

@@ -107,7 +107,6 @@ fn is_reached(survey: &Survey, name: &Name) -> bool {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use microcluster_client::{ProbeResult, Timestamp};
 

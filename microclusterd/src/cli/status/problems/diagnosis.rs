@@ -126,7 +126,6 @@ fn slow_write(write: &RunningStatement) -> Problem {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

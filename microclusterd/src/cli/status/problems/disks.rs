@@ -40,7 +40,6 @@ pub(super) fn disk(member: &Name, sample: &Sample) -> Option<Problem> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::cli::status::evidence::Survey;

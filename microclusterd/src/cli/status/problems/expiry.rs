@@ -44,7 +44,6 @@ fn in_words(left: Duration) -> String {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
     use crate::cli::metrics_sample::Sample;

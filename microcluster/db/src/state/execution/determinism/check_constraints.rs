@@ -128,7 +128,6 @@ pub(crate) fn mend_checks(connection: &Connection) -> Result<bool> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

@@ -112,7 +112,6 @@ pub(super) fn signatures(connection: &Connection) -> Result<Vec<Signature>> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::sync::Arc;
 

@@ -117,7 +117,6 @@ fn searches_as_known(connection: &Connection, name: &str) -> Result<bool> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
 

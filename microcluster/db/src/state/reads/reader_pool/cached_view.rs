@@ -81,7 +81,6 @@ impl CachedView {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use crate::Consistency;
     use crate::database::methods::*;

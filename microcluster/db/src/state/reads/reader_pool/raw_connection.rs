@@ -47,7 +47,6 @@ fn count_definitions(connection: &Connection) -> rusqlite::Result<usize> {
 }
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests {
     use std::time::Duration;
 
