@@ -76,7 +76,7 @@ const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// ```
 #[derive(Debug)]
 pub struct Handle {
-    control: mpsc::Sender<Internal>,
+    control: mpsc::Sender<TaskMessage>,
     state: State,
     done: oneshot::Receiver<Result<(), Fatal>>,
 }
@@ -91,12 +91,12 @@ impl Handle {
     /// Starts a graceful shutdown. [`Handle::wait`] returns once the daemon has stopped.
     pub async fn shutdown(&self) {
         // This fails only if the daemon has stopped already.
-        self.control.send(Internal::Stop).await.ok();
+        self.control.send(TaskMessage::Stop).await.ok();
     }
 
     /// Reloads the daemon's certificates. Open connections are not affected.
     pub async fn reload(&self) {
-        self.control.send(Internal::Reload).await.ok();
+        self.control.send(TaskMessage::Reload).await.ok();
     }
 
     /// Waits until the daemon has stopped.
@@ -144,12 +144,12 @@ pub(crate) fn start_ready(application: Application) -> BoxFuture<'static, Result
 }
 
 /// Stops a daemon whose handle nobody will get.
-struct StopOnDrop(Option<mpsc::Sender<Internal>>);
+struct StopOnDrop(Option<mpsc::Sender<TaskMessage>>);
 
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
         if let Some(control) = self.0.take()
-            && let Err(mpsc::error::TrySendError::Full(stop)) = control.try_send(Internal::Stop)
+            && let Err(mpsc::error::TrySendError::Full(stop)) = control.try_send(TaskMessage::Stop)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             runtime.spawn(async move { control.send(stop).await.ok() });
@@ -197,7 +197,7 @@ async fn run_until_ended(application: Application) -> Result<(), RunError> {
 
 /// Messages to the main loop from the handle and from its own tasks. The API sends [`Command`]s.
 #[derive(Debug)]
-enum Internal {
+enum TaskMessage {
     Stop,
     Reload,
     /// The member's files are corrupt; the text says why.
@@ -215,7 +215,7 @@ enum Internal {
 struct Core {
     shared: Arc<CoreShared>,
     commands: mpsc::Receiver<Command>,
-    internal: mpsc::Receiver<Internal>,
+    internal: mpsc::Receiver<TaskMessage>,
     control_socket: Listener,
     /// For load balancers, over plain HTTP.
     health: Option<Listener>,
@@ -237,7 +237,7 @@ struct CoreShared {
     is_rebuilding: AtomicBool,
     previous_cluster: Arc<PreviousCluster>,
     application: ApplicationParts,
-    control: mpsc::Sender<Internal>,
+    control: mpsc::Sender<TaskMessage>,
 }
 
 impl Core {
@@ -277,21 +277,21 @@ impl Core {
                     Command::Shutdown => asked_to_stop.cancel(),
                 },
                 Some(internal) = self.internal.recv() => match internal {
-                    Internal::Stop => asked_to_stop.cancel(),
-                    Internal::Reload => {
+                    TaskMessage::Stop => asked_to_stop.cancel(),
+                    TaskMessage::Reload => {
                         self.shared.reload_server_certificate().await;
                         // In a task, because it may wait for a server that is closing.
                         let shared = self.shared.clone();
                         self.shared.changes.spawn("reload", async move { shared.reload_shared_certificates().await });
                     }
-                    Internal::Rebuild(reason) => self.begin_rebuild(reason),
-                    Internal::Removed => self.begin_leave(),
-                    Internal::TooOld(too_old) => if let Err(fatal) = self.stay_behind(too_old) { break Err(fatal) },
-                    Internal::DatabaseStopped(_) if self.shared.is_rebuilding.load(Ordering::Relaxed) => {}
-                    Internal::DatabaseStopped(reason) => {
+                    TaskMessage::Rebuild(reason) => self.begin_rebuild(reason),
+                    TaskMessage::Removed => self.begin_leave(),
+                    TaskMessage::TooOld(too_old) => if let Err(fatal) = self.stay_behind(too_old) { break Err(fatal) },
+                    TaskMessage::DatabaseStopped(_) if self.shared.is_rebuilding.load(Ordering::Relaxed) => {}
+                    TaskMessage::DatabaseStopped(reason) => {
                         break Err(Fatal::new(format!("the database stopped: {reason}")));
                     }
-                    Internal::Fatal(fatal) => break Err(fatal),
+                    TaskMessage::Fatal(fatal) => break Err(fatal),
                 },
             }
         };
@@ -345,6 +345,6 @@ impl CoreShared {
 
     /// Stops the daemon because of an error.
     async fn give_up(&self, fatal: Fatal) {
-        self.control.send(Internal::Fatal(fatal)).await.ok();
+        self.control.send(TaskMessage::Fatal(fatal)).await.ok();
     }
 }

@@ -20,7 +20,7 @@ pub use rusqlite::{TransactionBehavior, params_from_iter};
 ///
 /// ```compile_fail,E0599
 /// use microcluster::{db::*, *};
-/// let escalate = |database: Database| database.core();
+/// let escalate = |database: Database| database.internal().core();
 /// ```
 #[cfg(doctest)]
 struct InternalsAreUnreachable;

@@ -10,8 +10,7 @@ mod heartbeats;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::db::methods::*;
-use crate::db::{Consistency, Database};
+use crate::db::{AsInternal, Consistency, Database};
 use crate::error::{Error, Result};
 use crate::jobs::Job;
 use crate::state::State;
@@ -84,7 +83,7 @@ impl Presence {
     /// are already present. 503 while this member has no contact with the cluster; retry on another member.
     #[doc(alias = "heartbeat")]
     pub async fn beat(&self, name: &str, period: Duration) -> Result<()> {
-        let (memory, db) = (self.memory()?, self.state.database()?.core());
+        let (memory, db) = (self.memory()?, self.state.database()?.internal().core());
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return Err(Error::bad_request(format!(
                 "a name in the group {} must have 1 to {NAME_BYTES_MAX} bytes; this one has {}",

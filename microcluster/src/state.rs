@@ -30,8 +30,7 @@ use crate::audit::AuditLog;
 use crate::changes::{FeedChange, Feeds, Follower};
 use crate::cluster::{Credential, Departure, Node, User};
 use crate::config::Settings;
-use crate::db::methods::*;
-use crate::db::{Budgets, Database, Fence};
+use crate::db::{AsInternal, Budgets, Database, Fence};
 use crate::error::Error;
 use crate::fair_share::FairShare;
 use crate::metrics::Metrics;
@@ -229,7 +228,7 @@ impl State {
         let node = self.node()?;
         node.upgrades.check_serving()?;
         let fence = self.1.as_ref().and_then(|call| call.fence.clone());
-        Ok(fence.map_or_else(|| node.app_db.clone(), |fence| node.app_db.fenced(fence)))
+        Ok(fence.map_or_else(|| node.app_db.clone(), |fence| node.app_db.internal().fenced(fence)))
     }
 
     /// Subscribes to one of the application's change feeds, starting with the first change after this call.

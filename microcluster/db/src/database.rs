@@ -46,8 +46,8 @@ use super::state::operation::Operation;
 use super::state::{Damage, DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level};
 use super::timeouts::{Timings, WriteTimeouts};
 use super::write::{AccessCheck, Authorization, Caller, Fence, Forwarder, Transactions, client};
-use crate::database::methods::*;
 use crate::state::disk::corruption;
+use crate::support::internal_handle::{AsInternal, Internal};
 use crate::support::opaque::Opaque;
 use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{self, Erased, unerase};
@@ -72,36 +72,6 @@ pub use session::{RemainingRows, Session, SessionError};
 pub use submit::{SentKey, WriteForm, WriteOptions};
 pub use temporary_copy::{CopyError, DatabaseCopy};
 pub use vacuum::StateSize;
-
-/// The methods that are no public API. They belong to traits, so that only a crate that can import those can call them.
-pub mod methods {
-    pub use super::Internals as _;
-    pub use super::activity::Operations as _;
-    pub use super::clock_offset::Clocks as _;
-    pub use super::debug_state::DebugState as _;
-    pub use super::declared_types::ColumnTypes as _;
-    pub use super::dumps::Dumps as _;
-    pub use super::log_chunk::LogShipping as _;
-    pub use super::membership::Membership as _;
-    pub use super::migrations::MigrationInternals as _;
-    pub use super::migrations::Migrations as _;
-    pub use super::migrations::journal::Journals as _;
-    pub use super::migrations::time_zones::TimeZones as _;
-    pub use super::open::Lifecycle as _;
-    pub use super::ping::Pings as _;
-    pub use super::read_consistency::ReadIndices as _;
-    pub use super::replica_comparison::Comparisons as _;
-    pub use super::replica_comparison::Verdicts as _;
-    pub use super::restore::Restores as _;
-    pub use super::restore_undo::ReplacedState as _;
-    pub use super::restricted_handle::Restrictions as _;
-    pub use super::schema_check::SchemaChecks as _;
-    pub use super::session::transaction::OpenTransactions as _;
-    pub use super::stats::Statistics as _;
-    pub use super::submit::Writes as _;
-    pub use super::temporary_copy::Copies as _;
-    pub use super::vacuum::Vacuum as _;
-}
 
 /// A handle to the replicated SQLite database. Get one from `State::database`; the daemon
 /// opens and closes the database. Cheap to clone.
@@ -212,7 +182,7 @@ impl Database {
     /// # Errors
     /// Same as [`Database::execute`].
     pub async fn batch(&self, statements: Vec<Statement>) -> Result<Vec<QueryResult>, Error> {
-        self.write(statements, WriteForm::Statements.into()).await
+        self.internal().write(statements, WriteForm::Statements.into()).await
     }
 
     /// Runs `read` in a read-only transaction, on a thread where it may block. Functions and collations that it defines
@@ -226,7 +196,7 @@ impl Database {
         T: Send + 'static,
         F: FnOnce(&rusqlite::Connection) -> Result<T, rusqlite::Error> + Send + 'static,
     {
-        if self.is_restricted() {
+        if self.internal().is_restricted() {
             let message = "SQL permissions cannot be enforced on a raw connection; use query_as or try_transaction";
             return Err(Error::Forbidden { message: message.to_owned() });
         }
@@ -346,8 +316,11 @@ impl Database {
     async fn read_erased(&self, sql: &str, limit: Duration, read: ErasedRead) -> Result<Erased, Error> {
         let Inner { reads, shared, timings, own_tasks, .. } = &**self.inner;
         // A client's own SQL gets the tag by which a revocation cancels it.
-        let client =
-            if self.is_restricted() { self.caller.check_access().map(|()| self.caller.client())? } else { client() };
+        let client = if self.internal().is_restricted() {
+            self.caller.check_access().map(|()| self.caller.client())?
+        } else {
+            client()
+        };
         let operation = Operation::new(limit).charged_to(&shared.quotas, self.caller.account());
         operation.note_statement(sql);
         // Neither an operator nor the limit of the write-ahead log stops the cluster's own closures.
@@ -378,76 +351,77 @@ impl Database {
     }
 }
 
+impl AsInternal for Database {}
+
 /// The daemon's own handles, and the state of the member.
-#[easy_ext::ext(Internals)]
-pub impl Database {
+impl Internal<Database> {
     /// Returns a handle that may write to the cluster's internal tables, and uses the migration timeout.
-    fn core(&self) -> Database {
+    pub fn core(&self) -> Database {
         let mut database = self.with_timeout(self.caller.timeouts.migration);
         database.caller.scope = Scope::Core;
         database
     }
 
     /// Returns a handle whose writes are applied only while the fence is open.
-    fn fenced(&self, fence: Fence) -> Database {
-        let mut database = self.clone();
+    pub fn fenced(&self, fence: Fence) -> Database {
+        let mut database = self.0.clone();
         database.caller.fence = Some(fence);
         database
     }
 
     /// Executes an SQL script in one transaction.
-    async fn script(&self, script: String) -> Result<Vec<QueryResult>, Error> {
+    pub async fn script(&self, script: String) -> Result<Vec<QueryResult>, Error> {
         self.write(vec![Statement::new(script)], WriteOptions { is_checked: true, ..WriteForm::Script.into() }).await
     }
 
     /// The check that a request has to pass before it uses data that came from this replica in another way than by a
     /// read of its own, for example from a cache. Usually there is none.
-    fn access_check(&self, authorization: &Arc<Authorization>) -> Option<AccessCheck> {
+    pub fn access_check(&self, authorization: &Arc<Authorization>) -> Option<AccessCheck> {
         self.inner.forwarder.check_read_of(authorization, self.caller.scope)
     }
 
     /// Why Raft has stopped.
-    fn stop_reason(&self) -> String {
+    pub fn stop_reason(&self) -> String {
         self.inner.consensus.stop_reason()
     }
 
     /// Whether this member has enough free disk space for writes.
-    fn space(&self) -> watch::Receiver<DiskSpace> {
+    pub fn space(&self) -> watch::Receiver<DiskSpace> {
         self.inner.shared.space.subscribe()
     }
 
     /// Set while this member lacks the disk space or memory for a committed entry.
-    fn shortage(&self) -> watch::Receiver<Option<Shortage>> {
+    pub fn shortage(&self) -> watch::Receiver<Option<Shortage>> {
         self.inner.shared.shortage.subscribe()
     }
 
     /// The failures of this member's disk.
-    fn disk(&self) -> &crate::support::disk_health::DiskHealth {
+    pub fn disk(&self) -> &crate::support::disk_health::DiskHealth {
         &self.inner.shared.disk
     }
 
     /// The size of the write-ahead log and what holds it, if that needs attention.
-    fn wal_report(&self) -> Option<String> {
+    pub fn wal_report(&self) -> Option<String> {
         self.inner.shared.wal.report(&self.inner.shared.activity)
     }
 
     /// Set to the reason when this member's files are corrupt and the member must be rebuilt from its peers.
-    fn corruption(&self) -> watch::Receiver<Option<String>> {
+    pub fn corruption(&self) -> watch::Receiver<Option<String>> {
         self.inner.shared.corruption.subscribe()
     }
 
-    /// Whether the replica is corrupt. Unlike [`Database::corruption`], this does not take the member out of service.
-    fn damage(&self) -> &Damage {
+    /// Whether the replica is corrupt. Unlike `Internal::corruption`, this does not take the member out of service.
+    pub fn damage(&self) -> &Damage {
         &self.inner.shared.damage
     }
 
     /// Checks the whole replica on request.
-    fn replica_check(&self) -> &ReplicaCheck {
+    pub fn replica_check(&self) -> &ReplicaCheck {
         &self.inner.replica_check
     }
 
     /// Fails unless the files of the log and the state are in their places at this moment.
-    async fn check_files(&self) -> Result<(), Error> {
+    pub async fn check_files(&self) -> Result<(), Error> {
         match file_watch::missing_file(&self.inner.log, &self.inner.shared).await {
             Ok(missing) => missing.map_or(Ok(()), |message| Err(Error::Damaged { message })),
             Err(error) => Err(Error::Fatal(error.to_string())),
@@ -455,7 +429,7 @@ pub impl Database {
     }
 
     /// Marks this member for a rebuild: persists the reason and disables elections.
-    async fn mark_for_rebuild(&self, reason: String) {
+    pub async fn mark_for_rebuild(&self, reason: String) {
         let inner = Arc::clone(&self.inner);
         let mark = move || {
             let is_only_damaged = inner.shared.damage.is_known() && inner.shared.corruption.borrow().is_none();
@@ -469,7 +443,7 @@ pub impl Database {
 
     /// Serves the calls of another member until its connection closes or the database shuts down. The caller must have
     /// authenticated the member.
-    async fn serve_peer(&self, stream: PeerStream) {
+    pub async fn serve_peer(&self, stream: PeerStream) {
         let served = rpc_server::serve(&self.inner.service, stream);
         if let Some(Err(error)) = self.inner.cancelled.run_until_cancelled(served).await {
             tracing::debug!(%error, "a peer connection closed");
@@ -477,13 +451,13 @@ pub impl Database {
     }
 
     /// A live view of this database's recovery generation.
-    fn era(&self) -> Arc<RecoveryGeneration> {
+    pub fn era(&self) -> Arc<RecoveryGeneration> {
         Arc::clone(&self.inner.consensus.generation)
     }
 
     /// Whether this database belongs to the recovery generation `other` of a request's sender. If not, and the sender
     /// `is_member`, logs once how to resolve the mismatch.
-    fn is_of_generation(&self, other: RecoveryId, is_member: bool) -> bool {
+    pub fn is_of_generation(&self, other: RecoveryId, is_member: bool) -> bool {
         let generation = &self.inner.consensus.generation;
         if is_member { generation.check(Some(other)).is_ok() } else { generation.is_same(Some(other)) }
     }

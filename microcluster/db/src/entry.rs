@@ -55,7 +55,7 @@ pub(crate) use request::{
     now_ms,
 };
 pub use request::{QueryResult, Statement};
-pub use restore_parameters::{Counter, CounterInternals, RestoreParameters};
+pub use restore_parameters::{Counter, RestoreParameters};
 pub(crate) use seed::{Key, Seed, Seeded};
 pub use shortage::Shortage;
 pub(crate) use size_limits::{PATTERN_BYTES_MAX, REQUEST_BYTES_MAX, RESULT_BYTES_MAX, VALUE_BYTES_MAX};
@@ -63,4 +63,4 @@ pub(crate) use snapshot::{IncomingSnapshot, SnapshotSource};
 pub(crate) use spool::Spool;
 pub use statement_result::{Column, Description, StatementResult};
 pub(crate) use submission::{CompletedWrite, Submission, SubmitError, WriteResponse};
-pub use value::{Value, ValueSize};
+pub use value::Value;

@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::time::Instant;
 
 use self::simulated_network::Links;
-use crate::database::methods::*;
+use crate::support::internal_handle::{AsInternal, Internal};
 use crate::{
     Budgets, Consistency, Database, Level, NodeId, OpenError, Options, Peer, PeerConnector, PeerStream, Timings,
     Verdict, WriteTimeouts,
@@ -78,7 +78,7 @@ impl PeerConnector for Connector {
                     // Bytes sent after the cut do not arrive.
                     biased;
                     () = cut.cancelled() => {}
-                    () = target.serve_peer(Box::new(theirs)) => {}
+                    () = target.internal().serve_peer(Box::new(theirs)) => {}
                 }
             });
             Ok(Box::new(ours) as PeerStream)
@@ -242,11 +242,11 @@ impl Cluster {
             cluster.add_dir(id);
             cluster.start(id).await;
         }
-        cluster.db(1).initialise(peer(1)).await.unwrap();
+        cluster.db(1).internal().initialise(peer(1)).await.unwrap();
         for id in 2..=size {
-            cluster.db(1).add_learner(id, peer(id)).await.unwrap();
+            cluster.db(1).internal().add_learner(id, peer(id)).await.unwrap();
         }
-        cluster.db(1).set_voters((1..=size).collect()).await.unwrap();
+        cluster.db(1).internal().set_voters((1..=size).collect()).await.unwrap();
         cluster
     }
 
@@ -280,7 +280,7 @@ impl Cluster {
                 ..Timings::default()
             },
         };
-        let opening = Database::open(options);
+        let opening = Internal::<Database>::open(options);
         #[cfg(test)]
         let opening = crate::tests::virtual_time::on_machine(id, opening);
         let db = opening.await?;
@@ -291,7 +291,7 @@ impl Cluster {
     pub async fn kill(&mut self, id: NodeId) {
         let db = self.net.up.lock().remove(&address(id)).unwrap();
         self.cut(id);
-        db.shutdown().await;
+        db.internal().shutdown().await;
     }
 
     /// The folder of a member.

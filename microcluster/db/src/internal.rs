@@ -24,19 +24,13 @@ pub use crate::state::{
     SnapshotError, check_space, level,
 };
 pub use crate::support::disk_health::DiskHealth;
+pub use crate::support::internal_handle::{AsInternal, Internal};
 pub use crate::support::progress;
 pub use crate::support::requester::{Requester, RevocableWrites};
 pub use crate::timeouts::{Timings, migration_timeouts};
 pub use crate::write::{
     AccessCheck, Authorization, Denial, Fence, LockMetrics, Requirement, Review, Revocable, periodic,
 };
-
-/// The internal methods of the public types.
-pub mod methods {
-    pub use crate::database::methods::*;
-    pub use crate::entry::{CounterInternals as _, ValueSize as _};
-    pub use crate::pooled_session::SessionResets as _;
-}
 
 #[cfg(feature = "bench")]
 pub mod bench {

@@ -7,9 +7,6 @@
 //! The modules are layered, and each uses only those before it: `support`, `sql`, `entry`, `log`, `state`, `timeouts`,
 //! `raft`, `write`, `rpc_server`, then `database`, `offline_recovery` and `point_in_time_replay`, and `pooled_session`.
 
-// The traits of `internal::methods` each have one implementation, whose futures the compiler sees through.
-#![allow(async_fn_in_trait)]
-
 mod database;
 mod entry;
 #[doc(hidden)]

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use crate::database::{Database, RemainingRows, Session, SessionError};
 use crate::entry::{Statement, StatementResult, Value};
 use crate::sql::{Pragma, Removal, Setting, Verb};
+use crate::support::internal_handle::Internal;
 
 const FOREIGN_KEYS: u8 = Setting::ForeignKeys.bit();
 const LEGACY_ALTER_TABLE: u8 = Setting::LegacyAlterTable.bit();
@@ -52,10 +53,9 @@ pub struct PooledSession {
 }
 
 /// Counts the resets of pooled sessions.
-#[easy_ext::ext(SessionResets)]
-pub impl Database {
+impl Internal<Database> {
     /// How many sessions have returned to their pool with a transaction or a changed setting.
-    fn session_resets(&self) -> u64 {
+    pub fn session_resets(&self) -> u64 {
         self.inner.shared.activity.session_resets()
     }
 }

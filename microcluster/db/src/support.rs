@@ -10,6 +10,7 @@ pub(crate) mod files;
 #[cfg(any(test, feature = "harness"))]
 pub mod fuzz;
 pub mod held;
+pub(crate) mod internal_handle;
 pub mod latencies;
 pub mod memory_budget;
 pub mod opaque;

@@ -48,8 +48,8 @@ mod write_lock;
 
 use std::time::Duration;
 
-use crate::database::methods::*;
 use crate::harness::Cluster;
+use crate::support::internal_handle::AsInternal;
 
 use rusqlite::named_params;
 
@@ -148,9 +148,9 @@ async fn a_database_is_open_until_it_is_shut_down() {
         first: "",
         finally: "",
     };
-    assert!(db.upgrade(upgrade).await.unwrap());
+    assert!(db.internal().upgrade(upgrade).await.unwrap());
     assert_eq!(db.schema_version().await.unwrap(), 2);
-    db.shutdown().await;
+    db.internal().shutdown().await;
     assert!(!db.is_open());
 }
 
@@ -246,7 +246,7 @@ async fn a_watch_wakes_up_when_its_tables_are_written() {
     one.execute("INSERT INTO numbered DEFAULT VALUES", ()).await.unwrap();
     tokio::time::timeout(Duration::from_secs(60), numbers.changed()).await.unwrap().unwrap();
     let mut closed = two.watch(["t"]);
-    two.shutdown().await;
+    two.internal().shutdown().await;
     assert!(matches!(closed.changed().await, Err(Error::ShuttingDown)));
 }
 

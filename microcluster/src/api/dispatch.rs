@@ -41,7 +41,7 @@ use crate::readiness::Held;
 use crate::runtimes::Runtimes;
 use crate::state::State;
 use crate::tasks::Tasks;
-use cors::{self, AllowedOrigin};
+use cors::AllowedOrigin;
 use release_signal::ReleaseSignal;
 use request_metrics::Meter;
 

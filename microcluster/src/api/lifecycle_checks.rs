@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::context::RequestContext;
 use super::route::{Phase, Route, WhileStopping};
 use crate::cluster::schema;
+use crate::db::AsInternal;
 use crate::db::Level;
-use crate::db::methods::*;
 use crate::error::Error;
 use crate::state::{Lifecycle, LifecycleError, State};
 
@@ -30,7 +30,7 @@ pub(super) fn check_phase(route: &Route, context: &RequestContext) -> Result<(),
         Some(Err(LifecycleError::ShuttingDown)) if route.stop == WhileStopping::Allowed => {}
         Some(Ok(node)) if route.phase == Phase::Current => node.upgrades.check_serving()?,
         Some(Ok(node)) if route.phase == Phase::Repair => match node.upgrades.check_serving() {
-            Err(waits) if waits.error.is_none() || !node.system_db.has_version(Level::FLOOR) => {
+            Err(waits) if waits.error.is_none() || !node.system_db.internal().has_version(Level::FLOOR) => {
                 return Err(waits.into());
             }
             _ => {}
@@ -39,7 +39,7 @@ pub(super) fn check_phase(route: &Route, context: &RequestContext) -> Result<(),
         None => {}
     }
     if let Some(version) = route.since
-        && !context.state.node()?.system_db.has_version(version)
+        && !context.state.node()?.system_db.internal().has_version(version)
     {
         return Err(Error::unavailable(schema::UPGRADING));
     }

@@ -6,8 +6,7 @@
 use std::fmt;
 
 use crate::cluster::Node;
-use crate::db::methods::*;
-use crate::db::{self, Consistency};
+use crate::db::{self, AsInternal, Consistency};
 
 /// A row in the settings of the cluster, which a restore does not copy.
 const SELECT_ID: &str = "SELECT value FROM core_cluster_settings WHERE name = 'backup_id'";
@@ -45,7 +44,7 @@ impl Identity {
     }
 
     fn new(node: &Node, cluster: String) -> Identity {
-        Identity { cluster, incarnation: node.system_db.era().own().unwrap_or_default().to_string() }
+        Identity { cluster, incarnation: node.system_db.internal().era().own().unwrap_or_default().to_string() }
     }
 }
 
@@ -57,7 +56,7 @@ impl fmt::Display for Identity {
 
 /// The first Raft term of this incarnation; 0 for a cluster that was never recovered.
 pub(super) fn first_term(node: &Node) -> u64 {
-    node.system_db.era().own().unwrap_or_default().term
+    node.system_db.internal().era().own().unwrap_or_default().term
 }
 
 pub(super) fn random_id() -> String {

@@ -13,9 +13,8 @@ use super::cluster_identity::Identity;
 use super::storage_probe::storage_fault;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
-use crate::db::methods::*;
 use crate::db::progress::Step;
-use crate::db::{self, CopyError, DatabaseCopy, Level, Need, SnapshotError, level};
+use crate::db::{self, AsInternal, CopyError, DatabaseCopy, Level, Need, SnapshotError, level};
 use crate::error::{Chain, Error};
 use crate::state::State;
 use crate::tasks::blocking;
@@ -52,7 +51,7 @@ pub(super) async fn check_source(node: &Node) -> Result<(), CreateError> {
 pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<CreatedBackup, CreateError> {
     if !is_local {
         // `--local` may rescue a last copy whose indexes are corrupt. Checksums are verified in either case.
-        node.system_db.damage().reason().map_or(Ok(()), |reason| Err(CreateError::Unsound(reason)))?;
+        node.system_db.internal().damage().reason().map_or(Ok(()), |reason| Err(CreateError::Unsound(reason)))?;
         node.system_db.linearize().await.map_err(CreateError::NoQuorum)?;
     }
     // A cluster that cannot write, for example with a full disk, still needs its backup.
@@ -60,13 +59,13 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
         None if !is_local => Identity::establish(node).await.ok(),
         identity => identity,
     };
-    let (copy, (rows, level)) = match node.system_db.copy(|db| Ok((members::all(db)?, level(db)?))).await {
+    let (copy, (rows, level)) = match node.system_db.internal().copy(|db| Ok((members::all(db)?, level(db)?))).await {
         Ok(copied) => copied,
         Err(error) => {
             let is_disk_full = Need::of(&error) == Some(Need::DiskSpace)
                 || matches!(error, CopyError::Snapshot(SnapshotError::DiskFull { .. }));
-            let damage = node.system_db.damage().reason().filter(|_| !is_disk_full);
-            let cause = damage.unwrap_or_else(|| node.system_db.disk().explain(&error));
+            let damage = node.system_db.internal().damage().reason().filter(|_| !is_disk_full);
+            let cause = damage.unwrap_or_else(|| node.system_db.internal().disk().explain(&error));
             let cause = match storage_fault(node).await {
                 Some(fault) if !cause.contains(&fault.to_string()) => format!("{cause}: {fault}"),
                 _ => cause,
@@ -81,7 +80,7 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
     description.owner = identity.map(|identity| identity.to_string());
     (description.log_term, description.log_index) = copy.log;
     describe_state(&mut description, rows, &level, copy.bytes);
-    Ok(CreatedBackup { description, copy, step: node.system_db.steps().start("writing a backup", 0) })
+    Ok(CreatedBackup { description, copy, step: node.system_db.internal().steps().start("writing a backup", 0) })
 }
 
 /// Puts the members, the level and the size of a database into the description of its backup.

@@ -20,7 +20,7 @@ use super::restore_source::{SourceError, unpack};
 use super::schema_inference::SchemaError;
 use super::storage_probe::storage_fault;
 use crate::cluster::{Node, schema};
-use crate::db::methods::*;
+use crate::db::AsInternal;
 use crate::db::{
     self, ApplicationFileError, Consistency, Counter, Level, PreparedFile, RestoreParameters, SnapshotError,
     SqlFileError, Statement, Value, keep_application_tables, level,
@@ -170,7 +170,7 @@ pub(crate) async fn restore(
 pub(crate) async fn restore_replaced(state: &State, node: &Node) -> Result<RestoreReport, RestoreError> {
     let db = node.system_db.clone();
     let restored = restore_file(state, node, Takeover::Dropped, Versioning::default(), move |path| {
-        match db.copy_replaced(path)? {
+        match db.internal().copy_replaced(path)? {
             true => Ok(None),
             false => Err(RestoreError::NothingReplaced { member: None }),
         }
@@ -228,16 +228,17 @@ async fn replace_tables(
     versioning: Versioning,
     fill: impl FnOnce(&Path) -> Result<Option<BackupDescription>, RestoreError> + Send + 'static,
 ) -> Result<RestoreReport, RestoreError> {
-    let file = node.system_db.restore_file();
+    let file = node.system_db.internal().restore_file();
     let (path, db) = (file.path(), node.system_db.clone());
     let fill_and_prepare = move || -> Result<_, RestoreError> {
         let backup = fill(&path)?;
-        let _step = db.steps().start("checking the integrity of a restore file", 0);
+        let _step = db.internal().steps().start("checking the integrity of a restore file", 0);
         Ok((backup, prepare(&path, takeover == Takeover::Users)?))
     };
     // The task owns the file, so that it is removed only after the work if the caller is cancelled.
     let db = node.system_db.clone();
-    let (file, prepared) = blocking("restore file", move || (file, db.prepare_file(fill_and_prepare))).await?;
+    let (file, prepared) =
+        blocking("restore file", move || (file, db.internal().prepare_file(fill_and_prepare))).await?;
     let (backup, (prepared, mut access)) = prepared??;
     let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
     // A dump has no credentials to take over.
@@ -273,7 +274,11 @@ async fn replace_tables(
     let reached = |step: &str| {
         if step == "restore sent" {
             // As late as possible, because the current state file can be replaced at any time.
-            let hold = node.system_db.hold_state().and_then(|()| std::fs::write(&dropped, replaced.dropped.join("\n")));
+            let hold = node
+                .system_db
+                .internal()
+                .hold_state()
+                .and_then(|()| std::fs::write(&dropped, replaced.dropped.join("\n")));
             let hold = hold.inspect_err(|e| tracing::warn!(error = %e, "cannot keep the current tables"));
             is_held.store(hold.is_ok(), Ordering::Relaxed);
         }
@@ -281,9 +286,9 @@ async fn replace_tables(
     };
     let restore_parameters = RestoreParameters { file: 0, schema, counters, then };
     let db::Restored { index, without_file } =
-        node.system_db.restore(file, restore_parameters, reached).await.inspect_err(|_| {
+        node.system_db.internal().restore(file, restore_parameters, reached).await.inspect_err(|_| {
             // Otherwise the next start removes it.
-            let _ = node.system_db.forget_unreplaced();
+            let _ = node.system_db.internal().forget_unreplaced();
         })?;
     // Before the response, because the caller's next join token pins the installed certificate.
     if takeover == Takeover::Users
@@ -297,10 +302,11 @@ async fn replace_tables(
     (report.warnings, report.restored_access) = (bounded(warnings), bounded(access.beyond(&current)));
     if is_held.into_inner() {
         let db = node.system_db.clone();
-        report.is_kept = blocking("replaced tables", move || db.has_replaced(index)).await?.unwrap_or_else(|e| {
-            tracing::warn!(error = %Chain(&e), "cannot keep the replaced tables");
-            false
-        });
+        report.is_kept =
+            blocking("replaced tables", move || db.internal().has_replaced(index)).await?.unwrap_or_else(|e| {
+                tracing::warn!(error = %Chain(&e), "cannot keep the replaced tables");
+                false
+            });
     }
     Ok(report)
 }
@@ -342,7 +348,7 @@ async fn keep_credentials(
 async fn jump_far(file: PathBuf, counters: Vec<Counter>) -> Result<Vec<Statement>, RestoreError> {
     let jumps = move || -> Result<_, ApplicationFileError> {
         let tables = Connection::open(file)?;
-        Ok(counters.iter().map(|counter| counter.jump_far(&tables)).collect::<Result<Vec<_>, _>>()?.concat())
+        Ok(counters.iter().map(|counter| counter.internal().jump_far(&tables)).collect::<Result<Vec<_>, _>>()?.concat())
     };
     Ok(blocking("counters", jumps).await??)
 }

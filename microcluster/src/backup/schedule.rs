@@ -18,8 +18,7 @@ use super::file_retention::{BackupFiles, FolderError, Lineage};
 use super::schedule_lock::{Phase, ScheduleLock};
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
-use crate::db::methods::*;
-use crate::db::{self, DiskSpace, Need, Shortage, SnapshotError, check_space};
+use crate::db::{self, AsInternal, DiskSpace, Need, Shortage, SnapshotError, check_space};
 use crate::error::Chain;
 use crate::metrics::{Metrics, number};
 use crate::state::State;
@@ -134,11 +133,11 @@ async fn ship(state: &State, node: &Node) {
 async fn make_all(state: &State, node: &Node) {
     // The start of the daemon has added it.
     let backups = state.shared::<Backups>().unwrap_or_default();
-    if let Err(e) = node.system_db.forget_unreplaced() {
+    if let Err(e) = node.system_db.internal().forget_unreplaced() {
         tracing::debug!(error = %e, "cannot remove the files of an interrupted restore");
     }
     loop {
-        if let Err(e) = node.system_db.remove_old_restore_files().await {
+        if let Err(e) = node.system_db.internal().remove_old_restore_files().await {
             tracing::debug!(error = %Chain(&e), "cannot scan for the files of old restores");
         }
         let pause = match &state.settings().backups {
@@ -151,7 +150,7 @@ async fn make_all(state: &State, node: &Node) {
 
 /// Removes the tables that a restore has replaced as soon as writes need their disk space.
 async fn release_space(node: &Node) {
-    let (mut space, mut shortage) = (node.system_db.space(), node.system_db.shortage());
+    let (mut space, mut shortage) = (node.system_db.internal().space(), node.system_db.internal().shortage());
     let needs_space = |shortage: &Option<Shortage>| shortage.as_ref().is_some_and(|it| it.need == Need::DiskSpace);
     loop {
         // The senders live as long as the database.
@@ -167,7 +166,7 @@ async fn release_space(node: &Node) {
 
 /// Removes the tables that a restore has replaced, and returns whether there were any.
 fn forget_replaced(node: &Node) -> bool {
-    let forgotten = node.system_db.forget_replaced();
+    let forgotten = node.system_db.internal().forget_replaced();
     match &forgotten {
         Ok(true) => tracing::warn!("disk space is low: deleted the tables that the last restore replaced"),
         Ok(false) => {}
@@ -226,7 +225,7 @@ async fn make(
 ) -> Result<(PathBuf, Timestamp), MakeError> {
     check_source(node).await.map_err(MakeError::Take)?;
     let (database, now) = (state.dir().database().join("state"), node.now());
-    let bytes = node.system_db.state_size().await?.bytes;
+    let bytes = node.system_db.internal().state_size().await?.bytes;
     let folder = files.clone();
     let has_space = move || -> Result<Option<PathBuf>, MakeError> {
         folder.prepare()?;

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::changes::schema_alone;
-use crate::db::methods::*;
 use crate::db::rusqlite::{self, Connection};
-use crate::db::{SchemaUpdate, created_tables};
+use crate::db::{AsInternal, SchemaUpdate, created_tables};
 
 /// How the operator or the application states a file's version.
 const STATE_IT: &str = "state how many migrations it has, with --schema-version or the application's FileVersion";
@@ -68,7 +67,8 @@ impl Objects {
     /// Whether the file has a module's tables. If only a cluster can run its migrations, the names in their SQL decide.
     pub fn has_module(&self, updates: &[SchemaUpdate]) -> Result<bool, SchemaError> {
         let versions = Versions::of(updates);
-        let tables: Vec<_> = updates.iter().filter_map(SchemaUpdate::text).flat_map(created_tables).collect();
+        let tables: Vec<_> =
+            updates.iter().filter_map(|update| update.internal().text()).flat_map(created_tables).collect();
         let has = |name: &String| {
             let (column, other) = (format!("{name}."), format!(" {name}"));
             self.columns.iter().any(|own| own.starts_with(&column))
@@ -95,7 +95,7 @@ impl Versions {
         let mut schemas = vec![Objects::default()];
         if let Some(connection) = schema_alone(&[]) {
             schemas.extend(updates.iter().map_while(|update| {
-                connection.execute_batch(update.text()?).ok()?;
+                connection.execute_batch(update.internal().text()?).ok()?;
                 Objects::of(&connection).ok()
             }));
         }

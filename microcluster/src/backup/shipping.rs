@@ -25,7 +25,7 @@ use super::create::CreateError;
 use crate::cluster::Node;
 use crate::config::BackupSchedule;
 use crate::db;
-use crate::db::methods::*;
+use crate::db::AsInternal;
 use crate::s3::S3Error;
 use crate::state::State;
 use crate::tasks::TaskLost;
@@ -125,7 +125,7 @@ impl Shipping {
 
     async fn lead(&self, state: &State, node: &Node) {
         // From the start, because the entries that the previous leader did not ship are the oldest that are needed.
-        let hold = node.system_db.hold_log();
+        let hold = node.system_db.internal().hold_log();
         // The result decides whether retention may delete.
         self.compare_members(node).await;
         let ship = async {

@@ -5,12 +5,12 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 
 use crate::cluster::Node;
-use crate::db::methods::*;
+use crate::db::AsInternal;
 use crate::tasks::blocking;
 
 /// The error that a new file next to the database gets now, if any.
 pub(super) async fn storage_fault(node: &Node) -> Option<io::Error> {
-    let probe = node.system_db.restore_file();
+    let probe = node.system_db.internal().restore_file();
     let try_file = move || -> io::Result<()> {
         let mut file = File::create(probe.path())?;
         file.write_all(&[0; 4096])?;

@@ -20,8 +20,7 @@ use serde_json::value::RawValue;
 
 use super::history::{Columns, History};
 use super::retention::Kept;
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Counter, Database, SchemaCheck, SchemaUpdate, Statement};
+use crate::db::{self, AsInternal, Consistency, Counter, Database, SchemaCheck, SchemaUpdate, Statement};
 use crate::error::Error;
 use trigger_repair::{FeedError, plan};
 
@@ -222,7 +221,8 @@ impl Feeds {
 
     /// The numbers of all feeds.
     pub fn counters(&self) -> Vec<Counter> {
-        let counter = |(name, feed): (&String, &OwnFeed)| feed.history.counter().in_table(feed_table(name));
+        let counter =
+            |(name, feed): (&String, &OwnFeed)| feed.history.counter().into_internal().in_table(feed_table(name));
         self.0.iter().map(counter).collect()
     }
 
@@ -246,7 +246,7 @@ impl Feeds {
             let error = feeds.iter().find_map(|(name, tables)| plan(connection, name, tables, 0).err())?;
             Some(format!("after this change, {error}. Make a change that it can follow, in one request"))
         });
-        database.set_schema_check(check);
+        database.internal().set_schema_check(check);
     }
 
     /// Makes the tables and triggers that are missing.
@@ -257,7 +257,7 @@ impl Feeds {
                 return Ok(());
             }
             for text in missing {
-                match database.script(text).await {
+                match database.internal().script(text).await {
                     // Another member was faster, or this replica is behind.
                     Err(db::Error::Constraint { .. }) => {}
                     made => drop(made?),
@@ -278,7 +278,9 @@ impl Feeds {
         schema: u64,
     ) -> Result<Option<String>, db::Error> {
         let parts = texts.into_iter().map(Statement::new).collect();
-        let Some(Ok(Ok(plans))) = database.try_on_schema(parts, self.plans(schema)).await? else { return Ok(None) };
+        let Some(Ok(Ok(plans))) = database.internal().try_on_schema(parts, self.plans(schema)).await? else {
+            return Ok(None);
+        };
         Ok((!plans.is_empty()).then(|| plans.join(";\n")))
     }
 
@@ -311,7 +313,7 @@ type Plans = Result<Vec<String>, FeedError>;
 pub(crate) fn schema_alone(schema: &[SchemaUpdate]) -> Option<Connection> {
     let connection = Connection::open_in_memory().ok()?;
     connection.set_limit(rusqlite::limits::Limit::SQLITE_LIMIT_ATTACHED, 0).ok()?;
-    schema.iter().try_for_each(|update| connection.execute_batch(update.text()?).ok())?;
+    schema.iter().try_for_each(|update| connection.execute_batch(update.internal().text()?).ok())?;
     Some(connection)
 }
 

@@ -7,8 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::history::Inner;
-use crate::db::methods::*;
-use crate::db::{Consistency, Database, Error};
+use crate::db::{AsInternal, Consistency, Database, Error};
 
 /// The maximum number of changes in a chunk.
 const CHUNK_CHANGES_MAX: u64 = 1000;
@@ -50,7 +49,7 @@ pub(super) async fn shorten<T>(history: &Inner<T>, database: &Database) -> Resul
         let mut chunks = Chunks::new(history.kept);
         while database.status().is_leader() {
             let wait = match shorten_now(history, database, &mut chunks).await {
-                Ok(()) => chunks.due_in(database.now_ms()).clamp(PAUSE, AGE_WAIT_MAX),
+                Ok(()) => chunks.due_in(database.internal().now_ms()).clamp(PAUSE, AGE_WAIT_MAX),
                 Err(Error::ShuttingDown) => return Err(Error::ShuttingDown),
                 Err(error) => {
                     tracing::debug!(table = history.table, %error, "cannot trim the history");
@@ -80,7 +79,7 @@ async fn shorten_now<T>(history: &Inner<T>, database: &Database, chunks: &mut Ch
         let changes = database.query(Consistency::Local, &history.sizes_sql, parameters, size).await?;
         let is_all = changes.len() < CHUNK_CHANGES_MAX as usize;
         changes.into_iter().for_each(|change| chunks.add(change));
-        while let Some(last) = chunks.take_due(database.now_ms()) {
+        while let Some(last) = chunks.take_due(database.internal().now_ms()) {
             crate::db::periodic(database.execute(&history.removal_sql, (last,))).await?;
         }
         if is_all {

@@ -12,8 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use super::history::History;
 use super::ring_buffer::{Head, Place};
 use super::topics::Subscription;
-use crate::db::methods::*;
-use crate::db::{Authorization, Database, Error};
+use crate::db::{AsInternal, Authorization, Database, Error};
 
 pub use lag_and_gaps::FollowError;
 
@@ -98,7 +97,9 @@ impl<T: Send + Sync + 'static> Follower<T> {
             match self.find().await? {
                 Place::Next(number, change) => {
                     // Another task has read the change.
-                    if let Some(check) = Authorization::current().and_then(|it| self.database.access_check(&it)) {
+                    if let Some(check) =
+                        Authorization::current().and_then(|it| self.database.internal().access_check(&it))
+                    {
                         check.await?;
                     }
                     self.after = number;

@@ -14,8 +14,7 @@ use tokio::time::error::Elapsed;
 pub(crate) use self::peer_connections::Peers;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::cluster::tables::versions::Versions;
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Database, NodeId, Status};
+use crate::db::{self, AsInternal, Consistency, Database, NodeId, Status};
 use crate::state_dir::StateDir;
 use crate::test_breakpoints;
 use crate::tls::CertificateCell;
@@ -75,8 +74,8 @@ impl LocalMember {
         if !status.has_quorum || status.is_leader() {
             return status.has_quorum;
         }
-        let timeout = self.system_db.extend_timeout(LINEARIZE_TIMEOUT);
-        matches!(tokio::time::timeout(timeout, self.system_db.read_index()).await, Ok(Ok(_)))
+        let timeout = self.system_db.internal().extend_timeout(LINEARIZE_TIMEOUT);
+        matches!(tokio::time::timeout(timeout, self.system_db.internal().read_index()).await, Ok(Ok(_)))
     }
 
     /// Whether the cluster has a quorum, and if so, why this member is too far behind to serve linearizable reads.
@@ -90,7 +89,8 @@ impl LocalMember {
             (_, Ok(Ok(()))) => (true, None),
             (false, _) => (false, None),
             (true, _) => {
-                let lag = self.system_db.lag().map_or_else(|| "is catching up".to_owned(), |lag| lag.to_string());
+                let lag =
+                    self.system_db.internal().lag().map_or_else(|| "is catching up".to_owned(), |lag| lag.to_string());
                 (true, Some(lag))
             }
         }
@@ -98,12 +98,12 @@ impl LocalMember {
 
     /// What this member needs, if it cannot apply a committed write.
     pub fn shortage(&self) -> Option<String> {
-        self.system_db.shortage().borrow().as_ref().map(ToString::to_string)
+        self.system_db.internal().shortage().borrow().as_ref().map(ToString::to_string)
     }
 
     /// Why this member's database is unusable as a whole: it is condemned, or has lost a file.
     pub fn damage(&self) -> Option<String> {
-        self.system_db.corruption().borrow().clone().or_else(|| self.system_db.disk().lost_file())
+        self.system_db.internal().corruption().borrow().clone().or_else(|| self.system_db.internal().disk().lost_file())
     }
 
     /// Fails if this member's database is unusable.
@@ -113,7 +113,7 @@ impl LocalMember {
 
     /// Catches up with the leader. `timeout` is for a LAN, and grows with the distance to the leader.
     pub async fn linearize_within(&self, timeout: Duration) -> Result<Result<(), db::Error>, Elapsed> {
-        tokio::time::timeout(self.system_db.extend_timeout(timeout), self.system_db.linearize()).await
+        tokio::time::timeout(self.system_db.internal().extend_timeout(timeout), self.system_db.linearize()).await
     }
 
     /// A client of a member. For this member it uses the address to listen on, because the cluster address may not work

@@ -8,8 +8,7 @@ use microcluster_db::internal::LockMetrics;
 use crate::cluster::node::Node;
 use crate::cluster::operations::certificates::Validity;
 use crate::cluster::tables::{members, tokens};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Database, DiskSpace, Status};
+use crate::db::{self, AsInternal, Consistency, Database, DiskSpace, Status};
 use crate::metrics::{Metrics, number};
 
 /// Adds what this member knows, without asking another one.
@@ -25,7 +24,7 @@ pub async fn measure(node: &Node, into: &Metrics) {
 }
 
 async fn measure_database(system_db: &Database, status: &Status, into: &Metrics) {
-    let stats = system_db.stats().await;
+    let stats = system_db.internal().stats().await;
     let gauge = |name: &str, help: &str, value: u64| into.gauge(name, help).set(number(value));
     gauge("microcluster_raft_term", "Current Raft term, which increases with each election", status.term);
     gauge("microcluster_raft_is_leader", "1 if this member is the leader", status.is_leader().into());
@@ -46,13 +45,13 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     let elections = into.counter("microcluster_raft_elections_total", "Elections started by this member");
     elections.add(number(stats.candidacies));
     let help = "How long the current write or transaction on this member has been running";
-    into.gauge("microcluster_write_running_seconds", help).set(system_db.running_write().as_secs_f64());
+    into.gauge("microcluster_write_running_seconds", help).set(system_db.internal().running_write().as_secs_f64());
     let help = "Writes and transactions on this member that ran for more than two seconds";
-    into.counter("microcluster_slow_writes_total", help).add(number(system_db.slow_writes()));
+    into.counter("microcluster_slow_writes_total", help).add(number(system_db.internal().slow_writes()));
     let help = "Transactions of this member that committed other results than their clients saw";
-    into.counter("microcluster_result_mismatches_total", help).add(number(system_db.result_mismatches()));
+    into.counter("microcluster_result_mismatches_total", help).add(number(system_db.internal().result_mismatches()));
     let help = "Connections that returned to their pool with an open transaction or a changed pragma";
-    into.counter("microcluster_connection_resets_total", help).add(number(system_db.session_resets()));
+    into.counter("microcluster_connection_resets_total", help).add(number(system_db.internal().session_resets()));
     measure_write_lock(&stats.write_lock, into);
     let help = "Transactions that wait for the write lock on this member, and on the leader also all plain writes";
     gauge("microcluster_write_lock_queue_length", help, stats.waiting_writes as u64);
@@ -63,11 +62,11 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     gauge("microcluster_wal_bytes", "Size of the database's write-ahead log", stats.disk.wal_bytes);
     let help =
         "1 if this member cannot apply a committed write, for lack of disk space or memory or after an I/O error";
-    gauge("microcluster_apply_blocked", help, system_db.shortage().borrow().is_some().into());
+    gauge("microcluster_apply_blocked", help, system_db.internal().shortage().borrow().is_some().into());
     let help = "Kinds of background file operations that are failing; `microctl status` names them";
-    gauge("microcluster_storage_errors", help, system_db.disk().failures().len() as u64);
+    gauge("microcluster_storage_errors", help, system_db.internal().disk().failures().len() as u64);
     gauge("microcluster_disk_free_bytes", "Free disk space available to the daemon", stats.disk.free_bytes);
-    let full = match *system_db.space().borrow() {
+    let full = match *system_db.internal().space().borrow() {
         DiskSpace::Enough | DiskSpace::FreePages => 0,
         DiskSpace::Reserve => 1,
         DiskSpace::None => 2,

@@ -18,9 +18,8 @@ use crate::cluster::certificates::{self, CLUSTER, CertificateRow, cluster_pair};
 use crate::cluster::members::{self, NewMember, RowRole};
 use crate::cluster::{QUEUE_TIMEOUT, settings};
 use crate::config::MemberConfig;
-use crate::db::methods::*;
 use crate::db::progress::{done_bytes, unless_stalled};
-use crate::db::{self, Consistency, NodeId, Peer};
+use crate::db::{self, AsInternal, Consistency, NodeId, Peer};
 use crate::error::Chain;
 use crate::hooks::Event;
 use crate::listener;
@@ -54,7 +53,8 @@ impl CoreShared {
         let received = || async {
             let Ok(node) = self.state.joined_node() else { return 0 };
             let rows = node.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
-            done_bytes(&node.system_db.steps().list()) + rows.iter().filter(|row| row.role.is_full()).count() as u64
+            done_bytes(&node.system_db.internal().steps().list())
+                + rows.iter().filter(|row| row.role.is_full()).count() as u64
         };
         // If the daemon stops, it drops this task and with it `response`, which tells the caller.
         match unless_stalled(limit, received, run.as_mut()).await {
@@ -187,7 +187,7 @@ impl CoreShared {
         let node = self.open_node(identity).await?;
         self.reached("database opened");
         self.serve(&node, tcp).await?;
-        node.system_db.initialise(Peer { name: name.to_string(), address: address.to_string() }).await?;
+        node.system_db.internal().initialise(Peer { name: name.to_string(), address: address.to_string() }).await?;
         self.reached("Raft begun");
         let import = match &self.application.import {
             Some(import) if import.has_file().await => Some(import),
@@ -262,9 +262,9 @@ impl CoreShared {
         self.watch_membership(node).await;
         node.wake_reconciler();
         // A rebuild begins only on a member, so damage that was found before is reported again.
-        let corruption = node.system_db.corruption().borrow().clone();
+        let corruption = node.system_db.internal().corruption().borrow().clone();
         if let Some(reason) = corruption {
-            self.control.send(super::Internal::Rebuild(reason)).await.ok();
+            self.control.send(super::TaskMessage::Rebuild(reason)).await.ok();
         }
     }
 

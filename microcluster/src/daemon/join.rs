@@ -26,8 +26,8 @@ use crate::cluster::join::{Claim, JoinRecord, JoinerVersions};
 use crate::cluster::members;
 use crate::cluster::{HookError, Node, Versions, serves_since};
 use crate::config::MemberConfig;
+use crate::db::AsInternal;
 use crate::db::Consistency;
-use crate::db::methods::*;
 use crate::error::Chain;
 use crate::hooks::Event;
 use crate::listener;
@@ -225,7 +225,7 @@ impl Joining<'_> {
         let node = self.core.open_node(identity).await?;
         if let Err(e) = self.core.serve(&node, tcp).await {
             // The next try opens the database again.
-            node.system_db.shutdown().await;
+            node.system_db.internal().shutdown().await;
             return Err(e);
         }
         self.core.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
@@ -356,7 +356,7 @@ impl Joining<'_> {
         let timeout = WITHDRAW_TIMEOUT + self.core.state.settings().hook_timeout;
         while !self.core.changes.is_stopping() {
             if node.system_db.status().is_leader()
-                && let Err(e) = node.system_db.transfer_leadership().await
+                && let Err(e) = node.system_db.internal().transfer_leadership().await
             {
                 // Only another leader can remove this node.
                 tracing::warn!(error = %e, "cannot transfer leadership");

@@ -11,7 +11,7 @@ use super::rebuild_turn::rebuild_in_turn;
 use super::second_cluster_guard::WatchingResolver;
 use super::servers::reconcile_servers;
 use super::upgrade_hook::watch_versions;
-use super::{CoreShared, Internal};
+use super::{CoreShared, TaskMessage};
 use crate::api::{Api, ListenerKind};
 use crate::backup::{Restores, run_backup_schedule};
 use crate::changes::{Feeds, Histories};
@@ -23,7 +23,7 @@ use crate::cluster::{
     run_event_log, schema, send_heartbeats, serves_since, track_registrations, vacuum_when_due,
 };
 use crate::config::MemberConfig;
-use crate::db::methods::*;
+use crate::db::{AsInternal, Internal};
 use crate::db::{Database, Options, RaftState, Timings};
 use crate::jobs::run_jobs;
 use crate::listener::Listener;
@@ -62,7 +62,7 @@ impl Running {
         // Without a drain time: the next leader or the next start finishes what the tasks leave half done.
         self.tasks.shutdown(Duration::ZERO).await;
         last_work.await;
-        self.node.system_db.shutdown().await;
+        self.node.system_db.internal().shutdown().await;
         self.node.transports.shutdown(TRANSPORTS_STOP_TIMEOUT).await;
     }
 }
@@ -97,8 +97,8 @@ impl CoreShared {
         };
         // In a task of its own, because Raft keeps the span in which it is opened, and outlives the request that opens
         // it.
-        let db = self.changes.detached("database", Database::open(options)).await??;
-        peers.stem_from(db.era());
+        let db = self.changes.detached("database", Internal::<Database>::open(options)).await??;
+        peers.stem_from(db.internal().era());
         let feeds = Feeds::new(&self.application.feeds);
         feeds.protect(&db);
         let local = Arc::new(LocalMember {
@@ -108,7 +108,7 @@ impl CoreShared {
             listens_on: state.settings().listens_on(config.address),
             versions: versions(state),
             dir: state.dir().clone(),
-            system_db: db.core(),
+            system_db: db.internal().core(),
             trust,
             peers,
             cluster_certificate: CertificateCell::new(cluster),
@@ -192,7 +192,7 @@ impl CoreShared {
                 (announce_address(node.announcer.clone(), running.tasks.clone()), self.control.clone());
             running.tasks.spawn("address", async move {
                 if let Err(fatal) = kept.await {
-                    control.send(Internal::Fatal(fatal)).await.ok();
+                    control.send(TaskMessage::Fatal(fatal)).await.ok();
                 }
             });
             let (hooks, state) = (self.application.hooks.clone(), self.state.clone());
@@ -207,7 +207,7 @@ impl CoreShared {
             let (keeper, control, tasks) = (node.trust_refresher.clone(), self.control.clone(), running.tasks.clone());
             running.tasks.spawn("membership", async move {
                 if removal_found(keeper, tasks).await {
-                    control.send(Internal::Removed).await.ok();
+                    control.send(TaskMessage::Removed).await.ok();
                 }
             });
         }
@@ -234,15 +234,15 @@ async fn run_histories(histories: Histories, node: Arc<Node>) {
 }
 
 /// Carries out upgrades, and tells the daemon if the cluster was upgraded past its version.
-async fn report_if_too_old(node: Arc<Node>, control: mpsc::Sender<Internal>, tasks: Tasks) {
+async fn report_if_too_old(node: Arc<Node>, control: mpsc::Sender<TaskMessage>, tasks: Tasks) {
     if let Err(too_old) = coordinate_upgrades(node.upgrades.clone(), tasks).await {
-        control.send(Internal::TooOld(too_old)).await.ok();
+        control.send(TaskMessage::TooOld(too_old)).await.ok();
     }
 }
 
 /// Has the member rebuilt if its database is condemned, and stops the daemon if the database fails.
-async fn watch_database(db: Database, control: mpsc::Sender<Internal>, tasks: Tasks) {
-    let (mut status, mut corruption) = (db.status_watch(), db.corruption());
+async fn watch_database(db: Database, control: mpsc::Sender<TaskMessage>, tasks: Tasks) {
+    let (mut status, mut corruption) = (db.status_watch(), db.internal().corruption());
     let corrupt = async {
         let reason = corruption.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
         reason.unwrap_or_default()
@@ -256,7 +256,7 @@ async fn watch_database(db: Database, control: mpsc::Sender<Internal>, tasks: Ta
         biased;
         () = tasks.stopping() => return,
         reason = corrupt => {
-            control.send(Internal::Rebuild(reason)).await.ok();
+            control.send(TaskMessage::Rebuild(reason)).await.ok();
             // If the member cannot be rebuilt, the daemon still has to stop when the database does.
             tokio::select! {
                 () = tasks.stopping() => return,
@@ -264,11 +264,11 @@ async fn watch_database(db: Database, control: mpsc::Sender<Internal>, tasks: Ta
             }
         }
         // Without Raft, a damaged member has no vote to keep.
-        () = &mut failed => if let Some(reason) = db.damage().reason() {
-            control.send(Internal::Rebuild(reason)).await.ok();
+        () = &mut failed => if let Some(reason) = db.internal().damage().reason() {
+            control.send(TaskMessage::Rebuild(reason)).await.ok();
         }
     }
     if !tasks.is_stopping() {
-        control.send(Internal::DatabaseStopped(db.stop_reason())).await.ok();
+        control.send(TaskMessage::DatabaseStopped(db.internal().stop_reason())).await.ok();
     }
 }

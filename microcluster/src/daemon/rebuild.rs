@@ -18,9 +18,8 @@ use super::{Core, CoreShared};
 use crate::cluster::join::JoinRecord;
 use crate::cluster::join::rebuild_admission::{Readmission, RebuildRequest};
 use crate::cluster::{Node, Peers, was_removed};
-use crate::db::methods::*;
 use crate::db::offline_recovery::RecoveryId;
-use crate::db::{NodeId, RecoveryGeneration};
+use crate::db::{AsInternal, NodeId, RecoveryGeneration};
 use crate::error::{Chain, Fatal};
 use crate::state::{InitError, Lifecycle, LifecycleError};
 use crate::state_dir::read_file;
@@ -64,7 +63,7 @@ impl Core {
         shared.is_rebuilding.store(true, Ordering::Relaxed);
         self.shared.changes.spawn("rebuild", async move {
             // On disk before the others are asked, because this id is invalid as soon as they agree.
-            node.system_db.mark_for_rebuild(reason.clone()).await;
+            node.system_db.internal().mark_for_rebuild(reason.clone()).await;
             shared.rebuild(corrupt, reason).await;
         });
     }
@@ -180,7 +179,7 @@ impl CorruptMember {
     async fn transfer_leadership(&self) {
         if let Some(node) = &self.node
             && node.system_db.status().is_leader()
-            && let Err(e) = node.system_db.transfer_leadership().await
+            && let Err(e) = node.system_db.internal().transfer_leadership().await
         {
             tracing::warn!(error = %e, "cannot transfer leadership");
         }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::{Core, CoreShared};
 use crate::backup::Shipping;
 use crate::cluster::Node;
-use crate::db::methods::*;
+use crate::db::AsInternal;
 use crate::error::Chain;
 use crate::hooks::Event;
 use crate::jobs::Progress;
@@ -29,7 +29,7 @@ impl Core {
         // Ends running hooks, and so the tasks that wait for them.
         shared.state.stopping().cancel();
         if let Ok(node) = shared.state.joined_node() {
-            node.system_db.cancel_slow_writes();
+            node.system_db.internal().cancel_slow_writes();
         }
         shared.changes.shutdown(INIT_STOP_TIMEOUT).await;
         // The next member begins the jobs when these have ended.
@@ -120,7 +120,7 @@ pub(super) async fn transfer_leadership(node: &Node) {
     if !status.is_leader() || status.voters.len() < 2 {
         return;
     }
-    let timeout = node.system_db.extend_timeout(TRANSFER_TIMEOUT);
+    let timeout = node.system_db.internal().extend_timeout(TRANSFER_TIMEOUT);
     match tokio::time::timeout(timeout, node.upgrades.transfer_leadership()).await {
         Ok(Ok(())) => {}
         Ok(Err(e)) => tracing::warn!(error = %e, "cannot transfer leadership"),

@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::systemd;
-use crate::db::methods::*;
+use crate::db::AsInternal;
 use crate::readiness::Health;
 use crate::state::State;
 
@@ -36,13 +36,13 @@ pub(super) async fn run(state: State, asked: CancellationToken) {
     let finish = async {
         sleep(delay / 2).await;
         let ended = timeout(drain_timeout, async {
-            while node.system_db.open_transactions() > 0 {
+            while node.system_db.internal().open_transactions() > 0 {
                 sleep(INTERVAL).await;
             }
         });
         if ended.await.is_err() {
             tracing::warn!(
-                count = node.system_db.open_transactions(),
+                count = node.system_db.internal().open_transactions(),
                 "rolling back the transactions that are still open"
             );
         }

@@ -28,7 +28,7 @@ use crate::changes::Feeds;
 use crate::cluster::{ModuleTables, Peers, Standing};
 use crate::config::{MemberConfig, Settings};
 use crate::db;
-use crate::db::methods::*;
+use crate::db::AsInternal;
 use crate::error::Chain;
 use crate::extension::{self, Described};
 use crate::hooks::Runner;
@@ -275,13 +275,13 @@ impl CoreShared {
         };
         let standing = node.upgrades.refresh().await;
         if let Ok(Standing::Mismatch(reason)) = standing {
-            node.system_db.shutdown().await;
+            node.system_db.internal().shutdown().await;
             return Err(StartError::Migration { reason });
         }
         if let Ok(Standing::TooOld(too_old)) = standing {
             // Squashed migrations make a new release look old.
             let mismatch = node.upgrades.migration_mismatch().await.ok().flatten();
-            node.system_db.shutdown().await;
+            node.system_db.internal().shutdown().await;
             if !too_old.is_left_behind {
                 let reason = mismatch.map_or_else(|| too_old.to_string(), |mismatch| format!("{too_old} ({mismatch})"));
                 return Err(StartError::TooOld { reason });

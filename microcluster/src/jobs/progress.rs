@@ -10,8 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::cluster::Node;
-use crate::db::methods::*;
-use crate::db::{Consistency, Database, Error, NodeId, ResponseTimeout};
+use crate::db::{AsInternal, Consistency, Database, Error, NodeId, ResponseTimeout};
 
 /// The route at which members ask each other.
 const ROUTE: &str = "/core/internal/jobs";
@@ -74,7 +73,7 @@ pub(super) async fn ask(node: &Node, member: NodeId) -> Option<Running> {
     let client = node.peers.client_of_peer(peer)?.timeout(RESPONSE_TIMEOUT).notification();
     tokio::select! {
         response = client.query::<Running>(Method::GET, ROUTE, ()) => response.ok(),
-        () = node.system_db.gone(member, &peer.address, UNRESPONSIVE_TIMEOUT) => None,
+        () = node.system_db.internal().gone(member, &peer.address, UNRESPONSIVE_TIMEOUT) => None,
     }
 }
 

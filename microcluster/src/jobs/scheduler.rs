@@ -16,8 +16,7 @@ use super::retry_backoff::{PAUSE_MIN, pause};
 use super::runner_election::{fence_of_job, fence_of_part};
 use crate::aligned_timers::due;
 use crate::cluster::Node;
-use crate::db::methods::*;
-use crate::db::{Consistency, Database, Error, Requester};
+use crate::db::{AsInternal, Consistency, Database, Error, Requester};
 use crate::error::Chain;
 use crate::state::State;
 use crate::tasks::panic_message;
@@ -227,7 +226,7 @@ impl Record {
             SET cut_off = excluded.cut_off, failing_since = excluded.failing_since, error = excluded.error";
         let since = self.failing_since.map(|time| time.to_string());
         let values = (job, self.cut_off.cast_signed(), since, error);
-        db.fenced(fence_of_part(generation)).execute(sql, values).await.map(drop)
+        db.internal().fenced(fence_of_part(generation)).execute(sql, values).await.map(drop)
     }
 
     /// Clears the failure, unless a later one was recorded first. It never lowers `cut_off`, which fences writes.
@@ -235,7 +234,7 @@ impl Record {
         let sql =
             "UPDATE core_cluster_jobs SET failing_since = NULL, error = NULL WHERE name = ?1 AND failing_since = ?2";
         let since = self.failing_since.map(|time| time.to_string());
-        db.fenced(fence_of_part(generation)).execute(sql, (job, since)).await.map(drop)
+        db.internal().fenced(fence_of_part(generation)).execute(sql, (job, since)).await.map(drop)
     }
 }
 

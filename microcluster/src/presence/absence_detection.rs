@@ -13,8 +13,7 @@ use http::Method;
 
 use super::heartbeats::{Memory, PresenceQuery, PresenceReport};
 use crate::aligned_timers::due;
-use crate::db::methods::*;
-use crate::db::{Consistency, Database, NodeId, Statement};
+use crate::db::{AsInternal, Consistency, Database, NodeId, Statement};
 use crate::error::{Error, Result};
 use crate::state::State;
 
@@ -51,7 +50,7 @@ struct Deadline {
 /// Calls the handler for each name that is absent, until this member has to end its jobs. Returns the first error of
 /// the handler. The absent name stays in the table, so the next call handles it again.
 pub(crate) async fn watch(state: State, group: &str, handler: &Handler) -> Result<()> {
-    let db = state.database()?.core();
+    let db = state.database()?.internal().core();
     let mut changes = db.watch(["core_cluster_presence"]);
     let cancellation = state.cancellation();
     let mut watcher = Watcher { state: &state, db, group, deadlines: HashMap::new(), unresponsive: HashMap::new() };

@@ -11,7 +11,7 @@ use microcluster::db::{Consistency, Statement, WriteTimeouts};
 use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster::{Builder, Endpoint, MemoryReservation, Resources, Revocation};
 use microcluster_apiserver::ApiServer;
-use microcluster_db::internal::methods::*;
+use microcluster_db::internal::AsInternal;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::Database;
-use crate::database::methods::*;
 use crate::raft::{Call, Reply};
 use crate::state::activity::{Kind, Running};
+use crate::support::internal_handle::{AsInternal, Internal};
 
 /// How long a member may take to respond.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -17,7 +17,7 @@ impl Database {
         let (status, peers) = (self.status(), &self.inner.consensus.peers);
         let mut replies = Vec::new();
         for (id, peer) in &status.nodes {
-            if *id == status.node_id || self.is_unresponsive(*id, &peer.address, TIMEOUT) {
+            if *id == status.node_id || self.internal().is_unresponsive(*id, &peer.address, TIMEOUT) {
                 continue;
             }
             let reply = tokio::time::timeout(TIMEOUT, peers.call(*id, &peer.address, call()));
@@ -28,16 +28,15 @@ impl Database {
 }
 
 /// Lists and cancels running statements.
-#[easy_ext::ext(Operations)]
-pub impl Database {
+impl Internal<Database> {
     /// For how long the current write on this member has been running.
-    fn running_write(&self) -> Duration {
+    pub fn running_write(&self) -> Duration {
         let writes = self.inner.shared.activity.list().into_iter().filter(|running| running.kind != Kind::Read);
         writes.map(|running| running.elapsed).max().unwrap_or_default()
     }
 
     /// What is running on each member that responds, with the member's name, longest first.
-    async fn activity(&self) -> Vec<(String, Running)> {
+    pub async fn activity(&self) -> Vec<(String, Running)> {
         let status = self.status();
         let name = status.nodes.get(&status.node_id).map(|peer| peer.name.clone()).unwrap_or_default();
         let mut all: Vec<_> =
@@ -52,13 +51,13 @@ pub impl Database {
     }
 
     /// Cancels a statement or transaction on any member. Returns whether it was found.
-    async fn cancel(&self, id: u32) -> bool {
+    pub async fn cancel(&self, id: u32) -> bool {
         let is_found = |(_, reply): &(String, Reply)| matches!(reply, Reply::Cancelled(true));
         self.inner.shared.activity.cancel(id) || self.ask_others(|| Call::Cancel(id)).await.iter().any(is_found)
     }
 
     /// Cancels the writes of one request to this member, whether they wait for the write lock or hold it.
-    async fn cancel_tagged(&self, tag: u32) {
+    pub async fn cancel_tagged(&self, tag: u32) {
         self.inner.transactions.withdraw(tag);
         self.inner.service.sequencer.withdraw(tag);
         self.inner.shared.activity.cancel(tag);
@@ -68,17 +67,17 @@ pub impl Database {
     }
 
     /// How many writes on this member have been slow.
-    fn slow_writes(&self) -> u64 {
+    pub fn slow_writes(&self) -> u64 {
         self.inner.shared.activity.slow_writes()
     }
 
     /// How many transactions of this member have failed with [`Error::ResultMismatch`](crate::Error::ResultMismatch).
-    fn result_mismatches(&self) -> u64 {
+    pub fn result_mismatches(&self) -> u64 {
         self.inner.transactions.mismatches()
     }
 
     /// From now on, cancels the writes on this member that would delay its shutdown.
-    fn cancel_slow_writes(&self) {
+    pub fn cancel_slow_writes(&self) {
         self.inner.shared.activity.start_shutdown();
     }
 }

@@ -8,6 +8,7 @@ use crate::Database;
 use crate::entry::{NodeId, now_ms};
 use crate::raft::ResponseTimeout;
 use crate::raft::network::message::{Call, Reply};
+use crate::support::internal_handle::{AsInternal, Internal};
 
 /// The difference between another clock and this member's, from one answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,27 +45,26 @@ impl Database {
     /// ```
     #[must_use]
     pub fn now(&self) -> SystemTime {
-        UNIX_EPOCH + Duration::from_millis(self.now_ms().unsigned_abs())
+        UNIX_EPOCH + Duration::from_millis(self.internal().now_ms().unsigned_abs())
     }
 }
 
 /// Compares and corrects the members' clocks.
-#[easy_ext::ext(Clocks)]
-pub impl Database {
+impl Internal<Database> {
     /// The same in milliseconds since 1970.
-    fn now_ms(&self) -> i64 {
+    pub fn now_ms(&self) -> i64 {
         self.inner.shared.clock.now_ms()
     }
 
     /// Corrects the time of the cluster, which is `ahead_ms` ahead of this machine's clock. Returns by how much it has
     /// changed.
-    fn correct_time(&self, ahead_ms: i64) -> i64 {
+    pub fn correct_time(&self, ahead_ms: i64) -> i64 {
         self.inner.shared.clock.correct(ahead_ms)
     }
 
     /// Compares the clock of another member. `None` if it does not answer, and in a cluster with members that do not
     /// know the call.
-    async fn clock_offset(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Option<ClockOffset> {
+    pub async fn clock_offset(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Option<ClockOffset> {
         if id == self.inner.service.node_id {
             return Some(ClockOffset::default());
         }

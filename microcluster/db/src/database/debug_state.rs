@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::Database;
-use crate::database::methods::*;
+use crate::support::internal_handle::Internal;
 
 /// How long Raft's task may take to respond. It is late while it waits for the disk.
 const RAFT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -20,10 +20,9 @@ impl fmt::Debug for Database {
 }
 
 /// Describes the database for a bug report.
-#[easy_ext::ext(DebugState)]
-pub impl Database {
+impl Internal<Database> {
     /// Describes the Raft state, without any log entry or row. Needs no other member.
-    async fn debug_state(&self) -> Value {
+    pub async fn debug_state(&self) -> Value {
         let (consensus, status) = (&self.inner.consensus, self.status());
         let position = tokio::time::timeout(RAFT_TIMEOUT, consensus.vote_and_committed()).await.ok().flatten();
         let nodes = status.nodes.iter().map(|(id, peer)| (id, json!({"name": peer.name, "address": peer.address})));

@@ -4,20 +4,20 @@
 use super::Database;
 use crate::entry::{Error, Scope};
 use crate::sql::Script;
+use crate::support::internal_handle::Internal;
 
 /// The declared type of each column, such as `DATETIME`; `None` for a computed column.
 pub type DeclaredTypes = Vec<Option<String>>;
 
 /// Finds the declared types of result columns.
-#[easy_ext::ext(ColumnTypes)]
-pub impl Database {
+impl Internal<Database> {
     /// The declared types of the columns of `results`, on this replica. `results` has the column names of each result
     /// with rows, in the order of the statements in `sql`. The list ends before the first statement that no longer
     /// compiles, for example because the text has dropped its table.
     ///
     /// # Errors
     /// As [`Database::read`].
-    async fn declared_types(&self, sql: &str, results: Vec<Vec<String>>) -> Result<Vec<DeclaredTypes>, Error> {
+    pub async fn declared_types(&self, sql: &str, results: Vec<Vec<String>>) -> Result<Vec<DeclaredTypes>, Error> {
         let text = sql.to_owned();
         self.read_sql(sql, move |readers, operation| {
             readers.with_operation(operation, |reader| {

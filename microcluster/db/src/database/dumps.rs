@@ -14,6 +14,7 @@ use crate::state::activity::Kind;
 use crate::state::operation::Operation;
 use crate::state::{Contents, Holder, dump};
 use crate::support::errors::chain;
+use crate::support::internal_handle::Internal;
 use crate::write::client;
 
 /// How many chunks of a dump may wait for its reader.
@@ -54,14 +55,13 @@ impl Database {
 }
 
 /// Writes the database as SQL.
-#[easy_ext::ext(Dumps)]
-pub impl Database {
+impl Internal<Database> {
     /// The same in chunks, for databases of any size. All chunks show the same state. An error is the last item, and
     /// follows an SQL comment with its message, because an HTTP response has no other place for it.
     ///
     /// # Errors
     /// As [`Database::linearize`].
-    async fn dump_stream(&self, contents: Contents) -> Result<mpsc::Receiver<Chunk>, Error> {
+    pub async fn dump_stream(&self, contents: Contents) -> Result<mpsc::Receiver<Chunk>, Error> {
         self.inner.shared.wal.admit_slow_read().await;
         self.linearize().await?;
         let (sender, receiver) = mpsc::channel(CHUNKS_MAX + 1);

@@ -5,6 +5,7 @@ use sha2::{Digest, Sha256};
 use super::Database;
 use crate::entry::{Error, chunk, is_restore};
 use crate::raft::LogHold;
+use crate::support::internal_handle::Internal;
 
 /// Consecutive log entries in their binary form.
 #[derive(Debug)]
@@ -22,11 +23,10 @@ pub struct LogChunk {
 }
 
 /// Reads the Raft log for point-in-time recovery.
-#[easy_ext::ext(LogShipping)]
-pub impl Database {
+impl Internal<Database> {
     /// The entries after the index `after` up to `until`, as far as they fit into about `bytes_max`, and up to the next
     /// restore. `None` if the log lacks the entry at `after`.
-    async fn log_chunk(&self, after: u64, until: u64, bytes_max: u64) -> Result<Option<LogChunk>, Error> {
+    pub async fn log_chunk(&self, after: u64, until: u64, bytes_max: u64) -> Result<Option<LogChunk>, Error> {
         let log = &self.inner.log;
         let failed = |error| Error::Fatal(crate::support::errors::chain(&error));
         let previous = log.entries(after..after + 1).await.map_err(failed)?;
@@ -48,12 +48,12 @@ pub impl Database {
     }
 
     /// Protects unshipped entries from compaction, within the size limit of the log, until the result is dropped.
-    fn hold_log(&self) -> LogHold {
+    pub fn hold_log(&self) -> LogHold {
         self.inner.consensus.held.hold()
     }
 
     /// The size of the log in bytes.
-    fn log_bytes(&self) -> u64 {
+    pub fn log_bytes(&self) -> u64 {
         self.inner.log.stats().bytes
     }
 }

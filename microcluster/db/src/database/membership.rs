@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::Database;
 use crate::entry::{Error, NodeId, Peer};
 use crate::raft::{Consensus, Successor, Unfit};
+use crate::support::internal_handle::Internal;
 
 impl Database {
     /// A change takes a turn of the write lock, so it must not depend on the caller's task.
@@ -21,45 +22,44 @@ impl Database {
 }
 
 /// Changes Raft's members and its leader.
-#[easy_ext::ext(Membership)]
-pub impl Database {
+impl Internal<Database> {
     /// Adds a learner, and returns when it has the log.
-    async fn add_learner(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
+    pub async fn add_learner(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
         self.change(move |raft| async move { raft.add_learner(id, peer).await }).await
     }
 
     /// Adds a learner without waiting for it.
-    async fn add_node(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
+    pub async fn add_node(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
         self.change(move |raft| async move { raft.add_node(id, peer).await }).await
     }
 
     /// Gives a node a new address.
-    async fn move_node(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
+    pub async fn move_node(&self, id: NodeId, peer: Peer) -> Result<(), Error> {
         self.change(move |raft| async move { raft.move_node(id, peer).await }).await
     }
 
     /// Makes `voters` the nodes that vote.
-    async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), Error> {
+    pub async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), Error> {
         self.change(move |raft| async move { raft.set_voters(voters).await }).await
     }
 
     /// Whether this leader is sending a snapshot, which a change of the voters would restart.
-    fn is_sending_snapshot(&self) -> bool {
+    pub fn is_sending_snapshot(&self) -> bool {
         self.inner.consensus.transfers.is_running()
     }
 
     /// Removes a voter or a learner.
-    async fn remove_node(&self, id: NodeId) -> Result<(), Error> {
+    pub async fn remove_node(&self, id: NodeId) -> Result<(), Error> {
         self.change(move |raft| async move { raft.remove_node(id).await }).await
     }
 
     /// Hands the lead to another voter, before this member leaves or stops.
-    async fn transfer_leadership(&self) -> Result<(), Error> {
+    pub async fn transfer_leadership(&self) -> Result<(), Error> {
         self.transfer_leadership_to(&BTreeSet::new()).await
     }
 
     /// Hands the lead to one of the `preferred` voters if possible.
-    async fn transfer_leadership_to(&self, preferred: &BTreeSet<NodeId>) -> Result<(), Error> {
+    pub async fn transfer_leadership_to(&self, preferred: &BTreeSet<NodeId>) -> Result<(), Error> {
         let preferred = preferred.clone();
         let transfer =
             |raft: Arc<Consensus>| async move { raft.transfer_leadership(Successor::Preferably(&preferred)).await };
@@ -67,34 +67,34 @@ pub impl Database {
     }
 
     /// Checks that the voter `id` could take over from this leader.
-    async fn check_successor(&self, id: NodeId) -> Result<(), Unfit> {
+    pub async fn check_successor(&self, id: NodeId) -> Result<(), Unfit> {
         self.inner.consensus.check_successor(id).await
     }
 
     /// Asks only the voter `id` to take over, and returns the new leader.
-    async fn make_leader(&self, id: NodeId) -> Result<NodeId, Error> {
+    pub async fn make_leader(&self, id: NodeId) -> Result<NodeId, Error> {
         let successor = BTreeSet::from([id]);
         self.change(|raft| async move { raft.transfer_leadership(Successor::OneOf(&successor)).await }).await
     }
 
     /// Sets the members that should lead if they can. Empty for no preference.
-    fn prefer_leaders(&self, members: BTreeSet<NodeId>) {
+    pub fn prefer_leaders(&self, members: BTreeSet<NodeId>) {
         self.inner.consensus.prefer_leaders(members);
     }
 
     /// Extends a timeout for a LAN by the distance to the leader and its quorum.
-    fn extend_timeout(&self, timeout: Duration) -> Duration {
+    pub fn extend_timeout(&self, timeout: Duration) -> Duration {
         self.inner.consensus.timeouts.extend(timeout)
     }
 
     /// The names of the running members of version 0.1.6 or earlier. While there is one, this member neither leads nor
     /// writes in a cluster below [`Level::FLOOR`](crate::internal::Level::FLOOR).
-    async fn earlier_members(&self) -> Vec<String> {
+    pub async fn earlier_members(&self) -> Vec<String> {
         self.inner.consensus.earlier_members().await
     }
 
     /// Sets whether this member leaves the lead to other voters if possible.
-    fn stand_back(&self, stands_back: bool) {
+    pub fn stand_back(&self, stands_back: bool) {
         self.inner.consensus.stand_back(stands_back);
     }
 }

@@ -16,10 +16,10 @@ use rusqlite::Connection;
 
 use super::Consistency;
 use crate::Database;
-use crate::database::methods::*;
 use crate::entry::{Error, Statement};
 use crate::state::versions::feature_level::{SELECT, from_row};
 use crate::state::{Level, ModuleVersions, SchemaCopy};
+use crate::support::internal_handle::{AsInternal, Internal};
 use crate::write::Transaction;
 
 pub use child_rows::ChildRows;
@@ -110,21 +110,22 @@ impl SchemaUpdate {
     }
 }
 
+impl AsInternal for SchemaUpdate {}
+
 /// What drivers and the daemon know of a migration.
-#[easy_ext::ext(MigrationInternals)]
-pub impl SchemaUpdate {
+impl Internal<SchemaUpdate> {
     /// Declares that this migration records itself in a journal, which knows it by `index`. Errors use `name`.
-    fn recorded_in(self, journal: Arc<dyn Journal>, index: usize, name: String) -> Self {
-        SchemaUpdate { name: Some(name), entry: Some((journal, index)), ..self }
+    pub fn recorded_in(self, journal: Arc<dyn Journal>, index: usize, name: String) -> SchemaUpdate {
+        SchemaUpdate { name: Some(name), entry: Some((journal, index)), ..self.0 }
     }
 
     /// Whether a driver records it in a table of its own.
-    fn has_journal(&self) -> bool {
+    pub fn has_journal(&self) -> bool {
         self.entry.is_some()
     }
 
     /// The SQL of this update; `None` for a function.
-    fn text(&self) -> Option<&str> {
+    pub fn text(&self) -> Option<&str> {
         match &self.update {
             Update::Sql(text) => Some(text),
             Update::Function(_) => None,
@@ -214,26 +215,29 @@ impl Database {
 
     /// A change of SQLite has no deadline: it rebuilds all indexes, and no operator can make that shorter.
     fn upgrader(&self, upgrade: &Upgrade<'_>) -> Database {
-        if upgrade.from.sqlite == upgrade.to.sqlite { self.core() } else { self.core().with_timeout(Duration::MAX) }
+        if upgrade.from.sqlite == upgrade.to.sqlite {
+            self.internal().core()
+        } else {
+            self.internal().core().with_timeout(Duration::MAX)
+        }
     }
 }
 
 /// Applies and checks migrations.
-#[easy_ext::ext(Migrations)]
-pub impl Database {
+impl Internal<Database> {
     /// Whether the cluster's own tables have at least this version, such as [`Level::FLOOR`], on this replica.
     /// Then all members know the calls and log entries that came with it. Cheap: the answer is kept once it is true,
     /// and until then takes a read of a few rows.
     ///
     /// Code that applies log entries uses [`level`](crate::internal::level) instead, because the kept version may
     /// come from a later entry.
-    fn has_version(&self, version: u64) -> bool {
+    pub fn has_version(&self, version: u64) -> bool {
         self.inner.shared.has_version(version)
     }
 
     /// Runs statements of a user on a copy of the present schema without rows, and then `look` at that. `None` if they
     /// fail there.
-    async fn try_on_schema<T: Send + 'static>(
+    pub async fn try_on_schema<T: Send + 'static>(
         &self,
         parts: Vec<Statement>,
         look: impl FnOnce(&Connection) -> T + Send + 'static,
@@ -247,12 +251,12 @@ pub impl Database {
     }
 
     /// Applies updates in one log entry if the cluster is still at their first level. Returns whether it was.
-    async fn upgrade(&self, upgrade: Upgrade<'_>) -> Result<bool, Error> {
+    pub async fn upgrade(&self, upgrade: Upgrade<'_>) -> Result<bool, Error> {
         let updates = upgrade.around(self.pending(&upgrade).await?);
         // Texts are applied as they are, for as long as that takes. The writes of a function are recorded first.
-        let texts: Option<Vec<&str>> = updates.iter().map(SchemaUpdate::text).collect();
+        let texts: Option<Vec<&str>> = updates.iter().map(|update| update.internal().text()).collect();
         match texts {
-            Some(texts) => match self.upgrader(&upgrade).script(script(&upgrade, &texts)).await {
+            Some(texts) => match self.upgrader(&upgrade).internal().script(script(&upgrade, &texts)).await {
                 Ok(_) => Ok(true),
                 Err(Error::Constraint { message, .. }) if message.ends_with(GUARDED) => Ok(false),
                 Err(e) => Err(errors::in_script(e, &updates, 1 + guard(&upgrade).matches('\n').count())),
@@ -262,12 +266,12 @@ pub impl Database {
     }
 
     /// The SQL with which an upgrade migrates the application's tables, excluding function migrations.
-    async fn application_texts(&self, upgrade: Upgrade<'_>) -> Result<Vec<String>, Error> {
+    pub async fn application_texts(&self, upgrade: Upgrade<'_>) -> Result<Vec<String>, Error> {
         let pending = self.pending(&upgrade).await?;
         let updates = Upgrade { internal: &[], finally: "", ..upgrade }.around(pending);
         // As in the log entry, because SQLite stores the text of an index up to its semicolon.
-        let end = if updates.iter().all(|update| update.text().is_some()) { UPDATE_END } else { "" };
-        Ok(updates.iter().filter_map(SchemaUpdate::text).map(|text| format!("{text}{end}")).collect())
+        let end = if updates.iter().all(|update| update.internal().text().is_some()) { UPDATE_END } else { "" };
+        Ok(updates.iter().filter_map(|update| update.internal().text()).map(|text| format!("{text}{end}")).collect())
     }
 }
 
@@ -373,7 +377,7 @@ mod tests {
             finally: "",
         };
         let updates = upgrade.around(pending(db, &upgrade.lists())?);
-        let texts: Vec<&str> = updates.iter().map(|update| update.text().unwrap()).collect();
+        let texts: Vec<&str> = updates.iter().map(|update| update.internal().text().unwrap()).collect();
         // As on the writer thread: all or nothing.
         db.execute_batch("SAVEPOINT s")?;
         let run = db.execute_batch(&script(&upgrade, &texts));
@@ -417,14 +421,16 @@ mod tests {
     async fn knows_the_version_of_the_clusters_own_tables() {
         let cluster = crate::harness::Cluster::new(1).await;
         let db = cluster.db(1);
-        assert!(db.has_version(Level::ACCESS_CHECKS) && !db.has_version(Level::ACCESS_CHECKS + 1));
+        assert!(
+            db.internal().has_version(Level::ACCESS_CHECKS) && !db.internal().has_version(Level::ACCESS_CHECKS + 1)
+        );
         let from = db.read(Consistency::Local, level).await.unwrap();
         let to = Level { internal: Level::ACCESS_CHECKS + 1, ..from.clone() };
         let modules = &ModuleSchemas::new();
         let upgrade =
             Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", first: "", finally: "" };
-        assert!(db.upgrade(upgrade).await.unwrap());
-        assert!(db.has_version(Level::ACCESS_CHECKS + 1));
+        assert!(db.internal().upgrade(upgrade).await.unwrap());
+        assert!(db.internal().has_version(Level::ACCESS_CHECKS + 1));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -438,7 +444,16 @@ mod tests {
         let modules = &ModuleSchemas::new();
         let upgrade = |to| {
             let from = from.clone();
-            db.upgrade(Upgrade { from, to, internal: &[], external: &[], modules, unless: "false", first: "", finally })
+            db.internal().upgrade(Upgrade {
+                from,
+                to,
+                internal: &[],
+                external: &[],
+                modules,
+                unless: "false",
+                first: "",
+                finally,
+            })
         };
         let migration = upgrade(Level { external: 1, ..from.clone() }).await;
         assert!(matches!(migration, Err(Error::TooLong { .. })), "{migration:?}");

@@ -12,7 +12,6 @@ use tokio_util::task::TaskTracker;
 use super::file_watch::watch_files;
 use super::migrations::{ModuleSchemas, Upgrade};
 use super::{Database, Inner, ReplicaCheck};
-use crate::database::methods::*;
 use crate::entry::{Error, NodeId, Peer, Scope};
 use crate::log::{LogError, LogOptions, LogStore};
 use crate::raft::{Consensus, Options, Start};
@@ -21,6 +20,7 @@ use crate::state::activity::SHUTDOWN_GRACE;
 use crate::state::disk::corruption;
 use crate::state::{Budgets, Level, ReadScheduler, Standing, StateMachine, means_corruption, state_file, watch_space};
 use crate::support::errors::chain;
+use crate::support::internal_handle::Internal;
 use crate::support::opaque::Opaque;
 use crate::support::own_tasks::OwnTasks;
 use crate::support::tasks::{blocking, run_on};
@@ -156,14 +156,13 @@ impl Database {
 }
 
 /// Opens and closes the database.
-#[easy_ext::ext(Lifecycle)]
-pub impl Database {
+impl Internal<Database> {
     /// Opens the database of this member and starts Raft. With an empty folder, the node waits for
-    /// [`Database::initialise`], or for the leader of a cluster to add it.
+    /// `Internal::initialise`, or for the leader of a cluster to add it.
     ///
     /// # Errors
     /// [`OpenError`] names the file and the cause. Then nothing is changed.
-    fn open(options: Options) -> BoxFuture<'static, Result<Database, OpenError>> {
+    pub fn open(options: Options) -> BoxFuture<'static, Result<Database, OpenError>> {
         // Boxed, so that openraft is instantiated in this crate instead of in every caller's.
         Box::pin(Database::start(options))
     }
@@ -172,7 +171,7 @@ pub impl Database {
     ///
     /// # Errors
     /// [`Error::Refused`] if the node is already a member of a cluster.
-    async fn initialise(&self, me: Peer) -> Result<(), Error> {
+    pub async fn initialise(&self, me: Peer) -> Result<(), Error> {
         self.inner.consensus.initialise(me).await?;
         let internal = &self.inner.internal_schema;
         let to = Level { internal: internal.len() as u64, ..Level::default() };
@@ -183,7 +182,7 @@ pub impl Database {
     }
 
     /// Stops Raft, ends all tasks and closes the files. Acknowledged writes are safe; open calls fail.
-    async fn shutdown(&self) {
+    pub async fn shutdown(&self) {
         self.inner.cancelled.cancel();
         self.inner.log.stop_waiting();
         let mut closed = std::pin::pin!(async {

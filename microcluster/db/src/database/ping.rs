@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::Database;
-use crate::database::methods::*;
 use crate::entry::NodeId;
 use crate::raft::{AtAddress, Call, CallError, Lag, Pong, Reply, ResponseTimeout};
 use crate::state::Level;
+use crate::support::internal_handle::Internal;
 
 /// Why a ping to a member failed.
 #[derive(Debug, thiserror::Error)]
@@ -39,13 +39,12 @@ pub enum PingError {
 }
 
 /// Asks whether other members respond.
-#[easy_ext::ext(Pings)]
-pub impl Database {
+impl Internal<Database> {
     /// Pings node `id` at `address`, and waits until it responds or is considered unresponsive.
     ///
     /// # Errors
     /// If the member does not respond, or a different server does.
-    async fn is_there(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Result<Pong, PingError> {
+    pub async fn is_there(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Result<Pong, PingError> {
         if id == self.inner.service.node_id {
             return Ok(Pong { node_id: id, applied_index: *self.inner.shared.applied.borrow() });
         }
@@ -67,12 +66,12 @@ pub impl Database {
     }
 
     /// Why this member does not keep up with the log.
-    fn lag(&self) -> Option<Lag> {
+    pub fn lag(&self) -> Option<Lag> {
         self.inner.consensus.speed().lag
     }
 
     /// Whether another member could lead, and its [lag](Database::lag). `None` if it does not say.
-    async fn lag_of(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Option<(bool, Option<Lag>)> {
+    pub async fn lag_of(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Option<(bool, Option<Lag>)> {
         if id == self.inner.service.node_id || !self.has_version(Level::FAIR_LOCK) {
             return None;
         }
@@ -83,7 +82,7 @@ pub impl Database {
     }
 
     /// Keeps pinging a member, and returns when it stops responding.
-    async fn gone(&self, id: NodeId, address: &str, patience: ResponseTimeout) {
+    pub async fn gone(&self, id: NodeId, address: &str, patience: ResponseTimeout) {
         if id == self.inner.service.node_id {
             return std::future::pending().await;
         }
@@ -91,7 +90,7 @@ pub impl Database {
     }
 
     /// Whether a call to a member has been waiting for a response for at least `limit`.
-    fn is_unresponsive(&self, id: NodeId, address: &str, limit: Duration) -> bool {
+    pub fn is_unresponsive(&self, id: NodeId, address: &str, limit: Duration) -> bool {
         id != self.inner.service.node_id && self.inner.consensus.peers.is_unresponsive(id, address, limit)
     }
 }

@@ -5,6 +5,7 @@ use tokio::time::Instant;
 
 use super::Database;
 use crate::entry::Error;
+use crate::support::internal_handle::Internal;
 
 /// The consistency level of a read: how stale its result may be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,10 +75,9 @@ impl Database {
 }
 
 /// Prepares linearizable reads.
-#[easy_ext::ext(ReadIndices)]
-pub impl Database {
+impl Internal<Database> {
     /// Confirms that the leader has a quorum, and returns the index that a linearizable read would wait for.
-    fn read_index(&self) -> BoxFuture<'_, Result<u64, Error>> {
+    pub fn read_index(&self) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(self.inner.forwarder.read_index())
     }
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::Database;
-use crate::database::methods::*;
 use crate::entry::{Body, Error, NodeId, Peer};
 use crate::raft::network::progress::steps_of;
 use crate::raft::{Call, Reply, ResponseTimeout};
 use crate::state::{Digest, Findings, Level};
+use crate::support::internal_handle::{AsInternal, Internal};
 use crate::support::progress::{done_bytes, unless_stalled};
 
 /// How long a member may make no progress towards its digest.
@@ -57,12 +57,13 @@ pub struct Comparison {
     pub warnings: BTreeMap<NodeId, String>,
 }
 
+impl AsInternal for Verification {}
+
 /// Evaluates a comparison.
-#[easy_ext::ext(Verdicts)]
-pub impl Verification {
+impl Internal<Verification> {
     /// Turns `Different` into `Unknown`, for this reason.
-    fn excuse(&mut self, reason: &str) {
-        for (_, _, verdict) in &mut self.members {
+    pub fn excuse(&mut self, reason: &str) {
+        for (_, _, verdict) in &mut self.0.members {
             if *verdict == Verdict::Different {
                 *verdict = Verdict::Unknown(reason.to_owned());
             }
@@ -70,12 +71,12 @@ pub impl Verification {
     }
 
     /// The result for a member.
-    fn verdict(&self, id: NodeId) -> Option<&Verdict> {
+    pub fn verdict(&self, id: NodeId) -> Option<&Verdict> {
         self.members.iter().find(|(member, ..)| *member == id).map(|(_, _, verdict)| verdict)
     }
 
     /// The members to rebuild: those that differ from the majority, and the corrupt ones if a sound one is left.
-    fn wrong(&self) -> impl Iterator<Item = &(NodeId, Peer, Verdict)> {
+    pub fn wrong(&self) -> impl Iterator<Item = &(NodeId, Peer, Verdict)> {
         let has_source = self.members.iter().any(|(_, _, verdict)| *verdict == Verdict::Same);
         self.members.iter().filter(move |(_, _, verdict)| match verdict {
             Verdict::Different => self.digest.is_some(),
@@ -149,7 +150,7 @@ impl Database {
     /// # Errors
     /// [`Error::NoQuorum`] and [`Error::OutcomeUnknown`] if the mark for the comparison cannot be committed.
     pub async fn verify(&self) -> Result<Verification, Error> {
-        Ok(self.compare(true).await?.verification)
+        Ok(self.internal().compare(true).await?.verification)
     }
 
     async fn digests(&self) -> Result<Digests, Error> {
@@ -175,7 +176,7 @@ impl Database {
         if id == self.inner.service.node_id {
             return Ok(self.inner.shared.digests.findings(index));
         }
-        if !self.has_version(Level::ACCESS_CHECKS) {
+        if !self.internal().has_version(Level::ACCESS_CHECKS) {
             return Ok(None);
         }
         match self.inner.consensus.peers.ask(id, &peer.address, Call::Findings(index), FINDINGS_PATIENCE).await {
@@ -198,8 +199,8 @@ impl Database {
     /// A count that changes while a member applies the log up to `index`, or hashes its state. This member's own steps
     /// count too, because members before 0.1.8 report none.
     async fn progress_towards(&self, id: NodeId, peer: &Peer, index: u64) -> u64 {
-        let applied = self.is_there(id, &peer.address, PATIENCE).await.map_or(0, |pong| pong.applied_index);
-        let mut steps = self.steps().list();
+        let applied = self.internal().is_there(id, &peer.address, PATIENCE).await.map_or(0, |pong| pong.applied_index);
+        let mut steps = self.internal().steps().list();
         if id != self.inner.service.node_id {
             steps.extend(steps_of(&self.inner.consensus.peers, &self.inner.shared, id, &peer.address).await);
         }
@@ -232,44 +233,44 @@ impl Database {
 }
 
 /// Compares replicas, and has wrong ones rebuilt.
-#[easy_ext::ext(Comparisons)]
-pub impl Database {
+impl Internal<Database> {
     /// As [`Database::verify`]. During an upgrade of SQLite, each member has indexed other rows with the new version,
     /// so the caller turns `compares_indexes` off.
-    async fn compare(&self, compares_indexes: bool) -> Result<Comparison, Error> {
+    pub async fn compare(&self, compares_indexes: bool) -> Result<Comparison, Error> {
         let digests = self.digests().await?;
         let digests = if compares_indexes { digests.with_indexes() } else { digests };
         let verification = digests.judge(None);
-        let sound = digests.findings.iter().filter(|(id, _)| verification.verdict(**id) == Some(&Verdict::Same));
+        let sound =
+            digests.findings.iter().filter(|(id, _)| verification.internal().verdict(**id) == Some(&Verdict::Same));
         let warnings = sound.filter_map(|(id, findings)| Some((*id, findings.summary()?))).collect();
         Ok(Comparison { verification, warnings })
     }
 
     /// As [`Database::verify`], but the rows of one member count as correct, and indexes are not compared.
-    async fn verify_against(&self, right: NodeId) -> Result<Verification, Error> {
+    pub async fn verify_against(&self, right: NodeId) -> Result<Verification, Error> {
         Ok(self.digests().await?.judge(Some(right)))
     }
 
-    /// The results of [`Database::verify`] and [`Database::verify_against`] for the same log index.
-    async fn verify_both_ways(&self, right: NodeId) -> Result<(Verification, Verification), Error> {
+    /// The results of [`Database::verify`] and `Internal::verify_against` for the same log index.
+    pub async fn verify_both_ways(&self, right: NodeId) -> Result<(Verification, Verification), Error> {
         let digests = self.digests().await?.with_indexes();
         Ok((digests.judge(None), digests.judge(Some(right))))
     }
 
     /// Makes this leader send its state to every member that joins from now on, instead of its whole log.
-    async fn require_snapshot_for_joiners(&self) -> Result<(), Error> {
+    pub async fn require_snapshot_for_joiners(&self) -> Result<(), Error> {
         self.inner.consensus.purge_start_of_log().await
     }
 
     /// Tells the members that this comparison shows to be wrong to rebuild themselves.
-    async fn condemn(&self, verification: &Verification) {
+    pub async fn condemn(&self, verification: &Verification) {
         let index = verification.index;
         let corrupt = verification.members.iter().filter(|(_, _, verdict)| matches!(verdict, Verdict::Damaged(_)));
         let is_minority = corrupt.count() * 2 <= verification.members.len();
         let takes_turns = self.has_version(Level::ACCESS_CHECKS);
         let mut calls = Vec::new();
         for (id, peer, verdict) in &verification.members {
-            let is_wrong = verification.wrong().any(|(wrong, ..)| wrong == id);
+            let is_wrong = verification.internal().wrong().any(|(wrong, ..)| wrong == id);
             calls.push(async move {
                 let reason = match verdict {
                     Verdict::Damaged(reason) if takes_turns => {
@@ -291,7 +292,7 @@ pub impl Database {
     }
 
     /// Tells one member to move its database aside and rebuild it from the others.
-    async fn condemn_member(&self, id: NodeId, peer: &Peer, reason: String) {
+    pub async fn condemn_member(&self, id: NodeId, peer: &Peer, reason: String) {
         tracing::error!(member = %peer, reason, "a member's database is wrong; rebuilding it from the others");
         if id == self.inner.service.node_id {
             return self.inner.service.condemn(&reason);

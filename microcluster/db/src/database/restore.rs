@@ -11,7 +11,6 @@ use rand::random;
 use sha2::{Digest, Sha256};
 
 use super::Database;
-use crate::database::methods::*;
 use crate::entry::{Body, Error, RestoreParameters};
 use crate::raft::is_majority;
 use crate::raft::network::message::{Call, RestoreFileStart};
@@ -20,6 +19,7 @@ use crate::raft::network::restore_transfer::send_file;
 use crate::state::operation::{Operation, TIMEOUT_MAX, without_depth_limit};
 use crate::state::{Level, restore, state_file};
 use crate::support::files::File;
+use crate::support::internal_handle::{AsInternal, Internal};
 use crate::support::progress::Step;
 use crate::support::tasks::{TaskLost, blocking};
 
@@ -109,7 +109,7 @@ impl Database {
 
     /// Has the other members remove a file that no entry names. One that misses the call removes it after a day.
     async fn discard_everywhere(&self, file: u64) {
-        if self.has_version(Level::FAIR_LOCK) {
+        if self.internal().has_version(Level::FAIR_LOCK) {
             let (mut others, peers) = (self.status().nodes, &self.inner.consensus.peers);
             others.remove(&self.inner.service.node_id);
             join_all(
@@ -133,23 +133,22 @@ impl Database {
 }
 
 /// Restores a backup on all members.
-#[easy_ext::ext(Restores)]
-pub impl Database {
+impl Internal<Database> {
     /// A place for the file of a restore.
-    fn restore_file(&self) -> RestoreFile {
+    pub fn restore_file(&self) -> RestoreFile {
         RestoreFile { dir: self.state_dir(), id: random(), is_named: false }
     }
 
     /// Runs `work` on a file that is to replace the state, with the budgets and the fault detection of a first run. It
     /// has no deadline and no depth limit.
-    fn prepare_file<T>(&self, work: impl FnOnce() -> T) -> Result<T, Error> {
+    pub fn prepare_file<T>(&self, work: impl FnOnce() -> T) -> Result<T, Error> {
         let operation = Operation::new(TIMEOUT_MAX).charged_to(&self.inner.shared.quotas, None);
         operation.run(|| without_depth_limit(work)).map_err(|reason| operation.error("the restore", reason))
     }
 
     /// Replaces the application's tables on all members by those of the file. First each member gets the file, then one
     /// log entry names it. `restore_parameters.file` is set here.
-    async fn restore(
+    pub async fn restore(
         &self,
         mut file: RestoreFile,
         mut restore_parameters: RestoreParameters,
@@ -190,7 +189,7 @@ pub impl Database {
     }
 
     /// Removes the files of restores that were given up.
-    async fn remove_old_restore_files(&self) -> Result<(), RestoreError> {
+    pub async fn remove_old_restore_files(&self) -> Result<(), RestoreError> {
         let dir = self.state_dir();
         if restore::old_files(&dir)?.is_empty() {
             return Ok(());

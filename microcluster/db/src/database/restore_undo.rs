@@ -12,6 +12,7 @@ use rusqlite::backup::Backup;
 use super::Database;
 use crate::state::{SnapshotError, check_space, read_position, state_file};
 use crate::support::errors::ignore_missing;
+use crate::support::internal_handle::Internal;
 
 const NAME: &str = "replaced.db";
 /// Exists once it is certain that a restore has replaced this state.
@@ -28,10 +29,9 @@ impl Database {
 }
 
 /// Keeps the state that a restore has replaced.
-#[easy_ext::ext(ReplacedState)]
-pub impl Database {
+impl Internal<Database> {
     /// Gives the present state a second name. Until a restore removes its first name, both are the same file.
-    fn hold_state(&self) -> io::Result<()> {
+    pub fn hold_state(&self) -> io::Result<()> {
         let dir = self.state_dir();
         self.forget_replaced()?;
         let held = dir.join(NAME);
@@ -42,7 +42,7 @@ pub impl Database {
     }
 
     /// Whether the held state is the one that the log entry `restored` has replaced. Otherwise it is given up.
-    fn has_replaced(&self, restored: u64) -> Result<bool, SnapshotError> {
+    pub fn has_replaced(&self, restored: u64) -> Result<bool, SnapshotError> {
         let held = self.state_dir().join(NAME);
         if self.is_present(&held)? {
             self.forget_replaced()?;
@@ -58,12 +58,12 @@ pub impl Database {
     }
 
     /// Removes what a restore has left that did not come to its end. Otherwise it would keep its room for ever.
-    fn forget_unreplaced(&self) -> io::Result<()> {
+    pub fn forget_unreplaced(&self) -> io::Result<()> {
         if self.state_dir().join(MARK).exists() { Ok(()) } else { self.forget_replaced().map(drop) }
     }
 
     /// Copies the replaced state to a new file; returns whether there is one.
-    fn copy_replaced(&self, to: &Path) -> Result<bool, SnapshotError> {
+    pub fn copy_replaced(&self, to: &Path) -> Result<bool, SnapshotError> {
         let dir = self.state_dir();
         let held = dir.join(NAME);
         if !held.exists() || !dir.join(MARK).exists() {
@@ -78,7 +78,7 @@ pub impl Database {
     }
 
     /// Removes the replaced state; returns whether there was one.
-    fn forget_replaced(&self) -> io::Result<bool> {
+    pub fn forget_replaced(&self) -> io::Result<bool> {
         let dir = self.state_dir();
         let is_held = dir.join(MARK).exists();
         if is_held {

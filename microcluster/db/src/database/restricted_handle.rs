@@ -6,6 +6,7 @@ use super::{Consistency, Database};
 use crate::entry::{Error, Permissions, QueryResult, Statement, Value};
 use crate::state::reads::local_queries;
 use crate::state::{Read, Reader};
+use crate::support::internal_handle::{AsInternal, Internal};
 
 impl Database {
     /// Returns a handle for the daemon's own reads.
@@ -16,13 +17,14 @@ impl Database {
     }
 
     pub(super) fn check_may_write(&self) -> Result<(), Error> {
-        if self.is_read_only() { Err(Permissions::read_only()) } else { Ok(()) }
+        if self.internal().is_read_only() { Err(Permissions::read_only()) } else { Ok(()) }
     }
 
     /// Runs `sql` on the local replica if it only reads, as [`local_queries::read`] does for an unrestricted
     /// handle.
     pub(super) async fn read_restricted(&self, sql: &str, parameters: Vec<Value>) -> Result<Read, Error> {
-        let (permissions, text, is_read_only) = (self.caller.permissions.clone(), sql.to_owned(), self.is_read_only());
+        let (permissions, text, is_read_only) =
+            (self.caller.permissions.clone(), sql.to_owned(), self.internal().is_read_only());
         let read = move |reader: &Reader| {
             reader.restricted(permissions.as_ref(), &text, |sql| {
                 match local_queries::read_on(reader, sql, &parameters)? {
@@ -49,22 +51,21 @@ impl Database {
 }
 
 /// Limits a handle to a user's permissions.
-#[easy_ext::ext(Restrictions)]
-pub impl Database {
+impl Internal<Database> {
     /// Returns a handle whose SQL is limited to `permissions`. All members must know SQL permissions.
-    fn restricted(&self, permissions: Permissions) -> Database {
-        let mut database = self.clone();
+    pub fn restricted(&self, permissions: Permissions) -> Database {
+        let mut database = self.0.clone();
         database.caller.permissions = Some(Arc::new(permissions.protect(self.journals())));
         database
     }
 
     /// Whether the handle has SQL permissions.
-    fn is_restricted(&self) -> bool {
+    pub fn is_restricted(&self) -> bool {
         self.caller.permissions.is_some()
     }
 
     /// Whether the handle may only read. Its SQL never goes to the leader, where it would delay writes.
-    fn is_read_only(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         self.caller.permissions.as_ref().is_some_and(|permissions| permissions.is_read_only())
     }
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use rusqlite::Connection;
 
 use super::{Consistency, Database};
-use crate::database::methods::*;
 use crate::entry::{Error, Statement};
 use crate::sql::{contains, tokens};
+use crate::support::internal_handle::Internal;
 
 /// Returns the reason to reject the schema behind a connection, if there is one.
 pub type SchemaCheck = Arc<dyn Fn(&Connection) -> Option<String> + Send + Sync>;
@@ -25,15 +25,14 @@ impl Database {
 }
 
 /// Checks clients' changes of the schema.
-#[easy_ext::ext(SchemaChecks)]
-pub impl Database {
+impl Internal<Database> {
     /// Sets the condition. Only the first call has an effect.
-    fn set_schema_check(&self, check: SchemaCheck) {
+    pub fn set_schema_check(&self, check: SchemaCheck) {
         self.inner.schema_check.get_or_init(|| check);
     }
 
     /// Fails if the schema would violate the condition after these statements.
-    async fn check_schema_change(&self, parts: &[Statement]) -> Result<(), Error> {
+    pub async fn check_schema_change(&self, parts: &[Statement]) -> Result<(), Error> {
         let has = |sql: &str, word| contains(sql, word) && tokens(sql).any(|(_, it)| it.eq_ignore_ascii_case(word));
         let defines = |part: &Statement| ["CREATE", "DROP", "ALTER"].into_iter().any(|word| has(&part.sql, word));
         let check = self.inner.schema_check.get().filter(|_| parts.iter().any(defines));

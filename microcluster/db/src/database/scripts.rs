@@ -4,12 +4,11 @@ use microcluster_client::sql::statements;
 
 use super::submit::check_effect;
 use super::{Consistency, Database, WriteForm};
-use crate::database::methods::*;
-use crate::entry::ValueSize as _;
 use crate::entry::{Error, QueryResult, REQUEST_BYTES_MAX, Statement, Value, places};
 use crate::sql::{Verb, contains, tokens};
 use crate::state::Read;
 use crate::state::reads::local_queries;
+use crate::support::internal_handle::AsInternal;
 
 impl Database {
     /// Executes an SQL script in one transaction, as the REST API does. `consistency` applies if the script is
@@ -29,12 +28,12 @@ impl Database {
         if !parameters.is_empty()
             && let Some(parts) = parts(sql, &parameters)?
         {
-            return self.write(parts, WriteForm::Parts.into()).await;
+            return self.internal().write(parts, WriteForm::Parts.into()).await;
         }
         if !Verb::of(sql).writes() {
             self.reach(consistency).await?;
             let values = parameters.clone();
-            let read = if self.is_restricted() {
+            let read = if self.internal().is_restricted() {
                 Box::pin(self.read_restricted(sql, values)).await
             } else {
                 let text = sql.to_owned();
@@ -47,7 +46,7 @@ impl Database {
         }
         // Boxed, so that the future of a read stays small.
         if parameters.is_empty() {
-            Box::pin(self.script(sql.to_owned())).await
+            Box::pin(self.internal().script(sql.to_owned())).await
         } else {
             Box::pin(self.batch(vec![Statement { sql: sql.to_owned(), parameters }])).await
         }
@@ -90,7 +89,7 @@ pub(super) fn parts(sql: &str, values: &[Value]) -> Result<Option<Vec<Statement>
         highest = highest.max(first + count);
         let bound = values.get(first..first + count).unwrap_or_default();
         // Before the copy, because each of many statements can name the same large value.
-        size += bound.iter().map(Value::size).sum::<usize>();
+        size += bound.iter().map(|value| value.internal().size()).sum::<usize>();
         if size > REQUEST_BYTES_MAX && !parts.is_empty() {
             return Err(Error::TooLarge { what: "the request", size, limit: REQUEST_BYTES_MAX });
         }

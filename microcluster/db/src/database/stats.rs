@@ -10,6 +10,7 @@ use super::Database;
 use crate::entry::NodeId;
 use crate::raft::network::progress::steps_of;
 use crate::state::{free_bytes, state_file};
+use crate::support::internal_handle::Internal;
 use crate::support::latencies::RawHistogram;
 use crate::support::progress::{Progress, Steps};
 use crate::support::tasks::blocking;
@@ -48,22 +49,21 @@ pub struct Disk {
 }
 
 /// Reports what the member has stored and is doing.
-#[easy_ext::ext(Statistics)]
-pub impl Database {
+impl Internal<Database> {
     /// The last entry that each follower has on stable storage, while this member leads. `None` while a member gets a
     /// snapshot, and so stores no entries.
-    fn stored(&self) -> Option<BTreeMap<NodeId, u64>> {
+    pub fn stored(&self) -> Option<BTreeMap<NodeId, u64>> {
         let consensus = &self.inner.consensus;
         (!consensus.transfers.is_recent()).then(|| consensus.stored_by_followers())
     }
 
     /// The long steps of this member.
-    fn steps(&self) -> &Steps {
+    pub fn steps(&self) -> &Steps {
         &self.inner.shared.steps
     }
 
     /// The long steps of the other members that respond, with their names.
-    async fn steps_of_others(&self) -> Vec<(String, Vec<Progress>)> {
+    pub async fn steps_of_others(&self) -> Vec<(String, Vec<Progress>)> {
         let inner = &self.inner;
         let mut others = self.status().nodes;
         others.remove(&inner.service.node_id);
@@ -74,7 +74,7 @@ pub impl Database {
     }
 
     /// Reads the figures. Needs no other member.
-    async fn stats(&self) -> Stats {
+    pub async fn stats(&self) -> Stats {
         let inner = &self.inner;
         let position = tokio::time::timeout(COMMIT_TIMEOUT, inner.consensus.vote_and_committed()).await;
         let (last, stored) = (self.status().last_log_index, inner.consensus.stored_by_followers());

@@ -1,4 +1,4 @@
-//! [`Database::write`], the entry point of every SQL write outside a transaction.
+//! `Internal::write`, the entry point of every SQL write outside a transaction.
 //!
 //! It validates the SQL, and adds the caller's permissions and idempotency key. `microcluster_client::sql::statements`
 //! splits scripts before they are sent, and SQLite's parser when they run. Property tests check that both agree.
@@ -9,10 +9,10 @@ use sha2::{Digest, Sha256};
 
 use super::Database;
 use super::scripts::{parts, without_end};
-use crate::database::methods::*;
 use crate::entry::{Body, ClientWrite, Error, IdempotencyKey, QueryResult, Statement};
 use crate::sql::{begins_with, contains, unsupported_vacuum, unused_setting, unused_temporary};
 use crate::state::NumberedWrite;
+use crate::support::internal_handle::{AsInternal, Internal};
 
 /// What the texts of a write may contain.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl Database {
         key: Option<IdempotencyKey>,
     ) -> Result<(u64, Vec<QueryResult>), Error> {
         self.inner.transactions.check_not_inside()?;
-        if self.is_restricted() || key.is_some() {
+        if self.internal().is_restricted() || key.is_some() {
             self.check_may_write()?;
             let permissions = self.caller.permissions.as_deref().cloned();
             body = Body::Client(Box::new(ClientWrite { permissions, key, body }));
@@ -77,21 +77,20 @@ impl Database {
             number: key.number.map(u64::cast_signed),
             statements: i64::from_be_bytes(digest(&statements)),
             // Only admins could send keys before, and a restricted client must not get their results.
-            shared_id: shared.filter(|_| !self.is_restricted()).map(NumberedWrite::id),
+            shared_id: shared.filter(|_| !self.internal().is_restricted()).map(NumberedWrite::id),
         };
         Ok(self.submit(body, Some(key)).await?.1)
     }
 }
 
 /// Submits a write with all its options.
-#[easy_ext::ext(Writes)]
-pub impl Database {
+impl Internal<Database> {
     /// Runs `texts` as one transaction. If their key was sent before, returns the results of the first attempt instead.
     ///
     /// # Errors
     /// As [`Database::sql`]. With a key, also [`KeyReused`](crate::internal::KeyReused) inside an [`Error::Other`],
     /// and [`Error::Conflict`] if the client has sent a higher number.
-    fn write<'a>(
+    pub fn write<'a>(
         &'a self,
         texts: Vec<Statement>,
         options: WriteOptions<'a>,

@@ -11,6 +11,7 @@ use super::Database;
 use crate::entry::IncomingSnapshot;
 use crate::state::{Holder, OwnState, PinnedPages, SnapshotError, state_file};
 use crate::support::files::File;
+use crate::support::internal_handle::Internal;
 use crate::support::tasks::{TaskLost, blocking};
 
 /// A copy of the database at one log index. Dropping it frees its disk space.
@@ -63,10 +64,9 @@ impl Database {
 }
 
 /// Copies the local replica.
-#[easy_ext::ext(Copies)]
-pub impl Database {
+impl Internal<Database> {
     /// Copies this replica as it is now, and reads from the same state. Writes go on meanwhile.
-    async fn copy<T: Send + 'static>(
+    pub async fn copy<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<(DatabaseCopy, T), CopyError> {

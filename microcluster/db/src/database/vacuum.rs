@@ -8,6 +8,7 @@ use super::{Consistency, Database};
 use crate::entry::{Error, IncomingSnapshot};
 use crate::state::vacuum::{CopyLost, ReadEntries, catch_up, copy_compactly, finish};
 use crate::state::{Applier, Holder, Need, SnapshotError, WriterError, check_space_for_vacuum};
+use crate::support::internal_handle::Internal;
 use crate::support::tasks::{TaskLost, blocking};
 
 /// The copy takes the place of the state once so few entries are missing: the writer thread applies them.
@@ -56,10 +57,9 @@ impl Database {
 }
 
 /// Measures and shrinks the database file.
-#[easy_ext::ext(Vacuum)]
-pub impl Database {
+impl Internal<Database> {
     /// The size of this member's state file.
-    async fn state_size(&self) -> Result<StateSize, Error> {
+    pub async fn state_size(&self) -> Result<StateSize, Error> {
         let sql = "SELECT page_count * page_size, freelist_count * page_size
             FROM pragma_page_count, pragma_page_size, pragma_freelist_count";
         let size = |row: &rusqlite::Row<'_>| {
@@ -71,7 +71,7 @@ pub impl Database {
     }
 
     /// Replaces this member's state file by a copy without the space of deleted rows.
-    async fn shrink(&self) -> Result<(), ShrinkError> {
+    pub async fn shrink(&self) -> Result<(), ShrinkError> {
         let size = self.state_size().await?;
         let (inner, dir) = (&self.inner, self.state_dir());
         // The copy needs the log since its beginning.

@@ -17,7 +17,7 @@ use super::receipt::Receipt;
 use super::restore_parameters::RestoreParameters;
 use super::seed::Seeded;
 use super::value::Value;
-use crate::entry::ValueSize as _;
+use crate::support::internal_handle::AsInternal;
 
 /// The version of a batch that no member has run. Versions up to 0.1.2 logged all writes so.
 const BATCH_VERSION: u8 = 1;
@@ -73,7 +73,7 @@ impl Statement {
 
     /// About how many bytes the statement takes in the log.
     pub(crate) fn size(&self) -> usize {
-        self.sql.len() + self.parameters.iter().map(Value::size).sum::<usize>() + 48
+        self.sql.len() + self.parameters.iter().map(|value| value.internal().size()).sum::<usize>() + 48
     }
 
     /// Binds the next positional parameter. The only integer type is `i64`, so that a large literal does not become an
@@ -369,7 +369,12 @@ impl QueryResult {
             QueryResult::Changed { .. } => 16,
             QueryResult::Rows { columns, rows } => {
                 let names = columns.iter().map(|name| name.len() + 24).sum::<usize>();
-                names + rows.iter().map(|row| row.iter().map(Value::size).sum::<usize>() + 24).sum::<usize>() + 16
+                names
+                    + rows
+                        .iter()
+                        .map(|row| row.iter().map(|value| value.internal().size()).sum::<usize>() + 24)
+                        .sum::<usize>()
+                    + 16
             }
         }
     }

@@ -4,6 +4,7 @@ use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
 use super::request::Statement;
+use crate::support::internal_handle::{AsInternal, Internal};
 
 /// More numbers than a cluster gives while a backup or one member's log is behind.
 const FAR: i64 = 1_000_000_000;
@@ -43,12 +44,13 @@ impl Counter {
     }
 }
 
+impl AsInternal for Counter {}
+
 /// What a restore does with a counter.
-#[easy_ext::ext(CounterInternals)]
-pub impl Counter {
+impl Internal<Counter> {
     /// Statements after which the counter is far ahead of all numbers that were given, also of those that are not in
     /// this database any more. None if its table is missing or empty.
-    fn jump_far(&self, tables: &Connection) -> rusqlite::Result<Vec<Statement>> {
+    pub fn jump_far(&self, tables: &Connection) -> rusqlite::Result<Vec<Statement>> {
         let newest = match tables.query_row(&self.newest, [], |row| row.get::<_, Option<i64>>(0)) {
             Ok(newest) => newest,
             Err(rusqlite::Error::QueryReturnedNoRows | rusqlite::Error::SqlInputError { .. }) => None,
@@ -61,9 +63,8 @@ pub impl Counter {
     }
 
     /// The same counter, whose table the restore creates if the backup does not have it.
-    fn in_table(mut self, create: String) -> Counter {
-        self.table = Some(create);
-        self
+    pub fn in_table(self, create: String) -> Counter {
+        Counter { table: Some(create), ..self.0 }
     }
 }
 

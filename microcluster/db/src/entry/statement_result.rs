@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::request::QueryResult;
 use super::spool::Spool;
 use super::value::Value;
-use crate::entry::ValueSize as _;
+use crate::support::internal_handle::AsInternal;
 
 /// The result of one statement of a [`Session`](crate::Session).
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -65,7 +65,8 @@ impl StatementResult {
 
     /// The size of the values, as the limit on results counts it.
     pub(crate) fn size(&self) -> usize {
-        self.rows.iter().flatten().map(Value::size).sum::<usize>() + self.spool.as_ref().map_or(0, |spool| spool.size)
+        self.rows.iter().flatten().map(|value| value.internal().size()).sum::<usize>()
+            + self.spool.as_ref().map_or(0, |spool| spool.size)
     }
 }
 

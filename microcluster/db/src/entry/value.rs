@@ -1,5 +1,6 @@
 //! An owned SQLite value.
 
+use crate::support::internal_handle::{AsInternal, Internal};
 use rusqlite::types::ValueRef;
 use serde::{Deserialize, Serialize};
 
@@ -123,11 +124,12 @@ impl Value {
     }
 }
 
+impl AsInternal for Value {}
+
 /// Measures a value.
-#[easy_ext::ext(ValueSize)]
-pub impl Value {
+impl Internal<Value> {
     /// The bytes that it counts for in size limits.
-    fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         Value::size_of(self.borrowed())
     }
 }

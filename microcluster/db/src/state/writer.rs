@@ -31,7 +31,6 @@ use super::verification::digest::{Digest, Digests};
 use super::verification::scrub;
 use super::wal::checkpoint::Checkpointer;
 use super::wal::limit::Wal;
-use super::wal::recovery;
 use crate::entry::{ClusterClock, Command, Entry, NodeId, RecoveryId};
 use crate::support::disk_health::DiskHealth;
 use crate::support::pace::Pace;
@@ -225,7 +224,7 @@ impl Writer {
         super::execution::determinism::check_build().map_err(ApplyError::from)?;
         state_file::create_missing(&path)?;
         let checksums = PageChecksums::attach(&path, damage)?;
-        wal_recovery::recover(dir, &path, &disk)?;
+        super::wal::recovery::recover(dir, &path, &disk)?;
         let mut applier = open_applier(&path, &checksums, &disk)?;
         if !checksums.is_checked() {
             damage.request_check();

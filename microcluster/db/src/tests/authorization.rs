@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 
 use super::virtual_time;
-use crate::database::methods::*;
 use crate::harness::{Cluster, number, script};
 use crate::internal::{Authorization, Denial, Premise, Requirement, Review, SentKey, WriteForm, WriteOptions};
+use crate::support::internal_handle::AsInternal;
 use crate::{Consistency, Database, Error, Level, Statement};
 
 const REVOKE: &str = "DELETE FROM core_cluster_example";
@@ -52,7 +52,10 @@ impl Use {
             Use::Plain => db.execute(INSERT, ()).await.map(drop),
             Use::Keyed => {
                 let key = Some(SentKey { owner: "ann", name: "key", number: None });
-                db.write(vec![Statement::new(INSERT)], WriteOptions { key, ..WriteForm::Parts.into() }).await.map(drop)
+                db.internal()
+                    .write(vec![Statement::new(INSERT)], WriteOptions { key, ..WriteForm::Parts.into() })
+                    .await
+                    .map(drop)
             }
             Use::Closure => db.try_transaction(|tx| tx.execute(INSERT, ()).map(drop)).await,
             Use::Interactive => {
@@ -75,7 +78,7 @@ async fn cluster(size: u64, level: u64) -> Cluster {
     let keys = "CREATE TABLE core_cluster_idempotency_keys \
                 (id INTEGER PRIMARY KEY, name UNIQUE, number, statements, at, outcome); \
                 INSERT INTO core_cluster_example VALUES (1)";
-    script(&cluster.db(1).core(), keys).await.unwrap();
+    script(&cluster.db(1).internal().core(), keys).await.unwrap();
     cluster.wait_same().await;
     cluster
 }
@@ -85,7 +88,7 @@ async fn admit(db: &Database, review: Option<Reviewer>) -> Arc<Authorization> {
     let premise = Premise::of_cluster(Statement::new("SELECT count(*) FROM core_cluster_example"));
     let (request, review) = (Authorization::within(Vec::new()), review.map(|review| Arc::new(review) as _));
     request.require(Requirement { premise, review, denial: Denial::Credential, is_initial: false });
-    db.access_check(&request).unwrap().await.unwrap();
+    db.internal().access_check(&request).unwrap().await.unwrap();
     request
 }
 
@@ -98,7 +101,7 @@ async fn on_stale_member(
     let leader = cluster.leader().await;
     let db = cluster.db(leader % 3 + 1);
     cluster.isolate(leader % 3 + 1);
-    cluster.db(leader).core().execute(REVOKE, ()).await.unwrap();
+    cluster.db(leader).internal().core().execute(REVOKE, ()).await.unwrap();
     if needs_snapshot {
         cluster.shorten_log_now(leader).await;
     }
@@ -146,7 +149,7 @@ fn a_review_without_a_verdict_denies_nothing() {
         let db = cluster.db(1);
         let requests = join_all([(); 2].map(|()| admit(&db, Some(Reviewer { is_available: false })))).await;
         requests[1].clone().scope(Use::Plain.run(&db)).await.unwrap();
-        db.core().execute(REVOKE, ()).await.unwrap();
+        db.internal().core().execute(REVOKE, ()).await.unwrap();
         for (request, has_written) in requests.into_iter().zip([false, true]) {
             let result = request.clone().scope(Use::Plain.run(&db)).await;
             assert!(matches!(result, Err(Error::Busy { .. })), "{result:?}");
@@ -160,7 +163,7 @@ fn a_revocation_stops_a_write_that_waits_for_the_same_turn() {
     virtual_time::run(async || {
         for one in [Use::Plain, Use::Closure] {
             let cluster = cluster(1, Level::ACCESS_CHECKS).await;
-            let (db, core) = (cluster.db(1), cluster.db(1).core());
+            let (db, core) = (cluster.db(1), cluster.db(1).internal().core());
             let (request, lock) = (admit(&db, None).await, db.begin().await.unwrap());
             let revoke = async {
                 match one {
@@ -183,10 +186,10 @@ fn a_revocation_stops_a_write_that_waits_for_the_same_turn() {
 fn an_unrelated_change_costs_a_write_no_second_attempt_and_an_operation_outlives_its_caller() {
     virtual_time::run(async || {
         let cluster = cluster(1, Level::ACCESS_CHECKS).await;
-        let (db, core) = (cluster.db(1), cluster.db(1).core());
+        let (db, core) = (cluster.db(1), cluster.db(1).internal().core());
         let request = admit(&db, None).await;
         db.execute(INSERT, ()).await.unwrap();
-        assert!(db.access_check(&request).is_none(), "only the cluster's writes cause a query");
+        assert!(db.internal().access_check(&request).is_none(), "only the cluster's writes cause a query");
         core.execute("INSERT INTO core_cluster_example VALUES (2)", ()).await.unwrap();
         let before = db.seen_index();
         request.clone().scope(Use::Plain.run(&db)).await.unwrap();

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::database::methods::*;
 use crate::harness::{Cluster, DEADLINE, number, script, until};
 use crate::support::client_key::ClientKey;
+use crate::support::internal_handle::AsInternal;
 use crate::support::memory_budget::MemoryBudget;
 use crate::support::requester::Requester;
 use crate::{Budgets, Consistency, Database, Error, SentKey, Statement, WriteForm, WriteOptions};
@@ -79,12 +79,12 @@ async fn a_write_that_does_not_fit_on_the_disk_is_rejected_and_may_be_retried_wi
     let (cluster, db) = small_member().await;
     let keys = "CREATE TABLE core_cluster_idempotency_keys
         (id INTEGER PRIMARY KEY, name UNIQUE, number, statements, at, outcome)";
-    script(&db.core(), keys).await.unwrap();
+    script(&db.internal().core(), keys).await.unwrap();
     let set_free = |mib: usize| std::fs::write(cluster.dir(1).join("free-bytes"), (mib * MIB).to_string()).unwrap();
     let insert = format!("INSERT INTO t {}", megabytes(110));
     let write = || {
         let key = SentKey { owner: "", name: "key", number: None };
-        db.write(vec![Statement::new(&insert)], WriteOptions { key: Some(key), ..WriteForm::Parts.into() })
+        db.internal().write(vec![Statement::new(&insert)], WriteOptions { key: Some(key), ..WriteForm::Parts.into() })
     };
     // First the write-ahead log would reach the headroom, then only the state file would not fit.
     for mib in [113, 118] {
@@ -105,7 +105,7 @@ async fn large_requests_leave_disk_space_for_small_writes() {
     let (cluster, db) = small_member().await;
     std::fs::write(cluster.dir(1).join("free-bytes"), (100 * MIB).to_string()).unwrap();
     assert_no_room(db.execute(&format!("INSERT INTO t {}", megabytes(8)), ()).await, "does not fit on the disk");
-    let _backup = db.copy(|_| Ok(())).await.unwrap();
+    let _backup = db.internal().copy(|_| Ok(())).await.unwrap();
     assert_eq!(cluster.state_files(1, crate::harness::is_copy).len(), 0, "a backup makes no copy");
     db.execute("INSERT INTO t DEFAULT VALUES", ()).await.unwrap();
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::activity::Kind;
-use crate::database::methods::*;
 use crate::entry::{Batch, Body, Execution, Request, RequestId, Scope};
 use crate::harness::{Cluster, number, script, until};
+use crate::support::internal_handle::AsInternal;
 use crate::tests::virtual_time;
 use crate::{Consistency, Database, Error, Requester, Statement, Transaction, WriteTimeouts};
 
@@ -25,7 +25,7 @@ async fn is_logged(db: &Database, text: &str) -> bool {
 /// Waits until an operation of this kind runs the endless query on any member, and returns its id and its client.
 async fn running(db: &Database, kind: Kind) -> (u32, String) {
     let find = async || {
-        let mut all = db.activity().await.into_iter().map(|(_, running)| running);
+        let mut all = db.internal().activity().await.into_iter().map(|(_, running)| running);
         all.find(|running| running.kind == kind && running.statement.contains("RECURSIVE"))
     };
     until("the statement is listed", || async { find().await.is_some() }).await;
@@ -48,7 +48,7 @@ async fn a_write_past_its_deadline_never_reaches_the_log() {
         assert_eq!((before.unwrap(), after.unwrap()), (1, 1), "the neighbours in its batch are not affected");
         let closure = db.local_transaction(move |tx| Ok(tx.execute(&in_closure, ()).unwrap_or_default())).await;
         let read = db.local_transaction(|tx| tx.query_row(ENDLESS, (), |row| row.get::<_, i64>(0))).await;
-        let many = db.script("INSERT INTO t VALUES (zeroblob(10) || 'RECURSIVE');".repeat(250_000)).await;
+        let many = db.internal().script("INSERT INTO t VALUES (zeroblob(10) || 'RECURSIVE');".repeat(250_000)).await;
         for error in [plain.map(drop), closure.map(drop), read.map(drop), many.map(drop)].map(Result::unwrap_err) {
             assert!(matches!(error, Error::TooLong { limit: SHORT, .. }), "{error:?}");
         }
@@ -63,10 +63,11 @@ async fn a_write_past_its_deadline_never_reaches_the_log() {
 async fn the_deadline_covers_every_attempt_that_members_would_make() {
     let cluster = Cluster::with_schema(1, "CREATE TABLE p(a PRIMARY KEY); CREATE TABLE c(a REFERENCES p)").await;
     let db = cluster.db(1).with_timeout(SHORT);
-    let error = db.script(format!("INSERT INTO c VALUES (1); INSERT INTO p {ENDLESS}")).await.unwrap_err();
+    let error = db.internal().script(format!("INSERT INTO c VALUES (1); INSERT INTO p {ENDLESS}")).await.unwrap_err();
     assert!(matches!(error, Error::TooLong { .. }), "{error:?}");
     let keys = |count| format!("(SELECT json_group_object(value, 1) FROM json_each('[{}0]'))", "1,".repeat(count));
-    let error = db.script(format!("INSERT INTO p SELECT json_patch({0}, {0})", keys(100_000))).await.unwrap_err();
+    let error =
+        db.internal().script(format!("INSERT INTO p SELECT json_patch({0}, {0})", keys(100_000))).await.unwrap_err();
     assert!(matches!(error, Error::TooLong { .. }), "a call that cannot be interrupted: {error:?}");
 }
 
@@ -155,7 +156,9 @@ async fn any_member_lists_and_cancels_a_running_statement() {
         }));
         let (id, client) = running(&cluster.db(3), kind).await;
         assert_eq!(client, "the test");
-        assert!(!cluster.db(3).cancel(id.wrapping_add(1)).await && cluster.db(3).cancel(id).await);
+        assert!(
+            !cluster.db(3).internal().cancel(id.wrapping_add(1)).await && cluster.db(3).internal().cancel(id).await
+        );
         let error = statement.await.unwrap().unwrap_err();
         assert!(matches!(error, Error::Cancelled { .. }), "{kind:?}: {error:?}");
     }
@@ -170,7 +173,7 @@ async fn a_shutdown_cancels_a_slow_write() {
     let db = cluster.db(1).with_timeout(LONG);
     let stop = async {
         running(&db, Kind::Write).await;
-        db.cancel_slow_writes();
+        db.internal().cancel_slow_writes();
     };
     let (slow, ()) = tokio::join!(db.batch(vec![Statement::new(format!("INSERT INTO t {ENDLESS}"))]), stop);
     assert!(matches!(&slow, Err(Error::Busy { detail }) if detail.contains("shutting down")), "{slow:?}");
@@ -185,7 +188,7 @@ async fn a_shutdown_interrupts_a_committed_entry_without_an_outcome() {
     let command = Batch { requests: vec![request] }.encode_executed(Execution::default()).unwrap();
     drop(cluster.db(1).inner.consensus.propose(command).await.unwrap());
     let (id, _) = running(&cluster.db(1), Kind::Apply).await;
-    assert!(!cluster.db(1).cancel(id).await);
+    assert!(!cluster.db(1).internal().cancel(id).await);
     cluster.restart(1).await;
     running(&cluster.db(1), Kind::Apply).await;
     cluster.kill(1).await;
@@ -198,7 +201,7 @@ fn a_leader_rolls_back_what_it_executed_and_could_not_commit() {
         let id = cluster.leader().await;
         let (leader, last) = (cluster.db(id), cluster.db(id).status().last_log_index);
         cluster.isolate(id);
-        let write = leader.script("INSERT INTO t VALUES (1); CREATE TABLE lost(a)".to_owned());
+        let write = leader.internal().script("INSERT INTO t VALUES (1); CREATE TABLE lost(a)".to_owned());
         let proposed = until("the entry is proposed", || async { leader.status().last_log_index > last });
         tokio::select! {
             written = write => panic!("{written:?}"),

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::virtual_time;
-use crate::database::methods::*;
 use crate::entry::Membership;
 use crate::harness::simulated_network::{Blocked, Links};
 use crate::harness::{Cluster, number, until};
+use crate::support::internal_handle::AsInternal;
 use crate::{NodeId, RaftState, Unfit};
 
 /// A cluster in which the member `far` has this round-trip time to all others, and all members know that.
@@ -39,7 +39,10 @@ fn a_distant_member_runs_transactions_next_to_busy_writers() {
     virtual_time::run(async || {
         let (cluster, _) = with_far_member(3, 3, 300).await;
         let (near, far) = (cluster.db(1), cluster.db(3));
-        near.script("CREATE TABLE n(n); INSERT INTO n VALUES (0); CREATE TABLE t(a)".to_owned()).await.unwrap();
+        near.internal()
+            .script("CREATE TABLE n(n); INSERT INTO n VALUES (0); CREATE TABLE t(a)".to_owned())
+            .await
+            .unwrap();
         let busy = async {
             loop {
                 near.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
@@ -72,7 +75,7 @@ fn a_transfer_prefers_the_voter_with_the_fastest_quorum() {
         let checks = [2, 3].map(|far| async move {
             let (cluster, _) = with_far_member(3, far, 200).await;
             let leader = cluster.leader().await;
-            cluster.db(leader).transfer_leadership().await.unwrap();
+            cluster.db(leader).internal().transfer_leadership().await.unwrap();
             assert_ne!(cluster.leader().await, far);
         });
         futures_util::future::join_all(checks).await;
@@ -84,14 +87,15 @@ fn a_named_successor_takes_over_unless_it_is_unfit() {
     virtual_time::run(async || {
         let (cluster, links) = with_far_member(3, 3, 120).await;
         let leader = cluster.db(cluster.leader().await);
-        cluster.db(3).stand_back(true);
-        assert_eq!(leader.check_successor(3).await, Err(Unfit::Impaired));
-        cluster.db(3).stand_back(false);
+        cluster.db(3).internal().stand_back(true);
+        assert_eq!(leader.internal().check_successor(3).await, Err(Unfit::Impaired));
+        cluster.db(3).internal().stand_back(false);
         links.block(Blocked::Connections([(3, 1), (3, 2)].into()));
-        until("it has no majority", async || leader.check_successor(3).await == Err(Unfit::NoMajority)).await;
+        until("it has no majority", async || leader.internal().check_successor(3).await == Err(Unfit::NoMajority))
+            .await;
         links.block(Blocked::NOTHING);
-        until("it is fit", async || leader.check_successor(3).await.is_ok()).await;
-        assert_eq!(leader.make_leader(3).await.unwrap(), 3);
+        until("it is fit", async || leader.internal().check_successor(3).await.is_ok()).await;
+        assert_eq!(leader.internal().make_leader(3).await.unwrap(), 3);
     });
 }
 
@@ -101,7 +105,7 @@ fn an_unreachable_leader_finds_a_successor_while_the_voters_change() {
         let links = Links::new(0);
         let mut cluster = Cluster::on(4, &links).await;
         let (raft, nodes) = (cluster.db(1).inner.consensus.openraft().clone(), cluster.db(1).status().nodes);
-        cluster.db(1).set_voters([1, 2, 3].into()).await.unwrap();
+        cluster.db(1).internal().set_voters([1, 2, 3].into()).await.unwrap();
         let joint = Membership::new(vec![[1, 2, 3].into(), [2, 3, 4].into()], nodes).unwrap();
         raft.append_membership(joint, openraft::EntryPayload::Blank, []).await.unwrap();
         cluster.kill(4).await;
@@ -129,8 +133,8 @@ fn a_transfer_prefers_the_preferred_voters() {
     virtual_time::run(async || {
         let (cluster, _) = with_far_member(3, 2, 80).await;
         let leader = cluster.db(cluster.leader().await);
-        (1..=3).for_each(|id| cluster.db(id).prefer_leaders(BTreeSet::from([1, 2])));
-        leader.transfer_leadership().await.unwrap();
+        (1..=3).for_each(|id| cluster.db(id).internal().prefer_leaders(BTreeSet::from([1, 2])));
+        leader.internal().transfer_leadership().await.unwrap();
         assert_ne!(cluster.leader().await, 3, "although it has the fastest quorum");
     });
 }

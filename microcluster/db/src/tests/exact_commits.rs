@@ -8,8 +8,8 @@ use rusqlite::ffi;
 use rusqlite::functions::FunctionFlags;
 
 use super::virtual_time;
-use crate::database::methods::*;
 use crate::harness::{Cluster, number, script};
+use crate::support::internal_handle::AsInternal;
 use crate::{Consistency, Database, Error, Level, ModuleSchemas, Session, SessionError, Upgrade, Value};
 
 /// Runs a script, and returns the first value of each statement that has one.
@@ -37,7 +37,7 @@ fn random_values_become_secret_with_the_level_and_old_entries_replay() {
         let (db, insert) = (cluster.db(1), "INSERT INTO keys VALUES (random(), random()) RETURNING id, token");
         script(&db, "CREATE TABLE keys(id, token)").await.unwrap();
         // The second member is behind from here on, and applies entries of both kinds together.
-        db.set_voters([1].into()).await.unwrap();
+        db.internal().set_voters([1].into()).await.unwrap();
         cluster.kill(2).await;
         let predictable = async || {
             let plain: (i64, i64) = db.execute_row_as(insert, ()).await.unwrap().unwrap();
@@ -50,7 +50,7 @@ fn random_values_become_secret_with_the_level_and_old_entries_replay() {
         internal.push("CREATE TABLE core_cluster_later(a)");
         let (internal, modules) = (&internal, &ModuleSchemas::new());
         let upgrade = Upgrade { from, to, internal, external: &[], modules, unless: "false", first: "", finally: "" };
-        db.upgrade(upgrade).await.unwrap();
+        db.internal().upgrade(upgrade).await.unwrap();
         assert_eq!(predictable().await, [false; 2]);
         cluster.start(2).await;
         cluster.wait_same().await;
@@ -125,7 +125,7 @@ fn a_commit_that_differs_is_reported_as_committed_and_not_repeated() {
         let error = run(&mut cluster.db(1).session(), steps).await.unwrap_err();
         assert!(matches!((error.error(), error.code()), (Error::ResultMismatch { write: 1 }, None)), "{error}");
         assert_eq!(number(&cluster.db(1), "SELECT count(*) FROM done").await, 4);
-        assert_eq!([1, 2].map(|id| cluster.db(id).result_mismatches()), [2, 2]);
+        assert_eq!([1, 2].map(|id| cluster.db(id).internal().result_mismatches()), [2, 2]);
     });
 }
 
@@ -182,7 +182,7 @@ async fn survives(db: &Database, read: impl AsyncFnOnce(&mut Session), change: &
     let mut session = db.session();
     run(&mut session, "BEGIN").await.unwrap();
     read(&mut session).await;
-    db.core().script(change.to_owned()).await.unwrap();
+    db.internal().core().internal().script(change.to_owned()).await.unwrap();
     let ended = run(&mut session, "INSERT INTO log VALUES (1); COMMIT").await;
     ended.inspect_err(|error| assert_eq!(error.code(), Some(ffi::SQLITE_BUSY_SNAPSHOT), "{error}")).is_ok()
 }

@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::virtual_time::{self, WRITER};
-use crate::database::methods::*;
 use crate::harness::{Cluster, number, script};
 use crate::support::client_key::ClientKey;
+use crate::support::internal_handle::AsInternal;
 use crate::support::requester::Requester;
 use crate::write::IN_FLIGHT_MAX;
 use crate::{Database, Error, Level, WriteTimeouts, periodic};
@@ -77,7 +77,7 @@ fn the_cluster_goes_before_many_greedy_users() {
         for attempt in 0..6 {
             sleep(Duration::from_millis(1_370)).await;
             let started = Instant::now();
-            write(&cluster.db(attempt % 3 + 1).core(), attempt % 2).await.unwrap();
+            write(&cluster.db(attempt % 3 + 1).internal().core(), attempt % 2).await.unwrap();
             assert!(started.elapsed() < SECOND * 21 / 10, "{attempt}: {:?}", started.elapsed());
         }
     });
@@ -115,7 +115,7 @@ fn default_timeouts_count_from_the_moment_that_another_write_waits() {
         let cluster = Cluster::with_schema(3, SCHEMA).await;
         for (waiter, kind, is_busy) in [(1, 0, false), (2, 1, false), (3, 2, false), (3, 0, true)] {
             let tx = Arc::new(defaults(&cluster, 2).begin().await.unwrap());
-            let (system, open) = (cluster.db(1).core(), Arc::clone(&tx));
+            let (system, open) = (cluster.db(1).internal().core(), Arc::clone(&tx));
             let heartbeat = tokio::spawn(periodic(async move { write(&system, kind).await }));
             sleep(SECOND * 7).await;
             tx.execute(INSERT, ()).await.unwrap();
@@ -135,7 +135,7 @@ fn default_timeouts_count_from_the_moment_that_another_write_waits() {
             heartbeat.await.unwrap().unwrap();
         }
         let (_open, started) = (defaults(&cluster, 2).begin().await.unwrap(), Instant::now());
-        cluster.db(1).set_voters([1, 2].into()).await.unwrap();
+        cluster.db(1).internal().set_voters([1, 2].into()).await.unwrap();
         assert!(started.elapsed() < SECOND * 2, "a membership change counts as a write");
     });
 }

@@ -12,9 +12,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::seeds::seeds;
-use crate::database::methods::*;
 use crate::harness::{Cluster, DEADLINE, script};
 use crate::state::operation::faults::Fault;
+use crate::support::internal_handle::AsInternal;
 use crate::{Database, Error, NodeId};
 
 const FAULTS: [Fault; 5] = [Fault::Allocation, Fault::FullDisk, Fault::Io, Fault::Deadline, Fault::Cancellation];
@@ -112,7 +112,7 @@ impl<R: AsyncFn(Database) -> Result<String, Error>> Trial<R> {
 
     async fn revert(&self) {
         if !self.undo.is_empty() {
-            script(&self.cluster.db(1).core(), self.undo).await.unwrap();
+            script(&self.cluster.db(1).internal().core(), self.undo).await.unwrap();
         }
     }
 

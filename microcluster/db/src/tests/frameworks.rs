@@ -1,8 +1,8 @@
 //! The SQL that frameworks and their migrations send.
 
 use super::session::compare_with_sqlite;
-use crate::database::methods::*;
 use crate::harness::{Cluster, number, script};
+use crate::support::internal_handle::AsInternal;
 use crate::{Consistency, Database, Level, Permissions, QueryResult, Statement, Value};
 
 const FAMILY: &str = "CREATE TABLE p (id INTEGER PRIMARY KEY, n CHECK (n > 0)); INSERT INTO p VALUES (1, 1);
@@ -75,7 +75,7 @@ async fn temporary_objects_end_with_their_request() {
     assert_fails(&db, "CREATE TEMP TABLE x (a)", "same one").await;
 
     let permissions = microcluster_client::SqlPermissions::default().schema(["my_*".parse().unwrap()]);
-    let user = db.restricted(Permissions::new(&permissions, Vec::new()));
+    let user = db.internal().restricted(Permissions::new(&permissions, Vec::new()));
     let text =
         "CREATE TEMP TABLE my_t (a); CREATE INDEX my_i ON my_t (a); INSERT INTO my_t VALUES (4); SELECT a FROM my_t";
     assert_eq!(last(&user, text).await, 4.into());

@@ -7,8 +7,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::virtual_time;
-use crate::database::methods::*;
 use crate::harness::{Cluster, number, script, until};
+use crate::support::internal_handle::AsInternal;
 use crate::{AsyncTransaction, Database, Error, Fence, Level};
 
 const SCHEMA: &str = "CREATE TABLE account(id INTEGER PRIMARY KEY, balance); CREATE TABLE history(delta);
@@ -127,7 +127,7 @@ fn a_failure_affects_no_neighbour() {
     virtual_time::run(async || {
         let cluster = Cluster::with_schema(2, SCHEMA).await;
         let (db, insert) = (cluster.db(2), "INSERT INTO history VALUES (1)");
-        let fenced = db.fenced(Fence::new("false", vec![], "closed"));
+        let fenced = db.internal().fenced(Fence::new("false", vec![], "closed"));
         // Adopting the old orphan as well leaves SQLite's count of violations negative.
         script(&db, "PRAGMA foreign_keys = unchecked; INSERT INTO card VALUES (77)").await.unwrap();
         let adoption = "INSERT INTO card VALUES (77); INSERT OR IGNORE INTO account VALUES (77, 0)";
@@ -179,7 +179,7 @@ fn a_limit_fails_the_statement_that_crosses_it() {
         assert_eq!(number(&db, "SELECT count(*) FROM history").await, 2);
 
         // It would fit without the statement of the fence.
-        let tx = db.fenced(Fence::new(&format!("true{:2000}", ""), vec![], "closed")).begin().await.unwrap();
+        let tx = db.internal().fenced(Fence::new(&format!("true{:2000}", ""), vec![], "closed")).begin().await.unwrap();
         let inserted = tx.execute("INSERT INTO history VALUES (length(?1))", (vec![0_u8; (16 << 20) - 1000],)).await;
         assert!(matches!(inserted, Err(Error::TooLarge { .. })), "{inserted:?}");
     });

@@ -8,10 +8,10 @@ use futures_util::{FutureExt, StreamExt};
 use super::count;
 use super::version_floor::{LEVEL_OF_0_1_2, log_unexecuted};
 use super::virtual_time;
-use crate::database::methods::*;
 use crate::entry::{Batch, Body, Outcome, Request, RequestId, Scope, Submission, SubmitError, Terms};
 use crate::harness::{Cluster, address, until};
 use crate::raft::{APPEND_ENTRIES_MAX, BACKLOG_ENTRIES_MAX, Call, CallError, Reply};
+use crate::support::internal_handle::AsInternal;
 use crate::{Consistency, Error, QueryResult, Statement, Value};
 
 /// A query without an end.
@@ -277,7 +277,7 @@ async fn what_is_too_large_is_refused() {
         let select = "SELECT zeroblob(9000000) FROM (VALUES (1), (2), (3))";
         for (what, result) in [
             ("values", db.execute("INSERT INTO t VALUES (?1)", vec![Value::Blob(vec![0; 17 << 20])]).await.map(drop)),
-            ("text", db.script(format!("SELECT 1 -- {}", "-".repeat(17 << 20))).await.map(drop)),
+            ("text", db.internal().script(format!("SELECT 1 -- {}", "-".repeat(17 << 20))).await.map(drop)),
             ("what a write answers", db.batch(vec![Statement::new(rows)]).await.map(drop)),
             ("what a read answers", db.sql(select, vec![], Consistency::Local).await.map(drop)),
         ] {
@@ -343,7 +343,7 @@ fn members_with_slow_disks_can_hand_over_the_lead() {
         for id in 1..=3 {
             virtual_time::slow_down_log(id, Duration::from_millis(900));
         }
-        cluster.db(leader).transfer_leadership().await.ok();
+        cluster.db(leader).internal().transfer_leadership().await.ok();
         until("another one leads", async || cluster.leader().await != leader).await;
         let written = async || cluster.db(leader).execute("INSERT INTO t VALUES (1)", ()).await.is_ok();
         until("it takes writes", written).await;

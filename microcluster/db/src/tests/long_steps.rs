@@ -8,10 +8,10 @@ use tokio::time::{Instant, sleep};
 
 use super::restore::{restore_parameters, taken};
 use super::virtual_time::{self, WRITER, set_latency};
-use crate::database::methods::*;
 use crate::entry::SnapshotSource;
 use crate::harness::{Cluster, peer, script, until};
 use crate::state::OwnState;
+use crate::support::internal_handle::AsInternal;
 use crate::support::progress::{Step, done_bytes};
 use crate::{Error, Level, RestoreError, Verdict};
 
@@ -31,12 +31,12 @@ fn a_snapshot_outlasts_the_call_that_adds_its_receiver() {
     virtual_time::run(async || {
         let cluster = leader_and_joiner().await;
         cluster.throttle(40_000);
-        let first = cluster.db(1).add_learner(2, peer(2)).await;
+        let first = cluster.db(1).internal().add_learner(2, peer(2)).await;
         assert!(matches!(first, Err(Error::OutcomeUnknown { .. })), "{first:?}");
-        let others = cluster.db(1).steps_of_others().await;
+        let others = cluster.db(1).internal().steps_of_others().await;
         assert!(done_bytes(&others[0].1) > 2_000_000, "{others:?}");
-        cluster.db(1).add_learner(2, peer(2)).await.unwrap();
-        assert_eq!(cluster.db(2).steps().list(), []);
+        cluster.db(1).internal().add_learner(2, peer(2)).await.unwrap();
+        assert_eq!(cluster.db(2).internal().steps().list(), []);
     });
 }
 
@@ -48,15 +48,15 @@ fn a_joiner_lists_which_disk_is_too_small_for_its_snapshot() {
         for id in [1, 2] {
             fs::write(free(id), (64 << 20).to_string()).unwrap();
         }
-        cluster.db(1).add_node(2, peer(2)).await.unwrap();
+        cluster.db(1).internal().add_node(2, peer(2)).await.unwrap();
         // The joiner's disk comes first, so it is checked before the leader copies anything.
         for (id, reason) in [(2, "not enough disk space"), (1, "on the leader, not enough disk space")] {
-            let error = || cluster.db(2).steps().list().pop().and_then(|step| step.error);
+            let error = || cluster.db(2).internal().steps().list().pop().and_then(|step| step.error);
             until(reason, async || error().is_some_and(|error| error.starts_with(reason))).await;
             fs::remove_file(free(id)).unwrap();
         }
-        cluster.db(1).add_learner(2, peer(2)).await.unwrap();
-        assert_eq!(cluster.db(2).steps().list(), []);
+        cluster.db(1).internal().add_learner(2, peer(2)).await.unwrap();
+        assert_eq!(cluster.db(2).internal().steps().list(), []);
     });
 }
 
@@ -78,13 +78,13 @@ fn a_comparison_waits_as_long_as_a_member_makes_progress() {
         let cluster = Cluster::at_level(2, Level::FAIR_LOCK).await;
         let (db, hour, started_at) = (cluster.db(1), Duration::from_secs(3600), Instant::now());
         set_latency(2, WRITER, hour..=hour);
-        let step = cluster.db(2).steps().start("verifying its database", 0);
+        let step = cluster.db(2).internal().steps().start("verifying its database", 0);
         let work = async {
             sleep(Duration::from_secs(20)).await;
             step.advance(1);
         };
         let (verification, ()) = tokio::join!(db.verify(), work);
-        assert!(matches!(verification.unwrap().verdict(2), Some(Verdict::Unknown(_))));
+        assert!(matches!(verification.unwrap().internal().verdict(2), Some(Verdict::Unknown(_))));
         assert!((140..145).contains(&started_at.elapsed().as_secs()), "{:?}", started_at.elapsed());
     });
 }
@@ -95,7 +95,7 @@ fn a_restore_that_the_leader_cannot_store_leaves_no_file() {
         let cluster = Cluster::at_level(3, Level::FAIR_LOCK).await;
         let file = taken(&cluster.db(2)).await;
         fs::write(cluster.dir(1).join("free-bytes"), (64 << 20).to_string()).unwrap();
-        let error = cluster.db(2).restore(file, restore_parameters(Vec::new()), |_| ()).await.unwrap_err();
+        let error = cluster.db(2).internal().restore(file, restore_parameters(Vec::new()), |_| ()).await.unwrap_err();
         assert!(matches!(error, RestoreError::Members { .. }), "{error}");
         for id in 1..=3 {
             assert_eq!(cluster.state_files(id, |name| name.starts_with("restore-")).len(), 0, "on {id}");

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::count;
-use crate::database::methods::*;
 use crate::harness::{self, Cluster, until};
+use crate::support::internal_handle::AsInternal;
 
 use crate::support::errors::chain;
 use crate::tests::virtual_time;
@@ -42,7 +42,7 @@ fn another_node_at_an_address_is_told_from_no_node() {
         let mut cluster = Cluster::new(3).await;
         let db = cluster.db(1);
         let timeout = crate::ResponseTimeout { silence: Duration::from_secs(5), least: Duration::from_secs(5) };
-        let ping = async |id, at| db.is_there(id, &harness::address(at), timeout).await;
+        let ping = async |id, at| db.internal().is_there(id, &harness::address(at), timeout).await;
         assert_eq!(ping(2, 2).await.unwrap().node_id, 2);
         let error = ping(9, 2).await.unwrap_err();
         assert!(
@@ -302,7 +302,7 @@ fn the_leadership_can_be_handed_over() {
     virtual_time::run(async || {
         let cluster = Cluster::new(3).await;
         let leader = cluster.leader().await;
-        cluster.db(leader).transfer_leadership().await.unwrap();
+        cluster.db(leader).internal().transfer_leadership().await.unwrap();
         let now = cluster.leader().await;
         assert_ne!(now, leader);
         cluster.db(leader).execute("CREATE TABLE t(a)", ()).await.unwrap();

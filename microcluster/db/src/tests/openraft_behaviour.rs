@@ -9,11 +9,11 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use tokio::time::{Instant, sleep};
 
 use super::virtual_time;
-use crate::database::methods::*;
 use crate::entry::{Batch, Entry, LogId};
 use crate::harness::simulated_network::Links;
 use crate::harness::{Cluster, number};
 use crate::log::{LogOptions, LogStore};
+use crate::support::internal_handle::AsInternal;
 
 /// How long the slow disk or network takes at least.
 const DELAY: Duration = Duration::from_millis(1_500);
@@ -96,8 +96,8 @@ fn a_single_voter_is_demoted_by_joint_consensus() {
     virtual_time::run(async || {
         let cluster = Cluster::new(3).await;
         let (db, first) = (cluster.db(1), cluster.db(1).status().last_log_index + 1);
-        db.set_voters([1, 2].into()).await.unwrap();
-        db.remove_node(2).await.unwrap();
+        db.internal().set_voters([1, 2].into()).await.unwrap();
+        db.internal().remove_node(2).await.unwrap();
         let sets = db.inner.log.entries(first..u64::MAX).await.unwrap().into_iter().map(|entry| match entry.payload {
             EntryPayload::Membership(membership) => format!("{:?}", membership.get_joint_config()),
             payload => panic!("{payload:?}"),

@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::grouped::queue;
 use super::simulator::define_spend;
 use super::virtual_time;
-use crate::database::methods::*;
 use crate::harness::{Cluster, DEADLINE, number};
 use crate::support::client_key::ClientKey;
+use crate::support::internal_handle::{AsInternal, Internal};
 use crate::support::requester::Requester;
 use crate::write::IN_FLIGHT_MAX;
 use crate::{Consistency, Database, Error, WriteTimeouts};
@@ -57,7 +57,7 @@ fn call(db: &Database, kind: usize) -> BoxFuture<'_, Result<(), Error>> {
         }
         5 => db.read(Consistency::Linearizable, |_| Ok(())).boxed(),
         6 => Box::pin(async { Ok(db.session().stream("SELECT * FROM pair", ()).await.map(drop)?) }),
-        _ => db.set_voters([1, 2].into()).map(|_| Ok(())).boxed(),
+        _ => db.internal().set_voters([1, 2].into()).map(|_| Ok(())).boxed(),
     }
 }
 
@@ -214,7 +214,7 @@ fn a_blocked_runtime_loses_no_lock_and_stops_no_other_runtime() {
     application.block_on(async {
         let error = forgotten.commit().await.unwrap_err().to_string();
         assert!(error.contains("idle") || error.contains("lost the write lock"), "{error}");
-        db.shutdown().await;
+        db.internal().shutdown().await;
     });
 }
 
@@ -236,7 +236,7 @@ async fn open(dir: &std::path::Path, raft: &tokio::runtime::Handle) -> Database 
         budgets: crate::Budgets::default(),
         runtime: raft.clone(),
     };
-    let db = Database::open(options).await.unwrap();
-    db.initialise(crate::harness::peer(1)).await.unwrap();
+    let db = Internal::<Database>::open(options).await.unwrap();
+    db.internal().initialise(crate::harness::peer(1)).await.unwrap();
     db
 }

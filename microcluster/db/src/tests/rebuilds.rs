@@ -1,9 +1,9 @@
 //! A migration that rebuilds a table never loses child rows unless it asks to.
 
 use super::virtual_time;
-use crate::database::methods::*;
 use crate::harness::{Cluster, number, script};
 use crate::internal::{ModuleSchemas, Upgrade, level};
+use crate::support::internal_handle::AsInternal;
 use crate::{ChildRows, Consistency, Database, Error, Level, SchemaUpdate};
 
 const COPY: &str = "CREATE TABLE new (id INTEGER PRIMARY KEY); INSERT INTO new SELECT id FROM p; DROP TABLE main.[P]";
@@ -27,7 +27,7 @@ async fn migrate(db: &Database, added: impl IntoIterator<Item = SchemaUpdate>) -
     let external: &Vec<_> = &(0..from.external).map(|_| "".into()).chain(added).collect();
     let (to, modules) = (Level { external: external.len() as u64, ..from.clone() }, &ModuleSchemas::new());
     let upgrade = Upgrade { from, to, internal: &[], external, modules, unless: "false", first: "", finally: "" };
-    assert!(db.upgrade(upgrade).await?);
+    assert!(db.internal().upgrade(upgrade).await?);
     Ok(number(db, "SELECT count(p) FROM c").await)
 }
 
@@ -76,7 +76,7 @@ fn other_migrations_are_not_affected() {
             assert_eq!(migrate(&db, migrations.clone()).await.ok(), children, "{migrations:?}");
         }
         // The entries of earlier versions have no marker.
-        script(&db.core(), &whole).await.unwrap();
+        script(&db.internal().core(), &whole).await.unwrap();
         assert_eq!(number(&db, "SELECT count(*) FROM c").await, 0);
         cluster.wait_same().await;
     });

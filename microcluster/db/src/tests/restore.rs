@@ -3,16 +3,16 @@
 mod round_trip;
 
 use crate::database::RestoreFile;
-use crate::database::methods::*;
 use crate::harness::{Cluster, until};
+use crate::support::internal_handle::AsInternal;
 use crate::tests::virtual_time;
 use crate::{Consistency, Counter, Database, Error, RestoreError, RestoreParameters, Verdict, keep_application_tables};
 
 /// The file for a restore of the present tables.
 pub(super) async fn taken(db: &Database) -> RestoreFile {
     db.linearize().await.unwrap();
-    let (copy, ()) = db.copy(|_| Ok(())).await.unwrap();
-    let file = db.restore_file();
+    let (copy, ()) = db.internal().copy(|_| Ok(())).await.unwrap();
+    let file = db.internal().restore_file();
     std::io::copy(&mut copy.reader().unwrap(), &mut std::fs::File::create(file.path()).unwrap()).unwrap();
     keep_application_tables(&file.path(), &[], &[]).unwrap();
     file
@@ -34,21 +34,21 @@ fn a_restore_is_one_change_of_all_members() {
         let schema = "CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT, a); CREATE INDEX i ON t(a);
         CREATE TABLE history(number INTEGER PRIMARY KEY, at INTEGER); CREATE VIRTUAL TABLE f USING fts5(text);
         INSERT INTO t(a) VALUES ('x'), ('y'); INSERT INTO f VALUES ('a word'); INSERT INTO history(at) VALUES (1)";
-        db.script(schema.to_owned()).await.unwrap();
-        db.core().execute("INSERT INTO core_cluster_example VALUES ('old')", ()).await.unwrap();
+        db.internal().script(schema.to_owned()).await.unwrap();
+        db.internal().core().execute("INSERT INTO core_cluster_example VALUES ('old')", ()).await.unwrap();
         let file = taken(&db).await;
         let later =
             "DELETE FROM t; INSERT INTO t(a) VALUES ('later'); INSERT INTO history(at) VALUES (2), (3); DROP TABLE f;
         DROP INDEX i; CREATE TABLE other(a)";
-        db.script(later.to_owned()).await.unwrap();
-        db.core().execute("UPDATE core_cluster_example SET a = 'new'", ()).await.unwrap();
+        db.internal().script(later.to_owned()).await.unwrap();
+        db.internal().core().execute("UPDATE core_cluster_example SET a = 'new'", ()).await.unwrap();
         let mut watch = cluster.db(3).watch(["t"]);
 
         let counters = vec![
             Counter::new("SELECT max(number) FROM history", ["INSERT INTO history(number) VALUES (?1)"]),
             Counter::new("SELECT max(a) FROM gone", ["INSERT INTO gone VALUES (?1)"]),
         ];
-        let restored = db.restore(file, restore_parameters(counters), |_| ()).await.unwrap();
+        let restored = db.internal().restore(file, restore_parameters(counters), |_| ()).await.unwrap();
         assert!(restored.without_file.is_empty() && restored.index > 0, "{restored:?}");
         for id in 1..=3 {
             let db = cluster.db(id);
@@ -81,11 +81,11 @@ async fn a_member_without_the_file_gets_the_state_of_another_one() {
     let mut cluster = Cluster::new(3).await;
     let leader = cluster.leader().await;
     let (away, db) = (leader % 3 + 1, cluster.db(leader));
-    db.script("CREATE TABLE t(a); INSERT INTO t VALUES ('x')".to_owned()).await.unwrap();
+    db.internal().script("CREATE TABLE t(a); INSERT INTO t VALUES ('x')".to_owned()).await.unwrap();
     let file = taken(&db).await;
     db.execute("UPDATE t SET a = 'later'", ()).await.unwrap();
     cluster.kill(away).await;
-    let restored = db.restore(file, restore_parameters(Vec::new()), |_| ()).await.unwrap();
+    let restored = db.internal().restore(file, restore_parameters(Vec::new()), |_| ()).await.unwrap();
     assert_eq!(restored.without_file.len(), 1, "{restored:?}");
     db.execute("INSERT INTO t VALUES ('y')", ()).await.unwrap();
     cluster.start(away).await;
@@ -99,7 +99,8 @@ async fn a_member_without_the_file_gets_the_state_of_another_one() {
     for id in (1..=3).filter(|id| *id != leader) {
         cluster.kill(id).await;
     }
-    let (path, rejected) = (file.path(), db.restore(file, restore_parameters(Vec::new()), |_| ()).await.unwrap_err());
+    let (path, rejected) =
+        (file.path(), db.internal().restore(file, restore_parameters(Vec::new()), |_| ()).await.unwrap_err());
     assert!(matches!(rejected, RestoreError::Members { .. }), "{rejected}");
     assert!(!path.exists(), "the file of a restore that was refused is removed");
 }
@@ -108,12 +109,12 @@ async fn a_member_without_the_file_gets_the_state_of_another_one() {
 async fn a_restore_that_fails_changes_nothing() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
-    db.script("CREATE TABLE t(a NOT NULL); INSERT INTO t VALUES (1)".to_owned()).await.unwrap();
+    db.internal().script("CREATE TABLE t(a NOT NULL); INSERT INTO t VALUES (1)".to_owned()).await.unwrap();
     let file = taken(&db).await;
     db.execute("INSERT INTO t VALUES (2)", ()).await.unwrap();
     let before = cluster.dump(1).await;
     let counter = Counter::new("SELECT max(a) FROM t", ["INSERT INTO t SELECT NULL WHERE ?1"]);
-    let failed = db.restore(file, restore_parameters(vec![counter]), |_| ()).await.unwrap_err();
+    let failed = db.internal().restore(file, restore_parameters(vec![counter]), |_| ()).await.unwrap_err();
     assert!(matches!(failed, RestoreError::Database(Error::Constraint { .. })), "{failed:?}");
     assert_eq!(cluster.dump(1).await, before);
     db.execute("INSERT INTO t VALUES (3)", ()).await.unwrap();

@@ -1,8 +1,8 @@
 //! The pragmas and maintenance statements that services send.
 
 use super::virtual_time;
-use crate::database::methods::*;
 use crate::harness::{Cluster, scratch_dir, script};
+use crate::support::internal_handle::AsInternal;
 use crate::{Consistency, Error, Permissions, QueryResult, Statement, Value};
 
 #[test]
@@ -62,7 +62,7 @@ fn a_denied_pragma_fails_and_leaves_the_session_usable() {
     virtual_time::run(async || {
         let cluster = Cluster::with_schema(1, "CREATE TABLE t (a CHECK (a > 0))").await;
         let permissions = microcluster_client::SqlPermissions::default().schema(["*".parse().unwrap()]);
-        let mut session = cluster.db(1).restricted(Permissions::new(&permissions, Vec::new())).session();
+        let mut session = cluster.db(1).internal().restricted(Permissions::new(&permissions, Vec::new())).session();
         for (begin, end) in [("", ""), ("BEGIN", "COMMIT"), ("BEGIN IMMEDIATE", "COMMIT")] {
             for sql in ["PRAGMA ignore_check_constraints = ON", "PRAGMA writable_schema = 1"] {
                 session.execute(begin, ()).await.unwrap();

@@ -7,8 +7,8 @@ use std::time::Duration;
 use microcluster_client::SqlPermissions;
 use rusqlite::{Connection, ffi};
 
-use crate::database::methods::*;
 use crate::harness::{Cluster, number};
+use crate::support::internal_handle::AsInternal;
 use crate::{Error, Permissions, Session, SessionError, Statement, Value};
 
 const SCHEMA: &str = "CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT NOT NULL UNIQUE CHECK (a <> 'bad'), at DATETIME);
@@ -223,7 +223,7 @@ async fn a_batch_is_atomic_and_names_the_failed_statement() {
 async fn a_session_keeps_the_permissions_of_its_handle() {
     let cluster = Cluster::with_schema(1, SCHEMA).await;
     let permissions = SqlPermissions::default().read(["t".parse().unwrap()]);
-    let mut session = cluster.db(1).restricted(Permissions::new(&permissions, Vec::new())).session();
+    let mut session = cluster.db(1).internal().restricted(Permissions::new(&permissions, Vec::new())).session();
     for (begin, end) in [("", ""), ("BEGIN", "COMMIT"), ("BEGIN TRANSACTION READONLY", "COMMIT")] {
         run(&mut session, &format!("{begin}; SELECT * FROM t")).await.unwrap();
         session.batch(vec![Statement::new("SELECT * FROM t")]).await.unwrap();
@@ -238,7 +238,8 @@ async fn a_session_keeps_the_permissions_of_its_handle() {
 async fn schema_changes_are_checked_when_they_commit() {
     let cluster = Cluster::with_schema(1, SCHEMA).await;
     let db = cluster.db(1);
-    db.set_schema_check(Arc::new(|connection| connection.prepare("SELECT * FROM late").err().map(|_| "lost".into())));
+    db.internal()
+        .set_schema_check(Arc::new(|connection| connection.prepare("SELECT * FROM late").err().map(|_| "lost".into())));
     let mut session = db.session();
     for sql in ["DROP TABLE late", "BEGIN; DROP TABLE late; COMMIT"] {
         assert_eq!(run(&mut session, sql).await.unwrap_err().to_string(), "lost");

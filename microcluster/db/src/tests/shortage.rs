@@ -1,9 +1,9 @@
 //! Members that cannot apply a committed entry for a while.
 
 use super::restore::{restore_parameters, taken};
-use crate::database::methods::*;
 use crate::harness::{Cluster, number, until};
 use crate::state::state_file;
+use crate::support::internal_handle::AsInternal;
 use crate::{Consistency, Database, Error, Need, NodeId};
 
 /// Fails an entry at its last step, when its requests are already committed.
@@ -24,7 +24,7 @@ fn fill_disk(cluster: &Cluster, id: NodeId) -> std::path::PathBuf {
 }
 
 async fn until_needs(db: &Database, need: Option<Need>) {
-    let needs = || db.shortage().borrow().as_ref().map(|shortage| shortage.need);
+    let needs = || db.internal().shortage().borrow().as_ref().map(|shortage| shortage.need);
     until(&format!("the member needs {need:?}"), || async { needs() == need }).await;
 }
 
@@ -67,7 +67,7 @@ async fn a_restore_waits_for_disk_space_and_its_caller_gets_the_outcome() {
         assert_eq!(local_count(&db).await, 0);
         std::fs::remove_file(full).unwrap();
     };
-    let (restored, ()) = tokio::join!(db.restore(file, restore_parameters(Vec::new()), |_| ()), free_later);
+    let (restored, ()) = tokio::join!(db.internal().restore(file, restore_parameters(Vec::new()), |_| ()), free_later);
     restored.unwrap();
     until_needs(&db, None).await;
     assert_eq!(number(&db, "SELECT count(*) FROM t").await, 1);
@@ -130,7 +130,7 @@ async fn a_snapshot_that_can_never_be_installed_stops_raft() {
     cluster.add_dir(2);
     cluster.start(2).await;
     std::fs::create_dir(cluster.dir(2).join("state/current.tmp")).unwrap();
-    cluster.db(1).add_node(2, crate::harness::peer(2)).await.unwrap();
+    cluster.db(1).internal().add_node(2, crate::harness::peer(2)).await.unwrap();
     until("Raft stops", async || cluster.db(2).status().is_shut_down()).await;
 }
 
@@ -142,11 +142,11 @@ fn a_member_notices_each_lost_file_and_accepts_no_writes_until_it_returns() {
             let (db, path) = (cluster.db(1), cluster.dir(1).join(lost));
             let away = cluster.dir(1).join("away");
             std::fs::rename(&path, &away).unwrap();
-            until("the loss is noticed", || async { db.damage().is_known() }).await;
+            until("the loss is noticed", || async { db.internal().damage().is_known() }).await;
             let error = db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap_err().to_string();
             assert!(error.contains(&format!("{lost} was deleted")), "{error}");
             std::fs::rename(away, path).unwrap();
-            until("the file is back", || async { !db.damage().is_known() }).await;
+            until("the file is back", || async { !db.internal().damage().is_known() }).await;
             db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
         });
     }

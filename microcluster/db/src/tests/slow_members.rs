@@ -8,10 +8,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::fairness::write;
 use super::virtual_time::{self, LOG, WRITER};
-use crate::database::methods::*;
 use crate::harness::simulated_network::{Blocked, Links};
 use crate::harness::{Cluster, number, script, until};
 use crate::raft::{BACKLOG_ENTRIES_MAX, Lag};
+use crate::support::internal_handle::AsInternal;
 use crate::{Error, Level, NodeId, Transaction, TransactionBehavior, WriteTimeouts};
 
 const SCHEMA: &str = "CREATE TABLE t(a)";
@@ -44,8 +44,8 @@ fn a_slow_follower_leaves_the_others_their_throughput() {
             let after = throughput(&cluster).await;
             println!("{thread} with {ms} ms: {before:?} -> {after:?}");
             assert!((0..2).all(|member| after[member] * 10 >= before[member] * 7) && after[2] > 0);
-            assert_eq!(matches!(cluster.db(3).lag(), Some(Lag::SlowDisk(_))), thread == LOG);
-            assert_eq!((cluster.db(2).lag(), cluster.leader().await), (None, 1));
+            assert_eq!(matches!(cluster.db(3).internal().lag(), Some(Lag::SlowDisk(_))), thread == LOG);
+            assert_eq!((cluster.db(2).internal().lag(), cluster.leader().await), (None, 1));
             heal();
         }
     });
@@ -106,7 +106,7 @@ fn a_long_write_on_the_followers_is_no_loss_of_the_quorum() {
         while timeout(Duration::from_secs(1), write(&leader, 0)).await.is_ok() {}
         let error = write(&leader, 0).await.unwrap_err();
         assert!(matches!(error, Error::Busy { detail } if detail.contains("long write")), "{error:?}");
-        assert_eq!(cluster.db(2).lag(), Some(Lag::LongWrite));
+        assert_eq!(cluster.db(2).internal().lag(), Some(Lag::LongWrite));
         (2..=3).for_each(|id| set_latency(id, WRITER, 0));
         assert!(read.await.unwrap() >= BACKLOG_ENTRIES_MAX as i64, "the read has waited");
     });
@@ -236,7 +236,7 @@ fn a_cancelled_membership_change_rolls_no_transaction_back() {
         let cluster = Cluster::with_schema(3, SCHEMA).await;
         let leader = cluster.db(cluster.leader().await);
         (1..=3).for_each(|id| set_latency(id, LOG, 50));
-        timeout(Duration::from_millis(10), leader.set_voters([1, 2, 3].into())).await.unwrap_err();
+        timeout(Duration::from_millis(10), leader.internal().set_voters([1, 2, 3].into())).await.unwrap_err();
         let mut session = leader.session();
         session.execute_script("BEGIN IMMEDIATE; INSERT INTO t VALUES (1)", Vec::new()).await.unwrap();
         sleep(Duration::from_millis(300)).await;

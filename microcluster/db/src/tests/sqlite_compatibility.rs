@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use super::count;
-use crate::database::methods::*;
 use crate::harness::Cluster;
+use crate::support::internal_handle::AsInternal;
 use crate::tests::virtual_time;
 use crate::{Consistency, Contents, Database, Error, QueryResult, Statement, Value, Verdict, WriteForm};
 
@@ -346,7 +346,7 @@ async fn the_last_numbers_can_be_set_but_for_the_clusters() {
     let db = cluster.db(1);
     let core = "CREATE TABLE core_cluster_members(id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO core_cluster_members VALUES (9);
         DELETE FROM core_cluster_members; CREATE TABLE core_token_records(id INTEGER PRIMARY KEY AUTOINCREMENT)";
-    db.core().script(core.to_owned()).await.unwrap();
+    db.internal().core().internal().script(core.to_owned()).await.unwrap();
     done(&db, "CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO t VALUES (3)").await;
     for text in [
         "UPDATE sqlite_sequence SET seq = 40",
@@ -366,7 +366,7 @@ async fn the_last_numbers_can_be_set_but_for_the_clusters() {
         db.execute("UPDATE sqlite_sequence SET seq = 50", ()).await.unwrap();
     }
     assert_eq!(told(&db, "INSERT INTO t DEFAULT VALUES RETURNING id").await, Value::Integer(51));
-    let ids = db.core().execute("INSERT INTO core_cluster_members DEFAULT VALUES", ()).await;
+    let ids = db.internal().core().execute("INSERT INTO core_cluster_members DEFAULT VALUES", ()).await;
     ids.unwrap();
     assert_eq!(told(&db, "SELECT id FROM core_cluster_members").await, Value::Integer(10));
     members_agree(&cluster).await;
@@ -418,14 +418,14 @@ async fn statements_with_parameters_of_their_own_are_one_transaction() {
         Statement::new("INSERT INTO t VALUES (4, 8); SELECT count(*) FROM t"),
         Statement::new("INSERT INTO t VALUES (?1, ?2)").bind(3).bind(7),
     ];
-    let error = db.write(parts.clone(), WriteForm::Parts.into()).await.unwrap_err();
+    let error = db.internal().write(parts.clone(), WriteForm::Parts.into()).await.unwrap_err();
     assert!(error.to_string().starts_with("statement 4: UNIQUE"), "{error}");
-    assert_eq!(db.write(parts[..2].to_vec(), WriteForm::Parts.into()).await.unwrap().len(), 3);
+    assert_eq!(db.internal().write(parts[..2].to_vec(), WriteForm::Parts.into()).await.unwrap().len(), 3);
     assert_eq!(count(&cluster, 1, "t").await, 4);
     // Chunks of a longer text: a transaction begins in one and ends in another.
     done(&db, "CREATE TABLE p(id INTEGER PRIMARY KEY); CREATE TABLE c(p REFERENCES p(id))").await;
     for chunk in ["PRAGMA foreign_keys=OFF; BEGIN; INSERT INTO c VALUES (1)", "INSERT INTO p VALUES (1); COMMIT"] {
-        db.write(vec![Statement::new(chunk)], WriteForm::Chunk.into()).await.unwrap();
+        db.internal().write(vec![Statement::new(chunk)], WriteForm::Chunk.into()).await.unwrap();
     }
     members_agree(&cluster).await;
 }

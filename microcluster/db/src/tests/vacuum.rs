@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::database::methods::*;
 use crate::harness::{Cluster, number, script, until};
+use crate::support::internal_handle::AsInternal;
 use crate::{Consistency, DiskSpace, Error};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -13,22 +13,23 @@ async fn the_state_file_shrinks_while_writes_go_on() {
     let db = cluster.db(2);
     let schema = "CREATE TABLE t(a); CREATE TABLE small(a); INSERT INTO small VALUES ('x'), ('y'), ('z');
         DELETE FROM small WHERE a = 'x'";
-    db.script(schema.to_owned()).await.unwrap();
+    db.internal().script(schema.to_owned()).await.unwrap();
     for _ in 0..20 {
         db.execute("INSERT INTO t VALUES (zeroblob(400000))", ()).await.unwrap();
     }
     db.execute("DELETE FROM t WHERE rowid > 1", ()).await.unwrap();
-    until("this member has deleted the rows", || async { db.state_size().await.unwrap().unused > 6 << 20 }).await;
-    let before = db.state_size().await.unwrap();
+    until("this member has deleted the rows", || async { db.internal().state_size().await.unwrap().unused > 6 << 20 })
+        .await;
+    let before = db.internal().state_size().await.unwrap();
     let write = async {
         for number in 0..200 {
             db.execute("INSERT INTO small VALUES (?1)", [number]).await.unwrap();
         }
     };
-    let (shrunk, ()) = tokio::join!(db.shrink(), write);
+    let (shrunk, ()) = tokio::join!(db.internal().shrink(), write);
     shrunk.unwrap();
     cluster.assert_replaced_files_are_closed().await;
-    let after = db.state_size().await.unwrap();
+    let after = db.internal().state_size().await.unwrap();
     assert!(after.bytes < before.bytes / 4, "{before:?} {after:?}");
     cluster.wait_same().await;
     let rowids = "SELECT group_concat(rowid) FROM (SELECT rowid FROM small ORDER BY rowid LIMIT 2)";
@@ -45,7 +46,7 @@ async fn the_state_file_shrinks_while_writes_go_on() {
 async fn a_member_without_room_takes_deletions_alone() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
-    db.script("CREATE TABLE t(a); INSERT INTO t VALUES (1), (2)".to_owned()).await.unwrap();
+    db.internal().script("CREATE TABLE t(a); INSERT INTO t VALUES (1), (2)".to_owned()).await.unwrap();
     let free = cluster.dir(1).join("free-bytes");
     fs::write(&free, (63 << 20).to_string()).unwrap();
     until("the member refuses writes", || async {
@@ -53,7 +54,7 @@ async fn a_member_without_room_takes_deletions_alone() {
     })
     .await;
     assert_eq!(db.execute("DELETE FROM t WHERE a = 1", ()).await.unwrap(), 1);
-    db.core().execute("INSERT INTO core_cluster_example VALUES (1)", ()).await.unwrap();
+    db.internal().core().execute("INSERT INTO core_cluster_example VALUES (1)", ()).await.unwrap();
     fs::write(&free, "1").unwrap();
     until("the log has no room for a deletion either", || async {
         matches!(db.execute("DELETE FROM t WHERE a = 9", ()).await, Err(Error::NoRoom { .. }))
@@ -74,7 +75,7 @@ async fn a_follower_without_any_room_waits() {
     cluster.wait_same().await;
     let free = cluster.dir(follower).join("free-bytes");
     fs::write(&free, "1").unwrap();
-    let space = cluster.db(follower).space();
+    let space = cluster.db(follower).internal().space();
     until("the follower has seen it", || async {
         db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
         *space.borrow() == DiskSpace::None
@@ -94,23 +95,26 @@ fn a_full_cluster_deletes_in_any_form_and_reuses_the_free_pages() {
     super::virtual_time::run(async || {
         let cluster = Cluster::with_schema(3, "CREATE TABLE t(a); CREATE TABLE large(a)").await;
         let db = cluster.db(2);
-        db.script(
-            "INSERT INTO t VALUES (1), (2), (3), (4), (5); INSERT INTO large VALUES (zeroblob(3500000))".to_owned(),
-        )
-        .await
-        .unwrap();
+        db.internal()
+            .script(
+                "INSERT INTO t VALUES (1), (2), (3), (4), (5); INSERT INTO large VALUES (zeroblob(3500000))".to_owned(),
+            )
+            .await
+            .unwrap();
         cluster.wait_same().await;
         let set_free = async |mib: u64, expected| {
             for id in 1..=3 {
                 fs::write(cluster.dir(id).join("free-bytes"), (mib << 20).to_string()).unwrap();
-                until("the member has seen it", || async { *cluster.db(id).space().borrow() == expected }).await;
+                until("the member has seen it", || async { *cluster.db(id).internal().space().borrow() == expected })
+                    .await;
             }
         };
         for id in 1..=3 {
             cluster.shorten_log_now(id).await;
         }
         set_free(50, DiskSpace::Reserve).await;
-        let is_rejected = async |sql| matches!(db.script(String::from(sql)).await, Err(Error::NoRoom { .. }));
+        let is_rejected =
+            async |sql| matches!(db.internal().script(String::from(sql)).await, Err(Error::NoRoom { .. }));
         assert!(is_rejected("INSERT INTO t VALUES (6)").await);
         assert!(is_rejected("DELETE FROM t WHERE a = 0; WITH x AS (SELECT 6) INSERT INTO t SELECT * FROM x").await);
 
@@ -145,7 +149,7 @@ fn a_backup_on_a_full_disk_is_a_consistent_snapshot() {
                 cluster.shorten_log_now(1).await;
             }
             let (copy, expected) =
-                db.copy(move |view| view.query_row(sum, [], |row| row.get::<_, String>(0))).await.unwrap();
+                db.internal().copy(move |view| view.query_row(sum, [], |row| row.get::<_, String>(0))).await.unwrap();
             for _ in 0..2 {
                 script(&db, change).await.unwrap();
                 cluster.shorten_log_now(1).await;

@@ -11,12 +11,12 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::database::methods::*;
 use crate::entry::{AccessedTables, Batch, Body, Failure, Outcome, Request, RequestId, Scope, Submission, Vote};
 use crate::harness::{Cluster, address, number, script, until};
 use crate::raft::network::message::{Frame, kind};
 use crate::raft::network::testing;
 use crate::raft::{Call, Reply};
+use crate::support::internal_handle::{AsInternal, Internal};
 use crate::tests::virtual_time;
 use crate::{
     Budgets, Consistency, Database, Error, Level, ModuleSchemas, Options, PeerConnector, PeerStream, Timings, Upgrade,
@@ -47,7 +47,7 @@ async fn transactions_lose_no_update_before_during_and_after_the_conversion() {
         let (to, modules) = (Level { internal: Level::FLOOR, ..from.clone() }, &ModuleSchemas::new());
         let internal = &["CREATE TABLE IF NOT EXISTS core_cluster_converted(a)"; Level::FLOOR as usize];
         let upgrade = Upgrade { from, to, internal, external: &[], modules, unless: "false", first: "", finally: "" };
-        assert!(db.upgrade(upgrade).await.unwrap());
+        assert!(db.internal().upgrade(upgrade).await.unwrap());
         join_all(tasks).await.into_iter().for_each(Result::unwrap);
         script(&db, "SAVEPOINT s; UPDATE c SET n = n + 1; RELEASE s").await.unwrap();
         assert_eq!(number(&db, "SELECT n FROM c").await, 61, "from level {released}");
@@ -61,12 +61,12 @@ fn a_member_campaigns_below_the_floor_only_once_no_earlier_version_responds() {
         let (_cluster, db, peers) = among_mocks(Level::FLOOR - 1).await;
         until("the member has tried twice", async || peers.count(kind::FLOOR) > 4).await;
         db.inner.consensus.campaign().await;
-        assert_eq!(db.earlier_members().await, ["c3"]);
+        assert_eq!(db.internal().earlier_members().await, ["c3"]);
         assert_eq!(peers.count(kind::PRE_VOTE) + peers.count(kind::VOTE), 0, "although c1 and c2 are a majority");
 
         peers.0.lock().is_c3_stopped = true;
         until("the member asks for votes", async || peers.count(kind::PRE_VOTE) > 0).await;
-        db.shutdown().await;
+        db.internal().shutdown().await;
     });
 }
 
@@ -86,7 +86,7 @@ fn a_leader_of_an_earlier_version_gets_writes_only_from_the_floor_on() {
             let written = db.execute("CREATE TABLE t(a)", ()).await;
             assert_eq!(peers.count(kind::WRITE).min(1), calls, "{written:?}");
             assert_eq!(matches!(written, Err(Error::NoQuorum { .. })), calls == 0, "{written:?}");
-            db.shutdown().await;
+            db.internal().shutdown().await;
         }
     });
 }
@@ -135,7 +135,7 @@ async fn among_mocks(level: u64) -> (Cluster, Database, Mocks) {
         budgets: Budgets::default(),
         runtime: tokio::runtime::Handle::current(),
     };
-    let db = Database::open(options).await.unwrap();
+    let db = Internal::<Database>::open(options).await.unwrap();
     (cluster, db, mocks)
 }
 

@@ -8,10 +8,10 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use crate::database::methods::*;
 use crate::entry::{Body, Failure, LockCall, LockReply, Outcome, Request, RequestId, Scope, TransactionGroup};
 use crate::entry::{Statement, SubmitError};
 use crate::harness::{Cluster, number, script, until};
+use crate::support::internal_handle::AsInternal;
 use crate::tests::virtual_time;
 use crate::{Database, Error, Fence, Transaction, TransactionBehavior};
 
@@ -154,7 +154,8 @@ async fn nothing_that_depends_on_a_failed_transaction_leaves_its_group() {
     for (schema, spoil) in [(&*deferred, "INSERT INTO child VALUES (7)"), (COUNTER, "DELETE FROM t")] {
         let cluster = Cluster::with_schema(3, schema).await;
         let db = cluster.db(2);
-        let doomed = if schema == COUNTER { db.fenced(Fence::new("false", vec![], "closed")) } else { db.clone() };
+        let doomed =
+            if schema == COUNTER { db.internal().fenced(Fence::new("false", vec![], "closed")) } else { db.clone() };
         let closures: Vec<(Database, Closure)> = vec![
             (db.clone(), Box::new(increment)),
             (doomed, Box::new(move |tx| tx.execute(spoil, ()).and_then(|_| increment(tx)))),
@@ -283,7 +284,7 @@ fn a_membership_change_waits_for_the_holder() {
         let db = cluster.db(leader);
         let holder = db.with_timeout(Duration::from_secs(60)).begin().await.unwrap();
         holder.execute("UPDATE c SET n = 1", ()).await.unwrap();
-        let mut change = db.set_voters([leader].into()).boxed();
+        let mut change = db.internal().set_voters([leader].into()).boxed();
         assert!(timeout(Duration::from_millis(200), &mut change).await.is_err());
         holder.commit().await.unwrap();
         change.await.unwrap();

@@ -62,8 +62,8 @@ impl Fence {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::database::methods::*;
     use crate::harness::Cluster;
+    use crate::support::internal_handle::AsInternal;
     use crate::{Consistency, Database};
 
     fn is_rejected<T: std::fmt::Debug>(result: Result<T, Error>) {
@@ -97,9 +97,9 @@ mod tests {
         let db = cluster.db(1);
         let schema =
             "CREATE TABLE t(id INTEGER PRIMARY KEY, a); CREATE TABLE part(generation); INSERT INTO part VALUES (1)";
-        db.script(schema.to_owned()).await.unwrap();
+        db.internal().script(schema.to_owned()).await.unwrap();
         let fence = Fence::new("(SELECT generation FROM part) = ?1", vec![1.into()], "it is closed");
-        let fenced = db.fenced(fence);
+        let fenced = db.internal().fenced(fence);
         let written: Vec<u64> = write(&fenced).await.into_iter().map(Result::unwrap).collect();
         assert_eq!(written, [1, 2, 1, 2], "the results are those of the caller's statements");
         let count = async || {

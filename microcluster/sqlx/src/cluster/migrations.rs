@@ -5,7 +5,7 @@ mod journal;
 use std::sync::Arc;
 
 use microcluster::{FileVersion, SchemaUpdate};
-use microcluster_db::internal::methods::*;
+use microcluster_db::internal::AsInternal;
 use sqlx_core::migrate::Migrator;
 
 use crate::sqlite::migration_sql;
@@ -29,7 +29,7 @@ pub fn schema_with(migrator: &Migrator, options: SchemaOptions) -> Vec<SchemaUpd
             migration_sql::body(migration, !options.disables_foreign_keys),
         ];
         let name = format!("{} ({})", migration.version, migration.description);
-        SchemaUpdate::sql(sql.concat()).recorded_in(folder.clone(), index, name)
+        SchemaUpdate::sql(sql.concat()).into_internal().recorded_in(folder.clone(), index, name)
     });
     updates.collect()
 }

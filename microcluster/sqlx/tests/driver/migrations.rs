@@ -6,7 +6,7 @@ use std::path::Path;
 use microcluster::db::rusqlite::Connection;
 use microcluster::testing::{Cluster, address_free};
 use microcluster::{Daemon, Feed, Handle, Module};
-use microcluster_db::internal::methods::*;
+use microcluster_db::internal::AsInternal;
 use sqlx::SqlitePool;
 use sqlx::migrate::{Migration, MigrationType, Migrator};
 
@@ -71,7 +71,7 @@ async fn an_import_does_not_run_the_migrations_that_the_file_has() {
         let (old, migrator) = (tempfile::NamedTempFile::new().unwrap(), folder(&files));
         let (path, schema) = (old.path().to_owned(), sqlx::cluster::schema(&migrator));
         for update in &schema {
-            Connection::open(&path).unwrap().execute_batch(update.text().unwrap()).unwrap();
+            Connection::open(&path).unwrap().execute_batch(update.internal().text().unwrap()).unwrap();
         }
         let cluster = Cluster::start(1, move |builder| {
             let builder = builder.schema(schema.clone()).import(&path, sqlx::cluster::file_version(&migrator));

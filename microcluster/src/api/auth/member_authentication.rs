@@ -8,7 +8,7 @@ use crate::api::context::RequestContext;
 use crate::api::rare_headers;
 use crate::api::route::{Access, Connection, ListenerKind, Route};
 use crate::cluster::Peers;
-use crate::db::methods::*;
+use crate::db::AsInternal;
 use crate::error::Error;
 use crate::state::State;
 use crate::trust_store::TrustedAs;
@@ -91,7 +91,7 @@ pub(crate) fn check_recovery(context: &RequestContext, header: Option<&HeaderVal
     let recovery = header.to_str().ok().and_then(|text| text.parse().ok());
     let recovery = recovery.ok_or_else(|| Error::bad_request(format!("the header {} is invalid", Peers::RECOVERY)))?;
     let is_member = context.connection.certificate.is_some_and(|certificate| node.trust.is_trusted(&certificate));
-    if node.system_db.is_of_generation(recovery, is_member) {
+    if node.system_db.internal().is_of_generation(recovery, is_member) {
         return Ok(());
     }
     let message = format!(

@@ -24,17 +24,16 @@ use crate::api::request_scope::RequestScope;
 use crate::api::route::{Access, Route};
 use crate::api::streams::websocket_close::End;
 use crate::cluster::Credential;
-use crate::db::methods::*;
-use crate::db::{Authorization, Denial, Requirement, Revocable, RevocableWrites};
+use crate::db::{AsInternal, Authorization, Denial, Requirement, Revocable, RevocableWrites};
 use crate::error::Error;
 use crate::fair_share::ClientKey;
 use crate::memory_budget::{Bound, RequestMemory};
 use crate::state::State;
 use crate::tasks::Tasks;
 
-pub(crate) use abort::{cut_off_request, while_valid};
-pub(crate) use disconnect::{CancelOnDisconnect, NoteDisconnect};
-pub(crate) use forwarded::ForwardedCredential;
+pub(in crate::api) use abort::{cut_off_request, while_valid};
+pub(in crate::api) use disconnect::{CancelOnDisconnect, NoteDisconnect};
+pub(in crate::api) use forwarded::ForwardedCredential;
 
 const UNCONFIRMED: &str = "this member cannot confirm the caller's access";
 /// The pause after each attempt to cancel the writes. A write that is on its way to the leader escapes one attempt.
@@ -305,7 +304,7 @@ impl Admitted {
         loop {
             node.users.revocation_announced(credential).await;
             if let Some(tag) = self.writes().tag() {
-                Box::pin(node.system_db.cancel_tagged(tag)).await;
+                Box::pin(node.system_db.internal().cancel_tagged(tag)).await;
             }
         }
     }
@@ -319,7 +318,7 @@ impl Admitted {
             let database = node.system_db.clone();
             self.tasks.spawn("cancel revoked writes", async move {
                 for pause in CANCEL_PAUSES {
-                    database.cancel_tagged(tag).await;
+                    database.internal().cancel_tagged(tag).await;
                     tokio::time::sleep(pause).await;
                 }
             });

@@ -12,8 +12,7 @@ use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::openapi::Describe;
 use crate::cluster::{GrantTable, ModuleTables, User, includes};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Database, Denial, Premise, Requirement, Review};
+use crate::db::{self, AsInternal, Consistency, Database, Denial, Premise, Requirement, Review};
 use crate::error::Error;
 use crate::state::State;
 
@@ -72,7 +71,7 @@ async fn restrict(state: &State, user: &User, database: Database) -> Result<Data
     }
     let grants = Box::pin(granted(state, user)).await?;
     let permissions = grants.permissions(user);
-    let database = database.restricted(module_tables(state)?.restrict(&permissions));
+    let database = database.internal().restricted(module_tables(state)?.restrict(&permissions));
     if let Some(revocation) = Revocation::on_first_use(&permissions) {
         let used = Arc::new(UsedPermissions { state: state.clone(), user: user.clone(), permissions });
         for premise in grants.premises(user) {

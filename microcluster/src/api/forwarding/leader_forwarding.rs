@@ -23,8 +23,7 @@ use crate::api::envelope::EMPTY;
 use crate::api::limits::body_limits;
 use crate::api::route::Route;
 use crate::cluster::{Node, QUEUE_TIMEOUT};
-use crate::db::methods::*;
-use crate::db::{self, Attempt, LeaderCall, NoResponse, Status, call_leader};
+use crate::db::{self, AsInternal, Attempt, LeaderCall, NoResponse, Status, call_leader};
 use crate::error::Error;
 use crate::state::State;
 
@@ -286,7 +285,7 @@ impl Forwarded<'_> {
 /// Completes when the leader in this status stops responding.
 async fn gone(node: &Node, status: &Status) {
     match status.leader.zip(status.leader_peer()) {
-        Some((id, peer)) => node.system_db.gone(id, &peer.address, LOST).await,
+        Some((id, peer)) => node.system_db.internal().gone(id, &peer.address, LOST).await,
         None => std::future::pending().await,
     }
 }

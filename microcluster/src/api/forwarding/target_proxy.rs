@@ -20,8 +20,8 @@ use crate::api::context::RequestContext;
 use crate::api::route::Route;
 use crate::api::streams::websocket_close::{End, StreamOwner};
 use crate::cluster::Node;
+use crate::db::AsInternal;
 use crate::db::ResponseTimeout;
-use crate::db::methods::*;
 use crate::error::Error;
 use crate::state::State;
 use crate::tasks::Tasks;
@@ -115,7 +115,7 @@ async fn to_member(node: &Arc<Node>, name: &Name, request: Request) -> Result<Re
 async fn gone(node: &Node, name: &Name, address: Address) {
     let id = node.system_db.status().nodes.iter().find(|(_, peer)| peer.name == name.as_str()).map(|(id, _)| *id);
     match id {
-        Some(id) => node.system_db.gone(id, &address.to_string(), LOST).await,
+        Some(id) => node.system_db.internal().gone(id, &address.to_string(), LOST).await,
         // The member is not in Raft yet, or not any more.
         None => std::future::pending().await,
     }

@@ -4,15 +4,15 @@ use axum::extract::Path;
 use microcluster_client::{Empty, RunningStatement, StatementKind};
 
 use crate::api::envelope::{ApiResponse, EMPTY};
+use crate::db::AsInternal;
 use crate::db::Database;
 use crate::db::activity::{Kind, Running, SLOW};
-use crate::db::methods::*;
 use crate::error::{Error, Result};
 use crate::state::State;
 
 /// GET `/core/1.0/database/activity`
 pub async fn activity_list(state: State) -> Result<ApiResponse<Vec<RunningStatement>>> {
-    Ok(ApiResponse(state.node()?.system_db.activity().await.into_iter().map(public).collect()))
+    Ok(ApiResponse(state.node()?.system_db.internal().activity().await.into_iter().map(public).collect()))
 }
 
 /// DELETE `/core/1.0/database/activity/{id}`
@@ -21,7 +21,7 @@ pub async fn statement_cancel(state: State, Path(id): Path<String>) -> Result<Ap
     let number = u32::from_str_radix(&id, 16).map_err(|_| {
         Error::bad_request(format!("{id:?} is not the id of a statement; see `microctl sql --running`"))
     })?;
-    if !node.system_db.cancel(number).await {
+    if !node.system_db.internal().cancel(number).await {
         return Err(Error::not_found(format!(
             "statement {id} is not running on a reachable member, or is already committed and cannot be cancelled"
         )));
@@ -32,7 +32,7 @@ pub async fn statement_cancel(state: State, Path(id): Path<String>) -> Result<Ap
 
 /// The writes in the cluster that take long.
 pub(super) async fn slow_writes(database: &Database) -> Vec<RunningStatement> {
-    let all = database.activity().await.into_iter();
+    let all = database.internal().activity().await.into_iter();
     all.filter(|(_, running)| running.kind != Kind::Read && running.elapsed > SLOW).map(public).collect()
 }
 

@@ -9,8 +9,7 @@ use microcluster_client::{SqlRequest, SqlResult, SqlResultType, SqlResults};
 use super::sql;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, Flags};
-use crate::db::methods::*;
-use crate::db::{DeclaredTypes, QueryResult, Value, written_rows};
+use crate::db::{AsInternal, DeclaredTypes, QueryResult, Value, written_rows};
 use crate::error::Result;
 use crate::state::State;
 use declared_types::Declared;
@@ -55,7 +54,7 @@ async fn declared_types(state: &State, text: &str, results: &[QueryResult]) -> V
     if columns.is_empty() {
         return Vec::new();
     }
-    node.app_db.declared_types(text, columns).await.unwrap_or_else(|e| {
+    node.app_db.internal().declared_types(text, columns).await.unwrap_or_else(|e| {
         tracing::warn!(
             error = %e,
             "cannot read the declared column types of a result; returning its values as stored"

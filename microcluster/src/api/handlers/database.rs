@@ -13,8 +13,7 @@ use crate::api::envelope::ApiResponse;
 use crate::api::extract::PathName;
 use crate::cluster::join::divergence_repair;
 use crate::cluster::{Node, divergence_check};
-use crate::db::methods::*;
-use crate::db::{self, PROTOCOL};
+use crate::db::{self, AsInternal, PROTOCOL};
 use crate::error::{Error, Result};
 use crate::state::State;
 
@@ -60,7 +59,7 @@ pub async fn upgrade_notice(state: State) -> Result<Response> {
 
 async fn serve(node: &Node, upgrade: OnUpgrade) {
     match upgrade.await {
-        Ok(upgraded) => node.system_db.serve_peer(Box::new(TokioIo::new(upgraded))).await,
+        Ok(upgraded) => node.system_db.internal().serve_peer(Box::new(TokioIo::new(upgraded))).await,
         Err(e) => tracing::debug!(error = %e, "cannot open a Raft transport"),
     }
 }
@@ -69,7 +68,7 @@ async fn serve(node: &Node, upgrade: OnUpgrade) {
 pub async fn database_verify(state: State) -> Result<ApiResponse<Verification>> {
     let node = state.node()?;
     let db::Comparison { verification, warnings } = divergence_check::verify(&node, &node.upgrades).await?;
-    let wrong: Vec<_> = verification.wrong().map(|(id, _, _)| *id).collect();
+    let wrong: Vec<_> = verification.internal().wrong().map(|(id, _, _)| *id).collect();
     let members = verification.members.into_iter().map(|(id, peer, verdict)| {
         let (verdict, mut detail) = match verdict {
             db::Verdict::Same => {
@@ -107,8 +106,8 @@ pub async fn progress_list(state: State) -> Result<ApiResponse<Vec<StepProgress>
         return Ok(ApiResponse(vec![step]));
     }
     let node = state.joined_node()?;
-    let mut members = node.system_db.steps_of_others().await;
-    members.insert(0, (node.name.to_string(), node.system_db.steps().list()));
+    let mut members = node.system_db.internal().steps_of_others().await;
+    members.insert(0, (node.name.to_string(), node.system_db.internal().steps().list()));
     let mut list = Vec::new();
     for (member, steps) in members {
         for step in steps {

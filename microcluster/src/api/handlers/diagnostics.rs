@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
-use crate::db::methods::*;
+use crate::db::AsInternal;
 use crate::error::{Error, Result};
 use crate::oidc::Issuers;
 use crate::state::{CpuProfiler, State};
@@ -28,12 +28,12 @@ pub async fn probe_run(state: State) -> Result<ApiResponse<MemberProbe>> {
         (node.known_members.failures.lock().clone(), node.hooks.runner.blocked());
     (probe.settings, probe.renewal_error) = (uniform_settings(&state), node.certificates.renewal_error());
     probe.certificate_mismatches = state.certificate_mismatches();
-    (probe.shortage, probe.large_wal) = (node.shortage(), node.system_db.wal_report());
-    probe.storage_errors = node.system_db.disk().failures();
+    (probe.shortage, probe.large_wal) = (node.shortage(), node.system_db.internal().wal_report());
+    probe.storage_errors = node.system_db.internal().disk().failures();
     probe.damage = node.damage().filter(|_| node.system_db.status().nodes.len() == 1);
-    probe.corruption = node.system_db.damage().reason().or_else(|| node.damage());
+    probe.corruption = node.system_db.internal().damage().reason().or_else(|| node.damage());
     probe.rebuild_obstacle = state.rebuild_obstacle();
-    probe.lag = node.system_db.lag().map(|lag| lag.to_string());
+    probe.lag = node.system_db.internal().lag().map(|lag| lag.to_string());
     Ok(ApiResponse(probe))
 }
 
@@ -70,7 +70,7 @@ pub async fn debug_show(state: State) -> Result<ApiResponse<BTreeMap<String, Val
     let cluster_settings = node.settings.get_local().await.map(|settings| json!(settings)).map_err(Error::from);
     let events = node.events.newest_local().await.map(|events| json!(events));
     let parts = [
-        ("raft", node.system_db.debug_state().await),
+        ("raft", node.system_db.internal().debug_state().await),
         ("settings", settings),
         ("cluster_settings", or_error(cluster_settings)),
         ("events", or_error(events)),

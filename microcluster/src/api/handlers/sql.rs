@@ -20,8 +20,9 @@ use crate::api::envelope::json_response;
 use crate::api::extract::{Body, Flags};
 use crate::api::internal_error_mapping::of_given_sql;
 use crate::backup::Restores;
-use crate::db::methods::*;
-use crate::db::{self, Contents, DUMP_BYTES_MAX, Database, QueryResult, Statement, WriteForm, written_rows};
+use crate::db::{
+    self, AsInternal, Contents, DUMP_BYTES_MAX, Database, QueryResult, Statement, WriteForm, written_rows,
+};
 use crate::error::{Error, Result};
 use crate::memory_budget::MemoryReservation;
 use crate::state::State;
@@ -118,14 +119,14 @@ async fn run_batch(
     is_chunk: bool,
 ) -> Result<Vec<QueryResult>> {
     let parts = statements.into_iter().map(part).collect::<Result<Vec<_>, _>>()?;
-    if !is_chunk || database.is_restricted() {
-        database.check_schema_change(&parts).await.map_err(of_given_sql)?;
+    if !is_chunk || database.internal().is_restricted() {
+        database.internal().check_schema_change(&parts).await.map_err(of_given_sql)?;
     }
     let database = with_timeout(database, flags)?;
     let form = if is_chunk { WriteForm::Chunk } else { WriteForm::Parts };
-    match key.filter(|_| !database.is_read_only()) {
+    match key.filter(|_| !database.internal().is_read_only()) {
         Some(key) => key.run(&database, parts, form).await,
-        None => database.write(parts, form.into()).await.map_err(of_given_sql),
+        None => database.internal().write(parts, form.into()).await.map_err(of_given_sql),
     }
 }
 
@@ -145,9 +146,9 @@ pub(super) async fn run(
         Consistency::Local => db::Consistency::Local,
     };
     let text = Statement { sql: request.query, parameters: values(request.parameters)? };
-    database.check_schema_change(std::slice::from_ref(&text)).await.map_err(of_given_sql)?;
+    database.internal().check_schema_change(std::slice::from_ref(&text)).await.map_err(of_given_sql)?;
     let database = with_timeout(database, flags)?;
-    match key.filter(|_| !database.is_read_only()) {
+    match key.filter(|_| !database.internal().is_read_only()) {
         Some(key) => Box::pin(key.run(&database, vec![text], WriteForm::Parts)).await,
         None => database.sql(&text.sql, text.parameters, consistency).await.map_err(of_given_sql),
     }
@@ -158,9 +159,11 @@ fn with_timeout(database: Database, flags: &Flags) -> Result<Database> {
     match flags.number("timeout_ms")? {
         None => Ok(database),
         Some(0) => Err(Error::bad_request("timeout_ms must be greater than 0; every write has a deadline")),
-        Some(millis) if millis > RESTRICTED_TIMEOUT_MS_MAX && database.is_restricted() => Err(Error::forbidden(
-            format!("only admins may set a timeout above {RESTRICTED_TIMEOUT_MS_MAX} ms, because other writes wait"),
-        )),
+        Some(millis) if millis > RESTRICTED_TIMEOUT_MS_MAX && database.internal().is_restricted() => {
+            Err(Error::forbidden(format!(
+                "only admins may set a timeout above {RESTRICTED_TIMEOUT_MS_MAX} ms, because other writes wait"
+            )))
+        }
         Some(millis) => Ok(database.with_timeout(Duration::from_millis(millis))),
     }
 }
@@ -179,7 +182,7 @@ pub async fn database_dump(state: State, CallerDatabase(database): CallerDatabas
     if !flags.has("stream") {
         return dump(&database, contents.schema_only).await;
     }
-    let chunks = database.dump_stream(contents).await?;
+    let chunks = database.internal().dump_stream(contents).await?;
     // An error closes the connection before the end of the answer, so that the client sees that it is incomplete.
     let chunks = stream::unfold(chunks, |mut chunks| async { chunks.recv().await.map(|chunk| (chunk, chunks)) });
     Ok(([(CONTENT_TYPE, "application/sql")], axum::body::Body::from_stream(chunks)).into_response())
@@ -191,7 +194,7 @@ pub async fn dump(database: &Database, schema_only: bool) -> Result<Response> {
     let mut json = serde_json::to_vec(&Envelope::success(SqlDump::default())).map_err(unencodable)?;
     // The text is the last field.
     let end = json.split_off(json.len() - r#""}}"#.len());
-    let mut chunks = database.dump_stream(Contents { schema_only, ..Contents::default() }).await?;
+    let mut chunks = database.internal().dump_stream(Contents { schema_only, ..Contents::default() }).await?;
     let (mut size, mut memory) = (0, MemoryReservation::new());
     while let Some(chunk) = chunks.recv().await {
         let chunk = chunk?;

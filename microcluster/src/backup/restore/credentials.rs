@@ -139,7 +139,7 @@ pub(super) fn replace_rows(file: &Path, current: &[Rows]) -> rusqlite::Result<Re
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::db::methods::*;
+    use crate::db::AsInternal;
     use crate::db::{Consistency, RestoreParameters};
     use microcluster_db::internal::harness::Cluster;
 
@@ -150,7 +150,7 @@ mod tests {
         let current = "CREATE TABLE keys(name TEXT PRIMARY KEY, key BLOB, added_later);
             INSERT INTO keys VALUES ('kept', x'01', 1), ('revoked during', NULL, 2)";
         db.sql(current, vec![], Consistency::Linearizable).await.unwrap();
-        let file = db.restore_file();
+        let file = db.internal().restore_file();
         let old =
             "CREATE TABLE keys(name TEXT PRIMARY KEY, key BLOB); INSERT INTO keys VALUES ('revoked before', x'03')";
         Connection::open(file.path()).unwrap().execute_batch(old).unwrap();
@@ -159,7 +159,7 @@ mod tests {
 
         db.execute("DELETE FROM keys WHERE name = 'revoked during'", ()).await.unwrap();
         let restore_parameters = RestoreParameters { file: 0, schema: Vec::new(), counters: guards, then: Vec::new() };
-        db.restore(file, restore_parameters, |_| ()).await.unwrap();
+        db.internal().restore(file, restore_parameters, |_| ()).await.unwrap();
         let names = db.query(Consistency::Linearizable, "SELECT name || hex(key) FROM keys", (), |row| row.get(0));
         let names: Vec<String> = names.await.unwrap();
         assert_eq!(names, ["kept01"]);

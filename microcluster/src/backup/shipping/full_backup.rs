@@ -10,8 +10,7 @@ use super::status::Work;
 use super::{RETRY_DELAY, ShipError, Shipper, sleep_unless_requested};
 use crate::backup::bucket::{Full, timestamp};
 use crate::backup::create::{CreateError, check_source, take};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, level};
+use crate::db::{self, AsInternal, Consistency, level};
 
 /// The longest time between two listings of the log.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(3600);
@@ -51,7 +50,7 @@ impl Shipper<'_> {
         let (db, schedule) = (&self.node.system_db, &self.shipping.schedule);
         let Some(fulls) = self.own_fulls(books).await? else { return Ok(Duration::ZERO) };
         self.check_fulls(books, &fulls);
-        let (old, kept) = fulls.split_at(expired(&fulls, schedule, db.now_ms()));
+        let (old, kept) = fulls.split_at(expired(&fulls, schedule, db.internal().now_ms()));
         books.ledger.fulls = kept.iter().map(|full| full.object.name.clone()).collect();
         self.save(books).await;
         // Also before a backup, because the bucket may be full. That backup matters more than a failed deletion.
@@ -61,7 +60,7 @@ impl Shipper<'_> {
         if let Some(newest) = newest {
             self.note_full(newest.made_at_ms);
         }
-        let age_ms = newest.filter(|full| full.level == level).map(|full| db.now_ms() - full.made_at_ms);
+        let age_ms = newest.filter(|full| full.level == level).map(|full| db.internal().now_ms() - full.made_at_ms);
         let age = age_ms.filter(|age| *age > -AHEAD_MAX_MS).map(|age| Duration::from_millis(age.max(0).unsigned_abs()));
         let gap_since = self.check_log(books, kept).await?;
         let left = age.and_then(|age| schedule.interval.checked_sub(age)).filter(|left| !left.is_zero());

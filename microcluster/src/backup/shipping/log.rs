@@ -13,8 +13,7 @@ use super::status::Work;
 use super::{BACKOFF, IDLE_INTERVAL, ShipError, Shipper, Shipping, sleep_unless_requested};
 use crate::backup::bucket::{Part, Run};
 use crate::cluster::Node;
-use crate::db::methods::*;
-use crate::db::{LogChunk, LogHold};
+use crate::db::{AsInternal, LogChunk, LogHold};
 use crate::tasks::blocking;
 
 /// The approximate limit for the entries in one segment.
@@ -61,7 +60,7 @@ impl Shipper<'_> {
         let (mut requests, mut served) = (self.shipping.requests.subscribe(), 0);
         loop {
             hold.keep_from(sent.index);
-            let (log_bytes, request) = (self.node.system_db.log_bytes(), *requests.borrow_and_update());
+            let (log_bytes, request) = (self.node.system_db.internal().log_bytes(), *requests.borrow_and_update());
             let next = self.send_due(&mut sent, request > served).await;
             self.shipping.note(Work::Log, request, next.as_ref().err());
             if let Some(until_ms) = sent.until_ms.filter(|_| self.has_full.is_cancelled()) {
@@ -90,7 +89,7 @@ impl Shipper<'_> {
             return Ok(Next::Wait);
         }
         // In this order, so that the entries include all writes that were acknowledged before this time.
-        let now_ms = db.now_ms();
+        let now_ms = db.internal().now_ms();
         db.linearize().await?;
         let applied = *db.applied_index_watch().borrow();
         self.shipping.send_part(self.node, self.run, sent, applied, Some(now_ms)).await
@@ -100,7 +99,7 @@ impl Shipper<'_> {
     async fn wait_for_entries(&self, log_bytes: u64, requests: &mut watch::Receiver<u64>) {
         let grown = async {
             // A log that has shrunk was compacted, so its size says nothing about the new entries.
-            while self.node.system_db.log_bytes().abs_diff(log_bytes) < UNSENT_BYTES_MAX {
+            while self.node.system_db.internal().log_bytes().abs_diff(log_bytes) < UNSENT_BYTES_MAX {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
         };
@@ -122,11 +121,11 @@ impl Shipping {
         applied: u64,
         complete_ms: Option<i64>,
     ) -> Result<Next, ShipError> {
-        let Some(chunk) = node.system_db.log_chunk(sent.index, applied, PART_BYTES).await? else {
+        let Some(chunk) = node.system_db.internal().log_chunk(sent.index, applied, PART_BYTES).await? else {
             return Ok(Next::EndRun);
         };
         let LogChunk { bytes, last, last_digest, last_time_ms, restore_time_ms } = chunk;
-        let now_ms = complete_ms.unwrap_or_else(|| node.system_db.now_ms());
+        let now_ms = complete_ms.unwrap_or_else(|| node.system_db.internal().now_ms());
         let last_time_ms = last_time_ms.or(sent.until_ms).unwrap_or(0).min(now_ms);
         let (next, until_ms) = match restore_time_ms {
             Some(time_ms) => (Next::EndRun, time_ms.min(now_ms)),

@@ -7,7 +7,7 @@ use super::retention::expired;
 use super::{ShipError, Shipper, Shipping, sleep_unless_requested};
 use crate::backup::bucket::{Coverage, Full, Owner, timestamp};
 use crate::backup::cluster_identity::{Identity, random_id};
-use crate::db::methods::*;
+use crate::db::AsInternal;
 use crate::s3::Object;
 
 /// The leader lists the full backups once per this many checks of the owner.
@@ -118,7 +118,7 @@ impl Shipper<'_> {
         let mut all = listed.to_vec();
         all.extend(absent.filter_map(|name| Full::parse(Object { name: name.clone(), bytes: 0 })));
         all.sort_by_key(|full| (full.run, full.index, full.made_at_ms));
-        let kept = &all[expired(&all, &self.shipping.schedule, self.node.system_db.now_ms())..];
+        let kept = &all[expired(&all, &self.shipping.schedule, self.node.system_db.internal().now_ms())..];
         let lost: Vec<&Full> = kept.iter().filter(|full| !is_listed(&full.object.name)).collect();
         let what = match lost[..] {
             [] => return,
@@ -182,6 +182,6 @@ impl Shipper<'_> {
     }
 
     fn now(&self) -> Timestamp {
-        timestamp(self.node.system_db.now_ms() / 1000 * 1000)
+        timestamp(self.node.system_db.internal().now_ms() / 1000 * 1000)
     }
 }

@@ -10,7 +10,7 @@ use super::{ShipError, Shipper, Shipping};
 use crate::backup::bucket::{Encryption, Full, Owner, Part, Run, timestamp};
 use crate::backup::cluster_identity::{Identity, first_term, random_id};
 use crate::cluster::Node;
-use crate::db::methods::*;
+use crate::db::AsInternal;
 use crate::state::State;
 
 /// Each restore leaves a gap until its full backup. A longer one is reported: S3 was unavailable, or the copy is slow.
@@ -145,11 +145,13 @@ impl Shipping {
         // The digest of a segment depends on the key.
         let has_same_key = self.bucket.has_same_key(&full.object).await?;
         let Some(last) = last.filter(|_| has_same_key) else { return Ok(Fit::Unknown) };
-        let Some(entry) = node.system_db.log_chunk(last.last, last.last, 0).await? else { return Ok(Fit::Unknown) };
+        let Some(entry) = node.system_db.internal().log_chunk(last.last, last.last, 0).await? else {
+            return Ok(Fit::Unknown);
+        };
         if Part::digest_of(&entry.last_digest, self.bucket.key_id()) != last.digest {
             return Ok(Fit::Diverged);
         }
-        Ok(match node.system_db.log_chunk(last.last, applied, 0).await? {
+        Ok(match node.system_db.internal().log_chunk(last.last, applied, 0).await? {
             None => Fit::Unknown,
             Some(next) if next.restore_time_ms.is_some() && next.last == last.last => Fit::Restored,
             Some(_) => Fit::Follows(run, last.last),

@@ -13,8 +13,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::{Liveness, RoleChanges};
 use crate::cluster::tables::departures::Roster;
 use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
-use crate::db::methods::*;
-use crate::db::{Consistency, Database, Level, ResponseTimeout};
+use crate::db::{AsInternal, Consistency, Database, Level, ResponseTimeout};
 use crate::error::Error;
 
 /// Timeouts for a member that stops answering while it runs a hook.
@@ -141,7 +140,7 @@ impl HookCalls {
     /// later. The join fails if the hook fails or times out on a member that is alive.
     pub async fn on_new_member(&self, rows: &[MemberRow], joiner: &MemberRow) -> Result<(), HookError> {
         let hook = Hook::OnNewMember(NewMemberHook { new_member: joiner.identity.clone() });
-        let join = self.system_db.has_version(Level::EXACT_COMMITS).then_some(joiner.join);
+        let join = self.system_db.internal().has_version(Level::EXACT_COMMITS).then_some(joiner.join);
         let others = rows.iter().filter(|row| row.role.is_full() && row.id != joiner.id);
         let calls = others.map(async |row| {
             self.wait_for_post_join(row).await;

@@ -7,8 +7,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use super::calls::{HookCalls, HookError};
-use crate::db::methods::*;
-use crate::db::{self, Level};
+use crate::db::{self, AsInternal, Level};
 use crate::tasks::Tasks;
 
 /// Why a heartbeat round failed.
@@ -30,7 +29,7 @@ pub(crate) async fn send_heartbeats(hooks: Arc<HookCalls>, interval: Duration, t
             () = tasks.stopping() => return,
             () = tokio::time::sleep(interval) => {}
         }
-        if !hooks.system_db.status().is_leader() || !hooks.system_db.has_version(Level::FLOOR) {
+        if !hooks.system_db.status().is_leader() || !hooks.system_db.internal().has_version(Level::FLOOR) {
             hooks.liveness.forget_heartbeats();
             continue;
         }

@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::local::LocalMember;
 use crate::cluster::tables::abandoned_joins::{self, AbandonedJoin};
 use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Level};
+use crate::db::{self, AsInternal, Consistency, Level};
 use crate::state_dir::{FileError, MODE_PUBLIC, failed, read_file, write_file};
 use crate::tasks::{TaskLost, blocking};
 
@@ -179,7 +178,7 @@ impl KnownMembers {
     /// Loads the record. A missing one starts as the members in the local replica. Does nothing until the cluster
     /// stores departures.
     pub async fn load(&self) -> Result<(), RecordError> {
-        if self.record.lock().is_some() || !self.local.system_db.has_version(Level::EXACT_COMMITS) {
+        if self.record.lock().is_some() || !self.local.system_db.internal().has_version(Level::EXACT_COMMITS) {
             return Ok(());
         }
         let _turn = self.turn.lock().await;

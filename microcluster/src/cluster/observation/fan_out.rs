@@ -8,8 +8,7 @@ use microcluster_client::{Client, Empty, Error};
 
 use crate::cluster::local::LocalMember;
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::db::methods::*;
-use crate::db::{Consistency, NodeId, ResponseTimeout};
+use crate::db::{AsInternal, Consistency, NodeId, ResponseTimeout};
 use crate::error::Chain;
 
 /// Timeouts of a ping when the next step depends on the answer.
@@ -64,7 +63,11 @@ impl LocalMember {
 
     /// Whether a member answers a new ping.
     pub async fn responds(&self, row: &MemberRow) -> bool {
-        self.system_db.is_there(row.id, &row.identity.address.to_string(), self.lengthened(ALIVE)).await.is_ok()
+        self.system_db
+            .internal()
+            .is_there(row.id, &row.identity.address.to_string(), self.lengthened(ALIVE))
+            .await
+            .is_ok()
     }
 
     /// Runs `work`, which needs another member. Returns `None` as soon as that member stops answering.
@@ -78,7 +81,7 @@ impl LocalMember {
         tokio::select! {
             biased;
             done = work => Some(done),
-            () = self.system_db.gone(row.id, &address, self.lengthened(patience)) => None,
+            () = self.system_db.internal().gone(row.id, &address, self.lengthened(patience)) => None,
         }
     }
 }

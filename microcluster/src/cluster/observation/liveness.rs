@@ -23,8 +23,7 @@ use self::stalled_disk::{Progress, StalledDisks};
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::fan_out::ALIVE;
 use crate::cluster::tables::members::MemberRow;
-use crate::db::methods::*;
-use crate::db::{Database, NodeId};
+use crate::db::{AsInternal, Database, NodeId};
 
 /// A silent member that has asked something within this time reaches this one.
 const HEARD_TIME: Duration = Duration::from_secs(30);
@@ -160,7 +159,8 @@ impl Liveness {
     pub async fn is_alive(&self, row: &MemberRow) -> bool {
         let (address, silence) = (row.identity.address.to_string(), self.local.lengthened(ALIVE).silence);
         // It has missed several heartbeats, and all of Raft's requests since.
-        if self.unreachable().contains(&row.id) && self.system_db.is_unresponsive(row.id, &address, silence) {
+        if self.unreachable().contains(&row.id) && self.system_db.internal().is_unresponsive(row.id, &address, silence)
+        {
             return false;
         }
         self.local.responds(row).await

@@ -7,8 +7,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::cluster::local::LocalMember;
 use crate::cluster::operations::upgrade::Upgrades;
-use crate::db::methods::*;
-use crate::db::{self, Comparison, Verdict};
+use crate::db::{self, AsInternal, Comparison, Verdict};
 use crate::tasks::Tasks;
 
 /// The longest time from a start to the first comparison, so that a daemon that restarts every day compares too.
@@ -46,14 +45,14 @@ pub(crate) async fn detect_divergence(
 /// Checks and compares the data of all members, and has those rebuilt that are corrupt or differ from the majority.
 pub async fn verify(local: &LocalMember, upgrades: &Upgrades) -> Result<Comparison, db::Error> {
     let was_upgrading = upgrades.applies_differently().await?;
-    let mut comparison = local.system_db.compare(!was_upgrading).await?;
+    let mut comparison = local.system_db.internal().compare(!was_upgrading).await?;
     if was_upgrading || upgrades.applies_differently().await? {
         let reason = "members may differ until the upgrade is complete, because their versions of SQLite differ";
-        comparison.verification.excuse(reason);
+        comparison.verification.internal_mut().excuse(reason);
     }
     if let Some(findings) = comparison.warnings.get(&local.id) {
         tracing::warn!(findings, "SQLite's integrity check has findings that ordinary SQL can cause");
     }
-    local.system_db.condemn(&comparison.verification).await;
+    local.system_db.internal().condemn(&comparison.verification).await;
     Ok(comparison)
 }

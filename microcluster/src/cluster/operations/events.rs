@@ -10,8 +10,7 @@ use microcluster_client::{ClusterEvent, EventKind, Name};
 use crate::changes::{FollowError, Follower, History};
 use crate::cluster::local::LocalMember;
 use crate::cluster::tables::schema;
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Database, Level, PingError, ResponseTimeout};
+use crate::db::{self, AsInternal, Consistency, Database, Level, PingError, ResponseTimeout};
 use crate::error::Error;
 use crate::events::{self, StoredEvent, TABLE};
 
@@ -86,7 +85,7 @@ impl Events {
     }
 
     fn is_enabled(&self) -> bool {
-        self.system_db.has_version(Level::FLOOR)
+        self.system_db.internal().has_version(Level::FLOOR)
     }
 
     /// Adds an event for each term in which this member leads.
@@ -120,7 +119,8 @@ impl Events {
         let last_leader =
             self.system_db.status().nodes.into_iter().find(|(_, peer)| Some(&*peer.name) == name.as_deref());
         if let Some((id, peer)) = last_leader
-            && let Err(PingError::Silent { .. }) = self.system_db.is_there(id, &peer.address, LAST_LEADER_TIMEOUT).await
+            && let Err(PingError::Silent { .. }) =
+                self.system_db.internal().is_there(id, &peer.address, LAST_LEADER_TIMEOUT).await
         {
             let sql = "INSERT OR IGNORE INTO core_cluster_silent
                        SELECT name FROM core_cluster_members WHERE name = ?1 AND role <> 'leaving'";

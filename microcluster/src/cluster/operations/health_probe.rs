@@ -15,8 +15,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::observation::fan_out;
 use crate::cluster::operations::upgrade::Upgrades;
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Database, ResponseTimeout, Statement};
+use crate::db::{self, AsInternal, Consistency, Database, ResponseTimeout, Statement};
 
 /// How long a confirmed write counts as evidence.
 const EVIDENCE_LIFETIME: Duration = Duration::from_secs(5);
@@ -102,7 +101,7 @@ impl HealthProbe {
         let address = row.identity.address.to_string();
         let ping = async || {
             let sent_at = Instant::now();
-            self.system_db.is_there(row.id, &address, PING).await.map(|_| sent_at.elapsed())
+            self.system_db.internal().is_there(row.id, &address, PING).await.map(|_| sent_at.elapsed())
         };
         match ping().await {
             Ok(first) => ProbeResult::succeeded(ping().await.map_or(first, |second| second.min(first))),

@@ -7,8 +7,7 @@ use microcluster_client::Name;
 use crate::cluster::local::LocalMember;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::cluster::tables::settings;
-use crate::db::methods::*;
-use crate::db::{self, Consistency, NodeId, Unfit};
+use crate::db::{self, AsInternal, Consistency, NodeId, Unfit};
 
 /// Why a member was not made the leader.
 #[derive(Debug, thiserror::Error)]
@@ -47,17 +46,17 @@ pub async fn make_leader(local: &LocalMember, name: Name) -> Result<(), LeaderEr
     if !preferred.is_empty() && !preferred.contains(&id) {
         return Err(LeaderError::OtherDomain { name, domain });
     }
-    if let Err(reason) = local.system_db.check_successor(id).await {
+    if let Err(reason) = local.system_db.internal().check_successor(id).await {
         return Err(LeaderError::Unfit { name, reason });
     }
     tracing::info!(to = %name, "transferring leadership at an operator's request");
-    if local.system_db.make_leader(id).await? == id { Ok(()) } else { Err(LeaderError::Lost { name }) }
+    if local.system_db.internal().make_leader(id).await? == id { Ok(()) } else { Err(LeaderError::Lost { name }) }
 }
 
 /// Tells Raft which members are in the preferred failure domain, from the local replica.
 pub(super) async fn update_preferred_leaders(local: &LocalMember) -> Result<(), db::Error> {
     let (rows, domain) = rows_and_leader_domain(local, Consistency::Local).await?;
-    local.system_db.prefer_leaders(in_domain(&rows, domain));
+    local.system_db.internal().prefer_leaders(in_domain(&rows, domain));
     Ok(())
 }
 

@@ -30,8 +30,7 @@ use crate::cluster::operations::membership::role_assignment::{Candidate, Candida
 use crate::cluster::operations::settings::SettingsStore;
 use crate::cluster::tables::members::{self, MemberRow, RowRole};
 use crate::cluster::tables::tokens;
-use crate::db::methods::*;
-use crate::db::{self, Database, NodeId};
+use crate::db::{self, AsInternal, Database, NodeId};
 
 /// How long a join or a removal may wait for others, or for a transaction that holds the write lock.
 pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -68,7 +67,11 @@ impl MembershipChanges {
         pending_timeout: Duration,
     ) -> MembershipChanges {
         MembershipChanges {
-            system_db: local.system_db.with_timeouts(db::WriteTimeouts::default().queue(QUEUE_TIMEOUT)).core(),
+            system_db: local
+                .system_db
+                .with_timeouts(db::WriteTimeouts::default().queue(QUEUE_TIMEOUT))
+                .internal()
+                .core(),
             local,
             liveness,
             trust_refresher,
@@ -89,7 +92,7 @@ impl MembershipChanges {
         if status.voters == voters && !status.is_joint {
             return Ok(());
         }
-        self.system_db.set_voters(voters).await
+        self.system_db.internal().set_voters(voters).await
     }
 
     /// Gives a joiner that has caught up its role. The role in the row changes last, so that a retry finds the row of a
@@ -152,7 +155,7 @@ impl MembershipChanges {
             // The joiner deletes its log after this, so a next leader must not have given it a vote meanwhile.
             self.roster_as_leader().await?;
             if self.system_db.status().nodes.contains_key(&id) {
-                self.system_db.remove_node(id).await?;
+                self.system_db.internal().remove_node(id).await?;
             }
         }
         self.trust_refresher.refresh().await?;

@@ -9,8 +9,7 @@ use rusqlite::Connection;
 
 use crate::cluster::operations::upgrade::Upgrades;
 use crate::cluster::tables::schema;
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Counter, Database, Statement, Transaction};
+use crate::db::{self, AsInternal, Consistency, Counter, Database, Statement, Transaction};
 use crate::error::Chain;
 
 /// How far AUTOINCREMENT is advanced. Less than other counters, because applications display these numbers.
@@ -57,7 +56,7 @@ pub(crate) fn jump_ahead(db: &Connection) -> rusqlite::Result<()> {
     if schema::has_table(db, "core_cluster_counters")? {
         let noted = db.prepare(SELECT)?.query_map((), |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
         for counter in noted.iter().filter_map(|text| serde_json::from_str::<Counter>(text).ok()) {
-            for Statement { sql, parameters } in counter.jump_far(db)? {
+            for Statement { sql, parameters } in counter.internal().jump_far(db)? {
                 db.execute(&sql, rusqlite::params_from_iter(parameters))?;
             }
         }

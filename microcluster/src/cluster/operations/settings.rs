@@ -19,8 +19,7 @@ use crate::cluster::tables::settings::{
     set_first, stored, upgrade_without_after,
 };
 use crate::config::{RoleCounts, RoleFlags};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Database, Level};
+use crate::db::{self, AsInternal, Consistency, Database, Level};
 
 /// Why the settings were not changed or read.
 #[derive(Debug, thiserror::Error)]
@@ -163,7 +162,7 @@ impl SettingsStore {
 
     /// The name in the local replica, because people need it most when the cluster has no quorum.
     pub async fn cluster_name(&self) -> Result<Option<ClusterName>, db::Error> {
-        if !self.system_db.has_version(Level::FLOOR) {
+        if !self.system_db.internal().has_version(Level::FLOOR) {
             return Ok(None);
         }
         let sql = "SELECT value FROM core_cluster_settings WHERE name = 'name'";

@@ -13,8 +13,7 @@ use tokio::time::Instant;
 use crate::cluster::local::LocalMember;
 use crate::cluster::operations::divergence_check;
 use crate::cluster::operations::upgrade::Upgrades;
-use crate::db::methods::*;
-use crate::db::{self, Findings, Verdict};
+use crate::db::{self, AsInternal, Findings, Verdict};
 
 /// How long the same mismatches are not compared again.
 const COMPARISON_LIFETIME: Duration = Duration::from_secs(60);
@@ -35,8 +34,8 @@ impl SourceCheck {
     /// Reads the whole replica. Fails with [`db::Error::Damaged`] if it is corrupt, or has lost a file.
     pub async fn run(&self) -> Result<(), db::Error> {
         let system_db = &self.local.system_db;
-        system_db.check_files().await?;
-        let findings = system_db.replica_check().run().await?;
+        system_db.internal().check_files().await?;
+        let findings = system_db.internal().replica_check().run().await?;
         if !findings.mismatches.is_empty() {
             let mut compared = self.compared.lock().await;
             if !compared.as_ref().is_some_and(|(known, at)| *known == findings && at.elapsed() < COMPARISON_LIFETIME) {
@@ -44,16 +43,16 @@ impl SourceCheck {
                 *compared = Some((findings, Instant::now()));
             }
         }
-        system_db.damage().reason().map_or(Ok(()), |message| Err(db::Error::Damaged { message }))
+        system_db.internal().damage().reason().map_or(Ok(()), |message| Err(db::Error::Damaged { message }))
     }
 
     /// Compares the replicas whenever a background check finds new mismatches.
     pub async fn compare_mismatches(self: Arc<Self>) {
         let (system_db, mut known) = (&self.local.system_db, Findings::default());
         loop {
-            known = system_db.replica_check().other_mismatches(&known).await;
+            known = system_db.internal().replica_check().other_mismatches(&known).await;
             let mut backoff = BACKOFF;
-            while !known.mismatches.is_empty() && !system_db.damage().is_known() {
+            while !known.mismatches.is_empty() && !system_db.internal().damage().is_known() {
                 match self.compare().await {
                     Ok(true) => break,
                     Ok(false) => {}

@@ -38,8 +38,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::operations::membership::{Announcer, MembershipChanges};
 use crate::cluster::tables::schema::INTERNAL;
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Database, Level, ModuleSchemas, SchemaUpdate, Upgrade};
+use crate::db::{self, AsInternal, Consistency, Database, Level, ModuleSchemas, SchemaUpdate, Upgrade};
 
 pub(crate) use absent_members::LeaveOutError;
 pub(crate) use coordinator::coordinate_upgrades;
@@ -175,7 +174,10 @@ impl Upgrades {
         announcer: Arc<Announcer>,
         parts: UpgradeParts,
     ) -> Upgrades {
-        parts.app_db.set_journals(parts.external_schema.iter().chain(parts.module_schemas.values().flatten()));
+        parts
+            .app_db
+            .internal()
+            .set_journals(parts.external_schema.iter().chain(parts.module_schemas.values().flatten()));
         Upgrades {
             system_db: local.system_db.clone(),
             local,
@@ -342,7 +344,10 @@ impl Upgrades {
     /// Applies the schema updates of a new cluster.
     pub async fn apply_first_migrations(&self) -> Result<(), db::Error> {
         let to = self.local.versions.level();
-        self.system_db.upgrade(self.updates(Level { internal: to.internal, ..Level::default() }, to)).await?;
+        self.system_db
+            .internal()
+            .upgrade(self.updates(Level { internal: to.internal, ..Level::default() }, to))
+            .await?;
         self.create_feeds().await?;
         self.refresh().await.map(|_| ())
     }
@@ -354,10 +359,10 @@ impl Upgrades {
         let to = Level { external: 0, ..self.local.versions.level() };
         let from = Level { internal: to.internal, ..Level::default() };
         // A restore keeps the modules' credentials, so their tables come first, unless they need the application's.
-        match self.system_db.upgrade(self.updates(from.clone(), to.clone())).await {
+        match self.system_db.internal().upgrade(self.updates(from.clone(), to.clone())).await {
             Err(db::Error::Sql { .. }) => {
                 let to = Level { modules: from.modules.clone(), ..to };
-                self.system_db.upgrade(self.updates(from, to)).await?
+                self.system_db.internal().upgrade(self.updates(from, to)).await?
             }
             applied => applied?,
         };

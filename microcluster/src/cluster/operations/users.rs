@@ -25,8 +25,7 @@ use microcluster_client::{
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::tables::schema;
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Database, Level, Transaction};
+use crate::db::{self, AsInternal, Consistency, Database, Level, Transaction};
 use crate::error::Chain;
 use crate::join_token;
 
@@ -236,7 +235,7 @@ impl Users {
     /// Identifies a user as the owner of idempotency keys. It differs from that of each earlier user with this name.
     pub async fn key_owner(&self, user: &User) -> Result<String, db::Error> {
         let (name, sql) = (user.full_name(), "SELECT name || '#' || id FROM core_cluster_user_ids WHERE name = ?1");
-        if self.system_db.has_version(Level::FAIR_LOCK)
+        if self.system_db.internal().has_version(Level::FAIR_LOCK)
             && let Some(owner) = self.system_db.query_row(Consistency::Local, sql, [name], |row| row.get(0)).await?
         {
             return Ok(owner);
@@ -274,7 +273,7 @@ impl Users {
 
     /// Whether the cluster has the tables of users.
     fn is_enabled(&self) -> bool {
-        self.system_db.has_version(schema::users_version())
+        self.system_db.internal().has_version(schema::users_version())
     }
 }
 

@@ -3,8 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use crate::aligned_timers::due;
-use crate::db::methods::*;
-use crate::db::{Database, DiskSpace, NodeId, StateSize};
+use crate::db::{AsInternal, Database, DiskSpace, NodeId, StateSize};
 use crate::error::Chain;
 use crate::tasks::Tasks;
 
@@ -22,7 +21,7 @@ const VACUUM: &str = "vacuum its database";
 
 /// Makes the database smaller when much of the file is unused, and it is this member's turn or its disk is nearly full.
 pub(crate) async fn vacuum_when_due(system_db: Database, id: NodeId, tasks: Tasks) {
-    let (mut space, disk) = (system_db.space(), system_db.disk());
+    let (mut space, disk) = (system_db.internal().space(), system_db.internal().disk());
     let mut pause = URGENT_INTERVAL;
     loop {
         let urgent = async {
@@ -42,13 +41,13 @@ pub(crate) async fn vacuum_when_due(system_db: Database, id: NodeId, tasks: Task
         if !is_urgent && !disk.is_failing(VACUUM) && !is_turn(now, &nodes, id) {
             continue;
         }
-        let Ok(before) = system_db.state_size().await else { continue };
+        let Ok(before) = system_db.internal().state_size().await else { continue };
         if !is_worth_it(before, is_urgent) {
             disk.note_success(VACUUM);
             pause = URGENT_INTERVAL;
             continue;
         }
-        let shrunk = system_db.shrink().await;
+        let shrunk = system_db.internal().shrink().await;
         pause = if shrunk.is_ok() { URGENT_INTERVAL } else { (pause * 2).min(LOOK_INTERVAL) };
         match shrunk {
             Err(e) if e.is_storage_error() => {

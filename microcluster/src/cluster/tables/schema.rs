@@ -383,9 +383,9 @@ fn version_of(update: &str) -> u64 {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 pub(crate) async fn database() -> (microcluster_db::internal::harness::Cluster, crate::db::Database) {
-    use crate::db::methods::*;
+    use crate::db::AsInternal;
     let cluster = microcluster_db::internal::harness::Cluster::new(1).await;
-    let db = cluster.db(1).core();
+    let db = cluster.db(1).internal().core();
     for update in INTERNAL {
         db.sql(update, vec![], crate::db::Consistency::Linearizable).await.unwrap();
     }

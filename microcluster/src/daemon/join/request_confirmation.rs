@@ -12,7 +12,7 @@ use super::contacts;
 use crate::cluster::join::{Claim, JoinRecord};
 use crate::cluster::{Confirmation, HookRejection, Node};
 use crate::daemon::hedged_calls::NEXT_CALL_AFTER;
-use crate::db::methods::*;
+use crate::db::AsInternal;
 use crate::db::progress::Progress;
 use crate::error::Chain;
 use crate::state::InitError;
@@ -87,7 +87,7 @@ pub(super) async fn request_confirmation(
 }
 
 fn report(record: &JoinRecord, node: &Node) {
-    match node.system_db.steps().list().pop() {
+    match node.system_db.internal().steps().list().pop() {
         Some(Progress { error: Some(error), .. }) => tracing::warn!(error, "this joiner cannot receive a snapshot"),
         Some(step) => tracing::info!(step.done_bytes, step.total_bytes, "the join is waiting for its snapshot"),
         None if node.system_db.status().has_quorum => tracing::info!("the join is waiting for the log or for hooks"),

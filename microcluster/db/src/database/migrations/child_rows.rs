@@ -3,9 +3,9 @@
 use microcluster_client::sql::statements;
 
 use super::{SchemaUpdate, Update};
-use crate::database::methods::*;
 use crate::sql::{Pragma, Setting, contains};
 use crate::state::rebuild_marker;
+use crate::support::internal_handle::AsInternal;
 
 /// What a table rebuild does to the rows whose foreign keys have an `ON DELETE` action. See
 /// [`SchemaUpdate::child_rows`].
@@ -24,7 +24,7 @@ pub enum ChildRows {
 
 /// Surrounds each migration with the statements that enforce its [`ChildRows`]. Only migrations have names.
 pub(super) fn enforce(steps: Vec<SchemaUpdate>) -> Vec<SchemaUpdate> {
-    let may_drop = steps.iter().any(|step| step.text().is_none_or(|text| contains(text, "DROP")));
+    let may_drop = steps.iter().any(|step| step.internal().text().is_none_or(|text| contains(text, "DROP")));
     let mut all = Vec::new();
     for mut step in steps {
         if may_drop && let Some(name) = step.name.as_deref() {
@@ -34,7 +34,7 @@ pub(super) fn enforce(steps: Vec<SchemaUpdate>) -> Vec<SchemaUpdate> {
             all.push(step);
             continue;
         }
-        if let Some(text) = step.text() {
+        if let Some(text) = step.internal().text() {
             step.update = Update::Sql(without_enabling_keys(text).into());
         }
         all.extend(["PRAGMA foreign_keys = OFF".into(), step, "PRAGMA foreign_keys = ON".into()]);

@@ -1,8 +1,8 @@
 //! Names the migration in an error.
 
 use super::{SchemaUpdate, UPDATE_END};
-use crate::database::methods::*;
 use crate::entry::Error;
+use crate::support::internal_handle::AsInternal;
 
 /// Names the step of a script that has failed, and the line within it. The first step starts on line `first_line`.
 pub(super) fn in_script(mut error: Error, steps: &[SchemaUpdate], first_line: usize) -> Error {
@@ -11,7 +11,8 @@ pub(super) fn in_script(mut error: Error, steps: &[SchemaUpdate], first_line: us
     let Some((line, reason)) = split_position(message) else { return in_any(error, steps) };
     let mut start = first_line;
     for step in steps {
-        let end = start + step.text().unwrap_or_default().matches('\n').count() + UPDATE_END.matches('\n').count();
+        let end =
+            start + step.internal().text().unwrap_or_default().matches('\n').count() + UPDATE_END.matches('\n').count();
         if let Some(name) = step.name.as_ref().filter(|_| (start..end).contains(&line)) {
             *message = format!("migration {name}, line {}: {reason}", line - start + 1);
             break;

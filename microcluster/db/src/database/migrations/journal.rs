@@ -8,6 +8,7 @@ use rusqlite::Connection;
 use super::{ModuleSchemas, SchemaUpdate};
 use crate::Database;
 use crate::state::level;
+use crate::support::internal_handle::Internal;
 
 /// The table in which a tool records its migrations.
 pub trait Journal: Send + Sync {
@@ -38,16 +39,15 @@ impl Database {
 }
 
 /// Knows the tables in which drivers record migrations.
-#[easy_ext::ext(Journals)]
-pub impl Database {
+impl Internal<Database> {
     /// Declares the migrations of the application and its modules. Only the first call has an effect.
-    fn set_journals<'a>(&self, migrations: impl Iterator<Item = &'a SchemaUpdate>) {
+    pub fn set_journals<'a>(&self, migrations: impl Iterator<Item = &'a SchemaUpdate>) {
         let journals = migrations.filter_map(|update| update.entry.as_ref());
         self.inner.journals.get_or_init(|| journals.map(|(journal, _)| journal.table().to_ascii_lowercase()).collect());
     }
 
     /// Whether the members compare this table with their migrations.
-    fn is_journal(&self, table: &str) -> bool {
+    pub fn is_journal(&self, table: &str) -> bool {
         self.journals().any(|journal| journal.eq_ignore_ascii_case(table))
     }
 }

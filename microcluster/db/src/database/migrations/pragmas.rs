@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use microcluster_client::sql::statements;
 
 use super::SchemaUpdate;
-use crate::database::methods::*;
 use crate::sql::{Pragma, begins_with, contains, left_unused};
+use crate::support::internal_handle::AsInternal;
 
 /// A setting that a migration has changed and not restored.
 struct Leftover {
@@ -22,9 +22,9 @@ struct Leftover {
 pub(super) fn confine(migrations: Vec<SchemaUpdate>) -> Vec<SchemaUpdate> {
     let (mut leftovers, mut steps) = (BTreeMap::<String, Leftover>::new(), Vec::new());
     for migration in migrations {
-        let sql = || statements(migration.text().unwrap_or_default()).map(|statement| statement.text);
+        let sql = || statements(migration.internal().text().unwrap_or_default()).map(|statement| statement.text);
         for (name, Leftover { statement, is_for_later }) in &leftovers {
-            let may_rebuild = migration.text().is_none() || sql().any(replaces_table);
+            let may_rebuild = migration.internal().text().is_none() || sql().any(replaces_table);
             let is_kept = *is_for_later || may_rebuild && name != "ignore_check_constraints";
             let default = || format!("PRAGMA {name} = {}", name == "foreign_keys");
             steps.push(SchemaUpdate::sql(if is_kept { statement.clone() } else { default() }));

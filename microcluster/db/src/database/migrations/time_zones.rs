@@ -9,16 +9,15 @@ use microcluster_client::sql::statements;
 use microcluster_client::sql::tokens::{statement_tokens, unquoted};
 
 use super::{SchemaUpdate, Update};
-use crate::database::methods::*;
 use crate::sql::{Removal, after, begins_with, contains, object_name, tokens};
+use crate::support::internal_handle::{AsInternal, Internal};
 
 const DATE_FUNCTIONS: [&str; 6] = ["date", "datetime", "julianday", "strftime", "time", "unixepoch"];
 
 /// Prepares the SQL of a migration.
-#[easy_ext::ext(TimeZones)]
-pub impl SchemaUpdate {
+impl Internal<SchemaUpdate> {
     /// The SQL of a migration whose successors are unknown, with all its definitions admitted.
-    fn admit_time_zones(sql: &str) -> String {
+    pub fn admit_time_zones(sql: &str) -> String {
         admit(sql, |_, _| true)
     }
 }
@@ -26,9 +25,10 @@ pub impl SchemaUpdate {
 /// Admits the definitions that these migrations remove again. A function may remove any.
 pub(super) fn admit_removed(mut migrations: Vec<SchemaUpdate>) -> Vec<SchemaUpdate> {
     for index in 0..migrations.len() {
-        let (Some(text), later) = (migrations[index].text(), &migrations[index + 1..]) else { continue };
+        let (Some(text), later) = (migrations[index].internal().text(), &migrations[index + 1..]) else { continue };
         let admitted = admit(text, |definition, rest| {
-            let texts: Option<Vec<&str>> = [Some(rest)].into_iter().chain(later.iter().map(|it| it.text())).collect();
+            let texts: Option<Vec<&str>> =
+                [Some(rest)].into_iter().chain(later.iter().map(|it| it.internal().text())).collect();
             texts.is_none_or(|texts| is_removed(definition, &texts))
         });
         migrations[index].update = Update::Sql(admitted.into());
@@ -127,7 +127,7 @@ mod tests {
         ] {
             let expected = definition.replace("'LocalTime'", if is_admitted { "('LocalTime')" } else { "'LocalTime'" });
             let migrations = admit_removed(vec![definition.into(), later.into()]);
-            assert_eq!(migrations[0].text(), Some(expected.as_str()), "{later}");
+            assert_eq!(migrations[0].internal().text(), Some(expected.as_str()), "{later}");
         }
     }
 }

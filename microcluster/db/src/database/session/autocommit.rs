@@ -7,11 +7,11 @@ use microcluster_client::sql::statements;
 use super::counters::{Counters, Substitutions};
 use super::settings::{Setting, Settings};
 use super::{Session, SessionError, Step};
-use crate::database::methods::*;
 use crate::database::{Consistency, WriteForm, WriteOptions};
 use crate::entry::{Description, Error, QueryResult, Statement, StatementResult, Value};
 use crate::sql::{Verb, contains, names_last_write, unused_temporary};
 use crate::state::reads::local_queries::{self, Limits};
+use crate::support::internal_handle::AsInternal;
 
 /// The statements of a request, and where the caller's statements are among them.
 struct Request {
@@ -80,7 +80,7 @@ impl Session {
         let result = if verb == Verb::Insert && contains(&statement.sql, "rowid") && names_last_write(&statement.sql) {
             Box::pin(self.write_locked(statement)).await
         } else {
-            match (self.database.write(parts, options).await, slots.first()) {
+            match (self.database.internal().write(parts, options).await, slots.first()) {
                 (Ok(mut results), Some(slot)) => Ok(self.result_of(slot, &mut results).await),
                 (Ok(_), None) => Ok(StatementResult::default()),
                 (Err(error), _) if verb.changes_rows() => Box::pin(self.examine(statement, error)).await,
@@ -108,7 +108,7 @@ impl Session {
         self.check_definitions(&parts).await?;
         // Only the errors of parts name their position.
         let options = WriteOptions { is_checked: true, ..WriteForm::Parts.into() };
-        let mut results = match self.database.write(parts, options).await {
+        let mut results = match self.database.internal().write(parts, options).await {
             Ok(results) => results,
             Err(error) => {
                 let (error, part) = without_place(error);
@@ -132,7 +132,7 @@ impl Session {
     async fn check_definitions(&self, parts: &[Statement]) -> Result<(), Error> {
         match unused_temporary(parts.iter().map(|part| part.sql.as_str())) {
             Some(message) => Err(Error::Refused { message }),
-            None => self.database.check_schema_change(parts).await,
+            None => self.database.internal().check_schema_change(parts).await,
         }
     }
 

@@ -12,6 +12,7 @@ use crate::sql::{TransactionControl, Verb};
 use crate::state::reads::local_queries;
 use crate::state::reads::local_queries::Limits;
 use crate::state::{ReadTransaction, Replica};
+use crate::support::internal_handle::Internal;
 use crate::write::AsyncTransaction;
 
 /// The name of the savepoint around a batch. SQL cannot contain it.
@@ -37,7 +38,7 @@ pub(super) struct Open {
     is_savepoint: bool,
     is_read_only: bool,
     is_in_batch: bool,
-    /// See [`Database::open_transactions`].
+    /// See `Internal::open_transactions`.
     _counted: Arc<()>,
 }
 
@@ -55,10 +56,9 @@ struct Snapshot {
 }
 
 /// Counts the sessions' transactions.
-#[easy_ext::ext(OpenTransactions)]
-pub impl Database {
+impl Internal<Database> {
     /// How many sessions are in a transaction.
-    fn open_transactions(&self) -> usize {
+    pub fn open_transactions(&self) -> usize {
         Arc::strong_count(&self.inner.open_transactions) - 1
     }
 }

@@ -1,7 +1,7 @@
 //! Tests elections among in-process members under network partitions.
 
-use crate::database::methods::*;
 use crate::entry::LeaderId;
+use crate::support::internal_handle::AsInternal;
 use tokio::time::sleep;
 
 use super::*;
@@ -152,13 +152,13 @@ fn the_leader_crashes_when_only_the_demoted_voter_knows_of_its_demotion() {
         let links = Links::new(1);
         let mut cluster = Cluster::on(4, &links).await;
         let leader = cluster.db(1);
-        leader.set_voters([1, 2, 3].into()).await.unwrap();
+        leader.internal().set_voters([1, 2, 3].into()).await.unwrap();
         script(&leader, "CREATE TABLE t(a); INSERT INTO t VALUES (1)").await.unwrap();
         cluster.wait_same().await;
         links.shape(4, |from, to| (Duration::from_millis(if from == 3 || to == 3 { 1 } else { 40 }), 0.0));
         let mut status = cluster.db(3).status_watch();
         tokio::select! {
-            _ = leader.set_voters([1, 2, 4].into()) => panic!("the change was faster than the demoted voter"),
+            _ = leader.internal().set_voters([1, 2, 4].into()) => panic!("the change was faster than the demoted voter"),
             _ = status.wait_for(|status| !status.voters.contains(&3)) => links.silence(1, true),
         }
         cluster.kill(1).await;

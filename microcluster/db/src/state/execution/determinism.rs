@@ -42,10 +42,10 @@ use random::Random;
 
 pub(crate) use check_constraints::{mend_checks, with_clock_in_checks};
 pub(crate) use hazard_detection::Hazard;
-pub(crate) use hazard_detection::{LARGE_ROWID, Suspects, check_rowids};
+pub(in crate::state) use hazard_detection::{LARGE_ROWID, Suspects, check_rowids};
 pub use registrations::{declare_deterministic, register_functions};
 pub(crate) use registrations::{install_declared, install_for_reads};
-pub(crate) use string_functions::{Bound, Deadline, install as install_texts};
+pub(in crate::state) use string_functions::{Bound, Deadline, install as install_texts};
 pub(crate) use unlisted_use::UnlistedUse;
 pub(crate) use unlisted_use::unknown_name;
 

@@ -3,8 +3,8 @@
 use microcluster_client::SqlPermissions;
 
 use super::check;
-use crate::database::methods::*;
 use crate::entry::Permissions;
+use crate::support::internal_handle::AsInternal;
 use crate::{
     Consistency, Contents, Database, Error, Level, ModuleSchemas, RestoreError, RestoreParameters, SchemaUpdate,
     Statement, Upgrade, keep_application_tables, level, load_sql,
@@ -62,7 +62,7 @@ requests! {
     restricted_write, UNDO, |db| {
         let mut permissions = SqlPermissions::default();
         permissions.write = vec!["*".parse().unwrap()];
-        let db = db.restricted(Permissions::new(&permissions, Vec::new()));
+        let db = db.internal().restricted(Permissions::new(&permissions, Vec::new()));
         let insert = Statement::new("INSERT INTO parent VALUES (3, ?1) RETURNING *").bind("x".repeat(5_000));
         Ok(format!("{:?}", db.batch(vec![insert]).await?))
     };
@@ -145,7 +145,7 @@ requests! {
     };
 
     dump, "", |db| {
-        let (mut chunks, mut dump) = (db.dump_stream(Contents::default()).await?, Vec::new());
+        let (mut chunks, mut dump) = (db.internal().dump_stream(Contents::default()).await?, Vec::new());
         while let Some(chunk) = chunks.recv().await {
             dump.extend(chunk?);
         }
@@ -153,12 +153,12 @@ requests! {
     };
 
     restore, UNDO, |db| {
-        let (file, script) = (db.restore_file(), format!("{SCHEMA} INSERT INTO parent VALUES (3, 'three')"));
+        let (file, script) = (db.internal().restore_file(), format!("{SCHEMA} INSERT INTO parent VALUES (3, 'three')"));
         let prepare = || (load_sql(script.as_bytes(), &file.path()), keep_application_tables(&file.path(), &[], &[]));
-        let (loaded, prepared) = db.prepare_file(prepare)?;
+        let (loaded, prepared) = db.internal().prepare_file(prepare)?;
         loaded.and(Ok(prepared.unwrap())).unwrap();
         let parameters = RestoreParameters { file: 0, schema: Vec::new(), counters: Vec::new(), then: Vec::new() };
-        match db.restore(file, parameters, |_| ()).await {
+        match db.internal().restore(file, parameters, |_| ()).await {
             Err(RestoreError::Database(error)) => Err(error),
             restored => Ok(format!("{:?}", restored.unwrap().without_file)),
         }
@@ -171,5 +171,5 @@ async fn migrate(db: &Database, update: SchemaUpdate) -> Result<String, Error> {
     let from = db.read(Consistency::Linearizable, level).await?;
     let (to, external, modules) = (Level { external: 1, ..from.clone() }, &[update], &ModuleSchemas::new());
     let upgrade = Upgrade { from, to, internal: &[], external, modules, unless: "false", first: "", finally: "" };
-    Ok(db.upgrade(upgrade).await?.to_string())
+    Ok(db.internal().upgrade(upgrade).await?.to_string())
 }

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use rusqlite::Connection;
 
-use crate::database::methods::*;
 use crate::harness::{Cluster, number, script, until};
 use crate::offline_recovery::{Draft, salvage};
 use crate::raft::BACKLOG_ENTRIES_MAX;
 use crate::state::state_file;
+use crate::support::internal_handle::AsInternal;
 use crate::tests::virtual_time;
 use crate::{Consistency, Error, NodeId, Verdict};
 
@@ -32,27 +32,31 @@ fn a_lone_member_fails_only_what_meets_the_damage_until_it_is_salvaged() {
         let spread = "INSERT INTO other SELECT a FROM t";
         assert!(matches!(db.execute(spread, ()).await, Err(Error::Busy { .. })));
         assert!(db.local_transaction(move |tx| tx.execute(spread, ())).await.is_err());
-        assert!(db.copy(|_| Ok(())).await.is_err() && db.shrink().await.is_err() && db.dump(false).await.is_err());
+        assert!(
+            db.internal().copy(|_| Ok(())).await.is_err()
+                && db.internal().shrink().await.is_err()
+                && db.dump(false).await.is_err()
+        );
         db.execute("INSERT INTO other VALUES (1)", ()).await.unwrap();
         assert_eq!(number(&db, "SELECT count(*) FROM other").await, 1);
-        assert!(db.damage().is_known() && db.corruption().borrow().is_none());
+        assert!(db.internal().damage().is_known() && db.internal().corruption().borrow().is_none());
         drop(db);
 
         cluster.restart(1).await;
-        until("a restart finds the damage again", async || cluster.db(1).damage().is_known()).await;
+        until("a restart finds the damage again", async || cluster.db(1).internal().damage().is_known()).await;
         cluster.kill(1).await;
         let error = Draft::copy(cluster.dir(1), 1, &cluster.dir(1).join("draft")).unwrap_err().to_string();
         assert!(error.contains("microctl cluster salvage"), "{error}");
         cluster.start(1).await;
-        cluster.db(1).replica_check().run().await.unwrap_err();
-        cluster.db(1).mark_for_rebuild("its turn has come".to_owned()).await;
+        cluster.db(1).internal().replica_check().run().await.unwrap_err();
+        cluster.db(1).internal().mark_for_rebuild("its turn has come".to_owned()).await;
         cluster.kill(1).await;
         let report = salvage::inspect(cluster.dir(1)).unwrap();
         assert_eq!((report.changed_tables, report.malformed_tables), (vec!["t".to_owned()], vec![]));
         salvage::accept(cluster.dir(1)).unwrap();
         cluster.start(1).await;
         assert_eq!(number(&cluster.db(1), "SELECT a = 'balance9000' FROM t").await, 1);
-        assert_eq!(*cluster.db(1).corruption().borrow(), None);
+        assert_eq!(*cluster.db(1).internal().corruption().borrow(), None);
         cluster.assert_verified().await;
     });
 }
@@ -70,9 +74,9 @@ fn damaged_members_make_way_and_keep_the_quorum_although_they_apply_nothing() {
         }
         assert_eq!(number(&sound, "SELECT a = 'balance1000!' FROM t").await, 1);
         let verification = sound.verify().await.unwrap();
-        assert_eq!(verification.wrong().map(|(id, ..)| *id).collect::<Vec<_>>(), [1, 2]);
-        sound.condemn(&verification).await;
-        assert!((1..=3).all(|id| cluster.db(id).corruption().borrow().is_none()));
+        assert_eq!(verification.internal().wrong().map(|(id, ..)| *id).collect::<Vec<_>>(), [1, 2]);
+        sound.internal().condemn(&verification).await;
+        assert!((1..=3).all(|id| cluster.db(id).internal().corruption().borrow().is_none()));
     });
 }
 
@@ -96,8 +100,8 @@ fn two_corrupt_indexes_do_not_outvote_the_sound_member() {
         let damaged = Verdict::Damaged("index sqlite_autoindex_users_1 does not match its table".to_owned());
         let verdicts: Vec<_> = verification.members.iter().map(|(.., verdict)| verdict).collect();
         assert_eq!(verdicts, [&damaged, &damaged, &Verdict::Same]);
-        cluster.db(3).condemn(&verification).await;
-        assert_eq!([1, 2, 3].map(|id| cluster.db(id).damage().is_known()), [true, true, false]);
+        cluster.db(3).internal().condemn(&verification).await;
+        assert_eq!([1, 2, 3].map(|id| cluster.db(id).internal().damage().is_known()), [true, true, false]);
         tokio::time::sleep(Duration::from_secs(5)).await;
         assert_eq!(cluster.leader().await, 3);
     });
@@ -116,9 +120,9 @@ fn findings_that_all_members_share_are_warnings() {
             cluster.start(id).await;
         }
         cluster.db(1).linearize().await.unwrap();
-        let comparison = cluster.db(1).compare(true).await.unwrap();
+        let comparison = cluster.db(1).internal().compare(true).await.unwrap();
         assert_eq!(comparison.warnings.into_values().collect::<Vec<_>>(), ["index i does not match its table"; 3]);
-        assert!((1..=3).all(|id| !cluster.db(id).damage().is_known()));
+        assert!((1..=3).all(|id| !cluster.db(id).internal().damage().is_known()));
     });
 }
 
@@ -128,11 +132,11 @@ fn a_large_file_gets_its_checksums_in_the_background_after_a_vacuum() {
         let mut cluster = Cluster::with_schema(1, SCHEMA).await;
         let db = cluster.db(1);
         db.local_transaction(|tx| tx.execute("INSERT INTO other VALUES (zeroblob(5000000))", ())).await.unwrap();
-        db.shrink().await.unwrap();
+        db.internal().shrink().await.unwrap();
         cluster.assert_replaced_files_are_closed().await;
         until("the checksums are complete", async || db.inner.shared.checksums().unwrap().is_checked()).await;
         drop(db);
         corrupt(&mut cluster, 1).await;
-        assert!(matches!(cluster.db(1).replica_check().run().await, Err(Error::Damaged { .. })));
+        assert!(matches!(cluster.db(1).internal().replica_check().run().await, Err(Error::Damaged { .. })));
     });
 }

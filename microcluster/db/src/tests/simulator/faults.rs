@@ -10,8 +10,8 @@ use tokio::time::{sleep, timeout};
 
 use super::world::World;
 use crate::NodeId;
-use crate::database::methods::*;
 use crate::harness::simulated_network::Blocked;
+use crate::support::internal_handle::AsInternal;
 use crate::tests::virtual_time::{self, LOG, WRITER};
 
 /// Longer than any run.
@@ -113,7 +113,7 @@ impl World {
             BrokenConnections => self.cluster.cut_pipes(),
             LeadershipTransfer => {
                 let leader = self.cluster.running().leader().unwrap_or(db);
-                tokio::spawn(async move { leader.make_leader(id).await });
+                tokio::spawn(async move { leader.internal().make_leader(id).await });
             }
             Compaction => drop(tokio::spawn(async move {
                 let applied = *db.applied_index_watch().borrow();

@@ -9,9 +9,9 @@ use rand::seq::SliceRandom;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::database::methods::*;
 use crate::harness::{Running, peer};
 use crate::raft::is_majority;
+use crate::support::internal_handle::AsInternal;
 use crate::{Database, Error, NodeId};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -69,7 +69,7 @@ impl Operator {
         tracing::info!(?voters, "the operator changes the voters");
         known.lock().voters.push(voters.clone());
         self.change = Some(tokio::spawn(async move {
-            if attempt(&running, async |leader| leader.set_voters(voters.clone()).await).await {
+            if attempt(&running, async |leader| leader.internal().set_voters(voters.clone()).await).await {
                 known.lock().voters = vec![voters];
             }
         }));
@@ -81,8 +81,8 @@ impl Operator {
         let (running, known) = (self.running.clone(), self.known.clone());
         known.lock().members.remove(&old);
         self.change = Some(tokio::spawn(async move {
-            while !attempt(&running, async move |leader| leader.remove_node(old).await).await {}
-            while !attempt(&running, async move |leader| leader.add_learner(new, peer(new)).await).await {}
+            while !attempt(&running, async move |leader| leader.internal().remove_node(old).await).await {}
+            while !attempt(&running, async move |leader| leader.internal().add_learner(new, peer(new)).await).await {}
             known.lock().members.insert(new);
         }));
     }

@@ -12,10 +12,10 @@ use super::clients::{Client, SCHEMA};
 use super::history::History;
 use super::operator::Operator;
 use super::steps;
-use crate::database::methods::*;
 use crate::harness::simulated_network::{Blocked, Links};
 use crate::harness::{Cluster, peer, script};
 use crate::support::client_key::ClientKey;
+use crate::support::internal_handle::AsInternal;
 use crate::support::requester::Requester;
 use crate::tests::power_loss::Machine;
 use crate::tests::virtual_time::{self, LOG, WRITER};
@@ -71,12 +71,12 @@ impl World {
             world.add_machine().await;
         }
         let db = world.cluster.db(1);
-        db.initialise(peer(1)).await.unwrap();
+        db.internal().initialise(peer(1)).await.unwrap();
         script(&db, &format!("{SCHEMA}; {}", world.schema)).await.unwrap();
         for id in 2..=voters + 1 {
-            db.add_learner(id, peer(id)).await.unwrap();
+            db.internal().add_learner(id, peer(id)).await.unwrap();
         }
-        db.set_voters((1..=voters).collect()).await.unwrap();
+        db.internal().set_voters((1..=voters).collect()).await.unwrap();
         world
     }
 
@@ -137,13 +137,17 @@ impl World {
     pub fn supervise(&mut self) {
         for id in self.operator.members().into_iter().filter(|id| self.is_up(*id)).collect::<Vec<_>>() {
             let db = self.cluster.db(id);
-            assert!(!db.status().is_shut_down(), "Raft has stopped on member {id}: {}", db.stop_reason());
+            assert!(!db.status().is_shut_down(), "Raft has stopped on member {id}: {}", db.internal().stop_reason());
             assert_eq!(
-                db.corruption().borrow().clone().or(db.damage().reason()),
+                db.internal().corruption().borrow().clone().or(db.internal().damage().reason()),
                 None,
                 "member {id} takes its state for corrupt"
             );
-            assert_eq!(db.result_mismatches(), 0, "member {id} has committed something else than a client saw");
+            assert_eq!(
+                db.internal().result_mismatches(),
+                0,
+                "member {id} has committed something else than a client saw"
+            );
             if self.members[&id].clients.is_empty() {
                 // Each user has a client on every member.
                 let start = |user| {

@@ -7,9 +7,9 @@ use tokio::time::{sleep, timeout};
 use super::site::Site;
 use crate::NodeId;
 use crate::database::RestoreFile;
-use crate::database::methods::*;
 use crate::harness::script;
 use crate::state::PinnedSnapshot;
+use crate::support::internal_handle::AsInternal;
 use crate::tests::restore::{restore_parameters, taken};
 
 const LEADER: NodeId = 1;
@@ -105,10 +105,10 @@ impl Activity {
                 let mut applied = site.cluster.db(FOLLOWER).applied_index_watch();
                 drop(timeout(PATIENCE, applied.wait_for(|applied| *applied >= goal)).await);
             }
-            (Activity::Vacuum, _) => drop(timeout(PATIENCE, site.cluster.db(subject).shrink()).await),
+            (Activity::Vacuum, _) => drop(timeout(PATIENCE, site.cluster.db(subject).internal().shrink()).await),
             (Activity::Backup | Activity::StreamedBackup, _) => {
                 let file = tempfile::NamedTempFile::new().unwrap();
-                if let Ok((copy, ())) = site.cluster.db(subject).copy(|_| Ok(())).await
+                if let Ok((copy, ())) = site.cluster.db(subject).internal().copy(|_| Ok(())).await
                     && let Ok(bytes) =
                         copy.reader().and_then(|mut reader| std::io::copy(&mut reader, &mut file.as_file()))
                 {
@@ -118,7 +118,8 @@ impl Activity {
             }
             (Activity::Restore, Prepared::File(file)) => {
                 let db = site.cluster.db(subject);
-                let restored = timeout(PATIENCE, db.restore(file, restore_parameters(Vec::new()), |_| ())).await;
+                let restored =
+                    timeout(PATIENCE, db.internal().restore(file, restore_parameters(Vec::new()), |_| ())).await;
                 let count = "SELECT count(*) FROM other";
                 let count = db.query_row(crate::Consistency::Linearizable, count, (), |row| row.get::<_, i64>(0));
                 if let (Ok(Ok(_)), Ok(Ok(count))) = (restored, timeout(PATIENCE, count).await) {

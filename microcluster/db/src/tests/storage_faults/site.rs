@@ -8,11 +8,11 @@ use rand::rngs::StdRng;
 use rusqlite::Connection;
 use tokio::time::{sleep, timeout};
 
-use crate::database::methods::*;
 use crate::harness::simulated_network::Links;
 use crate::harness::{Cluster, peer, script, until};
 use crate::log::{Injection, LogOptions, StorageFault};
 use crate::state::open_read_only;
+use crate::support::internal_handle::AsInternal;
 use crate::tests::power_loss::Machine;
 use crate::{Budgets, Consistency, Database, NodeId, OpenError};
 
@@ -51,11 +51,11 @@ impl Site {
             cluster.start(id).await;
         }
         let db = cluster.db(1);
-        db.initialise(peer(1)).await.unwrap();
+        db.internal().initialise(peer(1)).await.unwrap();
         for id in [2, 3] {
-            db.add_learner(id, peer(id)).await.unwrap();
+            db.internal().add_learner(id, peer(id)).await.unwrap();
         }
-        db.set_voters(MEMBERS.into()).await.unwrap();
+        db.internal().set_voters(MEMBERS.into()).await.unwrap();
         script(&db, "CREATE TABLE t(id INTEGER PRIMARY KEY, text, padding); CREATE TABLE other(a)").await.unwrap();
         // From now on, the harness checks at each start that the log and the state are complete.
         MEMBERS.iter().for_each(|id| std::fs::create_dir(cluster.dir(*id).join("log")).unwrap());
@@ -158,19 +158,30 @@ impl Site {
         self.settle().await;
         let mut stopped = 0;
         for (id, db) in self.running() {
-            assert_eq!(db.corruption().borrow().clone().or(db.damage().reason()), None, "member {id}");
+            assert_eq!(
+                db.internal().corruption().borrow().clone().or(db.internal().damage().reason()),
+                None,
+                "member {id}"
+            );
             let failed = self.injection(id).map(|injection| injection.failed_syncs).unwrap_or_default();
             let is_database = |name: &String| name.is_empty() || name.starts_with("state-") || name.ends_with(".log");
             let may_stop = failed.iter().any(|name| is_database(name) || name.starts_with("restore-"));
             if db.status().is_shut_down() {
-                assert!(may_stop, "member {id} has stopped: {}", db.stop_reason());
-                assert!(db.stop_reason().contains("cannot sync"), "member {id}: {}", db.stop_reason());
+                assert!(may_stop, "member {id} has stopped: {}", db.internal().stop_reason());
+                assert!(
+                    db.internal().stop_reason().contains("cannot sync"),
+                    "member {id}: {}",
+                    db.internal().stop_reason()
+                );
                 drop(db);
                 self.stop(id).await;
                 stopped += 1;
             } else if failed.iter().any(is_database) {
                 // The sync may have failed just now.
-                assert!(db.disk().failed_sync().is_some(), "member {id} ignores the failed sync of {failed:?}");
+                assert!(
+                    db.internal().disk().failed_sync().is_some(),
+                    "member {id} ignores the failed sync of {failed:?}"
+                );
             }
         }
         stopped
@@ -213,10 +224,10 @@ impl Site {
     fn reports(&self) -> Vec<String> {
         let mut reports: Vec<String> = self.start_errors.values().cloned().collect();
         for (_, db) in self.running() {
-            reports.extend(db.disk().failures());
-            reports.extend(db.shortage().borrow().as_ref().map(ToString::to_string));
-            reports.extend(db.steps().list().into_iter().filter_map(|step| step.error));
-            reports.extend(db.status().is_shut_down().then(|| db.stop_reason()));
+            reports.extend(db.internal().disk().failures());
+            reports.extend(db.internal().shortage().borrow().as_ref().map(ToString::to_string));
+            reports.extend(db.internal().steps().list().into_iter().filter_map(|step| step.error));
+            reports.extend(db.status().is_shut_down().then(|| db.internal().stop_reason()));
         }
         reports
     }
@@ -249,8 +260,12 @@ impl Site {
         let mut replicas = Vec::new();
         for (id, db) in self.running() {
             until("the member catches up", || async { *db.applied_index_watch().borrow() >= last }).await;
-            assert_eq!(db.corruption().borrow().clone().or(db.damage().reason()), None, "member {id}");
-            db.replica_check().run().await.unwrap();
+            assert_eq!(
+                db.internal().corruption().borrow().clone().or(db.internal().damage().reason()),
+                None,
+                "member {id}"
+            );
+            db.internal().replica_check().run().await.unwrap();
             replicas.push(self.check_file(&open_read_only(&db.inner.shared.readers.path()).unwrap()));
         }
         self.cluster.assert_replaced_files_are_closed().await;

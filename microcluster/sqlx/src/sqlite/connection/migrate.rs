@@ -6,7 +6,7 @@ use futures_util::future::{BoxFuture, ok};
 use microcluster::client::sql::statements;
 use microcluster::db::{Consistency, SchemaUpdate, TransactionControl};
 use microcluster_db::internal::Pragma;
-use microcluster_db::internal::methods::*;
+use microcluster_db::internal::{AsInternal, Internal};
 use sqlx_core::Error;
 use sqlx_core::connection::Connection;
 use sqlx_core::executor::Executor;
@@ -30,7 +30,7 @@ impl SqliteConnection {
         let has_foreign_keys = self.is_on("foreign_keys").await?;
         if !self.session.is_autocommit() {
             let mut savepoint = self.begin().await?;
-            let sql = SchemaUpdate::admit_time_zones(migration.sql.as_str());
+            let sql = Internal::<SchemaUpdate>::admit_time_zones(migration.sql.as_str());
             savepoint.execute(AssertSqlSafe(record + &sql)).await?;
             return savepoint.commit().await.map(|()| started.elapsed());
         }
@@ -41,7 +41,7 @@ impl SqliteConnection {
                 script += &format!("PRAGMA {name} = ON; ");
             }
         }
-        let body = SchemaUpdate::admit_time_zones(&migration_sql::body(migration, has_foreign_keys));
+        let body = Internal::<SchemaUpdate>::admit_time_zones(&migration_sql::body(migration, has_foreign_keys));
         // The empty transaction lets a migration end with a pragma.
         script += &format!("{record}{body}\n; BEGIN; COMMIT");
         let database = self.options.database().await?.with_timeout(TIMEOUT);
@@ -126,7 +126,7 @@ impl Migrate for SqliteConnection {
     fn revert<'e>(&'e mut self, table: &'e str, migration: &'e Migration) -> Step<'e, Duration> {
         Box::pin(async move {
             let version = migration.version;
-            if self.options.database().await?.is_journal(migration_sql::table_name(table)) {
+            if self.options.database().await?.internal().is_journal(migration_sql::table_name(table)) {
                 let message = "the migrations of `cluster::schema` cannot be undone, because their number is the \
                                cluster's schema version: add a migration that reverts the change";
                 return Err(MigrateError::ExecuteMigration(Error::InvalidArgument(message.to_owned()), version));

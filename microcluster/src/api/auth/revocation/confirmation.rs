@@ -12,8 +12,7 @@ use hyper::body::Frame;
 
 use super::Revocation;
 use crate::cluster::includes;
-use crate::db::methods::*;
-use crate::db::{self, AccessCheck, Authorization, Consistency, Database, Denial};
+use crate::db::{self, AccessCheck, AsInternal, Authorization, Consistency, Database, Denial};
 use crate::error::Error;
 
 /// How long a request that also works without a quorum waits for a read barrier.
@@ -30,7 +29,7 @@ struct Confirmed {
 impl Revocation {
     /// Confirms the access on the local replica. `None` if that is known to succeed.
     pub(in crate::api) fn check(&self) -> Option<AccessCheck> {
-        self.0.state.joined_node().ok()?.app_db.access_check(self.authorization())
+        self.0.state.joined_node().ok()?.app_db.internal().access_check(self.authorization())
     }
 
     /// Confirms the access on the newest state of the cluster.
@@ -42,7 +41,7 @@ impl Revocation {
     /// The same, but succeeds if the cluster does not respond promptly.
     pub(crate) async fn try_confirm(&self) -> Result<(), Error> {
         if let Some(database) = self.database().filter(|database| database.status().has_quorum) {
-            let timeout = database.extend_timeout(BARRIER_TIMEOUT);
+            let timeout = database.internal().extend_timeout(BARRIER_TIMEOUT);
             drop(tokio::time::timeout(timeout, barrier(&database, self.authorization())).await);
         }
         self.verdict()

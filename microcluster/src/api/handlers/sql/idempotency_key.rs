@@ -9,8 +9,7 @@ use crate::api::context::RequestContext;
 use crate::api::internal_error_mapping::of_given_sql;
 use crate::api::openapi::Describe;
 use crate::api::rare_headers;
-use crate::db::methods::*;
-use crate::db::{self, Database, KeyReused, QueryResult, SentKey, Statement, WriteForm, WriteOptions};
+use crate::db::{self, AsInternal, Database, KeyReused, QueryResult, SentKey, Statement, WriteForm, WriteOptions};
 use crate::error::Error;
 
 const HEADER: HeaderName = HeaderName::from_static("idempotency-key");
@@ -45,7 +44,7 @@ impl IdempotencyKey {
     ) -> Result<Vec<QueryResult>, Error> {
         let IdempotencyKey { owner, name, number } = self;
         let key = Some(SentKey { owner, name, number: *number });
-        let ran = database.write(texts, WriteOptions { key, ..form.into() }).await;
+        let ran = database.internal().write(texts, WriteOptions { key, ..form.into() }).await;
         ran.map_err(|error| match (error.downcast::<KeyReused>(), number) {
             (Ok(reused), _) => Error::new(StatusCode::UNPROCESSABLE_ENTITY, reused.to_string()),
             (Err(db::Error::Conflict { .. }), Some(number)) => Error::conflict(format!(

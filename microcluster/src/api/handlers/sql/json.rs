@@ -3,8 +3,7 @@
 use std::cell::Cell;
 use std::io::Write;
 
-use crate::db::methods::*;
-use crate::db::{QueryResult, Value};
+use crate::db::{AsInternal, QueryResult, Value};
 
 const HEAD: &[u8] =
     br#"{"type":"sync","status":"Success","status_code":200,"operation":"","error_code":0,"error":"","metadata":{"Results":"#;
@@ -33,7 +32,7 @@ pub(in crate::api) fn sizes(results: &[QueryResult]) -> Sizes {
         sizes.rows += rows.len() * ALLOCATION_BYTES;
         sizes.json += rows.len() * "[],".len();
         for value in rows.iter().flatten() {
-            sizes.rows += value.size();
+            sizes.rows += value.internal().size();
             sizes.json += match value {
                 Value::Null | Value::Integer(_) | Value::Real(_) => SCALAR_BYTES,
                 Value::Text(text) => text_size(text),

@@ -13,8 +13,7 @@ use crate::cluster::observation::fan_out;
 use crate::cluster::observation::fan_out::ALIVE;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::db::methods::*;
-use crate::db::{self, ClockOffset, Consistency, NodeId, ResponseTimeout};
+use crate::db::{self, AsInternal, ClockOffset, Consistency, NodeId, ResponseTimeout};
 use crate::error::Chain;
 use crate::tasks::Tasks;
 
@@ -84,7 +83,7 @@ impl Liveness {
         rows.retain(|row| voters.contains(&row.id));
         let offsets = self.clock_offsets(&rows, ALIVE).await;
         if let Some(ahead_ms) = cluster_ahead_ms(&offsets, voters.len()) {
-            let changed_ms = self.system_db.correct_time(ahead_ms);
+            let changed_ms = self.system_db.internal().correct_time(ahead_ms);
             if changed_ms.saturating_abs() > DIFFERENCE_MAX {
                 tracing::warn!(changed_ms, "this machine's clock was wrong or was adjusted; using the cluster time");
                 self.time_changed.notify_one();
@@ -124,7 +123,7 @@ impl Liveness {
 
     async fn clock_offsets(&self, rows: &[MemberRow], patience: ResponseTimeout) -> BTreeMap<NodeId, ClockOffset> {
         let offset = async |row: &MemberRow| {
-            self.system_db.clock_offset(row.id, &row.identity.address.to_string(), patience).await
+            self.system_db.internal().clock_offset(row.id, &row.identity.address.to_string(), patience).await
         };
         fan_out::each(rows, offset).await
     }

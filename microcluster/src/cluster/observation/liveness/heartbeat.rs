@@ -10,8 +10,7 @@ use crate::cluster::observation::fan_out::ALIVE;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::observation::liveness::stalled_disk::Progress;
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, DiskSpace, Lag, Level, NodeId, Statement};
+use crate::db::{self, AsInternal, Consistency, DiskSpace, Lag, Level, NodeId, Statement};
 
 /// How long a periodic round waits for its write. A transaction may hold the write lock for a minute.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,10 +39,17 @@ impl Liveness {
     /// and now.
     pub async fn heartbeat(&self, is_periodic: bool) -> Result<RoleChanges, db::Error> {
         let rows = self.system_db.read(Consistency::Local, members::all).await?;
-        let (stored, last) = (self.system_db.stored(), self.system_db.status().last_log_index);
+        let (stored, last) = (self.system_db.internal().stored(), self.system_db.status().last_log_index);
         let patience = self.local.lengthened(ALIVE);
         let applied_index = async |row: &MemberRow| {
-            Some(self.system_db.is_there(row.id, &row.identity.address.to_string(), patience).await.ok()?.applied_index)
+            Some(
+                self.system_db
+                    .internal()
+                    .is_there(row.id, &row.identity.address.to_string(), patience)
+                    .await
+                    .ok()?
+                    .applied_index,
+            )
         };
         let applied = fan_out::each(&rows, applied_index).await;
         let alive: Vec<NodeId> = applied.keys().copied().collect();
@@ -51,7 +57,9 @@ impl Liveness {
         let progress =
             |(id, stored): (&NodeId, &u64)| Some((*id, Progress { stored: *stored, applied: *applied.get(id)? }));
         let answering: Vec<MemberRow> = rows.iter().filter(|row| alive.contains(&row.id)).cloned().collect();
-        let lag = async |row: &MemberRow| self.system_db.lag_of(row.id, &row.identity.address.to_string(), ALIVE).await;
+        let lag = async |row: &MemberRow| {
+            self.system_db.internal().lag_of(row.id, &row.identity.address.to_string(), ALIVE).await
+        };
         let lags = fan_out::each(&answering, lag).await;
         *self.lagging.lock() = lags.iter().filter_map(|(id, (_, lag))| lag.map(|_| *id)).collect();
         // A member also stores nothing while it applies a long write or receives a snapshot.
@@ -62,7 +70,7 @@ impl Liveness {
         self.store_stalled(&rows).await?;
         self.compare_clocks(&answering, ALIVE).await;
         // Without disk space for the log, the write would block Raft.
-        let has_space = *self.system_db.space().borrow() > DiskSpace::None;
+        let has_space = *self.system_db.internal().space().borrow() > DiskSpace::None;
         if has_space && !alive.is_empty() {
             let ids: Vec<String> = alive.iter().map(ToString::to_string).collect();
             let sql = format!("UPDATE core_cluster_members SET last_heartbeat = ?1 WHERE id IN ({})", ids.join(", "));
@@ -116,7 +124,7 @@ impl Liveness {
 
     /// The names of the members that answer but store nothing, as the leader has noted them.
     pub(super) async fn stored_stalled(&self) -> Result<BTreeSet<String>, db::Error> {
-        if !self.system_db.has_version(Level::FLOOR) {
+        if !self.system_db.internal().has_version(Level::FLOOR) {
             return Ok(BTreeSet::new());
         }
         let sql = "SELECT member FROM core_cluster_hanging";

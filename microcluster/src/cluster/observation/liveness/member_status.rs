@@ -11,8 +11,7 @@ use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::tables::marks::Marks;
 use crate::cluster::tables::members::{self, MemberRow, RowRole};
 use crate::cluster::tables::versions;
-use crate::db::methods::*;
-use crate::db::{self, Consistency, NodeId, PingError, ResponseTimeout};
+use crate::db::{self, AsInternal, Consistency, NodeId, PingError, ResponseTimeout};
 
 /// Timeouts of a probe for the list of members. A silent member delays the first list by this.
 const PROBE: ResponseTimeout =
@@ -81,7 +80,7 @@ impl Liveness {
         if row.id == self.local.id {
             return MemberStatus::Online;
         }
-        match self.system_db.is_there(row.id, &row.identity.address.to_string(), PROBE).await {
+        match self.system_db.internal().is_there(row.id, &row.identity.address.to_string(), PROBE).await {
             // Another daemon may have the address now.
             Ok(peer) if peer.node_id != row.id => MemberStatus::NotFound,
             Ok(_) => MemberStatus::Online,

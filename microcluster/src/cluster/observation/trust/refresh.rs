@@ -10,7 +10,7 @@ use microcluster_client::{Address, Client, Error, Fingerprint, Member, MemberLoc
 
 use crate::cluster::observation::trust::TrustRefresher;
 use crate::db;
-use crate::db::methods::*;
+use crate::db::AsInternal;
 use crate::tasks::blocking;
 use crate::trust_store::{TrustSet, TrustedAs, TrustedMember};
 
@@ -45,7 +45,7 @@ pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>) {
             tracing::warn!(error = %e, "cannot read the member table");
         }
         // Requests can change the trusted members too.
-        if trusted.has_changed().unwrap_or(false) || refresher.system_db.disk().is_failing(STORE) {
+        if trusted.has_changed().unwrap_or(false) || refresher.system_db.internal().disk().is_failing(STORE) {
             trusted.mark_unchanged();
             store(&refresher).await;
         }
@@ -59,7 +59,7 @@ pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>) {
                 }
                 store(&refresher).await;
             }
-            () = tokio::time::sleep(STORE_RETRY_PAUSE), if refresher.system_db.disk().is_failing(STORE) => {}
+            () = tokio::time::sleep(STORE_RETRY_PAUSE), if refresher.system_db.internal().disk().is_failing(STORE) => {}
             () = refresher.unauthenticated.notified() => {
                 refresher.fetch_members().await;
                 tokio::time::sleep(ASK_INTERVAL).await;
@@ -72,7 +72,7 @@ impl TrustRefresher {
     /// Tells the other members of a new one, so that they trust it before it connects. A member that does not answer
     /// finds it in the log, or asks when it sees the unknown certificate.
     pub async fn introduce(&self, member: &MemberLocal) {
-        self.introduce_within(member, self.system_db.extend_timeout(INTRODUCE_TIMEOUT)).await;
+        self.introduce_within(member, self.system_db.internal().extend_timeout(INTRODUCE_TIMEOUT)).await;
     }
 
     pub async fn introduce_within(&self, member: &MemberLocal, timeout: Duration) {
@@ -210,8 +210,8 @@ async fn store(refresher: &TrustRefresher) {
     refresher.local.peers.retain(&members);
     let path = refresher.local.dir.truststore();
     match blocking("trust store", move || members.store(&path)).await {
-        Ok(stored) => refresher.system_db.disk().note(STORE, &stored),
-        Err(lost) => refresher.system_db.disk().note_failure(STORE, &lost),
+        Ok(stored) => refresher.system_db.internal().disk().note(STORE, &stored),
+        Err(lost) => refresher.system_db.internal().disk().note_failure(STORE, &lost),
     }
 }
 

@@ -26,9 +26,8 @@ use crate::cluster::local::Peers;
 use crate::cluster::observation::fan_out::NEWS;
 use crate::cluster::observation::trust::TrustRefresher;
 use crate::cluster::tables::members;
-use crate::db::methods::*;
 use crate::db::offline_recovery::RecoveryId;
-use crate::db::{self, Consistency, PingError};
+use crate::db::{self, AsInternal, Consistency, PingError};
 use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
 use crate::tasks::{Tasks, blocking};
@@ -209,7 +208,7 @@ impl TrustRefresher {
         let member = self.local.trust.current().get(certificate).cloned()?;
         let nodes = self.system_db.status().nodes;
         let (id, peer) = nodes.iter().find(|(_, peer)| peer.name == member.name.as_str())?;
-        match self.system_db.is_there(*id, &peer.address, NEWS).await {
+        match self.system_db.internal().is_there(*id, &peer.address, NEWS).await {
             Err(PingError::OtherRecovery { detail }) => Some(detail),
             _ => None,
         }

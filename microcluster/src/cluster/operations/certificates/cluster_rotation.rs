@@ -7,8 +7,7 @@ use microcluster_client::{Address, CertificateKind, CertificateName};
 use super::{CLUSTER, Certificates, InstallError, all};
 use crate::cluster::observation::fan_out;
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Level};
+use crate::db::{self, AsInternal, Consistency, Level};
 use crate::tls::{Certificate, KeyPair, KeyPairError, SharedPair, listener_names};
 
 /// The name in every generated certificate of a cluster. Tools that need a name can use it for any member.
@@ -91,7 +90,7 @@ impl Certificates {
 
     /// The names of another member's servers that present the cluster certificate.
     async fn fallback_names_of(&self, row: &MemberRow) -> Option<Vec<CertificateName>> {
-        if row.id == self.local.id || !self.system_db.has_version(Level::ACCESS_CHECKS) {
+        if row.id == self.local.id || !self.system_db.internal().has_version(Level::ACCESS_CHECKS) {
             return None;
         }
         let client = self.local.peers.client(row.identity.address).timeout(SERVERS_TIMEOUT);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::expiry_warnings::{DATES_INTERVAL, warn};
 use super::{Certificates, InstallError};
-use crate::db::methods::*;
+use crate::db::AsInternal;
 
 /// Pause after a change, so that a busy database does not cause a read for every write.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -18,11 +18,11 @@ pub(crate) async fn install_certificates(certificates: Arc<Certificates>) {
     let mut dates = tokio::time::interval(DATES_INTERVAL);
     loop {
         let installed = certificates.install_all().await;
-        certificates.system_db.disk().note("install a cluster-wide certificate", &installed);
+        certificates.system_db.internal().disk().note("install a cluster-wide certificate", &installed);
         let removed = certificates.remove_unset().await;
         // A missing quorum is no storage fault, and the status reports it anyway.
         if !matches!(removed, Err(InstallError::Database(_))) {
-            certificates.system_db.disk().note("remove a cluster-wide certificate", &removed);
+            certificates.system_db.internal().disk().note("remove a cluster-wide certificate", &removed);
         }
         tokio::time::sleep(PAUSE).await;
         tokio::select! {

@@ -18,8 +18,7 @@ use crate::cluster::observation::fan_out;
 use crate::cluster::operations::certificates::Certificates;
 use crate::cluster::operations::upgrade::Upgrades;
 use crate::cluster::tables::{members, schema};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Level};
+use crate::db::{self, AsInternal, Consistency, Level};
 use crate::error::Chain;
 use crate::state_dir::{FileError, SERVER_TRUSTED, StateDir, read_file, remove_file, sync_directory};
 use crate::tasks::{TaskLost, blocking};
@@ -210,7 +209,7 @@ impl Certificates {
         if let Some(other) = others.find(|row| row.has_certificate(certificate.fingerprint)) {
             return Err(RenewalError::Taken { member: other.identity.name.clone() });
         }
-        if self.system_db.has_version(Level::FLOOR) { Ok(()) } else { Err(RenewalError::Upgrading) }
+        if self.system_db.internal().has_version(Level::FLOOR) { Ok(()) } else { Err(RenewalError::Upgrading) }
     }
 
     async fn record(&self, new: String, replaced: Option<String>) -> Result<(), RenewalError> {

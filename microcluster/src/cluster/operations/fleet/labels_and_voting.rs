@@ -6,8 +6,7 @@ use crate::cluster::operations::fleet::Fleet;
 use crate::cluster::tables::departures::Roster;
 use crate::cluster::tables::marks::labels_json;
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::db::methods::*;
-use crate::db::{self, Level, Transaction};
+use crate::db::{self, AsInternal, Level, Transaction};
 
 /// Most labels of a member.
 pub const LABELS_MAX: usize = 64;
@@ -71,7 +70,7 @@ impl Fleet {
 
     /// Whether the cluster is converted, so that it has the fleet tables.
     pub fn is_enabled(&self) -> bool {
-        self.system_db.has_version(Level::FLOOR)
+        self.system_db.internal().has_version(Level::FLOOR)
     }
 }
 

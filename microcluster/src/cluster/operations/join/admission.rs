@@ -20,8 +20,7 @@ use crate::cluster::tables::departures::{self, Reservation};
 use crate::cluster::tables::members::{self, MemberRow, NewMember, RowRole};
 use crate::cluster::tables::registrations;
 use crate::cluster::tables::tokens::{self, InvalidToken};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Database, Level, NodeId};
+use crate::db::{self, AsInternal, Consistency, Database, Level, NodeId};
 use crate::tls::{Certificate, CertificateError};
 
 /// Most joiners that wait for their turn in an open request. Others ask again, because such requests are limited.
@@ -274,7 +273,7 @@ impl Joins {
         let votes = || self.system_db.status().voters.contains(&id);
         if !votes() {
             let _place = self.learner_places.try_acquire().map_err(|_| in_progress())?;
-            match self.system_db.add_learner(id, row.peer()).await {
+            match self.system_db.internal().add_learner(id, row.peer()).await {
                 // The transfer continues, and the joiner asks again.
                 Err(db::Error::OutcomeUnknown { .. }) => return Err(in_progress()),
                 added => added.map_err(database)?,

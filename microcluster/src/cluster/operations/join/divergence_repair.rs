@@ -11,8 +11,7 @@ use microcluster_client::{Name, RepairProgress};
 use crate::cluster::local::LocalMember;
 use crate::cluster::operations::upgrade::Upgrades;
 use crate::cluster::tables::members::RowRole;
-use crate::db::methods::*;
-use crate::db::{self, Verdict};
+use crate::db::{self, AsInternal, Verdict};
 use crate::error::Error;
 
 /// Why a repair cannot proceed.
@@ -56,7 +55,7 @@ pub async fn repair(local: &LocalMember, upgrades: &Upgrades, source: Name) -> R
     if upgrades.applies_differently().await? {
         return Err(RepairError::Upgrading);
     }
-    let (by_majority, by_source) = local.system_db.verify_both_ways(source_id).await?;
+    let (by_majority, by_source) = local.system_db.internal().verify_both_ways(source_id).await?;
     for (id, peer, verdict) in &by_source.members {
         match verdict.clone() {
             Verdict::Unknown(reason) => return Err(RepairError::NotCompared { name: peer.name.clone(), reason }),
@@ -76,16 +75,20 @@ pub async fn repair(local: &LocalMember, upgrades: &Upgrades, source: Name) -> R
     let Some((id, peer, _)) = by_source.members.iter().find(|(.., verdict)| *verdict != Verdict::Same) else {
         return Ok(RepairProgress::complete());
     };
-    if by_source.verdict(local.id) != Some(&Verdict::Same) {
+    if by_source.internal().verdict(local.id) != Some(&Verdict::Same) {
         if !local.system_db.status().voters.contains(&source_id) {
             return Err(RepairError::NotVoter { name: source });
         }
-        local.system_db.transfer_leadership_to(&BTreeSet::from([source_id])).await?;
+        local.system_db.internal().transfer_leadership_to(&BTreeSet::from([source_id])).await?;
         return Ok(RepairProgress::pending(format!("transferring leadership to {source}")));
     }
     // Replaying the log could produce yet another state.
-    local.system_db.require_snapshot_for_joiners().await?;
-    local.system_db.condemn_member(*id, peer, format!("an operator is repairing the cluster from {source}")).await;
+    local.system_db.internal().require_snapshot_for_joiners().await?;
+    local
+        .system_db
+        .internal()
+        .condemn_member(*id, peer, format!("an operator is repairing the cluster from {source}"))
+        .await;
     Ok(RepairProgress::pending(format!("rebuilding {}", peer.name)))
 }
 

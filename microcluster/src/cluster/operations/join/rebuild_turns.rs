@@ -14,8 +14,7 @@ use tokio::time::Instant;
 use crate::cluster::local::LocalMember;
 use crate::cluster::operations::source_check::SourceCheck;
 use crate::cluster::tables::members::RowRole;
-use crate::db::methods::*;
-use crate::db::{self, NodeId, ResponseTimeout};
+use crate::db::{self, AsInternal, NodeId, ResponseTimeout};
 use crate::error::Error;
 
 /// How long a member may take from its turn to its readmission.
@@ -53,7 +52,7 @@ impl RebuildTurns {
 
     /// Succeeds if the rebuild of a running member can start now.
     pub async fn grant(&self, id: NodeId) -> Result<(), Obstacle> {
-        if self.local.system_db.damage().is_known() {
+        if self.local.system_db.internal().damage().is_known() {
             return Err(Obstacle::NoSource);
         }
         let mut granted = self.granted.lock().await;
@@ -73,7 +72,7 @@ impl RebuildTurns {
     /// replica that an operator has salvaged.
     pub async fn prepare_source(&self) -> Result<(), Obstacle> {
         self.source.run().await?;
-        Ok(self.local.system_db.require_snapshot_for_joiners().await?)
+        Ok(self.local.system_db.internal().require_snapshot_for_joiners().await?)
     }
 
     async fn check_majority_without(&self, id: NodeId) -> Result<(), Obstacle> {
@@ -81,8 +80,9 @@ impl RebuildTurns {
         let status = system_db.status();
         for (voter, peer) in status.nodes {
             if voter != id && status.voters.contains(&voter) {
-                pings
-                    .push(async move { system_db.is_there(voter, &peer.address, PING).await.err().map(|_| peer.name) });
+                pings.push(async move {
+                    system_db.internal().is_there(voter, &peer.address, PING).await.err().map(|_| peer.name)
+                });
             }
         }
         let voters = pings.len();

@@ -14,8 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::operations::membership::MembershipChanges;
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, NodeId, Peer};
+use crate::db::{self, AsInternal, Consistency, NodeId, Peer};
 use crate::trust_store::TrustedMember;
 
 /// The status of [`MoveError::Duplicate`]. It makes the announcing daemon exit.
@@ -146,7 +145,10 @@ impl MembershipChanges {
         let displaced = rows.iter().find(|other| other.id != id && other.identity.address == address);
         for (member, to) in [Some((row, address)), displaced.map(|other| (other, *before))].into_iter().flatten() {
             if self.system_db.status().nodes.contains_key(&member.id) {
-                self.system_db.move_node(member.id, Peer { address: to.to_string(), ..member.peer() }).await?;
+                self.system_db
+                    .internal()
+                    .move_node(member.id, Peer { address: to.to_string(), ..member.peer() })
+                    .await?;
             }
         }
         self.local.reached("moved in Raft");

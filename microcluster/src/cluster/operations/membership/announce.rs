@@ -16,8 +16,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::operations::member_config::{AnnounceError, CurrentConfig};
 use crate::cluster::operations::membership::MembershipChanges;
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Database, Level};
+use crate::db::{self, AsInternal, Consistency, Database, Level};
 use crate::error::{Chain, Fatal};
 use crate::tasks::Tasks;
 use crate::trust_store::TrustSet;
@@ -81,7 +80,7 @@ impl Announcer {
             let address = self.local.address;
             return Err(format!("the cluster has not recorded this member's address {address} yet{reason}"));
         }
-        if row.host != self.config.current().host && self.system_db.has_version(Level::FLOOR) {
+        if row.host != self.config.current().host && self.system_db.internal().has_version(Level::FLOOR) {
             return Err("the cluster has not recorded this member's DNS name yet".to_owned());
         }
         Ok(())
@@ -190,7 +189,7 @@ impl Announcer {
         if self.own_row().await?.is_none_or(|row| row.host == host) {
             return Ok(true);
         }
-        if !self.system_db.has_version(Level::FLOOR) {
+        if !self.system_db.internal().has_version(Level::FLOOR) {
             return Ok(false);
         }
         self.system_db.local_transaction(move |tx| members::set_host(tx, id, host.as_ref())).await?;

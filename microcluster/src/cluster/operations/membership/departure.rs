@@ -11,8 +11,7 @@ use crate::cluster::operations::membership::MembershipChanges;
 use crate::cluster::tables::departures::{self, Roster};
 use crate::cluster::tables::members::{self, MemberRow, RowRole};
 use crate::cluster::tables::{data_deletion, registrations};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, PingError};
+use crate::db::{self, AsInternal, Consistency, PingError};
 
 /// Timeout for telling a removed member. A member that was not told finds out by asking (`removal_detection.rs`).
 const TELL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -68,7 +67,7 @@ impl MembershipChanges {
         // cluster, which is still running. A member of an earlier version would obey and reset.
         let MemberLocal { name, address, .. } = &row.identity;
         if let Err(PingError::OtherRecovery { detail }) =
-            self.system_db.is_there(row.id, &address.to_string(), NEWS).await
+            self.system_db.internal().is_there(row.id, &address.to_string(), NEWS).await
         {
             tracing::warn!(
                 member = %name,

@@ -11,8 +11,7 @@ use crate::cluster::operations::membership::MembershipChanges;
 use crate::cluster::operations::membership::role_assignment::{self, Candidate, Candidates, FullRole};
 use crate::cluster::tables::departures::Roster;
 use crate::cluster::tables::members::{MemberRow, RowRole};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, NodeId};
+use crate::db::{self, AsInternal, Consistency, NodeId};
 
 impl MembershipChanges {
     /// Removes a node from Raft. Its replacement as a voter begins to vote in the same step.
@@ -30,7 +29,7 @@ impl MembershipChanges {
             self.ensure_voters(voters).await?;
         }
         if self.system_db.status().nodes.contains_key(&id) {
-            self.system_db.remove_node(id).await?;
+            self.system_db.internal().remove_node(id).await?;
         }
         Ok(())
     }

@@ -16,8 +16,7 @@ use crate::cluster::tables::members::{self, MemberRow, RowRole};
 use crate::cluster::tables::settings;
 use crate::cluster::tables::tokens::{self, TokenRow};
 use crate::config::RoleCounts;
-use crate::db::methods::*;
-use crate::db::{self, Consistency, NodeId};
+use crate::db::{self, AsInternal, Consistency, NodeId};
 use crate::tasks::Tasks;
 
 /// The tables that determine the leader's actions, in addition to the Raft membership.
@@ -179,7 +178,7 @@ impl MembershipChanges {
         let row = |id: NodeId| rows.iter().find(|row| row.id == id);
         match action {
             // The next leader finishes the removal of this member.
-            Action::FinishRemoval(id) if id == self.local.id => self.system_db.transfer_leadership().await,
+            Action::FinishRemoval(id) if id == self.local.id => self.system_db.internal().transfer_leadership().await,
             Action::FinishRemoval(id) => {
                 if let Some(row) = row(id)
                     && let Some(departed) = self.finish_removal(row).await?
@@ -197,10 +196,10 @@ impl MembershipChanges {
             Action::DropPending(id) => self.drop_pending(id).await.map(|_| ()),
             Action::DropOrphan(id) => self.leave_raft(id).await,
             Action::RestoreNode(id) => match row(id) {
-                Some(row) => self.system_db.add_node(id, row.peer()).await,
+                Some(row) => self.system_db.internal().add_node(id, row.peer()).await,
                 None => Ok(()),
             },
-            Action::TransferLeadership => self.system_db.transfer_leadership().await,
+            Action::TransferLeadership => self.system_db.internal().transfer_leadership().await,
             Action::SetVoters(voters) => self.ensure_voters(voters).await,
             Action::SetRoles(changes) => {
                 let change = move |tx: &db::Transaction<'_>| {

@@ -19,8 +19,7 @@ use crate::cluster::operations::membership::MembershipChanges;
 use crate::cluster::tables::departures::{self, Reservation, Roster};
 use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
 use crate::cluster::tables::{data_deletion, tokens};
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Level, NodeId};
+use crate::db::{self, AsInternal, Consistency, Level, NodeId};
 use crate::error::Chain;
 use crate::tasks::Tasks;
 
@@ -139,7 +138,7 @@ impl MembershipChanges {
 
     /// Continues the reserved removals that no request is carrying out on this leader.
     pub(super) async fn resume_removals(self: &Arc<Self>, tasks: &Tasks) -> Result<(), db::Error> {
-        if !self.system_db.has_version(Level::FLOOR) {
+        if !self.system_db.internal().has_version(Level::FLOOR) {
             return Ok(());
         }
         let roster = self.system_db.read(Consistency::Local, Roster::read).await?;
@@ -147,7 +146,7 @@ impl MembershipChanges {
             match roster.find(join).cloned() {
                 Some(row) if row.role == RowRole::Leaving => {}
                 // While a leader of an earlier version ignores a reservation, it could become arbitrarily old.
-                Some(row) if self.system_db.has_version(Level::EXACT_COMMITS) => {
+                Some(row) if self.system_db.internal().has_version(Level::EXACT_COMMITS) => {
                     let membership = self.clone();
                     tasks.spawn("removal", async move {
                         if let Err(e) = membership.carry_out(&row, None).await {
@@ -330,7 +329,7 @@ impl Attempt<'_> {
         let successors = roster.staying_without(row).filter(|other| other.may_vote()).map(|other| other.id).collect();
         local.reached("handing over");
         let name = self.name.clone();
-        match system_db.transfer_leadership_to(&successors).await {
+        match system_db.internal().transfer_leadership_to(&successors).await {
             Err(db::Error::NoQuorum { .. }) if !self.is_begun => return Err(RemoveError::Leads { name }),
             Err(e) => return Err(self.failure(e)),
             Ok(()) => local.reached("handed over"),

@@ -17,8 +17,7 @@ use crate::cluster::observation::fan_out::{self, ALIVE};
 use crate::cluster::tables::departures::Roster;
 use crate::cluster::tables::members::MemberRow;
 use crate::cluster::tables::settings;
-use crate::db::methods::*;
-use crate::db::{self, Consistency, DiskSpace, Level, NodeId};
+use crate::db::{self, AsInternal, Consistency, DiskSpace, Level, NodeId};
 use crate::error::Chain;
 
 /// GET responds with a [`Candidacy`]. POST asks the leader to replace the stopping voters, and responds with [`Votes`].
@@ -51,7 +50,7 @@ pub(crate) struct Votes {
 impl MembershipChanges {
     /// How long a stopping member may try to pass its vote on.
     pub fn vote_transfer_timeout(&self) -> Duration {
-        self.system_db.extend_timeout(TRANSFER_TIMEOUT) + self.local.extra_response_time
+        self.system_db.internal().extend_timeout(TRANSFER_TIMEOUT) + self.local.extra_response_time
     }
 
     /// Whether this member has a vote, or is about to get one, that another member could take.
@@ -59,8 +58,9 @@ impl MembershipChanges {
         let raft = self.system_db.status();
         let has_offered = self.vote_offered_at.lock().is_some_and(|at| at.elapsed() < self.vote_transfer_timeout());
         // A single voter leads, and a leader cannot replace itself.
-        let may_swap =
-            raft.voters.len() > 1 && !raft.learners.is_empty() && self.system_db.has_version(Level::ACCESS_CHECKS);
+        let may_swap = raft.voters.len() > 1
+            && !raft.learners.is_empty()
+            && self.system_db.internal().has_version(Level::ACCESS_CHECKS);
         may_swap
             && (has_offered || raft.voters.contains(&self.local.id))
             && matches!(self.find_successor(self.local.id, None).await, Ok(Some(_)))
@@ -88,14 +88,15 @@ impl MembershipChanges {
 impl MembershipChanges {
     /// This member's candidacy. A leader that is about to give it a vote names the entry that it must have applied.
     pub async fn own_candidacy(&self, is_serving: bool, index: Option<u64>) -> Candidacy {
-        let has_space = *self.system_db.space().borrow() > DiskSpace::None;
+        let has_space = *self.system_db.internal().space().borrow() > DiskSpace::None;
         let mut is_fit = is_serving && has_space && self.local.shortage().or(self.local.damage()).is_none();
         if let Some(index) = index {
             // Before `is_stopping` is read, so that a shutdown either shows in the response or finds the offer.
             *self.vote_offered_at.lock() = Some(Instant::now());
             let mut applied = self.system_db.applied_index_watch();
             let caught_up = async { applied.wait_for(|applied| *applied >= index).await.is_ok() };
-            is_fit &= timeout(self.system_db.extend_timeout(CATCH_UP_TIMEOUT), caught_up).await.unwrap_or(false);
+            is_fit &=
+                timeout(self.system_db.internal().extend_timeout(CATCH_UP_TIMEOUT), caught_up).await.unwrap_or(false);
         }
         Candidacy { is_stopping: self.hooks.runner.is_stopping(), is_fit }
     }
@@ -111,7 +112,8 @@ impl MembershipChanges {
         if raft.is_joint {
             return Err(busy());
         }
-        let mut votes = Votes { voters: raft.voters, is_sending_snapshot: self.system_db.is_sending_snapshot() };
+        let mut votes =
+            Votes { voters: raft.voters, is_sending_snapshot: self.system_db.internal().is_sending_snapshot() };
         if votes.is_sending_snapshot {
             return Ok(votes);
         }
@@ -138,7 +140,7 @@ impl MembershipChanges {
     /// Whether a member responds and is not stopping. A stopping member answers pings until its requests have drained.
     pub(super) async fn is_staying_up(&self, row: &MemberRow) -> bool {
         self.local.responds(row).await
-            && (!self.system_db.has_version(Level::ACCESS_CHECKS)
+            && (!self.system_db.internal().has_version(Level::ACCESS_CHECKS)
                 || self.candidacy(row, Some(0)).await.is_some_and(|candidacy| !candidacy.is_stopping))
     }
 

@@ -11,8 +11,7 @@ use rusqlite::Connection;
 use super::{Upgrades, View};
 use crate::cluster::tables::members::{MemberRow, highest};
 use crate::cluster::tables::settings;
-use crate::db::methods::*;
-use crate::db::{self, Level, NodeId, Statement};
+use crate::db::{self, AsInternal, Level, NodeId, Statement};
 
 /// Why a member is rebuilt whose former version has applied log entries from after the upgrade.
 const APPLIED_BY_OLD_RULES: &str =
@@ -145,7 +144,7 @@ impl Upgrades {
     pub async fn distrust_entries_of_old_version(&self) -> Result<(), db::Error> {
         let view = self.view().await?;
         if view.row(self.local.id).is_some_and(|row| row.versions.schema_internal < view.cluster.internal) {
-            self.system_db.mark_for_rebuild(APPLIED_BY_OLD_RULES.to_owned()).await;
+            self.system_db.internal().mark_for_rebuild(APPLIED_BY_OLD_RULES.to_owned()).await;
         }
         Ok(())
     }

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use super::Upgrades;
 use crate::cluster::tables::members::{self, MemberRow, RowRole};
-use crate::db::methods::*;
-use crate::db::{self, Level, Upgrade};
+use crate::db::{self, AsInternal, Level, Upgrade};
 
 /// How long the leader waits for stopped members. One that starts later may have to be rebuilt.
 const STOPPED_MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,7 +19,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 impl Upgrades {
     /// Whether a member of an earlier version is running, so that this one must change nothing.
     pub(super) async fn meets_earlier_version(&self) -> Result<bool, db::Error> {
-        let mut earlier = self.system_db.earlier_members().await;
+        let mut earlier = self.system_db.internal().earlier_members().await;
         let meets_any = !earlier.is_empty();
         if meets_any && !self.is_cluster_below_floor().await? {
             earlier.clear();
@@ -62,7 +61,12 @@ impl Upgrades {
         let floor = Level { internal: Level::FLOOR, ..Level::default() };
         let unless = members::any_behind(&floor, behind.iter().map(|row| row.id));
         let (from, to) = (&view.cluster, Level { internal: Level::FLOOR, ..view.cluster.clone() });
-        if self.system_db.upgrade(Upgrade { unless: &unless, ..self.updates(from.clone(), to.clone()) }).await? {
+        if self
+            .system_db
+            .internal()
+            .upgrade(Upgrade { unless: &unless, ..self.updates(from.clone(), to.clone()) })
+            .await?
+        {
             tracing::info!(%from, %to, "the cluster was converted");
             for row in behind {
                 tracing::warn!(member = %row.identity.name, "the conversion proceeded without a member");

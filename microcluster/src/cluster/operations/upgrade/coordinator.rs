@@ -12,8 +12,7 @@ use super::{Standing, TooOld, Upgrades, View};
 use crate::cluster::observation::fan_out;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::cluster::tables::versions::Versions;
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Level, NodeId, Upgrade, Watch, level, level_in};
+use crate::db::{self, AsInternal, Consistency, Level, NodeId, Upgrade, Watch, level, level_in};
 use crate::tasks::Tasks;
 
 /// The table with the versions of the cluster.
@@ -119,7 +118,7 @@ impl Coordinator {
             Standing::Current | Standing::Ahead(_) => BTreeSet::new(),
             Standing::Waits(_) => upgrades.serving_voters().await?,
         };
-        upgrades.system_db.stand_back(!serving.is_empty());
+        upgrades.system_db.internal().stand_back(!serving.is_empty());
         if !self.is_recorded {
             self.is_recorded = upgrades.record_versions().await?;
         }
@@ -130,10 +129,10 @@ impl Coordinator {
         }
         let mut standing = upgrades.refresh().await?;
         if standing.serves() {
-            upgrades.system_db.stand_back(false);
+            upgrades.system_db.internal().stand_back(false);
         }
         if matches!(standing, Standing::Waits(_)) && upgrades.is_left_out().await? {
-            upgrades.system_db.mark_for_rebuild(LEFT_OUT.to_owned()).await;
+            upgrades.system_db.internal().mark_for_rebuild(LEFT_OUT.to_owned()).await;
         } else if standing.due().is_some() && !upgrades.system_db.status().is_leader() {
             upgrades.count_returned(&upgrades.view().await?).await?;
             upgrades.set_error(upgrades.error_of_leader().await);
@@ -144,7 +143,7 @@ impl Coordinator {
     /// Takes the next step of the [conversion](super::conversion).
     async fn convert(&mut self) -> Result<(), db::Error> {
         let upgrades = self.upgrades.clone();
-        upgrades.system_db.stand_back(true);
+        upgrades.system_db.internal().stand_back(true);
         if upgrades.meets_earlier_version().await? {
             self.converting_since = None;
             return Ok(());
@@ -188,7 +187,7 @@ impl Coordinator {
         }
         self.transferred = Some(Instant::now());
         tracing::info!(to = ?answering, "transferring leadership while this member waits for an upgrade");
-        if let Err(e) = upgrades.system_db.transfer_leadership_to(&answering).await {
+        if let Err(e) = upgrades.system_db.internal().transfer_leadership_to(&answering).await {
             tracing::warn!(error = %e, "cannot transfer leadership");
             return Ok(false);
         }
@@ -267,7 +266,7 @@ impl Postponed {
 impl Upgrades {
     /// Hands over to another voter before this member stops, preferably to one that serves.
     pub async fn transfer_leadership(&self) -> Result<(), db::Error> {
-        self.system_db.transfer_leadership_to(&self.serving_voters().await?).await
+        self.system_db.internal().transfer_leadership_to(&self.serving_voters().await?).await
     }
 
     /// The other voters of which this member knows that they serve.

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use super::{Standing, Upgrades, WaitsForUpgrade};
 use crate::changes::removal_of_triggers;
-use crate::db::methods::*;
-use crate::db::{self, Consistency, Level, Upgrade, level};
+use crate::db::{self, AsInternal, Consistency, Level, Upgrade, level};
 
 /// Reads the feeds for this member's subscribers. On the leader, also trims the feeds and recreates
 /// their triggers after each schema change.
@@ -76,12 +75,13 @@ impl Upgrades {
         loop {
             let mut finally = upgrade.finally.to_owned();
             if plans_triggers {
-                let texts = self.system_db.application_texts(Upgrade { first: &first, ..upgrade.clone() }).await?;
+                let texts =
+                    self.system_db.internal().application_texts(Upgrade { first: &first, ..upgrade.clone() }).await?;
                 let triggers = self.feeds.triggers_after(&self.app_db, texts, reached.updates()).await?;
                 finally.extend(triggers.map(|triggers| format!(";\n{triggers}")));
             }
             let attempt = Upgrade { first: &first, finally: &finally, ..upgrade.clone() };
-            let error = match self.system_db.upgrade(attempt).await {
+            let error = match self.system_db.internal().upgrade(attempt).await {
                 Ok(is_applied) => return Ok(is_applied),
                 Err(error) => error,
             };

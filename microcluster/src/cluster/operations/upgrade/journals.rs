@@ -1,13 +1,17 @@
 //! Checks the application's migrations against the tables in which they record themselves.
 
 use super::Upgrades;
-use crate::db::methods::*;
-use crate::db::{self, Consistency, JournalReport, SchemaUpdate};
+use crate::db::{self, AsInternal, Consistency, JournalReport};
 
 impl Upgrades {
     /// Why this release's migrations contradict those in the local replica. Logs each tolerated difference once.
     pub async fn migration_mismatch(&self) -> Result<Option<String>, db::Error> {
-        if !self.external_schema.iter().chain(self.module_schemas.values().flatten()).any(SchemaUpdate::has_journal) {
+        if !self
+            .external_schema
+            .iter()
+            .chain(self.module_schemas.values().flatten())
+            .any(|update| update.internal().has_journal())
+        {
             return Ok(None);
         }
         let (external, modules) = (self.external_schema.clone(), self.module_schemas.clone());

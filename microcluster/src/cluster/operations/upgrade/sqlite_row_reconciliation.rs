@@ -9,8 +9,7 @@ use std::collections::BTreeSet;
 
 use super::{Upgrades, View};
 use crate::cluster::tables::members::MemberRow;
-use crate::db::methods::*;
-use crate::db::{self, Level, NodeId, Verdict};
+use crate::db::{self, AsInternal, Level, NodeId, Verdict};
 
 /// Applied with the change of the version, because the order and the expressions of an index depend on SQLite too.
 const REINDEX: &str = "REINDEX";
@@ -31,8 +30,8 @@ impl Upgrades {
     /// Returns the SQL to run with that change, or `None` while some members have other rows.
     pub(super) async fn settle_rows(&self, view: &View) -> Result<Option<String>, db::Error> {
         let Some(last) = upgraded_last(&view.rows) else { return Ok(Some(REINDEX.to_owned())) };
-        let verification = self.system_db.verify_against(last.id).await?;
-        if verification.verdict(last.id) != Some(&Verdict::Same) {
+        let verification = self.system_db.internal().verify_against(last.id).await?;
+        if verification.internal().verdict(last.id) != Some(&Verdict::Same) {
             self.set_error(Some(format!(
                 "the cluster needs the rows of {0}, which was upgraded last and does not respond; start {0}, or \
                  run `microctl cluster remove {0} --force` if it is permanently lost",
@@ -40,17 +39,17 @@ impl Upgrades {
             )));
             return Ok(None);
         }
-        if verification.verdict(self.local.id) != Some(&Verdict::Same) {
+        if verification.internal().verdict(self.local.id) != Some(&Verdict::Same) {
             // Members are rebuilt from the leader's rows.
             tracing::info!(to = %last.identity.name, "transferring leadership to the member whose rows will be kept");
-            self.system_db.transfer_leadership_to(&BTreeSet::from([last.id])).await?;
+            self.system_db.internal().transfer_leadership_to(&BTreeSet::from([last.id])).await?;
             return Ok(None);
         }
-        self.system_db.condemn(&verification).await;
-        if verification.wrong().next().is_some() {
+        self.system_db.internal().condemn(&verification).await;
+        if verification.internal().wrong().next().is_some() {
             return Ok(None);
         }
-        let is_same = |row: &&MemberRow| verification.verdict(row.id) == Some(&Verdict::Same);
+        let is_same = |row: &&MemberRow| verification.internal().verdict(row.id) == Some(&Verdict::Same);
         let same: Vec<String> = view.rows.iter().filter(is_same).map(|row| row.id.to_string()).collect();
         Ok(Some(format!(
             "{REINDEX};\nUPDATE core_cluster_members SET sqlite_since = 0 WHERE id IN ({})",

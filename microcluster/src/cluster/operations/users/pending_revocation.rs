@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast::error::RecvError;
 
 use super::{Credential, TELL_TIMEOUT, Users};
+use crate::db::AsInternal;
 use crate::db::Level;
-use crate::db::methods::*;
 
 /// A revocation goes first, so this spares the short write that happens to be running.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -39,7 +39,7 @@ impl Users {
         loop {
             tokio::time::sleep(INTERVAL).await;
             self.announce(revoked.clone());
-            if self.system_db.has_version(Level::FAIR_LOCK) {
+            if self.system_db.internal().has_version(Level::FAIR_LOCK) {
                 let tell = |client: Client| {
                     let revoked = revoked.clone();
                     async move { client.query(Method::POST, "/core/internal/revocation", revoked).await }

@@ -9,7 +9,7 @@ use rusqlite::{Connection, OptionalExtension as _, Row};
 use super::{ADMINS, Revoked, User, Users};
 use crate::cluster::tables::columns::bad_text;
 use crate::cluster::tables::schema;
-use crate::db::methods::*;
+use crate::db::AsInternal;
 use crate::db::{
     self, Consistency, ModuleSchemas, Permissions, Premise, Statement, Transaction, created_tables, is_reserved,
 };
@@ -74,7 +74,7 @@ impl ModuleTables {
         credential_tables: &[String],
     ) -> ModuleTables {
         let prefixes: Vec<_> = modules.map(|name| name.to_ascii_lowercase().replace(['-', '.'], "_") + "_").collect();
-        let created = schemas.values().flatten().filter_map(|update| update.text()).flat_map(created_tables);
+        let created = schemas.values().flatten().filter_map(|update| update.internal().text()).flat_map(created_tables);
         let named = created.chain(credential_tables.iter().map(|table| table.to_ascii_lowercase()));
         let others = named.filter(|table| !prefixes.iter().any(|prefix| table.starts_with(prefix)));
         ModuleTables(prefixes.iter().map(|prefix| format!("{prefix}*")).chain(others).collect())
@@ -193,7 +193,7 @@ impl Users {
 
     /// Whether the cluster has the table of SQL permissions.
     fn has_sql_permissions(&self) -> bool {
-        self.system_db.has_version(schema::sql_permissions_version())
+        self.system_db.internal().has_version(schema::sql_permissions_version())
     }
 
     pub(super) async fn refresh_sql_grants(&self) -> Result<(), db::Error> {

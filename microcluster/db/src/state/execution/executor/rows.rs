@@ -1,8 +1,8 @@
 //! Collects the rows of a prepared statement, up to a limit.
 
 use crate::entry::Value;
-use crate::entry::ValueSize as _;
 use crate::state::operation;
+use crate::support::internal_handle::AsInternal;
 
 /// The memory of a row without its values, with the spare capacity of the list of rows.
 const ROW_BYTES: usize = 2 * size_of::<Vec<Value>>();
@@ -85,7 +85,7 @@ pub(crate) fn copy_row(
         let stored = row.get_ref(index)?;
         let value = Value::from(stored);
         // Text grows if it is not UTF-8.
-        let added = value.size() - Value::size_of(stored);
+        let added = value.internal().size() - Value::size_of(stored);
         if added > 0 {
             reserve(added)?;
             size += added;

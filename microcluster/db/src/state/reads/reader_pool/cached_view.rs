@@ -83,8 +83,8 @@ impl CachedView {
 #[cfg(test)]
 mod tests {
     use crate::Consistency;
-    use crate::database::methods::*;
     use crate::harness::{Cluster, until};
+    use crate::support::internal_handle::AsInternal;
 
     #[tokio::test]
     async fn keeps_a_view_between_writes() {
@@ -103,7 +103,7 @@ mod tests {
             .await;
             db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
         }
-        db.shutdown().await;
+        db.internal().shutdown().await;
         assert_eq!(cluster.state_bytes(1, ".db-wal"), 0, "all of the state is in its file");
     }
 }
