@@ -7,12 +7,11 @@ use http::Method;
 use microcluster_client::{Backoff, Empty};
 use tokio::sync::mpsc;
 
-use super::Internal;
+use super::TaskMessage;
 use crate::cluster::Node;
 use crate::cluster::join::rebuild_admission::RebuildRequest;
 use crate::cluster::join::rebuild_turns::Obstacle;
-use crate::db::methods::*;
-use crate::db::{Level, ResponseTimeout};
+use crate::db::{AsInternal, Level, ResponseTimeout};
 use crate::state::State;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
@@ -21,8 +20,8 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 const PING: ResponseTimeout = ResponseTimeout { silence: Duration::from_secs(1), least: Duration::from_secs(1) };
 
 /// Waits until the replica is corrupt and its turn has come, and then starts the rebuild.
-pub(super) async fn rebuild_in_turn(state: State, node: Arc<Node>, control: mpsc::Sender<Internal>) {
-    let mut damage = node.system_db.damage().subscribe();
+pub(super) async fn rebuild_in_turn(state: State, node: Arc<Node>, control: mpsc::Sender<TaskMessage>) {
+    let mut damage = node.system_db.internal().damage().subscribe();
     while damage.wait_for(Option::is_some).await.is_ok() {
         let mut backoff = BACKOFF;
         loop {
@@ -30,15 +29,25 @@ pub(super) async fn rebuild_in_turn(state: State, node: Arc<Node>, control: mpsc
             backoff.wait().await;
             let turn = ask_for_turn(&node).await;
             // A snapshot or a restore may have replaced the file.
-            let Some(reason) = node.system_db.damage().reason() else { break };
+            let Some(reason) = node.system_db.internal().damage().reason() else { break };
+            if files_have_returned(&node, &reason).await {
+                continue;
+            }
             state.set_rebuild_obstacle(turn.clone().err());
             if turn.is_ok() {
-                control.send(Internal::Rebuild(reason)).await.ok();
+                control.send(TaskMessage::Rebuild(reason)).await.ok();
                 return;
             }
         }
         state.set_rebuild_obstacle(None);
     }
+}
+
+/// Each member notices within a second that its files are back, so the leader may be sound again before this member.
+async fn files_have_returned(node: &Node, reason: &str) -> bool {
+    let database = node.system_db.internal();
+    let is_lost_file = database.disk().lost_file().is_some_and(|lost| lost == reason);
+    is_lost_file && database.check_files().await.is_ok() || !database.damage().is_known()
 }
 
 async fn ask_for_turn(node: &Node) -> Result<(), String> {
@@ -51,9 +60,10 @@ async fn ask_for_turn(node: &Node) -> Result<(), String> {
         return Err(Obstacle::NoSource.to_string());
     }
     // A leader of 0.1.13 would take the question for the request itself.
-    if !node.system_db.has_version(Level::ACCESS_CHECKS) {
-        let is_fit = node.system_db.lag_of(id, &leader.address, PING).await.is_some_and(|(is_fit, _)| is_fit);
-        let is_older = !node.system_db.has_version(Level::FAIR_LOCK);
+    if !node.system_db.internal().has_version(Level::ACCESS_CHECKS) {
+        let is_fit =
+            node.system_db.internal().lag_of(id, &leader.address, PING).await.is_some_and(|(is_fit, _)| is_fit);
+        let is_older = !node.system_db.internal().has_version(Level::FAIR_LOCK);
         return if is_fit || is_older { Ok(()) } else { Err(Obstacle::NoSource.to_string()) };
     }
     let address = leader.address.parse().map_err(|_| Obstacle::NoLeader.to_string())?;
@@ -61,6 +71,6 @@ async fn ask_for_turn(node: &Node) -> Result<(), String> {
     let (client, path) = (node.peers.client(address).timeout(ASK_TIMEOUT), RebuildRequest::path(&node.name));
     tokio::select! {
         granted = client.query(Method::POST, &path, request) => granted.map(|Empty {}| ()).map_err(|e| e.to_string()),
-        () = node.system_db.gone(id, &leader.address, PING) => Err(Obstacle::NoLeader.to_string()),
+        () = node.system_db.internal().gone(id, &leader.address, PING) => Err(Obstacle::NoLeader.to_string()),
     }
 }

@@ -147,15 +147,20 @@ async fn a_corrupt_member_keeps_its_good_backup_and_a_restore_repairs_it() {
 #[tokio::test]
 async fn members_that_all_lose_their_files_rebuild_nobody() {
     let cluster = with_rows(3).await;
-    let rename = |from: &str, to: &str| {
-        cluster.members.iter().for_each(|member| fs::rename(member.dir().join(from), member.dir().join(to)).unwrap());
+    // While the members are suspended, because one that had its files would be right to rebuild the others.
+    let rename = async |from: &str, to: &str| {
+        for member in &cluster.members {
+            member.suspend().await;
+            fs::rename(member.dir().join(from), member.dir().join(to)).unwrap();
+        }
+        cluster.members.iter().for_each(Daemon::resume);
     };
-    rename("database", "away");
+    rename("database", "away").await;
     for member in &cluster.members {
         let waits = async || member.log().contains("rebuild of this member has to wait").then_some(()).ok_or("no");
         eventually("the member has asked for its rebuild", waits).await;
     }
-    rename("away", "database");
+    rename("away", "database").await;
     status_says(cluster.any(), HEALTHY).await;
     assert!(cluster.members.iter().all(|member| !member.log().contains("readmitting")));
 }

@@ -29,10 +29,12 @@ pub(super) async fn watch_files(log: LogStore, shared: Arc<Replica>, writer: Arc
             }
             Some(_) => {}
             None => {
-                if shared.disk.set_lost_file(None).is_some_and(|lost| shared.damage.reason() == Some(lost)) {
+                if shared.disk.lost_file().is_some_and(|lost| shared.damage.reason() == Some(lost)) {
                     tracing::info!("the files of the database are back");
                     shared.damage.clear();
                 }
+                // Last, because damage without a lost file means a corrupt page, which starts a rebuild.
+                shared.disk.set_lost_file(None);
             }
         }
         suspect = missing;

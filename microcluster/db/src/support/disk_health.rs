@@ -174,10 +174,9 @@ impl DiskHealth {
             .map(|last| last.error.to_string())
     }
 
-    /// Records whether a file of the log or the state has lost its name, so that a restart would not find it. Returns
-    /// the previous record.
-    pub(crate) fn set_lost_file(&self, reason: Option<String>) -> Option<String> {
-        std::mem::replace(&mut *self.lost_file.lock(), reason)
+    /// Records whether a file of the log or the state has lost its name, so that a restart would not find it.
+    pub(crate) fn set_lost_file(&self, reason: Option<String>) {
+        *self.lost_file.lock() = reason;
     }
 
     pub fn lost_file(&self) -> Option<String> {
