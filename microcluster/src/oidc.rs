@@ -84,7 +84,7 @@ impl Issuers {
             return Ok(None);
         };
         issuer.keys.check_signature(&token).await?;
-        token.user(&issuer.settings, now).map(Some)
+        claim_mapping::user(&token, &issuer.settings, now).map(Some)
     }
 
     /// Keeps the keys of all issuers current, with a copy in `dir`. Returns only if there are no issuers.

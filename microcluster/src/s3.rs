@@ -8,6 +8,8 @@ mod clock_skew;
 mod credentials;
 mod endpoint_and_region;
 mod error;
+mod retries;
+mod settings;
 mod signing_and_retries;
 
 use std::ops::{ControlFlow, Range};
@@ -19,8 +21,9 @@ use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 
-use endpoint_and_region::Settings;
-use signing_and_retries::{FAIL_FAST, PATIENT, Transport};
+use retries::{FAIL_FAST, PATIENT};
+use settings::Settings;
+use signing_and_retries::Transport;
 
 pub(crate) use address::{AddressError, S3Address};
 pub(crate) use endpoint_and_region::SettingsError;

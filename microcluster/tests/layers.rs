@@ -52,23 +52,60 @@ const API_SERVER_MODULES: &[&[&str]] = &[&["wire"], &["kind"], &["auth"], &["sto
 /// The layers of `cluster`, lowest first.
 const CLUSTER_LAYERS: &[&str] = &["tables", "local", "observation", "hooks", "operations", "node", "metrics"];
 
-/// The only directories whose modules still import each other in a cycle. Do not add one.
-const CYCLIC: &[&str] = &[
-    "src/api",
-    "src/changes",
-    "src/oidc",
-    "src/s3",
-    "db/src/database",
-    "db/src/database/session",
-    "db/src/entry",
-    "db/src/raft/network",
-    "db/src/state",
-    "db/src/state/execution/authorizer",
-    "db/src/state/operation",
-    "db/src/state/restore",
-    "db/src/state/state_machine",
-    "db/src/write",
-    "db/src/write/transaction",
+/// The only imports that close a cycle between siblings, as (directory, user, used). Do not add one.
+const BACK_IMPORTS: &[(&str, &str, &str)] = &[
+    // A request and its route carry the state of the checks that read them.
+    ("src/api", "request_scope", "auth"),
+    ("src/api", "request_scope", "limits"),
+    ("src/api", "context", "auth"),
+    ("src/api", "route", "auth"),
+    ("src/api", "route", "limits"),
+    // Routes contain their descriptions, and one of them serves all descriptions.
+    ("src/api", "route", "openapi"),
+    ("src/api", "openapi", "route_table"),
+    // A history starts its subscribers and its retention, which read it.
+    ("src/changes", "retention", "history"),
+    ("src/changes", "topics", "history"),
+    ("src/changes", "subscriber", "history"),
+    // The types of a log entry contain each other.
+    ("db/src/entry", "restore_parameters", "request"),
+    ("db/src/entry", "shortage", "request"),
+    ("db/src/entry", "receipt", "request"),
+    ("db/src/entry", "request", "client_write"),
+    ("db/src/entry", "request", "seed"),
+    ("db/src/entry", "snapshot", "raft_types"),
+    // `Replica` holds the state of the tasks that work on it.
+    ("db/src/state", "wal", "writer"),
+    ("db/src/state", "verification", "writer"),
+    ("db/src/state", "state_machine", "writer"),
+    // Errors, constants and readers of the log position that lower modules need.
+    ("db/src/state", "state_file", "writer"),
+    ("db/src/state", "disk", "apply"),
+    ("db/src/state", "reads", "apply"),
+    ("db/src/state", "state_file", "apply"),
+    ("db/src/state", "execution", "apply"),
+    // The VFS and the WAL tell files apart by their names, and the check of the VFS uses its clock.
+    ("db/src/state", "wal", "restore"),
+    ("db/src/state", "operation", "restore"),
+    ("db/src/state", "state_file", "operation"),
+    ("db/src/state", "operation", "execution"),
+    // SQLite's callbacks use the rules that install them.
+    ("db/src/state/execution", "determinism", "executor"),
+    ("db/src/state/execution", "replay", "determinism"),
+    // The allocator charges an account, which reads its counter. Tests inject faults into both.
+    ("db/src/state/operation", "allocator", "account"),
+    ("db/src/state/operation", "faults", "account"),
+    ("db/src/state/operation", "faults", "allocator"),
+    // Parts of one type or one protocol in several files.
+    ("db/src/write/transaction", "queue", "interactive"),
+    ("db/src/write/transaction", "queue", "group"),
+    ("db/src/write/transaction", "run", "trial"),
+    ("db/src/write/transaction", "overlap", "run"),
+    ("db/src/write/transaction", "savepoint", "run"),
+    ("db/src/write", "caller", "order"),
+    ("db/src/database", "scripts", "submit"),
+    ("db/src/state/reads", "local_queries", "reader_pool"),
+    ("db/src/state/execution/authorizer", "permissions", "schema_changes"),
 ];
 
 /// Modules of one layer that use each other, as (user, used). The other direction would be a loop.
@@ -256,17 +293,17 @@ fn siblings_form_no_import_cycle() {
         let items: Vec<_> = modules.values().flatten().filter(|used| !modules.contains_key(*used)).collect();
         assert!(items.is_empty(), "modules of {parent} use its items {items:?}");
     }
+    for (directory, user, used) in BACK_IMPORTS {
+        let imports = directories.get_mut(*directory).and_then(|modules| modules.get_mut(*user));
+        assert!(imports.is_some_and(|it| it.remove(*used)), "{directory}: remove {user} -> {used} from BACK_IMPORTS");
+    }
     for (directory, mut modules) in directories {
         while let Some(lowest) =
             modules.keys().find(|name| modules[*name].iter().all(|used| !modules.contains_key(used))).cloned()
         {
             modules.remove(&lowest);
         }
-        if CYCLIC.contains(&directory.as_str()) {
-            assert!(!modules.is_empty(), "{directory} has no cycle any more; remove it from CYCLIC");
-        } else {
-            assert!(modules.is_empty(), "these modules of {directory} are in a cycle or use one: {modules:?}");
-        }
+        assert!(modules.is_empty(), "these modules of {directory} are in a cycle or use one: {modules:?}");
     }
 }
 

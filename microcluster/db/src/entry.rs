@@ -39,7 +39,7 @@ pub(crate) use execution_header::Execution;
 pub(crate) use lock_messages::{Claimant, Grant, LockCall, LockReply, Outcomes, Shares, Terms, TransactionGroup};
 pub(crate) use monotonic_clock::ClusterClock;
 pub use named_parameters::Named;
-pub(crate) use named_parameters::places;
+pub(crate) use parameters::places;
 pub use parameters::{Parameters, Params};
 pub use premise::Premise;
 pub(crate) use premise::{AccessChanged, Premises};

@@ -28,6 +28,8 @@ pub(crate) use apply::{
 pub use budgets::Budgets;
 pub(crate) use disk::corruption::{Standing, means_corruption};
 pub use disk::damage::Damage;
+pub use disk::free_space::DiskSpace;
+pub(crate) use disk::free_space::free_bytes;
 pub use disk::shortage::Need;
 pub use disk::shortage::Shortage;
 pub use dump::Contents;
@@ -43,11 +45,10 @@ pub(crate) use reads::local_queries::Read;
 pub(crate) use reads::read_scheduler::ReadScheduler;
 pub(crate) use reads::reader_pool::{ReadTransaction, Reader, Readers, open_read_only};
 pub use reads::table_watch::Watch;
-pub use state_machine::DiskSpace;
 pub use state_machine::SnapshotError;
 pub use state_machine::check_space;
 pub(crate) use state_machine::{
-    OwnState, PinnedPages, PinnedSnapshot, StateMachine, check_space_for_vacuum, free_bytes, watch_space,
+    OwnState, PinnedPages, PinnedSnapshot, StateMachine, check_space_for_vacuum, watch_space,
 };
 pub(crate) use verification::digest::Digest;
 pub use verification::integrity::Findings;

@@ -3,19 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::extract::FromRequestParts;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use http::header::USER_AGENT;
-use http::request::Parts;
 use http::{HeaderName, HeaderValue};
-use microcluster_client::{Fingerprint, NOTIFICATION_USER_AGENT, Name};
+use microcluster_client::{Fingerprint, Name};
 
-use super::context::RequestContext;
-use super::openapi::Describe;
-use super::route::Peer;
 use crate::cluster::User;
-use crate::error::Error;
 
 /// The client that sent a request. Handlers use it as an extractor, and custom access checks receive it as an argument.
 ///
@@ -138,47 +131,6 @@ impl Caller {
             Some(("certificate", text)) => text.parse().map_or(Caller::Anonymous, Caller::Certificate),
             _ => Caller::Anonymous,
         }
-    }
-}
-
-impl<S: Sync> FromRequestParts<S> for Caller {
-    type Rejection = Error;
-
-    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Caller, Error> {
-        RequestContext::of(&parts.extensions).map(RequestContext::caller)
-    }
-}
-
-impl<S: Sync> FromRequestParts<S> for ClientAddress {
-    type Rejection = Error;
-
-    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<ClientAddress, Error> {
-        let context = RequestContext::of(&parts.extensions)?;
-        Ok(ClientAddress(match context.connection.peer {
-            Peer::Network(address) => Some(address),
-            Peer::Process { .. } | Peer::Unknown => None,
-        }))
-    }
-}
-
-impl<S: Sync> FromRequestParts<S> for ClientCertificates {
-    type Rejection = Error;
-
-    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<ClientCertificates, Error> {
-        let connection = &RequestContext::of(&parts.extensions)?.connection;
-        // The connection of a forwarded request has the certificate of a member, not that of the caller.
-        Ok(if parts.headers.contains_key(PASSED_ON) { ClientCertificates::default() } else { connection.chain.clone() })
-    }
-}
-
-impl Describe for ClientCertificates {}
-
-impl<S: Sync> FromRequestParts<S> for Notification {
-    type Rejection = Error;
-
-    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Notification, Error> {
-        let agent = parts.headers.get(USER_AGENT);
-        Ok(Notification(agent.is_some_and(|agent| agent.as_bytes().starts_with(NOTIFICATION_USER_AGENT.as_bytes()))))
     }
 }
 

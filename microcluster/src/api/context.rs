@@ -4,11 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::Request;
+use axum::extract::{FromRequestParts, Request};
+use http::header::USER_AGENT;
+use http::request::Parts;
 use http::{Extensions, HeaderValue, Method, Uri};
+use microcluster_client::NOTIFICATION_USER_AGENT;
 
 use super::auth::revocation::Revocation;
-use super::caller::Caller;
+use super::caller::{Caller, ClientAddress, ClientCertificates, Notification, PASSED_ON};
 use super::route::{Connection, Peer};
 use crate::cluster::Credential;
 use crate::error::Error;
@@ -142,6 +145,45 @@ impl RequestId {
 impl fmt::Display for RequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(std::str::from_utf8(self.write(&mut [0; RequestId::LENGTH_MAX])).unwrap_or_default())
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Caller {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Caller, Error> {
+        RequestContext::of(&parts.extensions).map(RequestContext::caller)
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for ClientAddress {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<ClientAddress, Error> {
+        let context = RequestContext::of(&parts.extensions)?;
+        Ok(ClientAddress(match context.connection.peer {
+            Peer::Network(address) => Some(address),
+            Peer::Process { .. } | Peer::Unknown => None,
+        }))
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for ClientCertificates {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<ClientCertificates, Error> {
+        let connection = &RequestContext::of(&parts.extensions)?.connection;
+        // The connection of a forwarded request has the certificate of a member, not that of the caller.
+        Ok(if parts.headers.contains_key(PASSED_ON) { ClientCertificates::default() } else { connection.chain.clone() })
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Notification {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Notification, Error> {
+        let agent = parts.headers.get(USER_AGENT);
+        Ok(Notification(agent.is_some_and(|agent| agent.as_bytes().starts_with(NOTIFICATION_USER_AGENT.as_bytes()))))
     }
 }
 

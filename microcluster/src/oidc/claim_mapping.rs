@@ -25,7 +25,9 @@ pub(crate) struct Verified {
     pub warning: Option<&'static str>,
 }
 
-pub(super) fn user(token: &Token<'_>, issuer: &IssuerSettings, ends_at: Timestamp) -> Result<Verified, TokenError> {
+/// Checks the claims of a token whose signature is right, and returns its user.
+pub(super) fn user(token: &Token<'_>, issuer: &IssuerSettings, now: Timestamp) -> Result<Verified, TokenError> {
+    let ends_at = token.check_claims(issuer, now)?;
     let is_usable = |name: &&str| (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control);
     let name = token.claim(&issuer.name_claim).as_str().filter(is_usable);
     let name = name.ok_or_else(|| TokenError::Claim { claim: issuer.name_claim.clone() })?;

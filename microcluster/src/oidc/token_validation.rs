@@ -6,7 +6,6 @@ use http::StatusCode;
 use microcluster_client::{Name, Timestamp};
 use serde_json::Value;
 
-use super::claim_mapping::{self, Verified};
 use super::issuers_file::IssuerSettings;
 use super::jwks::Keys;
 use crate::error::Error;
@@ -93,8 +92,8 @@ impl<'a> Token<'a> {
             && keys.have_signed(self.header["kid"].as_str(), self.algorithm(), self.signed.as_bytes(), &self.signature)
     }
 
-    /// Checks the claims of a token whose signature is right.
-    pub fn user(&self, issuer: &IssuerSettings, now: Timestamp) -> Result<Verified, TokenError> {
+    /// Checks the claims of a token whose signature is right, and returns when it expires.
+    pub fn check_claims(&self, issuer: &IssuerSettings, now: Timestamp) -> Result<Timestamp, TokenError> {
         if self.length > TOKEN_BYTES_MAX {
             return Err(TokenError::TooLarge);
         }
@@ -109,7 +108,7 @@ impl<'a> Token<'a> {
                 return Err(TokenError::Required { claim: claim.clone() });
             }
         }
-        claim_mapping::user(self, issuer, ends_at)
+        Ok(ends_at)
     }
 
     /// Whether this is a security event token (RFC 8417), such as a back-channel logout token. It has the issuer,
@@ -182,6 +181,7 @@ mod tests {
 
     use super::*;
     use crate::fuzz::{almost, cases};
+    use crate::oidc::claim_mapping::{self, Verified};
     use crate::oidc::issuers_file;
 
     const NOW: i64 = 1_800_000_000;
@@ -198,7 +198,7 @@ mod tests {
     fn user(claims: &[u8]) -> Option<Result<Verified, TokenError>> {
         let text = format!("e30.{}.", URL_SAFE_NO_PAD.encode(claims));
         let now = Timestamp::from_unix_seconds(NOW).unwrap();
-        Some(Token::parse(&text)?.user(&issuers_file::parse(FILE).unwrap()[0], now))
+        Some(claim_mapping::user(&Token::parse(&text)?, &issuers_file::parse(FILE).unwrap()[0], now))
     }
 
     /// The groups of the cluster for the usual claims with these changes.

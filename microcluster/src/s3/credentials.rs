@@ -18,7 +18,7 @@ use object_store::{ClientOptions, CredentialProvider, StaticCredentialProvider};
 
 use super::endpoint_and_region::{SettingsError, Variable, amazon_domain, endpoint, is_set_to};
 use super::error::{Rejection, S3Error, element};
-use super::signing_and_retries::{FAIL_FAST, http_error};
+use super::retries::{FAIL_FAST, http_error};
 use crate::error::{Chain, printable_path};
 use crate::http_client::Web;
 

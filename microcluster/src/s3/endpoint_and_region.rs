@@ -3,31 +3,18 @@
 //! There is no default server: a machine without these settings gets an error, and sends nothing.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use object_store::aws::AwsCredentialProvider;
 use url::Url;
 
 use super::address::S3Address;
-use super::credentials;
-use crate::http_client::{Web, WebError};
+use crate::http_client::WebError;
 
 /// The region for servers that have no regions.
 const REGION_DEFAULT: &str = "us-east-1";
 
 /// Looks up an environment variable.
 pub(super) type Variable<'a> = &'a dyn Fn(&str) -> Option<String>;
-
-#[derive(Debug)]
-pub(super) struct Settings {
-    /// The origin of the server.
-    pub server: String,
-    /// The URL of the bucket, without a trailing slash.
-    pub bucket_url: String,
-    pub region: String,
-    pub credentials: AwsCredentialProvider,
-    pub web: Web,
-}
 
 /// Why the S3 settings cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -55,21 +42,8 @@ pub(crate) enum SettingsError {
     Client(#[from] object_store::Error),
 }
 
-impl Settings {
-    /// Reads the settings from an environment. Blocks.
-    pub fn read(address: &S3Address, environment: Variable<'_>) -> Result<Settings, SettingsError> {
-        let variable =
-            |name: &str| environment(name).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty());
-        let (url, region) = locate(address, &variable)?;
-        let web = Web::with_proxies(variable("AWS_CA_BUNDLE").as_ref().map(Path::new))?;
-        let credentials = credentials::provider(&variable, &region, &web)?;
-        let (server, bucket_url) = (url.origin().ascii_serialization(), url.as_str().trim_end_matches('/').to_owned());
-        Ok(Settings { server, bucket_url, region, credentials, web })
-    }
-}
-
 /// Returns the URL of the bucket and its region.
-fn locate(address: &S3Address, variable: Variable<'_>) -> Result<(Url, String), SettingsError> {
+pub(super) fn locate(address: &S3Address, variable: Variable<'_>) -> Result<(Url, String), SettingsError> {
     let region = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
     if region.as_ref().is_some_and(|region| !region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')) {
         return Err(SettingsError::Region);

@@ -15,17 +15,18 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use md5::{Digest, Md5};
+use object_store::ClientOptions;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
 };
-use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 
 use super::address::S3Address;
 use super::clock_skew::ClockSkew;
 use super::credentials;
-use super::endpoint_and_region::Settings;
 use super::error::{Rejection, S3Error, element};
+use super::retries::http_error;
+use super::settings::Settings;
 use crate::error::Chain;
 use crate::tasks::blocking;
 
@@ -33,14 +34,6 @@ use crate::tasks::blocking;
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// The checksum of a larger body is computed on a blocking thread.
 const INLINE_HASH_BYTES_MAX: usize = 256 << 10;
-/// How long a request is retried after transient errors.
-pub(super) const PATIENT: RetryConfig =
-    RetryConfig { backoff: BACKOFF, max_retries: usize::MAX, retry_timeout: Duration::from_secs(120) };
-const BACKOFF: BackoffConfig =
-    BackoffConfig { init_backoff: Duration::from_millis(100), max_backoff: Duration::from_secs(5), base: 3.0 };
-/// For callers that report failures and have a retry loop of their own.
-pub(super) const FAIL_FAST: RetryConfig =
-    RetryConfig { backoff: BACKOFF, max_retries: 2, retry_timeout: Duration::from_secs(5) };
 /// How long a server may take to assemble the parts of an upload. It reports no progress meanwhile.
 const COMPLETION_TIME: Duration = Duration::from_secs(900);
 /// Until the server has responded once, its address may be wrong, so only this many failures are retried.
@@ -86,11 +79,6 @@ impl HttpService for Transport {
             Err(error) => Err(http_error(self.0.is_retried(&error), error)),
         }
     }
-}
-
-/// The library retries every error of the kind `Request`. All requests of this client are safe to repeat.
-pub(super) fn http_error(is_retried: bool, error: S3Error) -> HttpError {
-    HttpError::new(if is_retried { HttpErrorKind::Request } else { HttpErrorKind::Unknown }, error)
 }
 
 impl BucketLink {
@@ -213,6 +201,7 @@ async fn content_md5(body: Bytes) -> Result<HeaderValue, S3Error> {
 mod tests {
     use super::*;
     use crate::http_client::stall_max;
+    use crate::s3::retries::PATIENT;
 
     #[test]
     fn a_stalled_part_leaves_time_for_retries_and_a_completion_gets_minutes() {

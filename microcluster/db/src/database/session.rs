@@ -11,6 +11,7 @@ mod failed_writes;
 mod settings;
 mod streaming;
 pub(super) mod transaction;
+mod write_lock;
 
 use std::fmt;
 use std::num::NonZeroUsize;

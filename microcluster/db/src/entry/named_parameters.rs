@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use rusqlite::ToSql;
 
 use super::error::Error;
-use super::parameters::{Parameters, value};
+use super::parameters::{Parameters, places, value};
 use super::value::Value;
-use crate::sql::tokens;
 
 /// Values for a statement's named parameters: `:name`, `@name` or `$name`. Names include the prefix character.
 ///
@@ -65,27 +64,6 @@ impl Parameters for &[(&str, &dyn ToSql)] {
         Named(named.collect::<Result<_, Error>>()?).into_values(sql)
     }
 }
-
-/// The name of each parameter of a statement, in SQLite's order; `None` for a parameter without a name.
-pub(crate) fn places(sql: &str) -> Vec<Option<&str>> {
-    let mut places: Vec<Option<&str>> = Vec::new();
-    for (_, token) in tokens(sql) {
-        match token.as_bytes() {
-            [b'?', ..] => match token[1..].parse::<usize>() {
-                Ok(number) if number > places.len() && number <= PARAMETERS_MAX => places.resize(number, None),
-                // The number has a place already, or is too large for SQLite.
-                Ok(_) => {}
-                Err(_) => places.push(None),
-            },
-            [b':' | b'@' | b'$', _, ..] if !places.contains(&Some(token)) => places.push(Some(token)),
-            _ => {}
-        }
-    }
-    places
-}
-
-/// SQLite's default limit for the number of a parameter.
-const PARAMETERS_MAX: usize = 32_766;
 
 #[cfg(test)]
 mod tests {

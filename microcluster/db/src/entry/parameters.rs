@@ -3,8 +3,8 @@
 use rusqlite::{Connection, ParamsFromIter, Row, Statement, ToSql};
 
 use super::error::Error;
-use super::named_parameters::places;
 use super::value::Value;
+use crate::sql::tokens;
 
 /// Values for `?1`, `?2`, …: `()`, an array, a tuple of up to eight values, or a vector of [`Value`]s. Each element
 /// must implement rusqlite's [`ToSql`]. For more values, use [`params!`](crate::params) or
@@ -137,3 +137,24 @@ tuple!(A, B, C, D, E);
 tuple!(A, B, C, D, E, F);
 tuple!(A, B, C, D, E, F, G);
 tuple!(A, B, C, D, E, F, G, H);
+
+/// The name of each parameter of a statement, in SQLite's order; `None` for a parameter without a name.
+pub(crate) fn places(sql: &str) -> Vec<Option<&str>> {
+    let mut places: Vec<Option<&str>> = Vec::new();
+    for (_, token) in tokens(sql) {
+        match token.as_bytes() {
+            [b'?', ..] => match token[1..].parse::<usize>() {
+                Ok(number) if number > places.len() && number <= PARAMETERS_MAX => places.resize(number, None),
+                // The number has a place already, or is too large for SQLite.
+                Ok(_) => {}
+                Err(_) => places.push(None),
+            },
+            [b':' | b'@' | b'$', _, ..] if !places.contains(&Some(token)) => places.push(Some(token)),
+            _ => {}
+        }
+    }
+    places
+}
+
+/// SQLite's default limit for the number of a parameter.
+const PARAMETERS_MAX: usize = 32_766;

@@ -3,7 +3,7 @@
 use microcluster_client::sql::statements;
 
 use super::error::Error;
-use super::named_parameters::places;
+use super::parameters::places;
 use super::request::Statement;
 use super::value::Value;
 use crate::sql::tokens;

@@ -1,8 +1,8 @@
 //! The Raft transport. One long-lived connection per pair of members and direction multiplexes concurrent calls, in a
 //! compact, versioned binary format. Large calls use a second connection.
 
-mod append_stream;
 mod backpressure;
+mod call_error;
 mod client;
 pub(crate) mod connection;
 mod link;
@@ -27,7 +27,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub(super) use backpressure::Backlog;
 #[cfg(test)]
 pub(crate) use backpressure::ENTRIES_MAX as BACKLOG_ENTRIES_MAX;
-pub(crate) use client::{AtAddress, CallError, CallSlot, Peers, Route};
+pub(crate) use call_error::{AtAddress, CallError};
+pub(crate) use client::{CallSlot, Peers, Route};
 pub use message::Pong;
 #[cfg(feature = "bench")]
 pub(crate) use message::put_call;

@@ -2,5 +2,6 @@
 
 pub(crate) mod corruption;
 pub(super) mod damage;
+pub(super) mod free_space;
 pub(crate) mod page_checksums;
 pub(super) mod shortage;

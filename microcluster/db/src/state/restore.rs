@@ -8,6 +8,7 @@
 //! file itself records which steps are complete.
 
 mod connection;
+mod file_error;
 mod go_daemon;
 mod index_repair;
 mod integrity;
@@ -37,7 +38,7 @@ use crate::entry::{
 };
 use kept_cluster_tables::take_over;
 
-pub use prepare::ApplicationFileError;
+pub use file_error::ApplicationFileError;
 pub use prepare::PreparedFile;
 pub use prepare::keep_application_tables;
 pub use sql_file::SqlFileError;

@@ -2,6 +2,7 @@
 
 mod consistent_snapshot;
 mod disk_space;
+mod error;
 mod pinned_pages;
 
 use std::io;
@@ -27,11 +28,10 @@ use crate::support::errors::chain;
 use crate::support::progress::Meter;
 use crate::support::tasks;
 
-pub use consistent_snapshot::SnapshotError;
 pub(crate) use consistent_snapshot::{OwnState, PinnedSnapshot};
-pub use disk_space::DiskSpace;
 pub use disk_space::check_space;
-pub(crate) use disk_space::{ENOUGH_BYTES, HEADROOM_BYTES, check_space_for_vacuum, free_bytes, watch_space};
+pub(crate) use disk_space::{check_space_for_vacuum, watch_space};
+pub use error::SnapshotError;
 pub(crate) use pinned_pages::PinnedPages;
 
 /// The pause before a sync that could not start is repeated.

@@ -8,7 +8,7 @@ use axum::response::Response;
 use http::{HeaderMap, Method, Uri};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
-use crate::api::caller::{Caller, Notification};
+use crate::api::caller::{Caller, ClientCertificates, Notification};
 use crate::api::context::RequestContext;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, BothBodies, Flags, MapBody, PathName};
@@ -200,3 +200,5 @@ impl Describe for Notification {}
 impl Describe for HeaderMap {}
 impl Describe for Method {}
 impl Describe for Uri {}
+
+impl Describe for ClientCertificates {}

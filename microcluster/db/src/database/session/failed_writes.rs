@@ -5,7 +5,7 @@
 
 use rusqlite::ffi;
 
-use super::transaction::begin;
+use super::write_lock::begin;
 use super::{Session, SessionError};
 use crate::database::Consistency;
 use crate::entry::{Error, Statement, StatementResult};

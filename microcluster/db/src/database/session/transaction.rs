@@ -5,12 +5,12 @@ use std::sync::Arc;
 use super::counters::Counters;
 use super::failed_writes::run_locked;
 use super::settings::Setting;
+use super::write_lock::begin;
 use super::{Session, SessionError, Step};
 use crate::database::{Consistency, Database};
 use crate::entry::{Description, Error, Statement, StatementResult};
 use crate::sql::{TransactionControl, Verb};
-use crate::state::reads::local_queries;
-use crate::state::reads::local_queries::Limits;
+use crate::state::reads::local_queries::{self, Limits};
 use crate::state::{ReadTransaction, Replica};
 use crate::support::internal_handle::Internal;
 use crate::write::AsyncTransaction;
@@ -424,15 +424,6 @@ impl Drop for Snapshot {
     fn drop(&mut self) {
         self.shared.readers.unpin(&self.reads);
     }
-}
-
-/// Takes the write lock, and applies the session's settings.
-pub(super) async fn begin(database: &Database, directives: Vec<Statement>) -> Result<AsyncTransaction, Error> {
-    let transaction = database.begin().await?;
-    for directive in directives {
-        transaction.execute(&directive.sql, ()).await?;
-    }
-    Ok(transaction)
 }
 
 fn missing(savepoint: &str) -> SessionError {

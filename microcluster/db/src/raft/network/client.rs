@@ -13,79 +13,23 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::connection::{self, Connection, Frames, Pending};
+use super::call_error::{AtAddress, CallError};
+use super::connection::{self, Connection, Frames, Pending, ROUND_TRIPS};
 use super::link::Link;
 use super::message::{Call, Reply};
 use super::peer_timeout::{PeerTimeout, ResponseTimeout};
 use super::recovery_generation::RecoveryGeneration;
-use super::{NotTrusted, PeerConnector, PeerStream};
+use super::{PeerConnector, PeerStream};
 use crate::entry::NodeId;
 
 /// How long a peer that sends other messages may take to answer a call.
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 /// How often [`Peers::gone`] pings a peer.
 const PING_INTERVAL: Duration = Duration::from_millis(100);
-/// The round trips that a timeout allows for. Connecting takes this many: TCP, TLS, the upgrade and the greeting.
-pub(super) const ROUND_TRIPS: u32 = 4;
 /// How many calls may wait for one connection.
 const CALLS_MAX: usize = 1_024;
 /// Calls of more bytes are large.
 const PROMPT_BYTES_MAX: usize = 256 << 10;
-
-/// Why a call got no reply.
-#[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum CallError {
-    /// The call was not sent, because the peer cannot be reached.
-    #[error("cannot reach the member at {address}: {reason}")]
-    Unreachable { address: String, reason: Arc<str>, found: AtAddress },
-    /// The connection broke after the call was sent. The peer may have run the call.
-    #[error("the connection to the member at {address} broke: {reason}")]
-    Broken { address: String, reason: Arc<str> },
-    /// The peer sends nothing. It may have run the call.
-    #[error("the member at {address} is not responding")]
-    Unresponsive { address: String },
-    /// The call was not sent, because too many calls wait for the peer.
-    #[error("too many calls are waiting for the member at {address}")]
-    Full { address: String },
-}
-
-/// What answers at a peer's address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AtAddress {
-    /// No member that this one can talk to.
-    NoMember,
-    /// A server that does not trust this member, or that this member does not trust.
-    Untrusted,
-    /// A member with another id.
-    OtherNode,
-    /// A member whose database stems from another recovery.
-    OtherRecovery,
-}
-
-/// A member with another id answers.
-#[derive(Debug, thiserror::Error)]
-#[error("node {found} answers there, not node {wanted}")]
-pub(super) struct OtherNode {
-    pub found: NodeId,
-    pub wanted: NodeId,
-}
-
-/// A member answers whose database stems from another recovery. The text says what to do.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct OtherRecovery(pub String);
-
-impl AtAddress {
-    /// Reads the answer from the error of the connection.
-    pub(super) fn of(error: &io::Error) -> AtAddress {
-        match error.get_ref() {
-            Some(inner) if inner.is::<NotTrusted>() => AtAddress::Untrusted,
-            Some(inner) if inner.is::<OtherNode>() => AtAddress::OtherNode,
-            Some(inner) if inner.is::<OtherRecovery>() => AtAddress::OtherRecovery,
-            _ => AtAddress::NoMember,
-        }
-    }
-}
 
 /// The connections to all other members.
 pub(crate) struct Peers {

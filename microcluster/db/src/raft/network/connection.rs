@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tokio_util::codec::FramedRead;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::client::{AtAddress, CallError, OtherNode, OtherRecovery, ROUND_TRIPS};
+use super::call_error::{AtAddress, CallError, OtherNode, OtherRecovery};
 use super::link::Link;
 use super::message::{self, Call, Frame, Hello, MessageError, Reply, VERSION, Welcome, kind};
 use super::peer_timeout::PeerTimeout;
@@ -400,3 +400,6 @@ pub(crate) async fn next_frame(frames: &mut Frames) -> io::Result<Frame> {
 
 #[cfg(test)]
 mod tests;
+
+/// The round trips that a timeout allows for. Connecting takes this many: TCP, TLS, the upgrade and the greeting.
+pub(super) const ROUND_TRIPS: u32 = 4;

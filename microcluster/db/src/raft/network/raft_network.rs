@@ -3,6 +3,8 @@
 // openraft chose the size of its errors, and the signatures that return them.
 #![allow(clippy::result_large_err)]
 
+mod append_stream;
+
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,8 +21,8 @@ use openraft::raft::{AppendError, AppendResult, SnapshotResponse, VoteRequest, V
 use tokio::sync::oneshot::error::RecvError;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::append_stream::pipeline;
-use super::client::{CallError, Peers, ReplyReceiver};
+use super::call_error::CallError;
+use super::client::{Peers, ReplyReceiver};
 use super::message::{AppendResponse, Call, Reply};
 use super::open_calls::OpenCalls;
 use super::send_snapshot::{self, SendError, SnapshotTransfers};
@@ -28,6 +30,7 @@ use crate::entry::{LogId, NodeId, Peer, Snapshot, SnapshotData, TypeConfig, Vote
 use crate::log::LogStore;
 use crate::raft::{AppendRequest, SYNC_MAX};
 use crate::timeouts::Timings;
+use append_stream::pipeline;
 
 /// How long openraft waits before it tries an unreachable member again.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(50);

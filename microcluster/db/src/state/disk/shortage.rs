@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::corruption::means_corruption;
 use super::damage::Damage;
+use super::free_space::free_bytes;
 use crate::entry::Error;
-use crate::state::state_machine::free_bytes;
 use crate::support::disk_health::{DiskHealth, is_transient};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_secs(30));

@@ -10,7 +10,7 @@ use std::path::Path;
 use rusqlite::{Connection, ErrorCode};
 
 use super::connection::{self, outcome};
-use super::prepare::ApplicationFileError;
+use super::file_error::ApplicationFileError;
 use crate::entry::IncomingSnapshot;
 use crate::sql::identifier;
 use crate::state::verification::integrity::{Findings, Mismatch, table_names};

@@ -6,8 +6,8 @@ use std::path::Path;
 use rusqlite::Connection;
 
 use super::connection::{self, Kind, Table, outcome};
+use super::file_error::ApplicationFileError;
 use super::index_repair;
-use super::prepare::ApplicationFileError;
 use crate::state::verification::integrity::{Findings, Mismatch};
 
 /// Fails if the file is corrupt, and returns warnings otherwise. For a cluster's file, intact tables are enough: its

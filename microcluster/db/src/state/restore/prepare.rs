@@ -8,6 +8,7 @@ use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 
 use super::connection::{self, Kind, Table, outcome};
+use super::file_error::{ApplicationFileError, KEPT_BYTES_MAX, largest_rowid};
 use super::kept_cluster_tables::{drop_reserved, is_reserved};
 use super::{go_daemon, integrity, warnings};
 use crate::entry::{Statement, Value, is_corruption};
@@ -19,38 +20,6 @@ use crate::state::execution::determinism::mend_checks;
 use crate::state::execution::executor::rejected_key;
 use crate::state::state_file::set_journal_mode;
 use crate::state::versions::feature_level::{Level, level};
-
-/// The size limit of the rows that a restore takes from the cluster's own tables, because they go through the log.
-const KEPT_BYTES_MAX: usize = 8 << 20;
-
-/// Why the tables of a file cannot replace the application's.
-#[derive(Debug, thiserror::Error)]
-#[allow(missing_docs)]
-pub enum ApplicationFileError {
-    #[error("its database is corrupt: {reason}")]
-    Corrupt { reason: String },
-    #[error("its database is encoded in {encoding}: convert it with `sqlite3 FILE .dump`, and restore the result")]
-    Encoding { encoding: String },
-    #[error(
-        "the virtual table {table} uses the module {module}, and members can replicate only {}: drop it from the file",
-        TABLE_MODULES.join(" and ")
-    )]
-    Virtual { table: String, module: String },
-    #[error("{}", largest_rowid(table))]
-    LargestRowid { table: String },
-    #[error("the name of its {kind} {name} is reserved for the cluster: rename it")]
-    ReservedName { kind: String, name: String },
-    #[error("{reason}")]
-    ForeignKey { reason: String },
-    #[error("its database has no tables")]
-    Empty,
-    #[error("its users and certificates exceed {KEPT_BYTES_MAX} bytes; restore it without them")]
-    TooManyRows,
-    #[error("cannot read its database")]
-    Sqlite(#[from] rusqlite::Error),
-    #[error("cannot repair its indexes")]
-    Repair(#[from] std::io::Error),
-}
 
 /// What the preparation has learned about a file.
 #[derive(Debug, Default)]
@@ -170,14 +139,6 @@ fn has_largest_rowid(connection: &Connection, table: &str) -> rusqlite::Result<b
     };
     let sql = format!("SELECT EXISTS (SELECT 1 FROM {} WHERE {rowid} = ?1)", identifier(table));
     connection.query_row(&sql, [i64::MAX], |row| row.get(0))
-}
-
-fn largest_rowid(table: &str) -> String {
-    format!(
-        "table {table} has a row with the rowid {}, after which SQLite picks rowids at random and members could \
-         diverge: delete or renumber that row",
-        i64::MAX
-    )
 }
 
 /// Rewrites tables and indexes as the cluster would have stored them: CHECK constraints read the request's time, and

@@ -8,9 +8,11 @@ use std::{fmt, io};
 use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
 
-use super::disk_space::{HEADROOM_BYTES, check_space};
+use super::disk_space::check_space;
+use super::error::SnapshotError;
 use crate::entry::{IncomingSnapshot, SnapshotMeta, SnapshotSource};
-use crate::state::apply::{ApplyError, Position, read_position};
+use crate::state::apply::{Position, read_position};
+use crate::state::disk::free_space::HEADROOM_BYTES;
 use crate::state::reads::reader_pool::{Readers, open_read_only};
 use crate::state::state_file;
 use crate::state::versions::feature_level::Level;
@@ -23,25 +25,6 @@ use crate::support::progress::Meter;
 const PAGES_PER_STEP: i32 = 256;
 /// The copy is synced after this many steps. One large sync at the end would delay the syncs of the log.
 const STEPS_PER_SYNC: usize = 8;
-
-/// Why a snapshot could not be taken or copied.
-#[derive(Debug, thiserror::Error)]
-#[allow(missing_docs)]
-pub enum SnapshotError {
-    #[error("cannot read the state")]
-    Sqlite(#[from] rusqlite::Error),
-    #[error("cannot read the log position of the state")]
-    Position(#[from] ApplyError),
-    #[error("cannot write the snapshot file")]
-    Io(#[from] io::Error),
-    #[error(
-        "not enough disk space for a copy of the state: it needs {needed} bytes plus a reserve of 64 MiB, and the \
-         disk has {free} free"
-    )]
-    DiskFull { needed: u64, free: u64 },
-    #[error("the database that would be copied is corrupt: {reason}")]
-    Damaged { reason: String },
-}
 
 /// The state of this member as a source of snapshots. Pins a view only during the copy, because a view stops SQLite's
 /// write-ahead log from starting again.

@@ -1,70 +1,21 @@
-//! Monitors free disk space: checks that a snapshot fits, and maintains a reserve that clients cannot use.
+//! Monitors free disk space: checks that a snapshot fits, and reports when only the reserve is left.
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::consistent_snapshot::SnapshotError;
+use super::error::SnapshotError;
+use crate::state::disk::free_space::{DiskSpace, ENOUGH_BYTES, LAST_BYTES, RESERVE_BYTES, free_bytes};
 use crate::state::state_file;
 use crate::state::writer::Replica;
 use crate::support::aligned_timers::due;
 use crate::support::tasks::blocking;
 
-/// A snapshot leaves this many bytes of the disk free, because the logs grow while it is copied. With less, the member
-/// takes no writes of clients.
-pub(super) const RESERVE_BYTES: u64 = 64 << 20;
-/// The member takes writes again from this many free bytes on.
-pub(crate) const ENOUGH_BYTES: u64 = 80 << 20;
-/// Temporary files, large writes and backups leave this much free above the reserve. The logs grow into it meanwhile,
-/// so one large request does not make the member reject all writes.
-pub(crate) const HEADROOM_BYTES: u64 = 48 << 20;
-/// Free pages of the state file count towards the reserve only while the disk itself has this much, because the Raft
-/// log and the write-ahead log cannot use them.
-const LOGS_BYTES: u64 = 32 << 20;
-/// They count again from this many free bytes on.
-const LOGS_ENOUGH_BYTES: u64 = 40 << 20;
-/// With less, the member takes no log entries at all: Raft would hang at the first one without space.
-const LAST_BYTES: u64 = 16 << 20;
 /// How often the disk is looked at while entries are applied.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How often it is looked at otherwise, because other programs may fill it.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How much room a member has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs)]
-pub enum DiskSpace {
-    /// No room for log entries.
-    None,
-    /// Room for removals of members, and for statements that delete rows.
-    Reserve,
-    /// The state file has free pages for new rows, but the disk has only the space for short logs.
-    FreePages,
-    Enough,
-}
-
-#[allow(missing_docs)]
-impl DiskSpace {
-    /// The level of a disk with `free` bytes, on which the state file has `reusable` bytes in free pages.
-    pub fn of(free: u64, reusable: u64, before: DiskSpace) -> DiskSpace {
-        let enough = if before == DiskSpace::Enough { RESERVE_BYTES } else { ENOUGH_BYTES };
-        let (logs, rows) =
-            if before.accepts_writes() { (LOGS_BYTES, RESERVE_BYTES) } else { (LOGS_ENOUGH_BYTES, ENOUGH_BYTES) };
-        match free {
-            ..LAST_BYTES => DiskSpace::None,
-            _ if free >= enough => DiskSpace::Enough,
-            _ if free >= logs && free.saturating_add(reusable) >= rows => DiskSpace::FreePages,
-            _ => DiskSpace::Reserve,
-        }
-    }
-
-    /// Whether clients may write.
-    pub fn accepts_writes(self) -> bool {
-        self >= DiskSpace::FreePages
-    }
-}
 
 /// Fails if the disk of `dir` has no room for `needed` bytes and the logs beside them. A member that cannot write its
 /// log would hang.
@@ -140,47 +91,5 @@ fn say(dir: &Path, now: DiskSpace, free: u64) {
         DiskSpace::None => {
             tracing::error!(%disk, free, "the disk is full: this member accepts no log entries until space is freed");
         }
-    }
-}
-
-/// The bytes that the daemon may still write in `dir`.
-pub(crate) fn free_bytes(dir: &Path) -> io::Result<u64> {
-    #[cfg(any(test, feature = "test-util"))]
-    if let Some(free) = simulated(dir) {
-        return Ok(free);
-    }
-    let disk = rustix::fs::statvfs(dir)?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
-}
-
-/// Tests set the free bytes in the file `free-bytes` beside the folder of the state.
-#[cfg(any(test, feature = "test-util"))]
-fn simulated(dir: &Path) -> Option<u64> {
-    std::fs::read_to_string(dir.with_file_name("free-bytes")).ok()?.trim().parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_member_takes_writes_again_only_with_some_more_room() {
-        use DiskSpace::{Enough, None, Reserve};
-        let of = |mib: u64, before| DiskSpace::of(mib << 20, 0, before);
-        assert_eq!([of(15, Enough), of(16, None), of(63, Enough)], [None, Reserve, Reserve]);
-        assert_eq!([of(64, Enough), of(79, Reserve), of(80, Reserve)], [Enough, Reserve, Enough]);
-    }
-
-    #[test]
-    fn free_pages_hold_rows_but_no_logs() {
-        use DiskSpace::{FreePages, None, Reserve};
-        let of = |mib: u64, reusable: u64, before| DiskSpace::of(mib << 20, reusable << 20, before);
-        assert_eq!([of(60, 19, Reserve), of(60, 20, Reserve)], [Reserve, FreePages]);
-        assert_eq!([of(60, 4, FreePages), of(60, 3, FreePages)], [FreePages, Reserve]);
-        assert_eq!(
-            [of(39, 999, Reserve), of(32, 999, FreePages), of(31, 999, FreePages)],
-            [Reserve, FreePages, Reserve]
-        );
-        assert_eq!(of(15, 999, FreePages), None);
     }
 }

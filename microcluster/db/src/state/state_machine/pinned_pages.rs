@@ -14,9 +14,10 @@ use parking_lot::Mutex;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ffi};
 
-use super::consistent_snapshot::{PinnedSnapshot, SnapshotError};
-use super::disk_space::{RESERVE_BYTES, free_bytes};
+use super::consistent_snapshot::PinnedSnapshot;
+use super::error::SnapshotError;
 use crate::entry::SnapshotMeta;
+use crate::state::disk::free_space::{RESERVE_BYTES, free_bytes};
 use crate::state::disk::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use crate::state::operation::vfs::MainFile;
 use crate::state::state_file;

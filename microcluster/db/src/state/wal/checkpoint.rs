@@ -17,10 +17,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::state::disk::corruption::means_corruption;
 use crate::state::disk::damage::Damage;
+use crate::state::disk::free_space::free_bytes;
 use crate::state::disk::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use crate::state::operation::vfs::MainFile;
 use crate::state::state_file;
-use crate::state::state_machine::free_bytes;
 use crate::state::writer::WriterError;
 use crate::support::disk_health::DiskHealth;
 use crate::support::errors::chain;

@@ -12,10 +12,10 @@ use futures_util::{Stream, StreamExt, stream};
 use openraft::raft::{AppendError, AppendResult};
 use tokio::time::{Instant, sleep_until};
 
-use super::client::{ReplyReceiver, Route};
-use super::message::Call;
-use super::raft_network::{Network, RpcError, appended, failed};
+use super::{Network, RpcError, appended, failed};
 use crate::entry::{LogId, TypeConfig};
+use crate::raft::network::client::{ReplyReceiver, Route};
+use crate::raft::network::message::Call;
 use crate::raft::{AppendRequest, SYNC_MAX};
 
 /// How many calls may be in flight. Later entries wait in the log, and then share a call.
