@@ -61,6 +61,7 @@ impl Index {
     /// Adds a new, newest segment.
     pub(super) fn add_segment(&mut self, sequence: u64, file: Arc<dyn LogFile>) {
         let first = self.summary.last.map_or(0, |last| last.index + 1);
+        debug_assert!(self.segments.back().is_none_or(|newest| newest.sequence < sequence), "segments are in order");
         self.segments.push_back(Segment { sequence, file, bytes: 0, first, positions: Vec::new() });
     }
 
@@ -124,6 +125,7 @@ impl Index {
         {
             return Err(Discontinuity { expected: last.index + 1, found: log_id.index });
         }
+        debug_assert!(!self.segments.is_empty(), "an entry belongs to a segment");
         if let Some(newest) = self.segments.back_mut() {
             if newest.positions.is_empty() {
                 newest.first = log_id.index;

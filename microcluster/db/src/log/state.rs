@@ -153,6 +153,7 @@ impl LogInMemory {
     /// A ticket for a change that is about to be queued.
     pub(super) fn ticket(&mut self) -> u64 {
         self.issued += 1;
+        self.assert_invariants();
         self.issued
     }
 
@@ -179,18 +180,23 @@ impl LogInMemory {
             self.last = Some(entry.log_id);
             self.cache_push(entry.clone(), ticket);
         }
+        self.assert_invariants();
         Ok(ticket)
     }
 
     /// Fills the empty cache with the newest entries from the disk.
     pub(super) fn warm(&mut self, entries: Vec<Entry>) {
+        debug_assert!(self.cache.is_empty() && self.issued == 0, "the cache is filled before the first change");
         for entry in entries {
             self.cache_push(entry, 0);
         }
+        self.assert_invariants();
     }
 
     /// Drops the entries from `since` on; `last` is the new last log id.
     pub(super) fn truncate(&mut self, since: u64, last: Option<LogId>) -> u64 {
+        debug_assert!(self.purged.is_none_or(|purged| purged.index < since), "a purged entry is never truncated");
+        debug_assert!(last.is_none_or(|last| last.index < since), "the log ends before the truncated entries");
         self.last = last;
         while self.cache.back().is_some_and(|cached| cached.entry.log_id.index >= since) {
             self.cache_bytes -= self.cache.pop_back().map_or(0, |cached| cached.bytes);
@@ -230,12 +236,14 @@ impl LogInMemory {
     /// Notes that the index has all changes up to `ticket`, and shrinks the cache to its limit.
     pub(super) fn settle(&mut self, ticket: u64) -> Result<(), LogError> {
         self.check()?;
+        debug_assert!(self.settled <= ticket, "changes become durable in the order of their tickets");
         self.settled = ticket;
         while self.cache_bytes > self.cache_bytes_max
             && self.cache.front().is_some_and(|cached| cached.ticket <= ticket)
         {
             self.cache_pop_front();
         }
+        self.assert_invariants();
         Ok(())
     }
 
@@ -313,6 +321,25 @@ impl LogInMemory {
             last_index,
             fsyncs: self.fsyncs,
             appended: self.appended,
+        }
+    }
+
+    /// These hold after every change. Only debug builds check them, because all members append the same entries.
+    fn assert_invariants(&self) {
+        let index = |log_id: Option<LogId>| log_id.map(|log_id| log_id.index);
+        debug_assert!(index(self.purged) <= index(self.last), "the log does not end before its purged part");
+        debug_assert!(self.settled <= self.issued, "only a queued change becomes durable");
+        if self.settled == self.issued {
+            let durable = self.index.summary();
+            debug_assert_eq!((durable.purged, durable.last), self.ends(), "an idle log is the same on disk");
+        }
+        debug_assert_eq!(self.cache.is_empty(), self.cache_bytes == 0, "the cache counts the bytes of its entries");
+        if let Some((oldest, newest)) = self.cache.front().zip(self.cache.back()) {
+            let (first, last) = (oldest.entry.log_id, newest.entry.log_id);
+            debug_assert_eq!(index(self.last), Some(last.index), "the cache ends with the log");
+            debug_assert_eq!(first.index + self.cache.len() as u64, last.index + 1, "the cache has no gap");
+            debug_assert!(index(self.purged) < Some(first.index), "the cache has no purged entry");
+            debug_assert!(oldest.ticket <= newest.ticket, "the entries that are not durable are the newest");
         }
     }
 
