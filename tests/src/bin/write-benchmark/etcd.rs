@@ -1,21 +1,33 @@
-//! Three members of etcd on loopback, and a minimal gRPC client for comparing with them.
+//! Three members of etcd on loopback, with mutual TLS on all connections, and a minimal gRPC client.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Buf, BufMut, Bytes};
-use cluster_tests::{address_free, eventually};
+use cluster_tests::{Authority, address_free, eventually};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use microcluster_client::Address;
+use microcluster_client::{Address, KeyPair, crypto_provider};
 use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, RootCertStore};
 use tempfile::TempDir;
-use tokio::net::TcpStream;
+
+use crate::connection::{Result, connect_tls};
+use crate::process::Process;
+use crate::workload::ROWS;
+
+/// New keys ascend, as the row IDs of SQL inserts do.
+static NEXT_KEY: AtomicUsize = AtomicUsize::new(ROWS);
 
 pub struct Etcd {
-    members: Vec<(Child, Address)>,
+    pub processes: Vec<Process>,
+    addresses: [Address; 3],
+    tls: Arc<ClientConfig>,
     _data: TempDir,
 }
 
@@ -23,110 +35,125 @@ pub struct Etcd {
 pub struct EtcdClient(SendRequest<Full<Bytes>>);
 
 impl Etcd {
-    pub async fn start(program: &Path) -> Etcd {
+    pub async fn start(binary: &Path) -> Etcd {
         let data = TempDir::new().unwrap();
-        let addresses = [0, 1, 2].map(|number| (format!("e{number}"), address_free(), address_free()));
-        let peers: Vec<_> = addresses.iter().map(|(name, peer, _)| format!("{name}=http://{peer}")).collect();
-        let start = |(name, peer, client): &(String, Address, Address)| {
-            let mut command = Command::new(program);
-            command.args(["--name", name, "--initial-cluster", &peers.join(","), "--data-dir"]);
-            command.arg(data.path().join(name));
-            command.args(["listen", "initial-advertise"].map(|kind| format!("--{kind}-peer-urls=http://{peer}")));
-            command.args(["listen", "advertise"].map(|kind| format!("--{kind}-client-urls=http://{client}")));
-            (command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("cannot start etcd"), *client)
+        let [peers, addresses] = [(); 2].map(|()| [(); 3].map(|()| address_free()));
+        let hosts: String = peers.iter().chain(&addresses).map(|address| format!(",{}", address.ip())).collect();
+        let keys = Authority::new().sign(&format!("127.0.0.1{hosts}"), -1, 1);
+        let files = [("cert", keys.cert.as_str()), ("key", keys.key.expose()), ("trusted-ca", keys.ca.as_str())];
+        files.iter().for_each(|(file, pem)| std::fs::write(data.path().join(file), pem).unwrap());
+        let help = Command::new(binary).arg("--help").output().expect("cannot start etcd");
+        let help = String::from_utf8([help.stdout, help.stderr].concat()).unwrap();
+        let cluster = [0, 1, 2].map(|member| format!("e{member}=https://{}", peers[member])).join(",");
+        let start = |member: usize| {
+            let (name, peer, client) = (format!("e{member}"), peers[member], addresses[member]);
+            let mut command = Command::new(binary);
+            command.args(["--name", &name, "--initial-cluster", &cluster, "--data-dir"]).arg(data.path().join(&name));
+            command.args(["listen", "initial-advertise"].map(|kind| format!("--{kind}-peer-urls=https://{peer}")));
+            command.args(["listen", "advertise"].map(|kind| format!("--{kind}-client-urls=https://{client}")));
+            for side in ["--", "--peer-"] {
+                command.arg(format!("{side}client-cert-auth"));
+                command.args(files.map(|(file, _)| format!("{side}{file}-file={}", data.path().join(file).display())));
+            }
+            // etcd recommends a separate port for HTTP, so that gRPC does not have to pass through its HTTP server.
+            if help.contains("--listen-client-http-urls") {
+                command.arg(format!("--listen-client-http-urls=https://{}", address_free()));
+            }
+            Process::spawn(command)
         };
-        let etcd = Etcd { members: addresses.iter().map(start).collect(), _data: data };
+        let processes = (0..3).map(start).collect();
+        let etcd = Etcd { processes, addresses, tls: Arc::new(tls_config(&keys).unwrap()), _data: data };
         for member in 0..3 {
-            eventually("etcd accepts writes", async || etcd.connect(member).await?.put("ready").await).await;
+            eventually("etcd accepts writes", async || etcd.connect(member).await?.put_next().await).await;
+        }
+        let mut client = etcd.connect(0).await.unwrap();
+        for row in 0..ROWS {
+            client.call("KV/Put", put_request(row)).await.unwrap();
         }
         etcd
     }
 
-    pub fn process_ids(&self) -> Vec<u32> {
-        self.members.iter().map(|(process, _)| process.id()).collect()
+    pub async fn leader(&self) -> Result<usize> {
+        for member in 0..3 {
+            let status = self.connect(member).await?.call("Maintenance/Status", Vec::new()).await?;
+            let own_id = number(field(status.clone(), 1).and_then(|header| field(header, 2)))?;
+            if own_id == number(field(status, 4))? {
+                return Ok(member);
+            }
+        }
+        Err("no member leads".into())
     }
 
-    /// Kills the leader, and returns the seconds until another member acknowledges a write.
-    pub async fn failover(mut self) -> f64 {
-        let mut leader = 0;
-        while !self.connect(leader).await.unwrap().is_leader().await {
-            leader += 1;
-        }
-        let mut other = self.connect((leader + 1) % 3).await.unwrap();
-        self.members[leader].0.kill().unwrap();
-        let started = Instant::now();
-        // A write that went to the dead leader would wait for etcd's own timeout.
-        while tokio::time::timeout(Duration::from_millis(50), other.put("after")).await != Ok(Ok(())) {
-            assert!(started.elapsed() < Duration::from_secs(30), "etcd elects no leader");
-        }
-        started.elapsed().as_secs_f64()
-    }
-
-    pub async fn connect(&self, member: usize) -> Result<EtcdClient, String> {
-        let tcp = TcpStream::connect(self.members[member].1.socket_addr()).await.map_err(|e| e.to_string())?;
-        tcp.set_nodelay(true).unwrap();
-        let (sender, connection) =
-            handshake(TokioExecutor::new(), TokioIo::new(tcp)).await.map_err(|e| e.to_string())?;
-        // Ends when the sender is dropped.
+    pub async fn connect(&self, member: usize) -> Result<EtcdClient> {
+        let stream = connect_tls(self.addresses[member], &self.tls).await?;
+        let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
+        // Completes when the sender is dropped.
         tokio::spawn(connection);
         Ok(EtcdClient(sender))
     }
 }
 
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        for (process, _) in &mut self.members {
-            process.kill().and_then(|()| process.wait()).ok();
-        }
-    }
-}
-
 impl EtcdClient {
-    pub async fn put(&mut self, key: &str) -> Result<(), String> {
-        self.call("KV/Put", put_request(key)).await.map(drop)
+    /// Writes a new key.
+    pub async fn put_next(&mut self) -> Result<()> {
+        self.call("KV/Put", put_request(NEXT_KEY.fetch_add(1, Ordering::Relaxed))).await.map(drop)
     }
 
-    /// An optimistic read-modify-write, as in etcd's STM: repeated until no other client has written in between.
-    pub async fn update(&mut self, key: &str) -> Result<(), String> {
-        while !self.read_and_swap(key).await? {}
-        Ok(())
+    /// Reads a key, and returns the revision of its last modification. A serializable read is local.
+    pub async fn revision(&mut self, row: usize, is_serializable: bool) -> Result<u64> {
+        let range =
+            self.call("KV/Range", [key_field(1, row), number_field(7, is_serializable.into())].concat()).await?;
+        number(field(range, 2).and_then(|pair| field(pair, 3)))
     }
 
-    /// Reads a key, and writes it if its revision has not changed. Returns whether it did.
-    async fn read_and_swap(&mut self, key: &str) -> Result<bool, String> {
-        let range = self.call("KV/Range", bytes_field(1, key.as_bytes())).await?;
-        let revision = field(range, 2).and_then(|pair| field(pair, 3));
-        let revision = revision.map_or(0, |mut revision| decode_varint(&mut revision).unwrap());
+    /// Reads a key, and writes it on the condition that its revision has not changed.
+    pub async fn read_and_swap(&mut self, row: usize) -> Result<()> {
+        let revision = self.revision(row, false).await?;
         // The comparison's target 2 is the revision of the last modification.
-        let compare = [number_field(2, 2), bytes_field(3, key.as_bytes()), number_field(6, revision)].concat();
-        let request = [bytes_field(1, &compare), bytes_field(2, &bytes_field(2, &put_request(key)))].concat();
-        Ok(field(self.call("KV/Txn", request).await?, 2).is_some())
+        let compare = [number_field(2, 2), key_field(3, row), number_field(6, revision)].concat();
+        let request = [bytes_field(1, &compare), bytes_field(2, &bytes_field(2, &put_request(row)))].concat();
+        field(self.call("KV/Txn", request).await?, 2).map(drop).ok_or_else(|| "the key has changed".into())
     }
 
-    async fn is_leader(&mut self) -> bool {
-        let status = self.call("Maintenance/Status", Vec::new()).await.unwrap();
-        let id = |value: Option<Bytes>| decode_varint(&mut value.unwrap()).unwrap();
-        id(field(status.clone(), 1).and_then(|header| field(header, 2))) == id(field(status, 4))
-    }
-
-    async fn call(&mut self, method: &str, message: Vec<u8>) -> Result<Bytes, String> {
+    async fn call(&mut self, method: &str, message: Vec<u8>) -> Result<Bytes> {
         let mut body = vec![0];
         body.put_u32(u32::try_from(message.len()).unwrap());
         body.extend(message);
-        let request = http::Request::post(format!("http://etcd/etcdserverpb.{method}"))
+        let request = http::Request::post(format!("https://etcd/etcdserverpb.{method}"))
             .header("content-type", "application/grpc")
             .header("te", "trailers");
-        let response = self.0.send_request(request.body(body.into()).unwrap()).await.map_err(|e| e.to_string())?;
-        let body = response.into_body().collect().await.map_err(|e| e.to_string())?;
+        let response = self.0.send_request(request.body(body.into()).unwrap()).await?;
+        let body = response.into_body().collect().await?;
         match body.trailers().and_then(|trailers| trailers.get("grpc-status")) {
             Some(status) if status == "0" => Ok(body.to_bytes().slice(5..)),
-            status => Err(format!("gRPC status {status:?}")),
+            status => Err(format!("gRPC status {status:?}").into()),
         }
     }
 }
 
-fn put_request(key: &str) -> Vec<u8> {
-    [bytes_field(1, key.as_bytes()), bytes_field(2, b"a small row")].concat()
+/// Unlike the SDK's client, this also allows TLS 1.2, which older versions of etcd need.
+fn tls_config(keys: &KeyPair) -> Result<ClientConfig> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(keys.ca.as_bytes())?)?;
+    let chain = vec![CertificateDer::from_pem_slice(keys.cert.as_bytes())?];
+    let mut config = ClientConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(keys.key.expose().as_bytes())?)?;
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    Ok(config)
+}
+
+fn put_request(row: usize) -> Vec<u8> {
+    [key_field(1, row), bytes_field(2, b"a small row")].concat()
+}
+
+fn key_field(tag: u32, row: usize) -> Vec<u8> {
+    bytes_field(tag, &row.to_be_bytes())
+}
+
+fn number(field: Option<Bytes>) -> Result<u64> {
+    Ok(decode_varint(&mut field.ok_or("the response lacks a field")?)?)
 }
 
 fn bytes_field(tag: u32, value: &[u8]) -> Vec<u8> {

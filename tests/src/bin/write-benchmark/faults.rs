@@ -1,14 +1,18 @@
 //! How long writes pause when the leader or the holder of the write lock fails.
 
-use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use cluster_tests::{Daemon, Network, TestCluster, binary, eventually};
+use cluster_tests::{DEADLINE, Daemon, Network, TestCluster, binary, eventually};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use http::Method;
 use microcluster_client::{Empty, StatementKind};
 
-use crate::etcd::Etcd;
-use crate::{median, start, three_daemons};
+use crate::system::System;
+use crate::{median, start};
+
+/// During a failover, a new write starts this often. An earlier one may be waiting for the dead leader.
+const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -17,29 +21,31 @@ enum Fault {
     CutOff,
 }
 
-pub async fn failover(versions: &[(&str, PathBuf)], etcd: Option<&Path>, rounds: u32) {
-    let mut clusters = Vec::new();
-    for (version, program) in versions {
-        clusters.push((version, start(program, three_daemons()).await, Vec::new()));
+pub async fn failover(systems: &mut [System], rounds: u32) {
+    for system in systems {
+        let mut pauses = Vec::new();
+        // Election timeouts are random, so this needs more samples than a throughput.
+        for _ in 0..rounds * 2 - 1 {
+            let leader = system.leader().await;
+            system.kill(leader);
+            let killed_at = Instant::now();
+            tokio::time::timeout(DEADLINE, first_write(system, (leader + 1) % 3)).await.expect("a new leader");
+            pauses.push(killed_at.elapsed().as_secs_f64());
+            system.start_again(leader).await;
+        }
+        let (name, pause) = (system.name(), median(pauses.iter().copied()));
+        println!("failover after kill -9 of the leader, {name}: {pause:.2} s, the median of {pauses:.2?}");
     }
-    // Election timeouts are random, so this needs more samples than a throughput.
-    for _ in 0..rounds * 3 {
-        for (_, cluster, pauses) in &mut clusters {
-            let leader = cluster.leader().await;
-            cluster.members[leader].kill();
-            pauses.push(seconds_until_a_write(cluster, leader).await);
-            recover(cluster).await;
+}
+
+async fn first_write(system: &System, member: usize) {
+    let (mut interval, mut writes) = (tokio::time::interval(WRITE_INTERVAL), FuturesUnordered::new());
+    loop {
+        tokio::select! {
+            _ = interval.tick() => writes.push(tokio::time::timeout(WRITE_INTERVAL * 10, system.insert(member))),
+            Some(written) = writes.next() => if matches!(written, Ok(Ok(()))) { return },
         }
     }
-    for (version, _, pauses) in clusters {
-        println!("failover after kill -9 of the leader, {version}: {:.2} s", median(pauses));
-    }
-    let Some(program) = etcd else { return };
-    let mut pauses = Vec::new();
-    for _ in 0..rounds * 3 {
-        pauses.push(Etcd::start(program).await.failover().await);
-    }
-    println!("failover after kill -9 of the leader, etcd: {:.2} s", median(pauses));
 }
 
 pub async fn failing_holder(rounds: u32) {

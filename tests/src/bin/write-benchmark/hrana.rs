@@ -5,14 +5,13 @@ use std::time::{Duration, Instant};
 use cluster_tests::{TestCluster, binary};
 use http::Method;
 use http_body_util::BodyExt;
-use microcluster_client::{Client, SqlPermissions, UserRequest};
+use microcluster_client::Client;
 use serde_json::json;
 use tokio::task::JoinSet;
 
+use crate::system::application_token;
+use crate::workload::{INSERT, READ};
 use crate::{median, start, three_daemons};
-
-const READ: &str = "SELECT n FROM microctl_bench WHERE id = ?";
-const INSERT: &str = "INSERT INTO items (value) VALUES (?)";
 
 /// A request, and what the response contains if the statement has succeeded.
 #[derive(Clone)]
@@ -51,11 +50,7 @@ pub async fn next_to_rest(rounds: u32, duration: Duration) {
 
 /// A client for each member, as an application has it: TLS, a bearer token and SQL permissions.
 async fn clients(cluster: &TestCluster) -> Vec<Client> {
-    let admin = cluster.any().client();
-    admin.grant_sql("shop", &SqlPermissions::default().write(["*".parse().unwrap()])).await.unwrap();
-    let mut user = UserRequest::token("shop".parse().unwrap());
-    user.groups = vec!["shop".parse().unwrap()];
-    let token = admin.add_user(&user).await.unwrap();
+    let token = application_token(cluster).await;
     let clients = cluster.members.iter().map(|member| Client::tls(member.address(), None, &member.trust()).unwrap());
     clients.map(|client| client.bearer(token.clone())).collect()
 }

@@ -1,4 +1,4 @@
-//! Clients that send requests without a pause, spread evenly over the members.
+//! Clients that send requests without a pause or at random times, and their measurements.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,71 +7,12 @@ use std::time::{Duration, Instant};
 use cluster_tests::{Daemon, TestCluster};
 use futures_util::future::join_all;
 use http::Method;
-use microcluster_client::{Client, Consistency, Error, SqlRequest};
-use serde::de::IgnoredAny;
 use serde_json::json;
-
+use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
-use crate::etcd::{Etcd, EtcdClient};
-
-pub const SCHEMA: &str = "CREATE TABLE items (id INTEGER PRIMARY KEY, value TEXT NOT NULL);
-    CREATE TABLE microctl_bench (id INTEGER PRIMARY KEY, n INTEGER NOT NULL);
-    WITH RECURSIVE n (i) AS (VALUES (0) UNION ALL SELECT i + 1 FROM n LIMIT 64)
-    INSERT INTO microctl_bench SELECT i, 0 FROM n";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Workload {
-    Insert,
-    ReadLocal,
-    ReadLinearizable,
-    /// A read-modify-write transaction on a row for each client.
-    OwnRow,
-    /// The same on one row for all clients.
-    SameRow,
-    /// `OwnRow` through `begin()`. Needs `transaction-daemon`.
-    Interactive,
-    /// An unconditional put of `kvd`, with a key for each client.
-    KvPut,
-}
-
-impl Workload {
-    async fn send(self, member: &Client, client: usize) -> Result<(), Error> {
-        let read = || SqlRequest::new(format!("SELECT n FROM microctl_bench WHERE id = {client}"));
-        let (method, path, body) = match self {
-            Workload::Insert => {
-                return member
-                    .sql(&SqlRequest::new("INSERT INTO items (value) VALUES ('a small row')"))
-                    .await
-                    .map(drop);
-            }
-            Workload::ReadLocal => return member.sql(&read().with_consistency(Consistency::Local)).await.map(drop),
-            Workload::ReadLinearizable => return member.sql(&read()).await.map(drop),
-            Workload::OwnRow => (Method::POST, format!("/core/control/bench?row={client}"), json!(null)),
-            Workload::SameRow => (Method::POST, "/core/control/bench?row=0".to_owned(), json!(null)),
-            Workload::Interactive => (Method::POST, format!("/1.0/increment/{client}"), json!(null)),
-            Workload::KvPut => (Method::PUT, format!("/1.0/kv/key{client}"), json!({"value": "x"})),
-        };
-        member.query::<IgnoredAny>(method, &path, body).await.map(drop)
-    }
-}
-
-enum Sender {
-    Member(Client),
-    Etcd(EtcdClient),
-}
-
-impl Sender {
-    /// Returns whether the request succeeded.
-    async fn send(&mut self, workload: Workload, client: usize) -> bool {
-        match (self, workload) {
-            (Sender::Member(member), _) => workload.send(member, client).await.is_ok(),
-            (Sender::Etcd(etcd), Workload::Insert) => etcd.put(&rand::random::<u64>().to_string()).await.is_ok(),
-            (Sender::Etcd(etcd), Workload::SameRow) => etcd.update("shared").await.is_ok(),
-            (Sender::Etcd(etcd), _) => etcd.update(&format!("key{client}")).await.is_ok(),
-        }
-    }
-}
+use crate::connection::Connection;
+use crate::workload::{Sender, Workload};
 
 /// A client's number, the latencies of its successful requests, and the number of failed ones.
 type ClientResult = (usize, Vec<Duration>, u64);
@@ -98,29 +39,33 @@ impl Load {
     }
 
     pub fn on(members: &[&Daemon], workload: Workload, clients: usize) -> Load {
-        let client = |number: usize| Sender::Member(members[number % members.len()].client());
-        Load::of((0..clients).map(client).collect(), members.len(), workload)
+        let client = |number: usize| Sender::Member(Connection::control_socket(members[number % members.len()]));
+        Load::of((0..clients).map(client).collect(), members.len(), workload, None)
     }
 
-    pub async fn on_etcd(etcd: &Etcd, workload: Workload, clients: usize) -> Load {
-        let mut senders = Vec::new();
-        for number in 0..clients {
-            senders.push(Sender::Etcd(etcd.connect(number % 3).await.unwrap()));
-        }
-        Load::of(senders, 3, workload)
-    }
-
-    fn of(senders: Vec<Sender>, members: usize, workload: Workload) -> Load {
+    /// With a `rate`, that many requests per second arrive at random times, and each goes to the next idle sender. The
+    /// latency then includes the wait for a sender, so that a stall cannot hide the requests that it delays.
+    pub fn of(senders: Vec<Sender>, members: usize, workload: Workload, rate: Option<f64>) -> Load {
         let is_stopped = Arc::new(AtomicBool::new(false));
+        let arrivals = rate.map(|rate| Arc::new(Mutex::new(random_arrivals(rate, Arc::clone(&is_stopped)))));
         let client = |(number, mut sender): (usize, Sender)| {
-            let is_stopped = Arc::clone(&is_stopped);
+            let (is_stopped, arrivals) = (Arc::clone(&is_stopped), arrivals.clone());
             async move {
                 let (mut latencies, mut failed) = (Vec::new(), 0);
-                while !is_stopped.load(Ordering::Relaxed) {
-                    let sent = Instant::now();
+                loop {
+                    let next = match &arrivals {
+                        Some(arrivals) => arrivals.lock().await.recv().await,
+                        None => (!is_stopped.load(Ordering::Relaxed)).then(Instant::now),
+                    };
+                    let Some(arrived_at) = next else { break };
                     match sender.send(workload, number).await {
-                        true => latencies.push(sent.elapsed()),
-                        false => failed += 1,
+                        Ok(()) => latencies.push(arrived_at.elapsed()),
+                        Err(error) => {
+                            if failed == 0 {
+                                eprintln!("{workload:?} failed for client {number}: {error}");
+                            }
+                            failed += 1;
+                        }
                     }
                 }
                 (number, latencies, failed)
@@ -135,6 +80,21 @@ impl Load {
         let clients = self.clients.join_all().await;
         Measured::of(&clients, self.members, self.started.elapsed())
     }
+}
+
+/// The times of a Poisson process, each delivered when it is due. It has a thread of its own, because tokio's timers
+/// would round the times to milliseconds and thereby form batches.
+fn random_arrivals(rate: f64, is_stopped: Arc<AtomicBool>) -> mpsc::Receiver<Instant> {
+    assert!(rate > 0.0, "no request has succeeded, so the capacity is unknown");
+    let (sender, receiver) = mpsc::channel(1 << 16);
+    std::thread::spawn(move || {
+        let mut due = Instant::now();
+        while !is_stopped.load(Ordering::Relaxed) && sender.blocking_send(due).is_ok() {
+            due += Duration::from_secs_f64(-(1.0 - rand::random::<f64>()).ln() / rate);
+            std::thread::sleep(due.saturating_duration_since(Instant::now()));
+        }
+    });
+    receiver
 }
 
 /// Runs the workload in tasks inside the members, as an application does. Needs `transaction-daemon`.

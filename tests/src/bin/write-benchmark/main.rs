@@ -4,60 +4,69 @@
 //! ratio is the median of the rounds' ratios.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod connection;
 mod distance;
 mod etcd;
 mod faults;
+mod go_daemon;
 mod hrana;
 mod idle;
 mod load;
 mod overload;
 mod pgbench;
 mod postgres;
+mod process;
 mod slow_follower;
 mod sqlx;
+mod system;
+mod throughput;
+mod workload;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser;
 use cluster_tests::{Daemon, TestCluster, binary};
-use futures_util::future::OptionFuture;
+use futures_util::future::{OptionFuture, join_all};
 use http::Method;
 use microcluster_client::Empty;
 
 use etcd::Etcd;
-use load::{Load, Measured, Workload};
+use go_daemon::GoCluster;
+use load::{Load, Measured};
+use system::System;
+use throughput::Clients;
+use workload::Workload;
 
 /// How many long transactions of each kind run next to the inserts.
 const LONG_TRANSACTIONS: usize = 20;
 
-/// The rounds of each workload, number of clients and version.
-type Results = BTreeMap<(Workload, usize, &'static str), Vec<Measured>>;
-
 /// Benchmark of inserts, reads, contended transactions, failover and overload
 #[derive(Parser)]
 struct Arguments {
-    /// Directory with `microclusterd` and `kvd` of another version from 0.1.3 on, to compare with
+    /// Directory with `microclusterd` and `kvd` of another version, to compare with
     #[arg(long)]
     baseline: Option<PathBuf>,
-    /// The program `etcd`, to compare inserts with its puts, and transactions with its read and compare-and-swap
+    /// The `etcd` binary, for the benchmarks `peers`, `failover` and `idle`
     #[arg(long)]
     etcd: Option<PathBuf>,
-    /// Directory with PostgreSQL's programs, for the part `pgbench`
+    /// Directory with `microd` and `microctl` from the example of Canonical's Go microcluster, for the same benchmarks
+    #[arg(long)]
+    go_daemon: Option<PathBuf>,
+    /// Directory with PostgreSQL's programs, for the benchmark `pgbench`
     #[arg(long)]
     postgres: Option<PathBuf>,
-    /// In the part `pgbench`, make each sync take this many microseconds longer, as on a network disk
+    /// In the benchmark `pgbench`, make each sync take this many microseconds longer, as on a network disk
     #[arg(long)]
     sync_delay_us: Option<u32>,
     /// Number of rounds
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Duration of each workload in a round, in seconds. The parts `tasks` and `sqlx` round it up
-    #[arg(long = "seconds", default_value = "2", value_parser = parse_seconds)]
+    /// Duration of each workload in a round, in seconds. The benchmarks `tasks` and `sqlx` round it up
+    #[arg(long = "seconds", default_value = "10", value_parser = parse_seconds)]
     duration: Duration,
-    /// Run only these parts [default: all]
-    #[arg(value_enum)]
+    /// Run only these benchmarks [default: all]
+    #[arg(value_enum, value_name = "BENCHMARK")]
     parts: Vec<Part>,
 }
 
@@ -74,6 +83,7 @@ fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Part {
+    Peers,
     Sql,
     Tasks,
     Sqlx,
@@ -93,18 +103,21 @@ enum Part {
 async fn main() {
     let arguments = Arguments::parse();
     let runs = |part| arguments.parts.is_empty() || arguments.parts.contains(&part);
+    if [Part::Idle, Part::Peers, Part::Failover].into_iter().any(runs) {
+        let mut systems = with_peers(&arguments).await;
+        if runs(Part::Idle) {
+            idle::footprint(&systems).await;
+        }
+        if runs(Part::Peers) {
+            throughput::compare(&systems, throughput::PEERS, &arguments).await;
+        }
+        if runs(Part::Failover) {
+            faults::failover(&mut systems, arguments.rounds).await;
+        }
+    }
     if runs(Part::Sql) {
-        let workloads = [
-            (Workload::Insert, 1),
-            (Workload::Insert, 64),
-            (Workload::Insert, 256),
-            (Workload::ReadLocal, 16),
-            (Workload::ReadLinearizable, 16),
-            (Workload::OwnRow, 1),
-            (Workload::OwnRow, 64),
-            (Workload::SameRow, 64),
-        ];
-        throughput(&arguments, "microclusterd", &workloads).await;
+        let systems = on_sockets(&arguments, "microclusterd", &["--hrana"]).await;
+        throughput::compare(&systems, throughput::SQL, &arguments).await;
     }
     if runs(Part::Tasks) {
         tasks(&arguments).await;
@@ -114,16 +127,10 @@ async fn main() {
         sqlx::compare(&cluster, arguments.rounds, arguments.whole_seconds()).await;
     }
     if runs(Part::Kv) {
-        throughput(&arguments, "kvd", &[(Workload::KvPut, 1), (Workload::KvPut, 64)]).await;
+        throughput::compare(&on_sockets(&arguments, "kvd", &[]).await, throughput::KV, &arguments).await;
     }
     if runs(Part::Long) {
         long_transactions().await;
-    }
-    if runs(Part::Failover) {
-        faults::failover(&versions(&arguments, "microclusterd"), arguments.etcd.as_deref(), arguments.rounds).await;
-    }
-    if runs(Part::Idle) {
-        idle::footprint(arguments.etcd.as_deref()).await;
     }
     if runs(Part::Holder) {
         faults::failing_holder(arguments.rounds).await;
@@ -155,7 +162,7 @@ fn versions(arguments: &Arguments, program: &str) -> Vec<(&'static str, PathBuf)
 async fn start(program: &Path, mut daemons: Vec<Daemon>) -> TestCluster {
     daemons.iter_mut().for_each(|daemon| daemon.run_program(program));
     let cluster = TestCluster::of(daemons).await;
-    cluster.any().sql(load::SCHEMA).await;
+    cluster.any().sql(workload::SCHEMA).await;
     for member in &cluster.members {
         member.sql("SELECT count(*) FROM items").await;
     }
@@ -166,59 +173,32 @@ fn three_daemons() -> Vec<Daemon> {
     ["c1", "c2", "c3"].map(Daemon::new).into()
 }
 
-async fn throughput(arguments: &Arguments, program: &str, workloads: &[(Workload, usize)]) {
-    let mut clusters = Vec::new();
-    for (version, program) in versions(arguments, program) {
-        clusters.push((version, start(&program, three_daemons()).await));
-    }
-    let etcd = OptionFuture::from(arguments.etcd.as_deref().map(Etcd::start)).await;
-    let (mut results, duration) = (Results::new(), arguments.duration);
-    for round in 0..arguments.rounds as usize {
-        for &(workload, clients) in workloads {
-            // Every version runs every workload, because each leaves work to the next, such as a checkpoint.
-            for (version, cluster) in clusters.iter().cycle().skip(round).take(clusters.len()) {
-                let load = Load::start(cluster, workload, clients);
-                tokio::time::sleep(duration).await;
-                results.entry((workload, clients, *version)).or_default().push(load.stop().await);
-            }
-            if let Some(etcd) =
-                etcd.as_ref().filter(|_| !matches!(workload, Workload::ReadLocal | Workload::ReadLinearizable))
-            {
-                let load = Load::on_etcd(etcd, workload, clients).await;
-                tokio::time::sleep(duration).await;
-                results.entry((workload, clients, "etcd")).or_default().push(load.stop().await);
-            }
-        }
-        clusters[0].1.leader().await;
-    }
-    print(results);
+/// Starts a cluster of each version, whose clients use the control sockets.
+async fn on_sockets(arguments: &Arguments, program: &str, flags: &[&str]) -> Vec<System> {
+    join_all(versions(arguments, program).iter().map(|(version, path)| System::on_sockets(version, path, flags))).await
+}
+
+/// Starts a cluster of each version and of each other system, whose clients all use TLS.
+async fn with_peers(arguments: &Arguments) -> Vec<System> {
+    let versions = versions(arguments, "microclusterd");
+    let (own, etcd, go) = tokio::join!(
+        join_all(versions.iter().map(|(version, path)| System::over_tls(version, path))),
+        OptionFuture::from(arguments.etcd.as_deref().map(Etcd::start)),
+        OptionFuture::from(arguments.go_daemon.as_deref().map(GoCluster::start)),
+    );
+    own.into_iter().chain(etcd.map(System::Etcd)).chain(go.map(System::Go)).collect()
 }
 
 async fn tasks(arguments: &Arguments) {
-    let (cluster, mut results) = (start(&binary("transaction-daemon"), three_daemons()).await, Results::new());
+    let cluster = start(&binary("transaction-daemon"), three_daemons()).await;
     let workloads = [(Workload::Insert, 64), (Workload::OwnRow, 1), (Workload::OwnRow, 64), (Workload::SameRow, 64)];
-    for _ in 0..arguments.rounds {
-        for (workload, tasks) in workloads {
-            let measured = load::in_process(&cluster, workload, tasks, arguments.whole_seconds()).await;
-            results.entry((workload, tasks, "in-process")).or_default().push(measured);
+    throughput::print_heading();
+    for (workload, tasks) in workloads {
+        let mut rounds = Vec::new();
+        for _ in 0..arguments.rounds {
+            rounds.push(load::in_process(&cluster, workload, tasks, arguments.whole_seconds()).await);
         }
-    }
-    print(results);
-}
-
-fn print(results: Results) {
-    println!("workload         clients version     per second   p99 ms  failed  smallest share  this build's ratio");
-    for (&(workload, clients, version), rounds) in &results {
-        let (rate, p99) =
-            (median(rounds.iter().map(|round| round.rate)), median(rounds.iter().map(|round| round.p99_ms)));
-        let failed: u64 = rounds.iter().map(|round| round.failed).sum();
-        let share = rounds.iter().map(|round| round.smallest_share).fold(f64::INFINITY, f64::min);
-        let own = results.get(&(workload, clients, "this build")).unwrap_or(rounds);
-        let ratio = median(own.iter().zip(rounds).map(|(own, other)| own.rate / other.rate));
-        let workload = format!("{workload:?}");
-        println!(
-            "{workload:<16} {clients:>7} {version:<11} {rate:>10.0} {p99:>8.1} {failed:>7} {share:>15.2} {ratio:>19.2}"
-        );
+        throughput::print_row((workload, tasks, Clients::Spread), "in-process", &rounds, &rounds);
     }
 }
 

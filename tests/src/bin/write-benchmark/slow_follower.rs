@@ -7,7 +7,8 @@ use cluster_tests::{Daemon, TestCluster, binary};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-use crate::load::{Load, Workload};
+use crate::load::Load;
+use crate::workload::Workload;
 use crate::{median, start, three_daemons};
 
 /// A name, a thread, and the system call of it that is delayed by so many microseconds.

@@ -1,0 +1,57 @@
+//! The processes of other systems, and the resources that any process uses.
+
+use std::fs::File;
+use std::io::{Read, Seek};
+use std::process::{Child, Command, Stdio};
+
+/// Is killed when dropped. Prints the end of its log if the benchmark has failed.
+pub struct Process {
+    command: Command,
+    child: Child,
+    log: File,
+}
+
+impl Process {
+    pub fn spawn(mut command: Command) -> Process {
+        let log = tempfile::tempfile().unwrap();
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.try_clone().unwrap());
+        let child = command.spawn().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
+        Process { command, child, log }
+    }
+
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    pub fn kill(&mut self) {
+        self.child.kill().and_then(|()| self.child.wait()).ok();
+    }
+
+    pub fn start_again(&mut self) {
+        self.child = self.command.spawn().unwrap();
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+        let mut log = String::new();
+        if std::thread::panicking() && self.log.rewind().and_then(|()| self.log.read_to_string(&mut log)).is_ok() {
+            log.lines().skip(log.lines().count().saturating_sub(10)).for_each(|line| eprintln!("{line}"));
+        }
+    }
+}
+
+pub fn cpu_seconds(process: u32) -> f64 {
+    // The fields utime and stime.
+    (number(process, "stat", 13) + number(process, "stat", 14)) / rustix::param::clock_ticks_per_second() as f64
+}
+
+pub fn resident_mib(process: u32) -> f64 {
+    number(process, "statm", 1) * rustix::param::page_size() as f64 / f64::from(1 << 20)
+}
+
+fn number(process: u32, file: &str, field: usize) -> f64 {
+    let text = std::fs::read_to_string(format!("/proc/{process}/{file}")).unwrap();
+    text.split_whitespace().nth(field).unwrap().parse().unwrap()
+}
