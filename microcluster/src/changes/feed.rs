@@ -1,5 +1,6 @@
 //! Change feeds: histories that triggers fill with every change to a set of application tables.
 
+mod schema_index;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -12,7 +13,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use futures_util::future::try_join_all;
 use microcluster_client::{Change, ChangeKind};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Row};
@@ -20,9 +20,11 @@ use serde_json::value::RawValue;
 
 use super::history::{Columns, History};
 use super::retention::Kept;
+use super::type_erased::Histories;
 use crate::db::{self, AsInternal, Consistency, Counter, Database, SchemaCheck, SchemaUpdate, Statement};
 use crate::error::Error;
-use trigger_repair::{FeedError, plan};
+use schema_index::SchemaIndex;
+use trigger_repair::{FeedError, check_tables, plan};
 
 /// The most bytes of a feed's name.
 const NAME_BYTES_MAX: usize = 40;
@@ -188,10 +190,8 @@ impl Feeds {
             }
         }
         let Some(connection) = (!feeds.is_empty()).then(|| schema_alone(schema)).flatten() else { return Ok(()) };
-        for (name, feed) in feeds {
-            plan(&connection, name, &feed.tables, schema.len() as u64)?;
-        }
-        Ok(())
+        let feeds: Vec<_> = feeds.iter().map(|(name, feed)| (name.clone(), feed.tables.clone())).collect();
+        Ok(check_tables(&connection, &feeds)?)
     }
 
     pub fn new(feeds: &[(String, Feed)]) -> Feeds {
@@ -228,7 +228,9 @@ impl Feeds {
 
     /// Reads and shortens all feeds until the database is closed.
     pub async fn run(&self, database: &Database) -> Result<(), db::Error> {
-        try_join_all(self.0.values().map(|feed| feed.history.run(database))).await.map(|_| ())
+        let mut histories = Histories::default();
+        self.0.values().for_each(|feed| histories.add(&feed.history));
+        histories.run(database).await
     }
 
     /// Whether this replica has the triggers of all feeds, for a cluster with so many schema updates.
@@ -243,7 +245,7 @@ impl Feeds {
         }
         let feeds: Vec<_> = self.0.iter().map(|(name, feed)| (name.clone(), feed.tables.clone())).collect();
         let check: SchemaCheck = Arc::new(move |connection| {
-            let error = feeds.iter().find_map(|(name, tables)| plan(connection, name, tables, 0).err())?;
+            let error = check_tables(connection, &feeds).err()?;
             Some(format!("after this change, {error}. Make a change that it can follow, in one request"))
         });
         database.internal().set_schema_check(check);
@@ -301,7 +303,8 @@ impl Feeds {
         move |connection| {
             let names: Vec<&str> = feeds.iter().map(|(name, _)| &**name).collect();
             let ended = trigger_repair::end_others(connection, &names, schema)?;
-            let plans = feeds.iter().map(|(name, tables)| plan(connection, name, tables, schema));
+            let index = SchemaIndex::read(connection)?;
+            let plans = feeds.iter().map(|(name, tables)| plan(&index, name, tables, schema));
             Ok(plans.chain([Ok(ended)]).filter_map(Result::transpose).collect())
         }
     }

@@ -24,6 +24,9 @@ const PAGE: PageSize = PageSize { changes: 500, bytes: 4 << 20, skips_gaps: true
 const PAGE_BEHIND: PageSize = PageSize { changes: 100, bytes: 64 << 10, skips_gaps: false };
 /// Followers that read pages at the same time.
 const PAGES_MAX: usize = 4;
+/// How many connections the histories that run together may use concurrently. A schema change wakes all histories, and
+/// each connection then has to load the new schema.
+pub(super) const READERS_MAX: usize = 4;
 /// Followers of a history on one member.
 const SUBSCRIBERS_MAX: usize = 1 << 16;
 /// Pause after a read for each follower that it has woken: about twice as long as it takes to wake one. So many
@@ -194,11 +197,16 @@ impl<T: Send + Sync + 'static> History<T> {
     /// # Errors
     /// [`Error::ShuttingDown`] when the database is closed.
     pub async fn run(&self, database: &Database) -> Result<(), Error> {
+        self.run_sharing(database, &Semaphore::new(READERS_MAX)).await
+    }
+
+    /// Like [`History::run`], with a permit of `readers` for each read.
+    pub(super) async fn run_sharing(&self, database: &Database, readers: &Semaphore) -> Result<(), Error> {
         self.0.ring.open();
         let _closing = Closing(&self.0.ring);
         tokio::select! {
-            ended = self.0.read_changes(database) => ended,
-            ended = shorten(&self.0, database) => ended,
+            ended = self.0.read_changes(database, readers) => ended,
+            ended = shorten(&self.0, database, readers) => ended,
         }
     }
 
@@ -292,20 +300,18 @@ impl<T: Send + Sync + 'static> History<T> {
 
     /// Changes for a follower that is behind what is in memory.
     pub(super) async fn page_behind(&self, database: &Database, after: i64) -> Result<Page<T>, Error> {
-        // The semaphore is never closed.
-        let _place = self.0.pages.acquire().await.map_err(|_| Error::ShuttingDown)?;
-        self.0.page(database, after, PAGE_BEHIND).await
+        with_permit(&self.0.pages, self.0.page(database, after, PAGE_BEHIND)).await
     }
 }
 
 impl<T: Send + Sync + 'static> Inner<T> {
-    async fn read_changes(self: &Arc<Self>, database: &Database) -> Result<(), Error> {
+    async fn read_changes(self: &Arc<Self>, database: &Database, readers: &Semaphore) -> Result<(), Error> {
         self.wanted.notified().await;
         // Before the first read, so that no write is missed between the two.
         let mut watch = database.watch([&self.table]);
         let mut after = None;
         loop {
-            match self.read_page(database, after).await {
+            match with_permit(readers, self.read_page(database, after)).await {
                 Ok(Reading { end, is_full, woken }) => {
                     after = Some(end);
                     let pause = SUBSCRIBER_DELAY * u32::try_from(woken).unwrap_or(u32::MAX);
@@ -396,6 +402,16 @@ impl<T: Send + Sync + 'static> Inner<T> {
         }
         Ok(page)
     }
+}
+
+/// Runs `read` while it holds one of the `permits`.
+pub(super) async fn with_permit<T>(
+    permits: &Semaphore,
+    read: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    // The semaphore is never closed.
+    let _permit = permits.acquire().await.map_err(|_| Error::ShuttingDown)?;
+    read.await
 }
 
 /// About how many bytes a row takes.

@@ -6,7 +6,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::history::Inner;
+use tokio::sync::Semaphore;
+
+use super::history::{Inner, with_permit};
 use crate::db::{AsInternal, Consistency, Database, Error};
 
 /// The maximum number of changes in a chunk.
@@ -41,14 +43,14 @@ impl Default for Kept {
 }
 
 /// Shortens a history for as long as the database is open, and this member leads.
-pub(super) async fn shorten<T>(history: &Inner<T>, database: &Database) -> Result<(), Error> {
+pub(super) async fn shorten<T>(history: &Inner<T>, database: &Database, readers: &Semaphore) -> Result<(), Error> {
     let mut status = database.status_watch();
     let mut watch = database.watch([&history.table]);
     loop {
         status.wait_for(|status| status.is_leader()).await.map_err(|_| Error::ShuttingDown)?;
         let mut chunks = Chunks::new(history.kept);
         while database.status().is_leader() {
-            let wait = match shorten_now(history, database, &mut chunks).await {
+            let wait = match shorten_now(history, database, readers, &mut chunks).await {
                 Ok(()) => chunks.due_in(database.internal().now_ms()).clamp(PAUSE, AGE_WAIT_MAX),
                 Err(Error::ShuttingDown) => return Err(Error::ShuttingDown),
                 Err(error) => {
@@ -69,14 +71,20 @@ pub(super) async fn shorten<T>(history: &Inner<T>, database: &Database) -> Resul
     }
 }
 
-async fn shorten_now<T>(history: &Inner<T>, database: &Database, chunks: &mut Chunks) -> Result<(), Error> {
+async fn shorten_now<T>(
+    history: &Inner<T>,
+    database: &Database,
+    readers: &Semaphore,
+    chunks: &mut Chunks,
+) -> Result<(), Error> {
     loop {
         let size = |row: &rusqlite::Row<'_>| {
             let (number, time_ms, bytes): (i64, i64, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
             Ok(Change { number, time_ms, bytes: bytes.unsigned_abs() })
         };
         let parameters = (chunks.newest, CHUNK_CHANGES_MAX as i64);
-        let changes = database.query(Consistency::Local, &history.sizes_sql, parameters, size).await?;
+        let changes =
+            with_permit(readers, database.query(Consistency::Local, &history.sizes_sql, parameters, size)).await?;
         let is_all = changes.len() < CHUNK_CHANGES_MAX as usize;
         changes.into_iter().for_each(|change| chunks.add(change));
         while let Some(last) = chunks.take_due(database.internal().now_ms()) {

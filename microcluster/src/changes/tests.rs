@@ -9,7 +9,8 @@ use futures_util::FutureExt as _;
 
 use tokio::task::JoinSet;
 
-use super::{Columns, FollowError, Follower, History, Kept};
+use super::history::READERS_MAX;
+use super::{Columns, FollowError, Follower, Histories, History, Kept};
 use crate::db::{Database, Error};
 use microcluster_db::internal::harness::{Cluster, until};
 
@@ -52,6 +53,36 @@ async fn expect(subscriber: &mut Follower<String>, numbers: std::ops::Range<i64>
         let change = change.unwrap_or_else(|_| panic!("{number} does not come")).unwrap();
         assert_eq!((change.as_str(), subscriber.number()), (number.to_string().as_str(), number));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn histories_that_wake_up_together_share_a_few_connections() {
+    static READING: AtomicUsize = AtomicUsize::new(0);
+    static PEAK: AtomicUsize = AtomicUsize::new(0);
+    let cluster = Cluster::new(1).await;
+    let database = cluster.db(1);
+    database.execute(TABLE, ()).await.unwrap();
+    let decode = |row: &rusqlite::Row<'_>| {
+        PEAK.fetch_max(READING.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+        // Gives the other reads a chance to overlap with this one.
+        std::thread::sleep(Duration::from_millis(10));
+        READING.fetch_sub(1, Ordering::SeqCst);
+        row.get::<_, String>("text")
+    };
+    let columns = Columns { table: "events", number: "number", time: "at", carried: &["text"] };
+    let all: Vec<_> = (0..30).map(|_| History::new(columns, Kept::default(), decode)).collect();
+    let (mut histories, mut tasks, open) = (Histories::default(), JoinSet::new(), database.clone());
+    all.iter().for_each(|history| histories.add(history));
+    tasks.spawn(async move { histories.run(&open).await });
+    let mut subscribers = Vec::new();
+    for history in &all {
+        subscribers.push(history.follow(&database, None).await.unwrap());
+    }
+    write(&database, 1..2).await;
+    for subscriber in &mut subscribers {
+        expect(subscriber, 1..2).await;
+    }
+    assert!(PEAK.load(Ordering::SeqCst) <= READERS_MAX, "{PEAK:?} concurrent reads");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, try_join_all};
+use tokio::sync::Semaphore;
 
-use super::history::History;
+use super::history::{History, READERS_MAX};
 use crate::db::{Database, Error};
 
 /// Histories of any changes. Cheap to clone.
@@ -14,12 +15,12 @@ use crate::db::{Database, Error};
 pub(crate) struct Histories(Vec<Arc<dyn Run>>);
 
 trait Run: Send + Sync {
-    fn run<'a>(&'a self, database: &'a Database) -> BoxFuture<'a, Result<(), Error>>;
+    fn run<'a>(&'a self, database: &'a Database, readers: &'a Semaphore) -> BoxFuture<'a, Result<(), Error>>;
 }
 
 impl<T: Send + Sync + 'static> Run for History<T> {
-    fn run<'a>(&'a self, database: &'a Database) -> BoxFuture<'a, Result<(), Error>> {
-        History::run(self, database).boxed()
+    fn run<'a>(&'a self, database: &'a Database, readers: &'a Semaphore) -> BoxFuture<'a, Result<(), Error>> {
+        self.run_sharing(database, readers).boxed()
     }
 }
 
@@ -38,7 +39,8 @@ impl Histories {
 
     /// Reads and shortens all histories until the database is closed.
     pub async fn run(&self, database: &Database) -> Result<(), Error> {
-        try_join_all(self.0.iter().map(|history| history.run(database))).await.map(|_| ())
+        let readers = Semaphore::new(READERS_MAX);
+        try_join_all(self.0.iter().map(|history| history.run(database, &readers))).await.map(|_| ())
     }
 }
 

@@ -1,7 +1,6 @@
 //! Inspects a table for a feed: its columns, its key, and which rows a `REPLACE` can delete.
 
-use rusqlite::{Connection, OptionalExtension};
-
+use super::schema_index::{Listed, SchemaIndex};
 use crate::db::{identifier, tokens};
 
 /// SQLite's functions take that many arguments, two for each column.
@@ -62,20 +61,17 @@ pub(super) struct Column {
 }
 
 impl Table {
-    pub fn read(connection: &Connection, name: &str) -> Result<Table, TableError> {
-        let sql =
-            "SELECT name, type, wr, strict FROM pragma_table_list WHERE schema = 'main' AND lower(name) = lower(?1)";
-        let listed = connection.query_row(sql, [name], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?)));
-        let listed: Option<(String, String, bool, bool)> = listed.optional()?;
-        let (name, kind, without_rowid, is_strict) = listed.ok_or(TableError::Missing)?;
+    pub fn read(schema: &SchemaIndex<'_>, name: &str) -> Result<Table, TableError> {
+        let listed = schema.tables.get(&name.to_ascii_lowercase()).ok_or(TableError::Missing)?;
+        let Listed { name, kind, without_rowid, is_strict } = listed.clone();
         if kind != "table" {
             let kind = if kind == "view" { "view".to_owned() } else { format!("{kind} table") };
             return Err(TableError::NoTable { kind });
         }
-        let indexes = unique_indexes(connection, &name)?;
+        let indexes = unique_indexes(schema, &name)?;
         let has_key_index = indexes.iter().any(|index| index.is_key);
         let sql = "SELECT name, type, pk FROM pragma_table_xinfo(?1) WHERE hidden <> 1";
-        let mut statement = connection.prepare(sql)?;
+        let mut statement = schema.connection.prepare(sql)?;
         let read = |row: &rusqlite::Row<'_>| {
             let (name, declared, place): (String, String, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
             // An INTEGER PRIMARY KEY without an index is another name of the rowid.
@@ -106,8 +102,7 @@ impl Table {
                 conflicts.push(index.conflict(&name)?);
             }
         }
-        let sql = "SELECT count(*) FROM sqlite_schema WHERE type = 'trigger' AND tbl_name = ?1 AND name NOT GLOB 'feed_*:*:*'";
-        let has_triggers = connection.query_row(sql, [&name], |row| row.get::<_, i64>(0))? > 0;
+        let has_triggers = schema.triggered.contains(&name);
         Ok(Table { name, columns, key, conflicts, has_triggers })
     }
 }
@@ -163,16 +158,15 @@ impl Index {
     }
 }
 
-fn unique_indexes(connection: &Connection, table: &str) -> rusqlite::Result<Vec<Index>> {
-    let sql = "SELECT l.name, l.origin = 'pk', l.partial, s.sql FROM pragma_index_list(?1) l
-               LEFT JOIN sqlite_schema s ON s.type = 'index' AND s.name = l.name WHERE l.\"unique\" ORDER BY l.name";
-    let mut lists = connection.prepare(sql)?;
-    let mut columns = connection.prepare("SELECT name, coll FROM pragma_index_xinfo(?1) WHERE key ORDER BY seqno")?;
+fn unique_indexes(schema: &SchemaIndex<'_>, table: &str) -> rusqlite::Result<Vec<Index>> {
+    let sql = "SELECT name, origin = 'pk', partial FROM pragma_index_list(?1) WHERE \"unique\" ORDER BY name";
+    let mut lists = schema.connection.prepare(sql)?;
+    let mut columns =
+        schema.connection.prepare("SELECT name, coll FROM pragma_index_xinfo(?1) WHERE key ORDER BY seqno")?;
     let index = |row: &rusqlite::Row<'_>| {
         let name: String = row.get(0)?;
         let is_partial: bool = row.get(2)?;
-        let sql: Option<String> = row.get(3)?;
-        let condition = sql.filter(|_| is_partial).and_then(|sql| condition(&sql));
+        let condition = schema.indexes.get(&name).filter(|_| is_partial).and_then(|sql| condition(sql));
         let columns =
             columns.query_map([&name], |row| Ok((row.get(0)?, row.get(1)?)))?.collect::<rusqlite::Result<_>>()?;
         Ok(Index { name, is_key: row.get(1)?, columns, condition })

@@ -1,12 +1,16 @@
 //! Tests what a feed's triggers record, on a plain SQLite database.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use proptest::prelude::*;
 use rusqlite::Connection;
 
+use super::schema_index::SchemaIndex;
 use super::table::TableError;
-use super::trigger_repair::{end_others, plan};
+use super::trigger_repair::{self, FeedError, check_tables, end_others};
+use super::{Feed, Feeds};
 use crate::fuzz::cases;
 
 /// Tables of every kind, each with the columns `a`, `b` and `c`, which random statements write.
@@ -25,6 +29,10 @@ const TABLES: [&str; 10] = [
      CREATE TRIGGER before BEFORE INSERT ON t WHEN NEW.c = 1 BEGIN REPLACE INTO t (a, b) VALUES (NEW.b, 'x'); END;
      CREATE TRIGGER after AFTER INSERT ON t WHEN NEW.c = 2 BEGIN REPLACE INTO t (a, b) VALUES (NEW.b, 'y'); END",
 ];
+
+fn plan(db: &Connection, feed: &str, tables: &[String], schema: u64) -> Result<Option<String>, FeedError> {
+    trigger_repair::plan(&SchemaIndex::read(db).unwrap(), feed, tables, schema)
+}
 
 fn followed(schema: &str) -> Connection {
     let db = Connection::open_in_memory().unwrap();
@@ -256,4 +264,26 @@ fn what_a_feed_cannot_follow_is_refused_by_name() {
         assert_eq!((&error.source, error.table.as_str()), (&expected, table));
         assert!(error.to_string().starts_with(&format!("the feed f cannot follow the table {table}: ")), "{error}");
     }
+}
+
+#[test]
+fn checking_a_schema_is_linear_in_the_number_of_feeds() {
+    let [few, many] = [10, 100].map(|count| {
+        let mut db = Connection::open_in_memory().unwrap();
+        let tables: Vec<_> = (0..count).map(|number| (format!("f{number}"), vec![format!("t{number}")])).collect();
+        (0..count).for_each(|number| db.execute_batch(&format!("CREATE TABLE t{number} (a UNIQUE)")).unwrap());
+        let feeds = Feeds::new(&Vec::from_iter(tables.iter().map(|(name, tables)| (name.clone(), Feed::of(tables)))));
+        db.execute_batch(&feeds.plans(1)(&db).unwrap().unwrap().join(";")).unwrap();
+        let steps = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&steps);
+        let count_step = move || {
+            counter.fetch_add(1, Ordering::Relaxed);
+            false
+        };
+        db.progress_handler(1, Some(count_step)).unwrap();
+        check_tables(&db, &tables).unwrap();
+        assert_eq!(feeds.plans(1)(&db).unwrap(), Ok(Vec::new()));
+        steps.load(Ordering::Relaxed)
+    });
+    assert!(many < 11 * few, "{few} and {many} steps of SQLite's virtual machine");
 }

@@ -1,9 +1,10 @@
 //! Plans the statements that create or recreate a feed's missing tables and triggers.
 
-use std::collections::BTreeMap;
+use std::collections::HashSet;
 
 use rusqlite::Connection;
 
+use super::schema_index::SchemaIndex;
 use super::table::{Table, TableError, literal};
 use super::triggers::Names;
 use crate::db::identifier;
@@ -29,26 +30,38 @@ pub(super) fn changes_table(feed: &str) -> String {
     )
 }
 
+/// Fails unless each feed can follow its tables.
+pub(super) fn check_tables(connection: &Connection, feeds: &[(String, Vec<String>)]) -> Result<(), FeedError> {
+    let index = SchemaIndex::read(connection).map_err(TableError::from);
+    for (feed, tables) in feeds {
+        for table in tables {
+            let read = index.as_ref().map_err(TableError::clone).and_then(|index| Table::read(index, table));
+            read.map_err(|source| FeedError { feed: feed.clone(), table: table.clone(), source })?;
+        }
+    }
+    Ok(())
+}
+
 /// The statements that a database lacks, as one text; `None` if it lacks nothing. `schema` is how many schema updates
 /// of the application and its modules the cluster has applied.
 ///
 /// Members of two releases can run at the same time. So a member leaves triggers alone that a newer release made, and
 /// removes the triggers of tables that left the feed only after a schema update.
 pub(super) fn plan(
-    connection: &Connection,
+    index: &SchemaIndex<'_>,
     feed: &str,
     tables: &[String],
     schema: u64,
 ) -> Result<Option<String>, FeedError> {
     let refused = |table: &str, source| FeedError { feed: feed.to_owned(), table: table.to_owned(), source };
     let names = Names::new(feed);
-    let objects = existing(connection, &names).map_err(|e| refused(&names.changes, e.into()))?;
+    let objects = index.objects_of(&names);
     let wanted = Stamp { schema, form: FORM };
     let (mut steps, mut known) = (Vec::new(), Vec::new());
-    let mut expected = Vec::new();
+    let mut expected = HashSet::new();
     let (mut keys, mut is_new_to_feed) = (1, false);
     for name in tables {
-        let table = Table::read(connection, name).map_err(|source| refused(name, source))?;
+        let table = Table::read(index, name).map_err(|source| refused(name, source))?;
         keys = keys.max(table.key.len());
         let triggers = names.triggers(&table, &wanted.to_string());
         is_new_to_feed |= !triggers.iter().any(|trigger| objects.contains_key(&trigger.name));
@@ -58,11 +71,11 @@ pub(super) fn plan(
                 steps.push(format!("DROP TRIGGER IF EXISTS {}", identifier(&trigger.name)));
                 steps.push(trigger.sql);
             }
-            expected.push(trigger.name);
+            expected.insert(trigger.name);
         }
         known.push(table.name);
     }
-    let is_left = |(name, text): &(&String, &String)| !expected.contains(name) && Stamp::of(text) < wanted;
+    let is_left = |(name, text): &(&String, &String)| !expected.contains(*name) && Stamp::of(text) < wanted;
     let triggers = objects.iter().filter(|(name, _)| **name != names.changes && **name != names.notes);
     steps.extend(triggers.filter(is_left).map(|(name, _)| format!("DROP TRIGGER {}", identifier(name))));
 
@@ -77,7 +90,7 @@ pub(super) fn plan(
         text.push(format!("DROP TABLE IF EXISTS {}", identifier(&names.notes)));
         text.push(notes);
     }
-    text.push(guard(connection, &names, &known).map_err(|e| refused(&names.changes, e.into()))?);
+    text.push(guard(index.connection, &names, &known).map_err(|e| refused(&names.changes, e.into()))?);
     text.append(&mut steps);
     let changes = identifier(&names.changes);
     // A row without a time is no change. It keeps the number, and followers from before it are told to read anew.
@@ -106,16 +119,6 @@ pub(super) fn end_others(connection: &Connection, feeds: &[&str], schema: u64) -
         }
     }
     Ok((!steps.is_empty()).then(|| steps.join(";\n")))
-}
-
-/// The feed's own tables and triggers, by name.
-fn existing(connection: &Connection, names: &Names) -> rusqlite::Result<BTreeMap<String, String>> {
-    let sql = "SELECT name, sql FROM sqlite_schema
-               WHERE (type = 'table' AND name IN (?1, ?2)) OR (type = 'trigger' AND substr(name, 1, length(?3)) = ?3)";
-    let mut statement = connection.prepare(sql)?;
-    let objects =
-        statement.query_map([&names.changes, &names.notes, &names.prefix], |row| Ok((row.get(0)?, row.get(1)?)))?;
-    objects.collect()
 }
 
 /// A statement that fails, and with it the text, if the schema is another one than the triggers were written for.
