@@ -83,7 +83,7 @@ struct Admitted {
     writes: OnceLock<Arc<RevocableWrites>>,
     client: Mutex<Option<ClientKey>>,
     /// The SQL permissions that the request has used, and that are therefore checked again.
-    sql: Mutex<Vec<SqlPermissions>>,
+    sql: Mutex<Vec<Arc<SqlPermissions>>>,
     end: OnceLock<End>,
     /// Cancelled on revocation, and when the request is over.
     over: OnceLock<CancellationToken>,
@@ -246,14 +246,14 @@ impl Revocation {
     }
 
     /// Notes that the current task's request uses these SQL permissions. Returns its revocation the first time.
-    pub(crate) fn on_first_use(permissions: &SqlPermissions) -> Option<Revocation> {
+    pub(crate) fn on_first_use(permissions: &Arc<SqlPermissions>) -> Option<Revocation> {
         let revocation = RequestScope::current().grant.revocation?;
         {
             let mut used = revocation.0.sql.lock();
             if used.contains(permissions) {
                 return None;
             }
-            used.push(permissions.clone());
+            used.push(Arc::clone(permissions));
         }
         Some(revocation)
     }

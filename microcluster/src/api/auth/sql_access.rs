@@ -24,7 +24,7 @@ pub(crate) struct CallerDatabase(pub Database);
 struct UsedPermissions {
     state: State,
     user: User,
-    permissions: SqlPermissions,
+    permissions: Arc<SqlPermissions>,
 }
 
 impl Caller {
@@ -70,8 +70,9 @@ async fn restrict(state: &State, user: &User, database: Database) -> Result<Data
         return Ok(database);
     }
     let grants = Box::pin(granted(state, user)).await?;
-    let permissions = grants.permissions(user);
-    let database = database.internal().restricted(module_tables(state)?.restrict(&permissions));
+    let union = grants.union(user);
+    let permissions = Arc::clone(&union.permissions);
+    let database = database.internal().restricted(union.enforced(&*module_tables(state)?));
     if let Some(revocation) = Revocation::on_first_use(&permissions) {
         let used = Arc::new(UsedPermissions { state: state.clone(), user: user.clone(), permissions });
         for premise in grants.premises(user) {
@@ -113,7 +114,7 @@ impl Review for UsedPermissions {
 }
 
 /// The grants for a user who is not an admin; an error if there are none.
-pub(crate) async fn granted(state: &State, user: &User) -> Result<GrantTable, Error> {
+pub(crate) async fn granted(state: &State, user: &User) -> Result<Arc<GrantTable>, Error> {
     let node = state.joined_node()?;
     let cached = node.users.cached_grants().await?;
     if cached.admits(user) {

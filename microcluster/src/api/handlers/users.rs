@@ -32,7 +32,7 @@ pub async fn caller_show(Extension(context): Extension<RequestContext>) -> Resul
             caller.name = user.full_name().to_owned();
             caller.groups = user.all_groups().map(str::to_owned).collect();
             caller.sql_unrestricted = user.is_admin();
-            caller.sql = Some(context.state.node()?.users.sql_permissions(&user).await?);
+            caller.sql = Some(SqlPermissions::clone(&*context.state.node()?.users.sql_permissions(&user).await?));
         }
         Caller::Member(name) => (caller.name, caller.sql_unrestricted) = (name.into(), true),
         other => caller.sql_unrestricted = other == Caller::Socket,

@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::sql_grants::Grants;
+use super::sql_grants::GrantTable;
 use super::table::{self, CredentialRow};
 use crate::db::{Denial, Premise, Requirement};
 use crate::oidc::Verified;
@@ -65,7 +65,7 @@ pub(crate) struct Credential {
 pub(crate) struct CredentialCache {
     credentials: RwLock<HashMap<Fingerprint, Arc<Credential>>>,
     /// `None` until the table has been read.
-    pub(super) sql_grants: RwLock<Option<Arc<Grants>>>,
+    pub(super) sql_grants: RwLock<Option<Arc<GrantTable>>>,
     /// Held while the tables are read.
     pub(super) reading: Mutex<()>,
 }

@@ -1,9 +1,10 @@
 //! The SQL permissions of groups. The replicated table is authoritative, and each member caches it.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::{Arc, OnceLock};
 
 use microcluster_client::{Name, SqlGrant, SqlPermissions, TablePattern};
+use parking_lot::Mutex;
 use rusqlite::{Connection, OptionalExtension as _, Row};
 
 use super::{ADMINS, Revoked, User, Users};
@@ -18,9 +19,13 @@ const SELECT: &str = "SELECT group_name, permissions FROM core_cluster_sql_grant
 const GRANTS_MAX: i64 = 1_000;
 const PATTERNS_MAX: usize = 256;
 const GROUP_BYTES_MAX: usize = 320;
+/// How many patterns the cached unions may have in total.
+const CACHED_PATTERNS_MAX: usize = 100_000;
+/// How many unions may be cached.
+const CACHED_UNIONS_MAX: usize = 4_096;
 
 /// The permissions by group.
-pub(super) type Grants = BTreeMap<String, GroupGrant>;
+type Grants = BTreeMap<String, GroupGrant>;
 
 /// One row of the table.
 #[derive(Debug)]
@@ -31,8 +36,27 @@ pub(crate) struct GroupGrant {
     premise: Arc<Premise>,
 }
 
-/// The grants of all groups at one moment.
-pub(crate) struct GrantTable(Arc<Grants>);
+/// The grants of all groups at one moment. A change replaces the whole table, so a cached union always matches the
+/// premises that the same table returns.
+#[derive(Debug, Default)]
+pub(crate) struct GrantTable {
+    grants: Grants,
+    unions: Mutex<Unions>,
+}
+
+#[derive(Debug, Default)]
+struct Unions {
+    /// By the names of the groups, one per line.
+    by_groups: HashMap<String, Arc<GrantUnion>>,
+    patterns: usize,
+}
+
+/// The combined grants of some groups. All requests of their users share it.
+#[derive(Debug)]
+pub(crate) struct GrantUnion {
+    pub permissions: Arc<SqlPermissions>,
+    enforced: OnceLock<Permissions>,
+}
 
 /// The patterns, in lower case, of the tables that belong to the daemon's modules.
 #[derive(Debug, Default)]
@@ -81,18 +105,54 @@ impl ModuleTables {
     }
 
     /// The form of `granted` that the database enforces.
-    pub fn restrict(&self, granted: &SqlPermissions) -> Permissions {
+    fn restrict(&self, granted: &SqlPermissions) -> Permissions {
         Permissions::new(granted, self.0.clone())
     }
 }
 
+impl GrantUnion {
+    /// The form that the database enforces. A daemon's `modules` never change.
+    pub fn enforced(&self, modules: &ModuleTables) -> Permissions {
+        self.enforced.get_or_init(|| modules.restrict(&self.permissions)).clone()
+    }
+}
+
+impl Unions {
+    fn insert(&mut self, groups: String, union: Arc<GrantUnion>) {
+        let patterns = union.permissions.patterns().count();
+        if self.patterns + patterns > CACHED_PATTERNS_MAX || self.by_groups.len() >= CACHED_UNIONS_MAX {
+            *self = Unions::default();
+        }
+        if self.by_groups.insert(groups, union).is_none() {
+            self.patterns += patterns;
+        }
+    }
+}
+
 impl GrantTable {
+    fn new(grants: Grants) -> Arc<GrantTable> {
+        Arc::new(GrantTable { grants, unions: Mutex::default() })
+    }
+
     /// The union of the grants to the groups of `user`.
-    pub fn permissions(&self, user: &User) -> SqlPermissions {
-        self.of(user).fold(SqlPermissions::default(), |all, (_, grant)| {
-            let SqlPermissions { read, write, schema, .. } = &grant.permissions;
-            all.read(read.iter().cloned()).write(write.iter().cloned()).schema(schema.iter().cloned())
-        })
+    pub fn union(&self, user: &User) -> Arc<GrantUnion> {
+        let groups: String = self.of(user).flat_map(|(group, _)| [group.as_str(), "\n"]).collect();
+        if let Some(union) = self.unions.lock().by_groups.get(&groups) {
+            return Arc::clone(union);
+        }
+        let granted = || self.of(user).map(|(_, grant)| &grant.permissions);
+        let permissions = SqlPermissions::default()
+            .read(granted().flat_map(|grant| &grant.read).cloned())
+            .write(granted().flat_map(|grant| &grant.write).cloned())
+            .schema(granted().flat_map(|grant| &grant.schema).cloned());
+        let union = Arc::new(GrantUnion { permissions: Arc::new(permissions), enforced: OnceLock::new() });
+        self.unions.lock().insert(groups, Arc::clone(&union));
+        union
+    }
+
+    /// The permissions of [`GrantTable::union`].
+    pub fn permissions(&self, user: &User) -> Arc<SqlPermissions> {
+        Arc::clone(&self.union(user).permissions)
     }
 
     /// Whether `user` has any permission. No grant is empty.
@@ -118,7 +178,7 @@ impl GrantTable {
     }
 
     fn of(&self, user: &User) -> impl Iterator<Item = (&String, &GroupGrant)> {
-        user.all_groups().filter_map(|group| self.0.get_key_value(group))
+        user.all_groups().filter_map(|group| self.grants.get_key_value(group))
     }
 }
 
@@ -130,29 +190,29 @@ impl User {
 
 impl Users {
     /// The union of the grants to the groups of `user`, according to the local replica.
-    pub async fn sql_permissions(&self, user: &User) -> Result<SqlPermissions, db::Error> {
+    pub async fn sql_permissions(&self, user: &User) -> Result<Arc<SqlPermissions>, db::Error> {
         Ok(self.cached_grants().await?.permissions(user))
     }
 
     /// The grants in this member's cache, which follows the local replica with a delay.
-    pub async fn cached_grants(&self) -> Result<GrantTable, db::Error> {
+    pub async fn cached_grants(&self) -> Result<Arc<GrantTable>, db::Error> {
         if self.cache.sql_grants.read().is_none() && self.has_sql_permissions() {
             Box::pin(self.refresh()).await?;
         }
-        Ok(GrantTable(self.cache.sql_grants.read().clone().unwrap_or_default()))
+        Ok(self.cache.sql_grants.read().clone().unwrap_or_default())
     }
 
     /// Reads the grants to the groups of `user` from the table.
-    pub async fn stored_grants(&self, user: &User, consistency: Consistency) -> Result<GrantTable, db::Error> {
+    pub async fn stored_grants(&self, user: &User, consistency: Consistency) -> Result<Arc<GrantTable>, db::Error> {
         let groups: Vec<String> = user.all_groups().map(str::to_owned).collect();
         if groups.is_empty() || !self.has_sql_permissions() {
-            return Ok(GrantTable(Arc::default()));
+            return Ok(Arc::default());
         }
         let read = move |db: &Connection| -> rusqlite::Result<Grants> {
             let mut query = db.prepare_cached(&format!("{SELECT} WHERE group_name = ?1"))?;
             groups.iter().filter_map(|group| query.query_row([group], from_row).optional().transpose()).collect()
         };
-        Ok(GrantTable(Arc::new(self.system_db.read(consistency, read).await?)))
+        Ok(GrantTable::new(self.system_db.read(consistency, read).await?))
     }
 
     /// All grants, by group.
@@ -187,8 +247,8 @@ impl Users {
 
     /// What is revoked if `group` is left with `next`.
     fn narrowed(&self, group: &str, next: &SqlPermissions) -> Option<Revoked> {
-        let grants = self.cache.sql_grants.read().clone()?;
-        (!includes(next, &grants.get(group)?.permissions)).then(|| Revoked::Grant(group.to_owned()))
+        let table = self.cache.sql_grants.read().clone()?;
+        (!includes(next, &table.grants.get(group)?.permissions)).then(|| Revoked::Grant(group.to_owned()))
     }
 
     /// Whether the cluster has the table of SQL permissions.
@@ -199,7 +259,7 @@ impl Users {
     pub(super) async fn refresh_sql_grants(&self) -> Result<(), db::Error> {
         if self.has_sql_permissions() {
             let grants = self.system_db.read(Consistency::Local, all).await?;
-            *self.cache.sql_grants.write() = Some(Arc::new(grants));
+            *self.cache.sql_grants.write() = Some(GrantTable::new(grants));
         }
         Ok(())
     }
@@ -207,13 +267,19 @@ impl Users {
 
 /// Whether `wide` allows everything that `narrow` does.
 pub(crate) fn includes(wide: &SqlPermissions, narrow: &SqlPermissions) -> bool {
-    let covers = |held: &TablePattern, needed: &TablePattern| {
-        held == needed || held.as_str().strip_suffix('*').is_some_and(|prefix| needed.as_str().starts_with(prefix))
-    };
+    if std::ptr::eq(wide, narrow) {
+        return true;
+    }
+    let (mut patterns, mut prefixes) = (HashSet::new(), HashSet::new());
     // Each level includes those after it.
-    let held = [&wide.schema, &wide.write, &wide.read];
-    [&narrow.schema, &narrow.write, &narrow.read].into_iter().enumerate().all(|(level, needed)| {
-        needed.iter().all(|needed| held[..=level].iter().copied().flatten().any(|held| covers(held, needed)))
+    let levels = [(&wide.schema, &narrow.schema), (&wide.write, &narrow.write), (&wide.read, &narrow.read)];
+    levels.into_iter().all(|(held, needed)| {
+        patterns.extend(held.iter().map(TablePattern::as_str));
+        prefixes.extend(held.iter().filter_map(|held| held.as_str().strip_suffix('*')));
+        needed.iter().map(TablePattern::as_str).all(|needed| {
+            let mut stems = (0..=needed.len()).filter_map(|length| needed.get(..length));
+            patterns.contains(needed) || stems.any(|stem| prefixes.contains(stem))
+        })
     })
 }
 
@@ -257,4 +323,57 @@ fn from_row(row: &Row<'_>) -> rusqlite::Result<(String, GroupGrant)> {
     let sql = "SELECT count(*) FROM core_cluster_sql_grants WHERE group_name = ?1 AND permissions = ?2";
     let premise = Premise::of_cluster(Statement::new(sql).bind(&group).bind(&json));
     Ok((group, GroupGrant { permissions, json, premise }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The groups `g0`, `g1` and so on, which each may write to 250 tables.
+    fn table(groups: usize) -> Arc<GrantTable> {
+        let db = Connection::open_in_memory().unwrap();
+        let grant = |group| {
+            let tables: Vec<_> = (0..250).map(|table| format!("t{group}_{table}")).collect();
+            let row = [format!("g{group}"), serde_json::json!({"write": tables}).to_string()];
+            db.query_row("SELECT ?1, ?2", row, from_row).unwrap()
+        };
+        GrantTable::new((0..groups).map(grant).collect())
+    }
+
+    fn user(groups: impl IntoIterator<Item = usize>) -> User {
+        let groups = groups.into_iter().map(|group| format!("g{group}").parse().unwrap()).collect();
+        User { name: "ann".parse().unwrap(), groups, issued: None }
+    }
+
+    #[test]
+    fn requests_share_one_union_for_each_set_of_groups() {
+        let table = table(8);
+        let first = table.union(&user(0..8));
+        assert_eq!(first.permissions.write.len(), 2_000);
+        assert_eq!(table.permissions(&user(0..7)).write.len(), 1_750);
+        assert!(Arc::ptr_eq(&first, &table.union(&user(0..8))));
+        assert!(Arc::ptr_eq(&first, &table.union(&user(0..9))), "a group without a grant makes no difference");
+    }
+
+    #[test]
+    fn the_cache_of_unions_is_bounded() {
+        let table = table(22);
+        for (first, second) in (0..22).flat_map(|first| (0..first).map(move |second| (first, second))) {
+            assert_eq!(table.permissions(&user([first, second])).write.len(), 500);
+            assert!(table.unions.lock().by_groups.len() * 500 <= CACHED_PATTERNS_MAX);
+        }
+    }
+
+    #[test]
+    fn higher_levels_and_shorter_prefixes_include_others() {
+        let wide = serde_json::from_str(r#"{"read": ["*"], "write": ["shop_*"], "schema": ["log"]}"#).unwrap();
+        for (narrow, is_included) in [
+            (r#"{"read": ["any", "*"], "write": ["shop_", "shop_a*", "log"], "schema": ["log"]}"#, true),
+            (r#"{"write": ["shop*"]}"#, false),
+            (r#"{"write": ["log*"]}"#, false),
+            (r#"{"schema": ["shop_a"]}"#, false),
+        ] {
+            assert_eq!(includes(&wide, &serde_json::from_str(narrow).unwrap()), is_included, "{narrow}");
+        }
+    }
 }

@@ -2,6 +2,7 @@
 //! of its tables. All names are in lower case.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::LazyLock;
 
 use rusqlite::Connection;
 
@@ -62,7 +63,10 @@ pub(super) struct Catalog {
 
 impl Catalog {
     pub fn version(connection: &Connection) -> rusqlite::Result<i64> {
-        connection.query_row("PRAGMA schema_version", [], |row| row.get(0))
+        // A cached statement bypasses the authorizer, so no client may be able to send the same text.
+        static SQL: LazyLock<String> =
+            LazyLock::new(|| format!("/*{:032x}*/PRAGMA schema_version", rand::random::<u128>()));
+        connection.prepare_cached(&SQL)?.query_row([], |row| row.get(0))
     }
 
     pub fn load(connection: &Connection) -> rusqlite::Result<Catalog> {
