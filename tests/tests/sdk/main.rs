@@ -20,6 +20,7 @@ mod overload;
 mod plain_http;
 mod presence;
 mod replica_comparison;
+mod request_lifetime;
 mod resources;
 mod responses;
 mod restore;
