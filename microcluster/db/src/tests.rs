@@ -8,6 +8,7 @@ mod deadlines;
 mod deep_sql;
 mod determinism;
 mod distance;
+mod documented_limits;
 mod exact_commits;
 mod fairness;
 mod fault_injection;
