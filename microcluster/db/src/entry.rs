@@ -64,5 +64,5 @@ pub(crate) use size_limits::{PATTERN_BYTES_MAX, REQUEST_BYTES_MAX, RESULT_BYTES_
 pub(crate) use snapshot::{IncomingSnapshot, SnapshotSource};
 pub(crate) use spool::Spool;
 pub use statement_result::{Column, Description, StatementResult};
-pub(crate) use submission::{CompletedWrite, Submission, SubmitError, WriteResponse};
+pub(crate) use submission::{CompletedWrite, Retired, Submission, SubmitError, WriteResponse};
 pub use value::Value;

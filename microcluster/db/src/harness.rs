@@ -262,7 +262,7 @@ impl Cluster {
         // As many updates as a present cluster has, because they decide what statements do.
         let mut internal_schema = vec![""; self.level as usize];
         internal_schema[0] = "CREATE TABLE core_cluster_example(a)";
-        if let Some(update) = internal_schema.get_mut(Level::EXACT_COMMITS as usize - 1) {
+        if let Some(update) = internal_schema.get_mut(Level::SECURE_RANDOM as usize - 1) {
             *update = crate::state::KEY_PROBE_TABLE;
         }
         let options = Options {

@@ -21,7 +21,7 @@ use super::log::LogStore;
 use super::raft::network::connection::next_frame;
 use super::raft::network::message::{self, Call, Frame, Hello, Pong, Reply, VERSION, Welcome, kind};
 use super::raft::{Consensus, PeerStream, Route};
-use super::state::Replica;
+use super::state::{Level, Replica};
 use super::write::{IN_FLIGHT_MAX, Sequencer};
 use crate::state::disk::corruption;
 
@@ -202,8 +202,7 @@ async fn run(
         Call::Confirm(vote) => {
             Reply::Confirmed(service.log.vote().is_some_and(|stored| stored.leader_id() == vote.leader_id()))
         }
-        Call::Submit(submission) => submit(service, caller, submission.reject_unlocked(), None).await,
-        Call::Write(submission, terms) => submit(service, caller, submission, Some(terms)).await,
+        Call::Write(submission, terms) => submit(service, caller, submission, terms).await,
         Call::Lock(call) => {
             let _open_call = service.consensus.open_call();
             Reply::Lock(service.sequencer.lock(call, Some(&caller.closed)).await)
@@ -218,10 +217,9 @@ async fn run(
             Reply::ReadIndex(service.consensus.read_index.for_follower(follower).await)
         }
         Call::Ping => Reply::Pong(Pong { node_id: service.node_id, applied_index: *service.shared.applied.borrow() }),
-        Call::Probe => Reply::Probe(service.consensus.link_report()),
         Call::Speed => Reply::Speed(service.consensus.link_report(), service.consensus.speed()),
-        Call::Space => Reply::HasRoom(service.shared.space.borrow().accepts_writes() && !service.shared.has_shortage()),
         Call::Floor => Reply::Floor,
+        Call::VersionFloor => Reply::VersionFloor(Level::FLOOR),
         Call::Clock => Reply::Clock(now_ms()),
         Call::Digest(index) => Reply::Digest(service.shared.digest(index)),
         Call::Findings(index) => Reply::Findings(service.shared.digests.findings(index)),
@@ -246,7 +244,7 @@ async fn run(
     }
 }
 
-async fn submit(service: &Service, caller: &Caller, submission: Submission, terms: Option<Terms>) -> Reply {
+async fn submit(service: &Service, caller: &Caller, submission: Submission, terms: Terms) -> Reply {
     let _open_call = service.consensus.open_call();
     // The semaphore is never closed.
     let _place = caller.submits.acquire().await;

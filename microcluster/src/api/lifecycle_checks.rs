@@ -41,6 +41,10 @@ pub(super) fn check_phase(route: &Route, context: &RequestContext) -> Result<(),
     if let Some(version) = route.since
         && !context.state.node()?.system_db.internal().has_version(version)
     {
+        if version == Level::FLOOR {
+            // This error says what blocks the conversion.
+            context.state.node()?.upgrades.check_serving()?;
+        }
         return Err(Error::unavailable(schema::UPGRADING));
     }
     Ok(())

@@ -60,11 +60,12 @@ async fn ask_for_turn(node: &Node) -> Result<(), String> {
         return Err(Obstacle::NoSource.to_string());
     }
     // A leader of 0.1.13 would take the question for the request itself.
-    if !node.system_db.internal().has_version(Level::ACCESS_CHECKS) {
+    if !node.system_db.internal().has_version(Level::INTEGRITY_CHECKS) {
         let is_fit =
             node.system_db.internal().lag_of(id, &leader.address, PING).await.is_some_and(|(is_fit, _)| is_fit);
-        let is_older = !node.system_db.internal().has_version(Level::FAIR_LOCK);
-        return if is_fit || is_older { Ok(()) } else { Err(Obstacle::NoSource.to_string()) };
+        // Before a conversion, even a sound leader reports that it is unfit.
+        let is_converting = !node.system_db.internal().has_version(Level::FLOOR);
+        return if is_fit || is_converting { Ok(()) } else { Err(Obstacle::NoSource.to_string()) };
     }
     let address = leader.address.parse().map_err(|_| Obstacle::NoLeader.to_string())?;
     let request = RebuildRequest { member_id: node.id, reason: None, asks_for_turn: true };

@@ -87,7 +87,7 @@ impl Internal<Database> {
         self.inner.consensus.timeouts.extend(timeout)
     }
 
-    /// The names of the running members of version 0.1.6 or earlier. While there is one, this member neither leads nor
+    /// The names of the running members of version 0.1.13 or earlier. While there is one, this member neither leads nor
     /// writes in a cluster below [`Level::FLOOR`](crate::internal::Level::FLOOR).
     pub async fn earlier_members(&self) -> Vec<String> {
         self.inner.consensus.earlier_members().await

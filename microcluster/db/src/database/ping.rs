@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::Database;
 use crate::entry::NodeId;
 use crate::raft::{AtAddress, Call, CallError, Lag, Pong, Reply, ResponseTimeout};
-use crate::state::Level;
 use crate::support::internal_handle::Internal;
 
 /// Why a ping to a member failed.
@@ -72,7 +71,7 @@ impl Internal<Database> {
 
     /// Whether another member could lead, and its [lag](Database::lag). `None` if it does not say.
     pub async fn lag_of(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Option<(bool, Option<Lag>)> {
-        if id == self.inner.service.node_id || !self.has_version(Level::FAIR_LOCK) {
+        if id == self.inner.service.node_id {
             return None;
         }
         match self.inner.consensus.peers.ask(id, address, Call::Speed, patience).await {

@@ -176,7 +176,7 @@ impl Database {
         if id == self.inner.service.node_id {
             return Ok(self.inner.shared.digests.findings(index));
         }
-        if !self.internal().has_version(Level::ACCESS_CHECKS) {
+        if !self.internal().has_version(Level::INTEGRITY_CHECKS) {
             return Ok(None);
         }
         match self.inner.consensus.peers.ask(id, &peer.address, Call::Findings(index), FINDINGS_PATIENCE).await {
@@ -196,14 +196,13 @@ impl Database {
         }
     }
 
-    /// A count that changes while a member applies the log up to `index`, or hashes its state. This member's own steps
-    /// count too, because members before 0.1.8 report none.
+    /// A count that changes while a member applies the log up to `index`, or hashes its state.
     async fn progress_towards(&self, id: NodeId, peer: &Peer, index: u64) -> u64 {
         let applied = self.internal().is_there(id, &peer.address, PATIENCE).await.map_or(0, |pong| pong.applied_index);
-        let mut steps = self.internal().steps().list();
-        if id != self.inner.service.node_id {
-            steps.extend(steps_of(&self.inner.consensus.peers, &self.inner.shared, id, &peer.address).await);
-        }
+        let steps = match id == self.inner.service.node_id {
+            true => self.internal().steps().list(),
+            false => steps_of(&self.inner.consensus.peers, id, &peer.address).await,
+        };
         applied.min(index) + done_bytes(&steps)
     }
 
@@ -267,7 +266,7 @@ impl Internal<Database> {
         let index = verification.index;
         let corrupt = verification.members.iter().filter(|(_, _, verdict)| matches!(verdict, Verdict::Damaged(_)));
         let is_minority = corrupt.count() * 2 <= verification.members.len();
-        let takes_turns = self.has_version(Level::ACCESS_CHECKS);
+        let takes_turns = self.has_version(Level::INTEGRITY_CHECKS);
         let mut calls = Vec::new();
         for (id, peer, verdict) in &verification.members {
             let is_wrong = verification.internal().wrong().any(|(wrong, ..)| wrong == id);

@@ -17,9 +17,9 @@ use crate::raft::network::message::{Call, RestoreFileStart};
 use crate::raft::network::progress::PATIENCE;
 use crate::raft::network::restore_transfer::send_file;
 use crate::state::operation::{Operation, TIMEOUT_MAX, without_depth_limit};
-use crate::state::{Level, restore, state_file};
+use crate::state::{restore, state_file};
 use crate::support::files::File;
-use crate::support::internal_handle::{AsInternal, Internal};
+use crate::support::internal_handle::Internal;
 use crate::support::progress::Step;
 use crate::support::tasks::{TaskLost, blocking};
 
@@ -109,14 +109,10 @@ impl Database {
 
     /// Has the other members remove a file that no entry names. One that misses the call removes it after a day.
     async fn discard_everywhere(&self, file: u64) {
-        if self.internal().has_version(Level::FAIR_LOCK) {
-            let (mut others, peers) = (self.status().nodes, &self.inner.consensus.peers);
-            others.remove(&self.inner.service.node_id);
-            join_all(
-                others.iter().map(|(id, peer)| peers.ask(*id, &peer.address, Call::DiscardRestore(file), PATIENCE)),
-            )
+        let (mut others, peers) = (self.status().nodes, &self.inner.consensus.peers);
+        others.remove(&self.inner.service.node_id);
+        join_all(others.iter().map(|(id, peer)| peers.ask(*id, &peer.address, Call::DiscardRestore(file), PATIENCE)))
             .await;
-        }
     }
 
     /// Waits until this member has applied the restore, which moves the file away.

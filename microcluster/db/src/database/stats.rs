@@ -67,9 +67,9 @@ impl Internal<Database> {
         let inner = &self.inner;
         let mut others = self.status().nodes;
         others.remove(&inner.service.node_id);
-        let calls = others.into_iter().map(|(id, peer)| async move {
-            (peer.name, steps_of(&inner.consensus.peers, &inner.shared, id, &peer.address).await)
-        });
+        let calls = others
+            .into_iter()
+            .map(|(id, peer)| async move { (peer.name, steps_of(&inner.consensus.peers, id, &peer.address).await) });
         futures_util::future::join_all(calls).await
     }
 

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
-
 /// The tables that SQL reads and writes, those behind views, triggers and foreign keys included.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct AccessedTables {
     pub reads: BTreeSet<String>,
     pub writes: BTreeSet<String>,

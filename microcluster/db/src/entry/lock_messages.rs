@@ -1,5 +1,4 @@
-//! Messages about the cluster's write lock. Members name a [`Claimant`] only from
-//! [`Level::FAIR_LOCK`](crate::Level::FAIR_LOCK) on, and only those that do get the responses of that level.
+//! Messages about the cluster's write lock.
 
 use std::time::Duration;
 
@@ -7,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::premise::Premises;
 use super::request::{Outcome, Request};
+use super::submission::Retired;
 use crate::support::client_key::ClientKey;
 
 /// On whose behalf a write waits for the lock.
@@ -39,18 +39,27 @@ pub(crate) struct Terms {
     pub premises: Premises,
 }
 
+impl Terms {
+    /// For a write without a client, which may wait for `timeout` and then execute for as long.
+    pub fn anonymous(timeout: Duration) -> Terms {
+        let (client, premises) = (String::new(), Vec::new());
+        Terms { client, execution: timeout, queue: timeout, claimant: Claimant::Unknown, premises }
+    }
+}
+
 /// A member's call to the leader about the write lock.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum LockCall {
-    /// Waits for the lock, for at most `queue`.
-    Acquire { queue: Duration },
+    /// The request for the lock before level 18, which is always rejected. A member of 0.1.13 sends it only while its
+    /// replica is too far behind to run a transaction.
+    Retired,
     /// Extends a lease.
     Renew { lease: u64 },
     /// Logs the writes and releases the lock.
     Commit(TransactionGroup),
     /// Releases the lock without a write.
     Release { lease: u64 },
-    /// Like `Acquire`, for the transactions of these claimants. `origin` identifies the member.
+    /// Waits at most `queue` for the lock, for the transactions of these claimants. `origin` identifies the member.
     Claim { origin: u64, waiting: Vec<Claimant>, queue: Duration },
     /// Replaces the claimants of a `Claim` that is waiting.
     Amend { origin: u64, waiting: Vec<Claimant> },
@@ -76,13 +85,13 @@ pub(crate) struct TransactionGroup {
 /// The leader's response to a [`LockCall`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum LockReply {
-    Granted(Grant),
+    Granted(Retired),
     Committed(Outcomes),
-    /// The lease was renewed or released.
+    /// The response to a call without a result.
     Done,
     /// The response to a `Claim`.
     Claimed(Grant, Shares),
-    /// The lease of a `Claim` was renewed. Another write has `waited` for this long, if there is one.
+    /// The lease was renewed. Another write has `waited` for this long, if there is one.
     Renewed {
         waited: Option<Duration>,
     },

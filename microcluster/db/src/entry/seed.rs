@@ -1,4 +1,4 @@
-//! The seed of a request's random values, from [`Level::EXACT_COMMITS`](crate::Level::EXACT_COMMITS) on.
+//! The seed of a request's random values, from [`Level::SECURE_RANDOM`](crate::Level::SECURE_RANDOM) on.
 
 use std::fmt;
 

@@ -13,8 +13,8 @@ pub trait SnapshotSource: fmt::Debug + Send + Sync {
     /// Copies the current state into a new file in `dir`, and describes the position of the copy in the log.
     fn copy_to(&self, dir: &Path, meter: &Meter) -> io::Result<(SnapshotMeta, IncomingSnapshot)>;
 
-    /// The approximate size to announce to the receiver; `None` while a member may not know that call.
-    fn announced_bytes(&self) -> Option<u64>;
+    /// The approximate size to announce to the receiver.
+    fn announced_bytes(&self) -> u64;
 }
 
 /// How many bytes of a file are freed at once.

@@ -2,34 +2,28 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::accessed_tables::AccessedTables;
 use super::raft_types::{NodeId, Peer};
-use super::request::{Body, Failure, NO_SPACE, Outcome, Request, RequestId};
+use super::request::{NO_SPACE, Outcome, Request, RequestId};
 
 /// A request to the leader's sequencer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Submission {
     pub request: Request,
-    /// The snapshot and the tables of a transaction that ran without the write lock. Only 0.1.5 and 0.1.6 send this,
-    /// while their replica is catching up with an old part of the log.
-    pub unlocked: Option<(u64, AccessedTables)>,
+    pub reserved: Option<Retired>,
     /// The request is a retry, and may be in the log already.
     pub resent: bool,
 }
 
 impl Submission {
     pub fn new(request: Request) -> Submission {
-        Submission { request, unlocked: None, resent: false }
-    }
-
-    /// Replaces a transaction that ran without the write lock by a conflict, so that its member runs it again.
-    pub fn reject_unlocked(mut self) -> Submission {
-        if self.unlocked.take().is_some() {
-            self.request.body = Body::Rejected(Failure::Conflict);
-        }
-        self
+        Submission { request, reserved: None, resent: false }
     }
 }
+
+/// Holds the place of a variant or an optional field that only earlier versions used, because the wire format
+/// identifies both by their position. It has no value, so such a message can be neither sent nor decoded.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Retired {}
 
 /// Why a request was not sequenced, or got no answer. Only after [`SubmitError::Lost`], the request may be in the log.
 #[derive(Debug, Clone, PartialEq, thiserror::Error, Serialize, Deserialize)]

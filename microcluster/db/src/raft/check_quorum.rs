@@ -38,6 +38,7 @@ impl Consensus {
                 // help. The probes also give the responses time to arrive if this member has itself been paused.
                 let is_hopeless = !self.reaches_majority().await || lost_at.elapsed() >= SYNC_MAX;
                 if is_hopeless && is_lost() {
+                    tracing::warn!(term, "stepping down as leader, because a majority of the voters does not respond");
                     self.step_down(term).await;
                 }
                 sleep(self.timings.heartbeat).await;
@@ -58,8 +59,7 @@ impl Consensus {
 
     /// Votes for no candidate in `term`, which makes openraft a follower without starting a new term. openraft rejects
     /// the vote if the log has grown meanwhile, and the caller then tries again.
-    async fn step_down(&self, term: u64) {
-        tracing::warn!(term, "stepping down as leader, because a majority of the voters does not respond");
+    pub(super) async fn step_down(&self, term: u64) {
         if let Err(error) = self.elections.vote(VoteRequest::new(Vote::new(term, NOBODY), self.log.ends().1)).await {
             tracing::debug!(%error, "cannot step down");
         }

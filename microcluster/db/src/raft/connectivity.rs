@@ -17,7 +17,6 @@ use tokio::time::Instant;
 use super::network::{Call, CallError, LinkReport, Reply};
 use super::{Consensus, Speed, Status};
 use crate::entry::NodeId;
-use crate::state::Level;
 
 /// The result of the last probe of each peer.
 #[derive(Debug, Default)]
@@ -26,22 +25,23 @@ pub(super) struct Connectivity(Mutex<BTreeMap<NodeId, Probed>>);
 #[derive(Debug, Clone)]
 enum Probed {
     Unreachable,
-    /// Without a report if the peer has rejected the probe, as a member below the version floor does.
-    Reachable(Option<LinkReport>, Option<Speed>),
+    /// Without a report if the peer has rejected the probe, as versions up to 0.1.7 do.
+    Reachable(Option<(LinkReport, Speed)>),
 }
 
 impl Connectivity {
     /// The report of a peer, if it has responded to the last probe with one.
     pub fn report_of(&self, id: NodeId) -> Option<LinkReport> {
         match self.0.lock().get(&id)? {
-            Probed::Reachable(report, _) => report.clone(),
+            Probed::Reachable(response) => response.as_ref().map(|(report, _)| report.clone()),
             Probed::Unreachable => None,
         }
     }
 
     /// The speeds in the responses to the last probes.
     pub fn speeds(&self) -> Vec<(NodeId, Speed)> {
-        let speed = |probed: &Probed| if let Probed::Reachable(_, speed) = probed { *speed } else { None };
+        let speed =
+            |probed: &Probed| if let Probed::Reachable(Some((_, speed))) = probed { Some(*speed) } else { None };
         self.0.lock().iter().filter_map(|(id, probed)| Some((*id, speed(probed)?))).collect()
     }
 
@@ -57,7 +57,9 @@ impl Connectivity {
     /// The peers that `node_id`, which is this member, can connect to and that can connect to it.
     fn mutual(&self, node_id: NodeId) -> BTreeSet<NodeId> {
         let is_mutual = |probed: &Probed| match probed {
-            Probed::Reachable(report, _) => report.as_ref().is_none_or(|report| !report.unreachable.contains(&node_id)),
+            Probed::Reachable(response) => {
+                response.as_ref().is_none_or(|(report, _)| !report.unreachable.contains(&node_id))
+            }
             Probed::Unreachable => false,
         };
         self.0.lock().iter().filter(|(_, probed)| is_mutual(probed)).map(|(id, _)| *id).collect()
@@ -109,13 +111,11 @@ impl Consensus {
     /// Probes one peer, and returns its response time if it is reachable.
     pub(super) async fn probe(&self, id: NodeId, address: &str) -> Option<Duration> {
         let (started, patience) = (Instant::now(), self.timings.election.1);
-        let call = if self.shared.has_version(Level::FAIR_LOCK) { Call::Speed } else { Call::Probe };
-        let call = self.peers.call(id, address, call);
+        let call = self.peers.call(id, address, Call::Speed);
         let reply = tokio::time::timeout(self.peers.extend(id, patience), call).await;
         let probed = match reply {
-            Ok(Ok(Reply::Probe(report))) => Some(Probed::Reachable(Some(report), None)),
-            Ok(Ok(Reply::Speed(report, speed))) => Some(Probed::Reachable(Some(report), Some(speed))),
-            Ok(Ok(_)) => Some(Probed::Reachable(None, None)),
+            Ok(Ok(Reply::Speed(report, speed))) => Some(Probed::Reachable(Some((report, speed)))),
+            Ok(Ok(_)) => Some(Probed::Reachable(None)),
             // The peer responds to other calls, behind which the probe is queued.
             Err(_) | Ok(Err(CallError::Full { .. })) if !self.peers.is_unresponsive(id, address, patience) => None,
             _ => Some(Probed::Unreachable),

@@ -82,9 +82,7 @@ impl Consensus {
                 || self.shared.damage.is_known()
                 || !self.shared.space.borrow().accepts_writes();
             let is_stalled = matches!(speed.lag, Some(Lag::Stalled(_)));
-            // A member learns the speeds only once it has applied the level that has them, and may stall before.
-            let is_faster = |other: Option<&Speed>| other.map_or(is_stalled, |other| speed.is_slower_than(other));
-            let faster = self.fit_voters(&status, |other| is_short || is_faster(other));
+            let faster = self.fit_voters(&status, |other| is_short || speed.is_slower_than(other));
             let has_faster_peer = faster.iter().any(|id| Some(*id) != status.leader);
             self.leadership.has_faster_peer.store(has_faster_peer, Ordering::Relaxed);
             self.leave_if_unreachable(&status, &mut unreachable).await;
@@ -122,7 +120,7 @@ impl Consensus {
     }
 
     async fn leave_if_worse(&self, status: &Status, own: &Speed, hysteresis: &mut Hysteresis) {
-        let better = self.fit_voters(status, |other| other.is_some_and(|other| is_better(other, own)));
+        let better = self.fit_voters(status, |other| is_better(other, own));
         if hysteresis.is_due(status.is_leader() && !better.is_empty(), BETTER_FOR, Instant::now()) {
             let cause = own.lag.map_or_else(|| "cannot reach all voters".to_owned(), |lag| lag.to_string());
             tracing::warn!(to = ?better, "transferring leadership, because this member {cause}");
@@ -134,7 +132,7 @@ impl Consensus {
         let preferred = self.leadership.preferred.lock().clone();
         let is_misplaced = status.is_leader() && !preferred.contains(&self.node_id);
         let connected = self.voters_where(status, |report| is_misplaced && !report.unreachable.contains(&self.node_id));
-        let fit = self.fit_voters(status, |other| other.is_none_or(|other| !is_better(own, other)));
+        let fit = self.fit_voters(status, |other| !is_better(own, other));
         let successors = &(&fit & &connected) & &preferred;
         if hysteresis.is_due(!successors.is_empty(), FIT_FOR, Instant::now()) && self.catches_up(&successors).await {
             tracing::info!(to = ?successors, "transferring leadership to the preferred failure domain");
@@ -149,9 +147,9 @@ impl Consensus {
     }
 
     /// The other voters that could lead, and whose speed satisfies `condition`.
-    fn fit_voters(&self, status: &Status, condition: impl Fn(Option<&Speed>) -> bool) -> BTreeSet<NodeId> {
+    fn fit_voters(&self, status: &Status, condition: impl Fn(&Speed) -> bool) -> BTreeSet<NodeId> {
         let mut fit = self.voters_where(status, |report| report.is_fit && report.quorum_round_trip.is_some());
-        fit.retain(|id| condition(self.connectivity.speed_of(*id).as_ref()));
+        fit.retain(|id| self.connectivity.speed_of(*id).is_some_and(|speed| condition(&speed)));
         fit
     }
 

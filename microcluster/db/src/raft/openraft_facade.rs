@@ -185,6 +185,8 @@ impl Consensus {
         let (checking, placing) = (Arc::clone(&consensus), Arc::clone(&consensus));
         tasks.spawn(stop().run_until_cancelled_owned(async move { checking.check_quorum().await }));
         tasks.spawn(stop().run_until_cancelled_owned(async move { placing.probe_and_place().await }));
+        let yielding = Arc::clone(&consensus);
+        tasks.spawn(stop().run_until_cancelled_owned(async move { yielding.yield_to_earlier_versions().await }));
         Ok(consensus)
     }
 
@@ -275,9 +277,9 @@ impl Consensus {
         self.elections.stand_back(stands_back);
     }
 
-    /// The names of the running members that do not know the version floor.
+    /// The names of the running members that have a lower version floor.
     pub async fn earlier_members(&self) -> Vec<String> {
-        self.elections.floor.survey().await.earlier
+        self.elections.floor.survey().await.earlier.into_values().collect()
     }
 
     /// Sets the members that should lead if they can.

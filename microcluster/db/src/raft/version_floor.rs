@@ -1,18 +1,22 @@
 //! Keeps this version from changing a cluster below [`Level::FLOOR`] while an earlier version runs in it.
 //!
-//! The members of such a cluster may know neither the write lock nor executed entries. So until its replica has reached
-//! the floor, a member leads only if a majority of the voters know the floor and no earlier version responds, and it
-//! sends no write to a leader of an earlier version. It still votes and replicates. The old members therefore continue
-//! to serve, and a member that is merely behind catches up with a leader of 0.1.5 or 0.1.6.
+//! The members of such a cluster may use calls that this version no longer serves. So until its replica has reached
+//! the floor, a member leads only while a majority of the voters have the same floor and no earlier version responds,
+//! and it sends no write to a leader of an earlier version. It still votes and replicates. The old members therefore
+//! continue to serve, and a member that is merely behind catches up with a leader of 0.1.13.
+//!
+//! 0.1.13 counts as an earlier version here, because it uses the old calls in an old cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-
 use openraft::async_runtime::WatchReceiver;
+use tokio::time::{sleep, timeout};
 
+use super::Consensus;
+use super::leadership_transfer::Successor;
 use super::network::{AtAddress, Call, CallError, Peers, Reply};
 use super::read_index::{Quorum, is_majority};
 use crate::entry::{NodeId, Peer};
@@ -20,15 +24,19 @@ use crate::state::{Level, Replica};
 
 /// A member on a LAN that does not respond within this time counts as stopped.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the leader of a cluster below the floor looks for earlier versions.
+const SURVEY_INTERVAL: Duration = Duration::from_millis(250);
+/// How long that leader replicates to a voter of an earlier version, which needs the whole log to be elected.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks the other members whether they know the floor.
+/// Asks the other members for their version floors.
 pub(crate) struct VersionFloor(pub(super) Quorum);
 
 /// Which versions the members run.
 pub(super) struct Survey {
-    /// The names of the running members that do not know the floor, including learners.
-    pub earlier: Vec<String>,
-    /// Whether a majority of the voters know it.
+    /// The names of the running members with a lower floor, including learners.
+    pub earlier: BTreeMap<NodeId, String>,
+    /// Whether a majority of the voters have this floor.
     has_majority: bool,
 }
 
@@ -48,20 +56,51 @@ impl VersionFloor {
         let ask = |(&id, peer): (&NodeId, &Peer)| {
             let Peer { name, address } = peer.clone();
             async move {
-                let timeout = peers.extend(id, RESPONSE_TIMEOUT);
-                (id, name, tokio::time::timeout(timeout, peers.call(id, &address, Call::Floor)).await)
+                let patience = peers.extend(id, RESPONSE_TIMEOUT);
+                (id, name, timeout(patience, peers.call(id, &address, Call::VersionFloor)).await)
             }
         };
         let calls: Vec<_> = membership.nodes().filter(|(id, _)| *id != node_id).map(ask).collect();
-        let (mut upgraded, mut earlier) = (BTreeSet::from([*node_id]), Vec::new());
+        let (mut upgraded, mut earlier) = (BTreeSet::from([*node_id]), BTreeMap::new());
         for (id, name, response) in join_all(calls).await {
             match response {
-                Ok(Ok(Reply::Floor)) => _ = upgraded.insert(id),
-                Ok(Ok(_)) => earlier.push(name),
+                Ok(Ok(Reply::VersionFloor(Level::FLOOR..))) => _ = upgraded.insert(id),
+                Ok(Ok(_)) => _ = earlier.insert(id, name),
                 Ok(Err(_)) | Err(_) => {}
             }
         }
         Survey { earlier, has_majority: is_majority(membership.membership().get_joint_config(), &upgraded) }
+    }
+}
+
+impl Consensus {
+    /// Gives up the leadership whenever an earlier version starts after this member's election. Returns once the
+    /// replica has reached the floor.
+    pub(super) async fn yield_to_earlier_versions(&self) {
+        while !self.shared.has_version(Level::FLOOR) {
+            if self.status().is_leader() {
+                let earlier = self.elections.floor.survey().await.earlier;
+                if !earlier.is_empty() && !self.shared.has_version(Level::FLOOR) {
+                    self.yield_to(earlier).await;
+                }
+            }
+            sleep(SURVEY_INTERVAL).await;
+        }
+    }
+
+    async fn yield_to(&self, earlier: BTreeMap<NodeId, String>) {
+        tracing::warn!(members = ?earlier.values(), "stepping down as leader, because an earlier version is running");
+        let status = self.status();
+        let voters: BTreeSet<NodeId> = earlier.into_keys().filter(|id| status.voters.contains(id)).collect();
+        let caught_up = async {
+            while !self.catches_up(&voters).await {
+                sleep(SURVEY_INTERVAL).await;
+            }
+        };
+        let has_successor = !voters.is_empty() && timeout(CATCH_UP_TIMEOUT, caught_up).await.is_ok();
+        if !has_successor || self.transfer_leadership(Successor::OneOf(&voters)).await.is_err() {
+            self.step_down(status.term).await;
+        }
     }
 }
 
@@ -70,8 +109,8 @@ pub(crate) async fn check_leader(shared: &Replica, peers: &Peers, id: NodeId, le
     if shared.has_version(Level::FLOOR) {
         return Ok(());
     }
-    let reason = match peers.call(id, &leader.address, Call::Floor).await {
-        Ok(Reply::Floor) => return Ok(()),
+    let reason = match peers.call(id, &leader.address, Call::VersionFloor).await {
+        Ok(Reply::VersionFloor(Level::FLOOR..)) => return Ok(()),
         Ok(_) => "it leads with an earlier version; `microctl cluster upgrade` shows the next step".into(),
         // Not `Broken`, because the write has not been sent.
         Err(CallError::Broken { reason, .. }) => reason,

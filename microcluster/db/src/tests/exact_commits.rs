@@ -33,7 +33,7 @@ fn is_predictable(first: i64, next: i64) -> bool {
 #[test]
 fn random_values_become_secret_with_the_level_and_old_entries_replay() {
     virtual_time::run(async || {
-        let mut cluster = Cluster::at_level(2, Level::FAIR_LOCK).await;
+        let mut cluster = Cluster::at_level(2, Level::SECURE_RANDOM - 1).await;
         let (db, insert) = (cluster.db(1), "INSERT INTO keys VALUES (random(), random()) RETURNING id, token");
         script(&db, "CREATE TABLE keys(id, token)").await.unwrap();
         // The second member is behind from here on, and applies entries of both kinds together.
@@ -46,7 +46,7 @@ fn random_values_become_secret_with_the_level_and_old_entries_replay() {
         };
         assert_eq!(predictable().await, [true; 2]);
         let from = db.read(Consistency::Local, crate::state::level).await.unwrap();
-        let (to, mut internal) = (Level { internal: Level::EXACT_COMMITS, ..from.clone() }, vec![""; 18]);
+        let (to, mut internal) = (Level { internal: Level::SECURE_RANDOM, ..from.clone() }, vec![""; 18]);
         internal.push("CREATE TABLE core_cluster_later(a)");
         let (internal, modules) = (&internal, &ModuleSchemas::new());
         let upgrade = Upgrade { from, to, internal, external: &[], modules, unless: "false", first: "", finally: "" };
@@ -132,7 +132,7 @@ fn a_commit_that_differs_is_reported_as_committed_and_not_repeated() {
 #[test]
 fn deleting_the_counters_resets_them_from_the_new_level_on() {
     virtual_time::run(async || {
-        for (level, expected) in [(Level::FAIR_LOCK, [4, 5]), (Level::EXACT_COMMITS, [1, 1])] {
+        for (level, expected) in [(Level::SECURE_RANDOM - 1, [4, 5]), (Level::SECURE_RANDOM, [1, 1])] {
             let cluster = Cluster::at_level(1, level).await;
             let mut session = cluster.db(1).session();
             let steps = "CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO t VALUES (3);

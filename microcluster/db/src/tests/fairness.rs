@@ -13,7 +13,7 @@ use crate::support::client_key::ClientKey;
 use crate::support::internal_handle::AsInternal;
 use crate::support::requester::Requester;
 use crate::write::IN_FLIGHT_MAX;
-use crate::{Database, Error, Level, WriteTimeouts, periodic};
+use crate::{Database, Error, WriteTimeouts, periodic};
 
 const SCHEMA: &str = "CREATE TABLE t(a)";
 const INSERT: &str = "INSERT INTO t VALUES (1)";
@@ -145,14 +145,13 @@ fn default_timeouts_count_from_the_moment_that_another_write_waits() {
 fn explicit_timeouts_and_the_absolute_limit_need_no_other_writer() {
     virtual_time::run(async || {
         let default = WriteTimeouts::default();
-        for (level, timeouts, limit) in [
-            (Level::FAIR_LOCK, default, 60),
-            (Level::FAIR_LOCK, default.idle(SECOND), 1),
-            (Level::FAIR_LOCK, default.execution(SECOND * 5), 5),
-            (Level::FAIR_LOCK, default.execution(SECOND * 600), 60),
-            (Level::FLOOR, default, 1),
+        for (timeouts, limit) in [
+            (default, 60),
+            (default.idle(SECOND), 1),
+            (default.execution(SECOND * 5), 5),
+            (default.execution(SECOND * 600), 60),
         ] {
-            let cluster = Cluster::at_level(1, level).await;
+            let cluster = Cluster::new(1).await;
             script(&cluster.db(1), SCHEMA).await.unwrap();
             for (pause, commits) in [(SECOND * limit - SECOND / 10, true), (SECOND * limit + SECOND / 10, false)] {
                 let tx = cluster.db(1).with_timeouts(timeouts).begin().await.unwrap();

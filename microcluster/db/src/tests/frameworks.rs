@@ -132,7 +132,7 @@ async fn only_new_orphans_fail_a_request() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_from_before_0_1_5_keeps_its_rules() {
-    let cluster = Cluster::at_level(1, Level::FRAMEWORKS - 1).await;
+    let cluster = Cluster::at_level(1, Level::SAVEPOINTS - 1).await;
     let db = cluster.db(1);
     script(&db, FAMILY).await.unwrap();
     for (sql, part) in [

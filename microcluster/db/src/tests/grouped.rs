@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::virtual_time;
 use crate::harness::{Cluster, number, script, until};
 use crate::support::internal_handle::AsInternal;
-use crate::{AsyncTransaction, Database, Error, Fence, Level};
+use crate::{AsyncTransaction, Database, Error, Fence};
 
 const SCHEMA: &str = "CREATE TABLE account(id INTEGER PRIMARY KEY, balance); CREATE TABLE history(delta);
     CREATE TABLE card(account REFERENCES account DEFERRABLE INITIALLY DEFERRED);
@@ -40,14 +40,10 @@ async fn value(tx: &AsyncTransaction, sql: &str) -> Result<Option<i64>, Error> {
 #[ignore = "slow"]
 fn transactions_share_an_entry_unless_they_read_each_others_writes() {
     virtual_time::run(async || {
-        for (level, begin, rows, is_shared) in [
-            (Level::FAIR_LOCK, "BEGIN IMMEDIATE", 20, true),
-            (Level::FAIR_LOCK, "BEGIN", 20, true),
-            (Level::FAIR_LOCK, "BEGIN IMMEDIATE", 1, false),
-            (Level::FAIR_LOCK, "BEGIN", 1, false),
-            (Level::FLOOR, "BEGIN IMMEDIATE", 20, false),
-        ] {
-            let cluster = Cluster::at_level(2, level).await;
+        for (begin, rows, is_shared) in
+            [("BEGIN IMMEDIATE", 20, true), ("BEGIN", 20, true), ("BEGIN IMMEDIATE", 1, false), ("BEGIN", 1, false)]
+        {
+            let cluster = Cluster::new(2).await;
             let db = cluster.db(2);
             script(&db, SCHEMA).await.unwrap();
             let deposit = async |id: i64| {

@@ -9,7 +9,7 @@ use super::count;
 use super::version_floor::{LEVEL_OF_0_1_2, log_unexecuted};
 use super::virtual_time;
 use crate::entry::{Batch, Body, Outcome, Request, RequestId, Scope, Submission, SubmitError, Terms};
-use crate::harness::{Cluster, address, until};
+use crate::harness::{Cluster, DEADLINE, address, until};
 use crate::raft::{APPEND_ENTRIES_MAX, BACKLOG_ENTRIES_MAX, Call, CallError, Reply};
 use crate::support::internal_handle::AsInternal;
 use crate::{Consistency, Error, QueryResult, Statement, Value};
@@ -41,7 +41,7 @@ async fn writes_beyond_the_queue_are_busy_and_change_nothing() {
             execution: Duration::from_secs(60),
             queue: Duration::from_secs(600),
         };
-        let mut submitted = Box::pin(sequencer.submit(request, Some(patient)));
+        let mut submitted = Box::pin(sequencer.submit(request, patient));
         match submitted.as_mut().now_or_never() {
             None => theirs.push(submitted),
             Some(result) => break result.unwrap_err(),
@@ -73,7 +73,7 @@ async fn the_bytes_that_wait_for_the_leader_have_a_bound() {
     let mut waiting = Vec::new();
     let rejected = loop {
         let request = insertion(waiting.len() as u64 + 1, megabytes(15));
-        let mut submitted = Box::pin(db.inner.service.sequencer.submit(request, None));
+        let mut submitted = Box::pin(db.inner.service.sequencer.submit(request, Terms::anonymous(DEADLINE)));
         match submitted.as_mut().now_or_never() {
             None => waiting.push(submitted),
             Some(result) => break result.unwrap_err(),
@@ -95,7 +95,9 @@ async fn writes_that_wait_together_share_an_entry() {
     let holder = db.begin().await.unwrap();
     let waiting = FuturesUnordered::new();
     for sequence in 1..=3 {
-        let mut submitted = Box::pin(db.inner.service.sequencer.submit(insertion(sequence, Value::Integer(1)), None));
+        let mut submitted = Box::pin(
+            db.inner.service.sequencer.submit(insertion(sequence, Value::Integer(1)), Terms::anonymous(DEADLINE)),
+        );
         assert!(submitted.as_mut().now_or_never().is_none());
         waiting.push(submitted);
     }
@@ -117,7 +119,7 @@ async fn a_member_with_thousands_of_writes_in_flight_still_gets_answers() {
     let entered = leader.inner.shared.gate.enter_as_writer();
     let mut writes = Vec::new();
     while writes.len() < WRITES {
-        let write = Call::Submit(insertion(writes.len() as u64 + 1, Value::Integer(1)));
+        let write = Call::Write(insertion(writes.len() as u64 + 1, Value::Integer(1)), Terms::anonymous(DEADLINE));
         match peers.start(id, &address, write) {
             Ok(reply) => writes.push(reply),
             // Until some earlier calls are sent.

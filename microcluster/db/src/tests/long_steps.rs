@@ -13,11 +13,11 @@ use crate::harness::{Cluster, peer, script, until};
 use crate::state::OwnState;
 use crate::support::internal_handle::AsInternal;
 use crate::support::progress::{Step, done_bytes};
-use crate::{Error, Level, RestoreError, Verdict};
+use crate::{Error, RestoreError, Verdict};
 
 /// A leader with 3 MB that sends a snapshot to joiners, and the empty node 2.
 async fn leader_and_joiner() -> Cluster {
-    let mut cluster = Cluster::at_level(1, Level::FAIR_LOCK).await;
+    let mut cluster = Cluster::new(1).await;
     script(&cluster.db(1), "CREATE TABLE t(a); INSERT INTO t VALUES (zeroblob(3000000))").await.unwrap();
     cluster.shorten_log_now(1).await;
     cluster.add_dir(2);
@@ -75,7 +75,7 @@ fn an_abandoned_copy_stops_and_leaves_no_file() {
 #[ignore = "slow"]
 fn a_comparison_waits_as_long_as_a_member_makes_progress() {
     virtual_time::run(async || {
-        let cluster = Cluster::at_level(2, Level::FAIR_LOCK).await;
+        let cluster = Cluster::new(2).await;
         let (db, hour, started_at) = (cluster.db(1), Duration::from_secs(3600), Instant::now());
         set_latency(2, WRITER, hour..=hour);
         let step = cluster.db(2).internal().steps().start("verifying its database", 0);
@@ -92,7 +92,7 @@ fn a_comparison_waits_as_long_as_a_member_makes_progress() {
 #[test]
 fn a_restore_that_the_leader_cannot_store_leaves_no_file() {
     virtual_time::run(async || {
-        let cluster = Cluster::at_level(3, Level::FAIR_LOCK).await;
+        let cluster = Cluster::new(3).await;
         let file = taken(&cluster.db(2)).await;
         fs::write(cluster.dir(1).join("free-bytes"), (64 << 20).to_string()).unwrap();
         let error = cluster.db(2).internal().restore(file, restore_parameters(Vec::new()), |_| ()).await.unwrap_err();

@@ -12,7 +12,7 @@ use crate::harness::simulated_network::{Blocked, Links};
 use crate::harness::{Cluster, number, script, until};
 use crate::raft::{BACKLOG_ENTRIES_MAX, Lag};
 use crate::support::internal_handle::AsInternal;
-use crate::{Error, Level, NodeId, Transaction, TransactionBehavior, WriteTimeouts};
+use crate::{Error, NodeId, Transaction, TransactionBehavior, WriteTimeouts};
 
 const SCHEMA: &str = "CREATE TABLE t(a)";
 
@@ -192,9 +192,9 @@ fn a_leader_keeps_its_followers_while_it_syncs_a_compaction() {
 }
 
 #[test]
-fn a_stalled_leader_transfers_leadership_without_knowing_the_speed_of_others() {
+fn a_stalled_leader_transfers_leadership() {
     virtual_time::run(async || {
-        let cluster = Cluster::at_level(3, Level::FAIR_LOCK - 1).await;
+        let cluster = Cluster::new(3).await;
         script(&cluster.db(1), SCHEMA).await.unwrap();
         set_latency(1, WRITER, 600_000);
         until("another member leads", async || write(&cluster.db(2), 0).await.is_ok()).await;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::entry::{AccessedTables, Batch, Body, Failure, Outcome, Request, RequestId, Scope, Submission, Vote};
+use crate::entry::{Batch, Body, Outcome, Request, RequestId, Scope, SubmitError, Vote};
 use crate::harness::{Cluster, address, number, script, until};
-use crate::raft::network::message::{Frame, kind};
+use crate::raft::network::message::{AppendResponse, Frame, kind};
 use crate::raft::network::testing;
 use crate::raft::{Call, Reply};
 use crate::support::internal_handle::{AsInternal, Internal};
@@ -28,7 +28,7 @@ pub(super) const LEVEL_OF_0_1_2: u64 = 12;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn transactions_lose_no_update_before_during_and_after_the_conversion() {
-    for released in [3, 10, LEVEL_OF_0_1_2, 16] {
+    for released in [3, 10, LEVEL_OF_0_1_2, 16, 18] {
         let cluster = Cluster::at_level(3, released).await;
         let db = cluster.db(1);
         script(&db, "CREATE TABLE c(n INTEGER, at); INSERT INTO c VALUES (0, NULL)").await.unwrap();
@@ -45,7 +45,7 @@ async fn transactions_lose_no_update_before_during_and_after_the_conversion() {
         until("some transactions have committed", async || number(&db, "SELECT n FROM c").await >= 10).await;
         let from = db.read(Consistency::Local, level).await.unwrap();
         let (to, modules) = (Level { internal: Level::FLOOR, ..from.clone() }, &ModuleSchemas::new());
-        let internal = &["CREATE TABLE IF NOT EXISTS core_cluster_converted(a)"; Level::FLOOR as usize];
+        let internal = &[crate::state::KEY_PROBE_TABLE; Level::FLOOR as usize];
         let upgrade = Upgrade { from, to, internal, external: &[], modules, unless: "false", first: "", finally: "" };
         assert!(db.internal().upgrade(upgrade).await.unwrap());
         join_all(tasks).await.into_iter().for_each(Result::unwrap);
@@ -56,16 +56,25 @@ async fn transactions_lose_no_update_before_during_and_after_the_conversion() {
 }
 
 #[test]
-fn a_member_campaigns_below_the_floor_only_once_no_earlier_version_responds() {
+fn a_member_leads_below_the_floor_only_while_no_earlier_version_responds() {
     virtual_time::run(async || {
         let (_cluster, db, peers) = among_mocks(Level::FLOOR - 1).await;
-        until("the member has tried twice", async || peers.count(kind::FLOOR) > 4).await;
+        until("the member has tried twice", async || peers.count(kind::VERSION_FLOOR) > 4).await;
         db.inner.consensus.campaign().await;
         assert_eq!(db.internal().earlier_members().await, ["c3"]);
         assert_eq!(peers.count(kind::PRE_VOTE) + peers.count(kind::VOTE), 0, "although c1 and c2 are a majority");
 
         peers.0.lock().is_c3_stopped = true;
-        until("the member asks for votes", async || peers.count(kind::PRE_VOTE) > 0).await;
+        until("the member leads", async || db.status().is_leader()).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert!(db.status().is_leader());
+
+        peers.0.lock().is_c3_stopped = false;
+        until("the member steps down", async || !db.status().is_leader()).await;
+        assert!(peers.count(kind::CAMPAIGN) > 0, "it has offered the leadership to c3");
+        let votes = peers.count(kind::VOTE);
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(peers.count(kind::VOTE), votes);
         db.internal().shutdown().await;
     });
 }
@@ -75,6 +84,7 @@ fn a_leader_of_an_earlier_version_gets_writes_only_from_the_floor_on() {
     virtual_time::run(async || {
         for (level, calls) in [(Level::FLOOR - 1, 0), (Level::FLOOR, 1)] {
             let (_cluster, db, peers) = among_mocks(level).await;
+            peers.0.lock().rejects_candidates = true;
             let heartbeat = AppendEntriesRequest {
                 vote: Vote::new_committed(99, 3),
                 prev_log_id: None,
@@ -84,23 +94,27 @@ fn a_leader_of_an_earlier_version_gets_writes_only_from_the_floor_on() {
             db.inner.consensus.append(heartbeat, false).await;
             until("c3 leads", async || db.status().leader == Some(3)).await;
             let written = db.execute("CREATE TABLE t(a)", ()).await;
-            assert_eq!(peers.count(kind::WRITE).min(1), calls, "{written:?}");
+            assert_eq!((peers.count(kind::WRITE) + peers.count(kind::CLAIMED_WRITE)).min(1), calls, "{written:?}");
             assert_eq!(matches!(written, Err(Error::NoQuorum { .. })), calls == 0, "{written:?}");
             db.internal().shutdown().await;
         }
     });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_that_0_1_6_ran_without_the_lock_is_a_conflict() {
-    let cluster = Cluster::with_schema(2, "CREATE TABLE t(a)").await;
-    let leader = cluster.leader().await;
-    let unlocked = Some((*cluster.db(leader).applied_index_watch().borrow(), AccessedTables::default()));
-    let call = Call::Submit(Submission { unlocked, ..Submission::new(request("INSERT INTO t VALUES (1)".to_owned())) });
-    let reply = cluster.db(3 - leader).inner.consensus.peers.call(leader, &address(leader), call).await;
-    let Ok(Reply::Submit(Ok(response))) = reply else { panic!("{reply:?}") };
-    assert_eq!(response.outcome, Outcome::Failed(Failure::Conflict));
-    assert_eq!(number(&cluster.db(1), "SELECT count(*) FROM t").await, 0);
+#[test]
+fn a_member_of_0_1_13_with_an_empty_replica_learns_the_floor_and_gets_no_lock() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(2).await;
+        let leader = cluster.leader().await;
+        let follower = cluster.db(3 - leader);
+        let send = async |kind: u8, body: &'static [u8]| {
+            let call = Frame { kind, number: 1, body: Bytes::from_static(body) }.call().unwrap();
+            follower.inner.consensus.peers.call(leader, &address(leader), call).await.unwrap()
+        };
+        assert!(matches!(send(23, &[]).await, Reply::Floor));
+        // The old request for the lock, with a timeout of 60 s.
+        assert!(matches!(send(19, &[0, 60, 0]).await, Reply::Lock(Err(SubmitError::Busy))));
+    });
 }
 
 /// Logs a script without running it first, as versions up to 0.1.2 did.
@@ -139,7 +153,7 @@ async fn among_mocks(level: u64) -> (Cluster, Database, Mocks) {
     (cluster, db, mocks)
 }
 
-/// c2 knows the floor, and c3 does not. Both reject all other calls.
+/// c2 has this version, and c3 an earlier one. Both vote and accept entries, but never campaign.
 #[derive(Clone, Default)]
 struct Mocks(Arc<Mutex<MockState>>);
 
@@ -148,6 +162,7 @@ struct MockState {
     /// The kinds of the calls so far.
     calls: Vec<u8>,
     is_c3_stopped: bool,
+    rejects_candidates: bool,
 }
 
 impl Mocks {
@@ -160,11 +175,15 @@ impl PeerConnector for Mocks {
     fn connect(&self, to: String) -> Pin<Box<dyn Future<Output = io::Result<PeerStream>> + Send>> {
         let (state, is_c3) = (Arc::clone(&self.0), to == address(3));
         let reply = move |frame: &Bytes| {
-            let (mut state, call) = (state.lock(), Frame::parse(frame.clone()).unwrap().kind);
-            state.calls.push(call);
-            match call {
+            let (mut state, frame) = (state.lock(), Frame::parse(frame.clone()).unwrap());
+            state.calls.push(frame.kind);
+            match frame.call().unwrap() {
                 _ if is_c3 && state.is_c3_stopped => None,
-                kind::FLOOR if !is_c3 => Some(Reply::Floor),
+                Call::Floor => Some(Reply::Floor),
+                Call::VersionFloor if !is_c3 => Some(Reply::VersionFloor(Level::FLOOR)),
+                Call::PreVote(_) => Some(Reply::WouldVote(!state.rejects_candidates)),
+                Call::Vote(request) => Some(Reply::Vote(VoteResponse::new(request.vote, request.last_log_id, true))),
+                Call::Append(_) => Some(Reply::Append(AppendResponse::Success)),
                 _ => Some(Reply::Failed("unknown call".to_owned())),
             }
         };

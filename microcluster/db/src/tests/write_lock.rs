@@ -89,16 +89,16 @@ fn the_lock_is_granted_in_the_order_of_the_calls() {
         let db = cluster.db(1);
         let sequencer = &db.inner.service.sequencer;
         // Calls without a claimant, so that no client yields for the time that they hold the lock.
-        let acquire = || sequencer.lock(LockCall::Acquire { queue: Duration::from_secs(60) }, None).boxed();
-        let Ok(LockReply::Granted(holder)) = acquire().await else { panic!("not granted") };
+        let acquire = || sequencer.lock(claim(), None).boxed();
+        let Ok(LockReply::Claimed(holder, _)) = acquire().await else { panic!("not granted") };
         let (mut first, mut write, mut second) = (acquire(), db.execute("UPDATE c SET n = 1", ()).boxed(), acquire());
         let pause = Duration::from_millis(50);
         assert!(timeout(pause, &mut first).await.is_err() && timeout(pause, &mut write).await.is_err());
         assert!(timeout(pause, &mut second).await.is_err());
         sequencer.lock(LockCall::Release { lease: holder.lease }, None).await.unwrap();
-        let Ok(LockReply::Granted(first)) = first.await else { panic!("not granted") };
+        let Ok(LockReply::Claimed(first, _)) = first.await else { panic!("not granted") };
         sequencer.lock(LockCall::Release { lease: first.lease }, None).await.unwrap();
-        let Ok(LockReply::Granted(second)) = second.await else { panic!("not granted") };
+        let Ok(LockReply::Claimed(second, _)) = second.await else { panic!("not granted") };
         assert_eq!(second.index, first.index + 1, "the write had its turn between the two");
         write.await.unwrap();
     });
@@ -248,8 +248,8 @@ fn a_group_counts_only_under_the_current_lease_and_only_once() {
         let cluster = Cluster::with_schema(1, COUNTER).await;
         let db = cluster.db(1);
         let sequencer = &db.inner.service.sequencer;
-        let acquire = async || match sequencer.lock(LockCall::Acquire { queue: Duration::from_secs(60) }, None).await {
-            Ok(LockReply::Granted(grant)) => grant.lease,
+        let acquire = async || match sequencer.lock(claim(), None).await {
+            Ok(LockReply::Claimed(grant, _)) => grant.lease,
             other => panic!("{other:?}"),
         };
         let commit = async |lease, sequence, resent| {
@@ -309,4 +309,8 @@ async fn a_closure_cannot_wait_for_another_write() {
     for message in nested.await.unwrap() {
         assert!(message.contains("holds the write lock"), "{message}");
     }
+}
+
+fn claim() -> LockCall {
+    LockCall::Claim { origin: 1, waiting: Vec::new(), queue: Duration::from_secs(60) }
 }

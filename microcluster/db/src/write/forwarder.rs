@@ -24,7 +24,7 @@ use crate::entry::{
     TransactionGroup,
 };
 use crate::raft::{Consensus, Peers, ReadIndex, Status};
-use crate::state::{DiskSpace, Level, Replica};
+use crate::state::{DiskSpace, Replica};
 use crate::support::own_tasks::OwnTasks;
 pub use access_checks::AccessCheck;
 pub(super) use forward_to_leader::BUSY;
@@ -127,13 +127,9 @@ impl Forwarder {
 
     /// Waits for the write lock: until `deadline` for a leader with a quorum, and for `queue` in its queue.
     pub async fn lock(&self, waiting: Vec<Claimant>, deadline: Instant, queue: Duration) -> Result<Lock, Error> {
-        let call = match self.has_fair_lock() {
-            true => LockCall::Claim { origin: self.origin, waiting, queue },
-            false => LockCall::Acquire { queue },
-        };
+        let call = LockCall::Claim { origin: self.origin, waiting, queue };
         match self.ask_leader(&mut Locking { call, patience: queue }, deadline).await? {
             (leader, LockReply::Claimed(grant, shares)) => Ok(Lock { grant, shares, leader }),
-            (leader, LockReply::Granted(grant)) => Ok(Lock { grant, shares: Shares::default(), leader }),
             _ => Err(forward_to_leader::wrong_reply()),
         }
     }
@@ -141,14 +137,14 @@ impl Forwarder {
     /// Tells the leader for whom this member is waiting by now. If that fails, their turn may come later.
     pub async fn amend(&self, waiting: Vec<Claimant>) {
         let leader = Leader::of(&self.status.borrow());
-        if let Some(leader) = leader.filter(|_| self.has_fair_lock()) {
+        if let Some(leader) = leader {
             self.tell(&leader, LockCall::Amend { origin: self.origin, waiting }).await;
         }
     }
 
     /// Tells the leader how long these claimants have held the lock.
     pub async fn charge(&self, lock: &Lock, usage: Vec<(Claimant, Duration)>) {
-        if !usage.is_empty() && self.has_fair_lock() {
+        if !usage.is_empty() {
             self.tell(&lock.leader, LockCall::Charge(usage)).await;
         }
     }
@@ -158,14 +154,8 @@ impl Forwarder {
     pub async fn renew(&self, lock: &Lock) -> Option<Option<Duration>> {
         match self.tell(&lock.leader, LockCall::Renew { lease: lock.grant.lease }).await? {
             LockReply::Renewed { waited } => Some(waited),
-            // During an upgrade the leader does not say, so the timeouts count from the start.
-            _ => Some(Some(self.lease_time())),
+            _ => None,
         }
-    }
-
-    /// Whether all members know claimants and flushes.
-    pub fn has_fair_lock(&self) -> bool {
-        self.shared.has_version(Level::FAIR_LOCK)
     }
 
     /// The error of a write that has timed out waiting for the lock.

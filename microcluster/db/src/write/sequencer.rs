@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::disk_reserve::may_use_reserve;
 use super::lock_metrics::LockMetrics;
-use crate::entry::{Body, Claimant, LockCall, LockReply, Scope, Submission, SubmitError, Terms, WriteResponse};
+use crate::entry::{Body, LockCall, LockReply, Scope, Submission, SubmitError, Terms, WriteResponse};
 use crate::raft::Consensus;
 use crate::state::operation::TIMEOUT_MAX;
 use crate::state::{Replica, Writer};
@@ -60,26 +60,13 @@ impl Sequencer {
         (sequencer, task)
     }
 
-    /// Queues a plain write and waits until this member has applied it. Without `terms`, this member's own
-    /// timeouts apply.
-    pub async fn submit(&self, submission: Submission, terms: Option<Terms>) -> Result<WriteResponse, SubmitError> {
+    /// Queues a plain write and waits until this member has applied it.
+    pub async fn submit(&self, submission: Submission, terms: Terms) -> Result<WriteResponse, SubmitError> {
         self.check_leader()?;
         self.check_space(submission.request.scope, &submission.request.body)?;
         let bytes = u32::try_from(submission.request.size().saturating_sub(FREE_BYTES)).unwrap_or(u32::MAX);
         // Held until the request is applied, even if the caller stops waiting.
         let permit = Arc::clone(&self.bytes).try_acquire_many_owned(bytes).map_err(|_| SubmitError::Busy)?;
-        let terms = terms.unwrap_or_else(|| {
-            let timings = &self.consensus.timings;
-            let is_core = submission.request.scope == Scope::Core;
-            let execution = if is_core { timings.writes.migration } else { timings.writes.execution };
-            Terms {
-                client: String::new(),
-                execution,
-                queue: timings.request,
-                claimant: Claimant::Unknown,
-                premises: Vec::new(),
-            }
-        });
         let response = self.queue.push_write(submission, terms, permit)?;
         response.await.unwrap_or(Err(SubmitError::Lost))
     }
@@ -87,8 +74,12 @@ impl Sequencer {
     /// Serves a call about the write lock. A lease expires when the caller's connection is `closed`.
     pub async fn lock(&self, call: LockCall, closed: Option<&CancellationToken>) -> Result<LockReply, SubmitError> {
         match call {
-            LockCall::Acquire { queue } => self.acquire(None, vec![Claimant::Unknown], queue, closed).await,
-            LockCall::Claim { origin, waiting, queue } => self.acquire(Some(origin), waiting, queue, closed).await,
+            LockCall::Retired => Err(SubmitError::Busy),
+            LockCall::Claim { origin, waiting, queue } => {
+                self.check_leader()?;
+                let grant = self.queue.push_member(origin, waiting, queue.min(TIMEOUT_MAX), closed.cloned())?;
+                grant.await.unwrap_or(Err(NOT_LEADER))
+            }
             LockCall::Amend { origin, waiting } => {
                 self.queue.amend(origin, &waiting);
                 Ok(LockReply::Done)
@@ -129,18 +120,6 @@ impl Sequencer {
     /// Extends a timeout for a LAN by the distance to the leader and its quorum.
     pub fn extend(&self, timeout: Duration) -> Duration {
         self.consensus.timeouts.extend(timeout)
-    }
-
-    async fn acquire(
-        &self,
-        origin: Option<u64>,
-        waiting: Vec<Claimant>,
-        timeout: Duration,
-        closed: Option<&CancellationToken>,
-    ) -> Result<LockReply, SubmitError> {
-        self.check_leader()?;
-        let grant = self.queue.push_member(origin, waiting, timeout.min(TIMEOUT_MAX), closed.cloned())?;
-        grant.await.unwrap_or(Err(NOT_LEADER))
     }
 
     fn check_leader(&self) -> Result<(), SubmitError> {

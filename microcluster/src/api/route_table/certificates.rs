@@ -46,7 +46,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(400, "The daemon has no certificate of that name.")
             .fails(409, "The certificate was supplied by an operator, or the server has no dedicated certificate."),
         delete("/core/1.0/cluster/certificates/{name}", "Remove a custom certificate", certificates::certificate_unset)
-            .since(Level::ACCESS_CHECKS)
+            .since(Level::SERVER_CERTIFICATES)
             .details(
                 "On all members, an additional server returns to the cluster certificate or gets a new dedicated \
                  one. `cluster` and `server` get a new generated certificate. Without a custom certificate, nothing \

@@ -13,7 +13,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::{Liveness, RoleChanges};
 use crate::cluster::tables::departures::Roster;
 use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
-use crate::db::{AsInternal, Consistency, Database, Level, ResponseTimeout};
+use crate::db::{Consistency, Database, Level, ResponseTimeout};
 use crate::error::Error;
 
 /// Timeouts for a member that stops answering while it runs a hook.
@@ -140,11 +140,10 @@ impl HookCalls {
     /// later. The join fails if the hook fails or times out on a member that is alive.
     pub async fn on_new_member(&self, rows: &[MemberRow], joiner: &MemberRow) -> Result<(), HookError> {
         let hook = Hook::OnNewMember(NewMemberHook { new_member: joiner.identity.clone() });
-        let join = self.system_db.internal().has_version(Level::EXACT_COMMITS).then_some(joiner.join);
         let others = rows.iter().filter(|row| row.role.is_full() && row.id != joiner.id);
         let calls = others.map(async |row| {
             self.wait_for_post_join(row).await;
-            self.run_while_member(row, &hook, join).await
+            self.run_while_member(row, &hook, Some(joiner.join)).await
         });
         first_failure(join_all(calls).await)
     }
@@ -190,7 +189,7 @@ impl HookCalls {
     /// Whether a member waits for an upgrade and may run 0.1.13, which then reports a skipped hook as a success. Remove
     /// this when rolling upgrades start at 0.1.14.
     async fn skips_hooks_silently(&self, row: &MemberRow) -> bool {
-        if row.versions.schema_internal >= Level::ACCESS_CHECKS {
+        if row.versions.schema_internal >= Level::SKIPPED_HOOK_REPORTS {
             return false;
         }
         let client = self.local.client(row.identity.address).timeout(RESPONSE_TIMEOUT);

@@ -178,7 +178,7 @@ impl KnownMembers {
     /// Loads the record. A missing one starts as the members in the local replica. Does nothing until the cluster
     /// stores departures.
     pub async fn load(&self) -> Result<(), RecordError> {
-        if self.record.lock().is_some() || !self.local.system_db.internal().has_version(Level::EXACT_COMMITS) {
+        if self.record.lock().is_some() || !self.local.system_db.internal().has_version(Level::JOIN_IDS) {
             return Ok(());
         }
         let _turn = self.turn.lock().await;

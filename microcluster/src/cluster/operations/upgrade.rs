@@ -10,7 +10,7 @@
 //! triggers and rechecks the rows, so a stale leader is harmless. A skipped member that returns with an old binary
 //! learns from the log that it is outdated. That is why a member becomes ready only after it has caught up.
 //!
-//! No code serves a cluster below internal schema version 17, so there is only one write path. The leader converts an
+//! No code serves a cluster below internal schema version 19, so there is only one write path. The leader converts an
 //! older cluster in one entry (`upgrade/conversion.rs`), once no member runs an earlier version
 //! (`db/raft/version_floor.rs`).
 

@@ -235,7 +235,7 @@ impl Users {
     /// Identifies a user as the owner of idempotency keys. It differs from that of each earlier user with this name.
     pub async fn key_owner(&self, user: &User) -> Result<String, db::Error> {
         let (name, sql) = (user.full_name(), "SELECT name || '#' || id FROM core_cluster_user_ids WHERE name = ?1");
-        if self.system_db.internal().has_version(Level::FAIR_LOCK)
+        if self.system_db.internal().has_version(Level::USER_IDS)
             && let Some(owner) = self.system_db.query_row(Consistency::Local, sql, [name], |row| row.get(0)).await?
         {
             return Ok(owner);

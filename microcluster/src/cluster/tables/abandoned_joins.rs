@@ -35,7 +35,7 @@ pub(super) fn record(tx: &Transaction<'_>, id: NodeId) -> Result<(), db::Error> 
                SELECT (SELECT max(coalesce(max(number), 0) + 1, unixepoch() << 10) FROM core_cluster_abandoned_joins), \
                coalesce(join_id, id), name, address, certificate FROM core_cluster_members \
                WHERE id = ?1 AND role = 'PENDING'";
-    if db::level_in(tx)?.internal >= Level::ACCESS_CHECKS && tx.execute(sql, [id.cast_signed()])? == 1 {
+    if db::level_in(tx)?.internal >= Level::ABANDONED_JOINS && tx.execute(sql, [id.cast_signed()])? == 1 {
         let sql = "DELETE FROM core_cluster_abandoned_joins WHERE number IN \
                    (SELECT number FROM core_cluster_abandoned_joins ORDER BY number DESC LIMIT -1 OFFSET ?1)";
         tx.execute(sql, [KEPT_MAX])?;

@@ -95,7 +95,7 @@ pub(crate) fn release(tx: &Transaction<'_>, join: JoinId) -> Result<(), db::Erro
 
 /// Stores a departure. Returns false if the cluster does not have the table yet.
 pub(crate) fn record(tx: &Transaction<'_>, join: JoinId, force: bool) -> Result<bool, db::Error> {
-    if db::level_in(tx)?.internal < Level::EXACT_COMMITS {
+    if db::level_in(tx)?.internal < Level::JOIN_IDS {
         return Ok(false);
     }
     tx.execute("REPLACE INTO core_cluster_departures (join_id, forced) VALUES (?1, ?2)", (join.cast_signed(), force))?;

@@ -209,7 +209,7 @@ pub(crate) fn new_join() -> JoinId {
 
 /// Records the join ID of a member, if the table has the column.
 pub(crate) fn set_join(tx: &Transaction<'_>, id: NodeId, join: JoinId) -> Result<(), Error> {
-    if crate::db::level_in(tx)?.internal < Level::EXACT_COMMITS {
+    if crate::db::level_in(tx)?.internal < Level::JOIN_IDS {
         return Ok(());
     }
     let sql = "UPDATE core_cluster_members SET join_id = ?2 WHERE id = ?1";
@@ -271,13 +271,13 @@ fn extensions_json(versions: &Versions) -> String {
     serde_json::to_string(&versions.extensions).unwrap_or_default()
 }
 
-/// Records the SQLite version of a member. The columns exist from [`Level::STATEMENTS`] on.
+/// Records the SQLite version of a member. The columns exist from [`Level::SQLITE_COMPATIBILITY`] on.
 pub(crate) fn set_sqlite(tx: &Transaction<'_>, id: NodeId, sqlite: u64, since: u64) -> Result<(), Error> {
     let sql = "UPDATE core_cluster_members SET sqlite_version = ?2, sqlite_since = ?3 WHERE id = ?1";
     tx.execute(sql, (id.cast_signed(), sqlite.cast_signed(), since.cast_signed())).map(drop)
 }
 
-/// Records how many schema updates of each module a member has. The column exists from [`Level::MODULES`] on.
+/// Records how many schema updates of each module a member has. The column exists from [`Level::MODULE_VERSIONS`] on.
 pub(crate) fn set_modules(tx: &Transaction<'_>, id: NodeId, modules: &ModuleVersions) -> Result<(), Error> {
     // Names and numbers always have a JSON form.
     let modules = serde_json::to_string(modules).unwrap_or_default();

@@ -17,15 +17,15 @@ pub(crate) const INTERNAL: &[&str] = &[
     EVENTS,
     RESTORES,
     FLEET,
-    BOUNDED,
+    WORK_LIMITS,
     RENEWALS,
     WRITE_LOCK,
     SQL_PERMISSIONS,
     HOSTS,
     PROBES,
-    FRAMEWORKS,
-    FAIR_LOCK,
-    EXACT_COMMITS,
+    SAVEPOINTS,
+    USER_IDS,
+    JOIN_IDS,
     ACCESS_CHECKS,
 ];
 
@@ -73,7 +73,7 @@ const FAILURE_DOMAINS: &str = "
 ALTER TABLE core_cluster_members ADD COLUMN failure_domain INTEGER NOT NULL DEFAULT 0;
 ";
 
-/// Version 4, [`Level::STATEMENTS`](crate::db::Level::STATEMENTS): what all members must do alike.
+/// Version 4, [`Level::SQLITE_COMPATIBILITY`](crate::db::Level::SQLITE_COMPATIBILITY): what all members must do alike.
 ///
 /// `core_cluster_settings` has the settings of the whole cluster by name.
 ///
@@ -118,8 +118,9 @@ CREATE TABLE core_cluster_presence (
 ) WITHOUT ROWID;
 ";
 
-/// Version 6, [`Level::MODULES`](crate::db::Level::MODULES): how many schema updates of each module a member has, as a
-/// JSON object; NULL if the member has not recorded it. How many the cluster has applied is in `core_schema`.
+/// Version 6, [`Level::MODULE_VERSIONS`](crate::db::Level::MODULE_VERSIONS): how many schema updates of each
+/// module a member has, as a JSON object; NULL if the member has not recorded it. How many the cluster has applied
+/// is in `core_schema`.
 const MODULES: &str = "
 ALTER TABLE core_cluster_members ADD COLUMN modules TEXT;
 ";
@@ -245,11 +246,11 @@ CREATE TABLE core_cluster_removed (
 );
 ";
 
-/// Version 11, [`Level::BOUNDED`](crate::db::Level::BOUNDED), also changes the way in which SQL is applied.
+/// Version 11, [`Level::WORK_LIMITS`](crate::db::Level::WORK_LIMITS), also changes the way in which SQL is applied.
 ///
 /// `core_cluster_counters` has the counters of the application as JSON, for a recovery. `core_cluster_hanging` has the
 /// members that answer the leader, but store nothing. The versions that a bootstrap records are no upgrade.
-const BOUNDED: &str = "
+const WORK_LIMITS: &str = "
 CREATE TABLE core_cluster_counters (counter TEXT PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE core_cluster_hanging (member TEXT PRIMARY KEY) WITHOUT ROWID;
 CREATE TRIGGER core_events_hanging AFTER INSERT ON core_cluster_hanging BEGIN
@@ -311,16 +312,16 @@ const PROBES: &str = "
 -- Probes between voters.
 ";
 
-/// [`Level::FRAMEWORKS`](crate::db::Level::FRAMEWORKS) records that all members apply the SQL that frameworks send. It
+/// [`Level::SAVEPOINTS`](crate::db::Level::SAVEPOINTS) records that all members apply the SQL that frameworks send. It
 /// leaves no table, but must change the schema: only then does a running member switch to the new rules.
-const FRAMEWORKS: &str = "
+const SAVEPOINTS: &str = "
 CREATE TABLE core_cluster_rules (unused);
 DROP TABLE core_cluster_rules;
 ";
 
-/// [`Level::FAIR_LOCK`](crate::db::Level::FAIR_LOCK). Users that are added from now on get an ID that is never reused,
+/// [`Level::USER_IDS`](crate::db::Level::USER_IDS). Users that are added from now on get an ID that is never reused,
 /// which separates their idempotency keys from those of an earlier user with the same name.
-const FAIR_LOCK: &str = "
+const USER_IDS: &str = "
 -- The fair write lock, and reports of progress.
 CREATE TABLE core_cluster_user_ids (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT NOT NULL UNIQUE);
 CREATE TRIGGER core_cluster_user_id_added AFTER INSERT ON core_cluster_users BEGIN
@@ -331,11 +332,11 @@ CREATE TRIGGER core_cluster_user_id_removed AFTER DELETE ON core_cluster_users B
 END;
 ";
 
-/// [`Level::EXACT_COMMITS`](crate::db::Level::EXACT_COMMITS). It must change the schema, like [`FRAMEWORKS`].
+/// [`Level::JOIN_IDS`](crate::db::Level::JOIN_IDS). It must change the schema, like [`SAVEPOINTS`].
 ///
 /// `join_id` identifies a member from its join to its departure; NULL stands for `id`. `core_cluster_departures` has
 /// the newest removals. Reservations from before this level are not continued: see `membership/removal.rs`.
-const EXACT_COMMITS: &str = "
+const JOIN_IDS: &str = "
 ALTER TABLE core_cluster_members ADD COLUMN join_id INTEGER;
 CREATE TABLE core_cluster_departures (
     number INTEGER PRIMARY KEY,
@@ -398,38 +399,18 @@ mod tests {
     use crate::db::Level;
 
     #[test]
-    fn the_level_of_statements_is_the_update_that_brings_the_settings() {
-        assert_eq!(INTERNAL.iter().position(|update| *update == SETTINGS), Some(Level::STATEMENTS as usize - 1));
-    }
-
-    #[test]
-    fn the_level_of_bounded_work_is_its_update() {
-        assert_eq!(INTERNAL.iter().position(|update| *update == BOUNDED), Some(Level::BOUNDED as usize - 1));
-    }
-
-    #[test]
-    fn the_level_of_frameworks_is_its_update() {
-        assert_eq!(version_of(FRAMEWORKS), Level::FRAMEWORKS);
-    }
-
-    #[test]
-    fn the_level_of_the_fair_lock_is_its_update() {
-        assert_eq!(version_of(FAIR_LOCK), Level::FAIR_LOCK);
-    }
-
-    #[test]
-    fn the_level_of_exact_commits_is_its_update() {
-        assert_eq!(version_of(EXACT_COMMITS), Level::EXACT_COMMITS);
-        assert!(EXACT_COMMITS.contains(microcluster_db::internal::KEY_PROBE_TABLE));
-    }
-
-    #[test]
-    fn the_level_of_access_checks_is_its_update() {
-        assert_eq!(version_of(ACCESS_CHECKS), Level::ACCESS_CHECKS);
-    }
-
-    #[test]
-    fn the_level_of_modules_is_the_update_that_brings_their_column() {
-        assert_eq!(INTERNAL.iter().position(|update| *update == MODULES), Some(Level::MODULES as usize - 1));
+    fn each_level_is_the_position_of_its_update() {
+        for (update, level) in [
+            (SETTINGS, Level::SQLITE_COMPATIBILITY),
+            (MODULES, Level::MODULE_VERSIONS),
+            (WORK_LIMITS, Level::WORK_LIMITS),
+            (SAVEPOINTS, Level::SAVEPOINTS),
+            (USER_IDS, Level::USER_IDS),
+            (JOIN_IDS, Level::JOIN_IDS),
+            (ACCESS_CHECKS, Level::ACCESS_CHECKS),
+        ] {
+            assert_eq!(version_of(update), level, "{update}");
+        }
+        assert!(JOIN_IDS.contains(microcluster_db::internal::KEY_PROBE_TABLE));
     }
 }

@@ -267,7 +267,7 @@ fn enqueue(buffer: &mut Vec<u8>, number: &mut u64, pending: Pending, in_flight: 
         return;
     }
     if let Some(waiting) = in_flight.lock().as_mut() {
-        let at = matches!(pending.call, Call::Ping | Call::Probe | Call::Speed).then(Instant::now);
+        let at = matches!(pending.call, Call::Ping | Call::Speed).then(Instant::now);
         waiting.insert(*number, Sent { reply: pending.reply, at });
     }
 }

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio_util::codec::LengthDelimitedCodec;
 
 use crate::entry::{
-    Claimant, CodecError, LockCall, LockReply, LogId, NodeId, RecoveryId, SnapshotMeta, Submission, SubmitError, Terms,
-    TypeConfig, Vote, WriteResponse, codec,
+    Claimant, CodecError, LockCall, LockReply, LogId, NodeId, RecoveryId, Retired, SnapshotMeta, Submission,
+    SubmitError, Terms, TypeConfig, Vote, WriteResponse, codec,
 };
 use crate::raft::Speed;
 use crate::state::activity::Running;
@@ -58,8 +58,6 @@ pub(crate) enum Call {
     PreVote(Option<LogId>),
     /// Do you follow this vote? Sent by its leader.
     Confirm(Vote),
-    /// Like `Write`, without deadlines. Only 0.1.5 and 0.1.6 send this, while their replica is catching up.
-    Submit(Submission),
     /// Which log index must a linearizable read have applied? For the leader.
     ReadIndex(Option<Follower>),
     Ping,
@@ -69,7 +67,7 @@ pub(crate) enum Call {
     Condemn(String),
     /// Become a candidate now, because the leader hands over to you.
     Campaign,
-    /// List your long steps. This call and the next two need [`Level::FAIR_LOCK`](crate::Level::FAIR_LOCK).
+    /// List your long steps.
     Progress,
     /// The leader is preparing a snapshot for you. Reply [`Reply::Failed`] if you lack the disk space.
     SnapshotAhead(Progress),
@@ -77,8 +75,6 @@ pub(crate) enum Call {
     DiscardRestore(u64),
     /// Send your time.
     Clock,
-    /// Say whether your disk has room for writes. Only versions up to 0.1.7 send this.
-    Space,
     /// Put this write in order. For the leader.
     Write(Submission, Terms),
     /// A call about the write lock. For the leader.
@@ -87,14 +83,15 @@ pub(crate) enum Call {
     Activity,
     /// Cancel the statement or transaction with this id, if it runs there.
     Cancel(u32),
-    /// Send your [`LinkReport`].
-    Probe,
-    /// Do you know the [version floor](crate::raft::version_floor)? Versions up to 0.1.6 reply [`Reply::Failed`].
+    /// Is your version floor at least 17? A member of 0.1.13 asks this while its replica is still empty. Remove it when
+    /// rolling upgrades start at 0.1.14.
     Floor,
-    /// Like `Probe`, and also send your [`Speed`]. From [`Level::FAIR_LOCK`](crate::state::Level::FAIR_LOCK) on.
+    /// Send your [version floor](crate::raft::version_floor). Versions up to 0.1.13 reply [`Reply::Failed`].
+    VersionFloor,
+    /// Send your [`LinkReport`] and your [`Speed`].
     Speed,
     /// Send the findings that belong to your digest at this index. This call and the next need
-    /// [`Level::ACCESS_CHECKS`](crate::Level::ACCESS_CHECKS).
+    /// [`Level::INTEGRITY_CHECKS`](crate::Level::INTEGRITY_CHECKS).
     Findings(u64),
     /// A comparison has shown that your replica is corrupt, for this reason.
     Damaged(String),
@@ -105,7 +102,7 @@ impl Call {
     pub fn size(&self) -> usize {
         match self {
             Call::Append(request) => request.entries.iter().map(codec::payload_bytes).sum(),
-            Call::Submit(submission) | Call::Write(submission, _) => submission.request.size(),
+            Call::Write(submission, _) => submission.request.size(),
             Call::Lock(call) => call.size(),
             Call::Condemn(reason) | Call::Damaged(reason) => reason.len(),
             Call::Vote(_)
@@ -120,12 +117,11 @@ impl Call {
             | Call::SnapshotAhead(_)
             | Call::DiscardRestore(_)
             | Call::Clock
-            | Call::Space
             | Call::Activity
             | Call::Cancel(_)
-            | Call::Probe
             | Call::Speed
-            | Call::Floor => 0,
+            | Call::Floor
+            | Call::VersionFloor => 0,
         }
     }
 }
@@ -175,7 +171,7 @@ pub struct Pong {
     pub applied_index: u64,
 }
 
-/// The response to [`Call::Probe`]: how well a member could lead.
+/// The response to [`Call::Speed`]: how well a member could lead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LinkReport {
     /// The voters that have not responded to its last probe.
@@ -209,17 +205,18 @@ pub(crate) enum Reply {
     Clock(i64),
     /// The file of a restore is on stable storage.
     Stored,
-    HasRoom(bool),
+    HasRoom(Retired),
     Lock(Result<LockReply, SubmitError>),
     Activity(Vec<Running>),
     /// Whether the member had something to cancel.
     Cancelled(bool),
-    Probe(LinkReport),
+    Probe(Retired),
     Floor,
     Speed(LinkReport, Speed),
     Progress(Vec<Progress>),
     Done,
     Findings(Option<Findings>),
+    VersionFloor(u64),
 }
 
 /// The answer to [`Call::Append`].
@@ -250,12 +247,11 @@ impl Reply {
     }
 }
 
-/// The kinds of frames.
+/// The kinds of frames. Earlier versions used 3, 17 and 22, which must not get another meaning.
 pub(crate) mod kind {
     pub const HELLO: u8 = 0;
     pub const APPEND: u8 = 1;
     pub const VOTE: u8 = 2;
-    pub const SUBMIT: u8 = 3;
     pub const READ_INDEX: u8 = 4;
     pub const PING: u8 = 5;
     pub const CAMPAIGN: u8 = 6;
@@ -263,7 +259,7 @@ pub(crate) mod kind {
     pub const CHUNK: u8 = 8;
     pub const DIGEST: u8 = 9;
     pub const CONDEMN: u8 = 10;
-    /// An append without entries, as 0.1.12 and earlier send it.
+    /// An append without entries, from a leader of 0.1.12 or earlier. A member still replicates its log.
     pub const COMMIT_INDEX: u8 = 11;
     pub const CONFIRM: u8 = 12;
     pub const PRE_VOTE: u8 = 13;
@@ -271,16 +267,15 @@ pub(crate) mod kind {
     pub const RESTORE_FILE: u8 = 15;
     /// Asks for a state at this log index or later.
     pub const STATE: u8 = 16;
-    pub const ROOM: u8 = 17;
     pub const WRITE: u8 = 18;
     pub const LOCK: u8 = 19;
     pub const ACTIVITY: u8 = 20;
     pub const CANCEL: u8 = 21;
-    pub const PROBE: u8 = 22;
     pub const FLOOR: u8 = 23;
     pub const SPEED: u8 = 24;
     /// A [`WRITE`] that names its claimant.
     pub const CLAIMED_WRITE: u8 = 25;
+    pub const VERSION_FLOOR: u8 = 26;
     /// A [`CLAIMED_WRITE`] with premises. From [`Level::ACCESS_CHECKS`](crate::Level::ACCESS_CHECKS) on.
     pub const AUTHORIZED_WRITE: u8 = 30;
     pub const PROGRESS: u8 = 40;
@@ -345,7 +340,6 @@ impl Frame {
             kind::VOTE => self.decode().map(|(vote, last)| Call::Vote(VoteRequest::new(vote, last)))?,
             kind::PRE_VOTE => Call::PreVote(self.decode()?),
             kind::CONFIRM => Call::Confirm(self.decode()?),
-            kind::SUBMIT => Call::Submit(self.decode()?),
             kind::READ_INDEX if self.body.is_empty() => Call::ReadIndex(None),
             kind::READ_INDEX => Call::ReadIndex(Some(self.decode()?)),
             kind::PING => Call::Ping,
@@ -354,7 +348,6 @@ impl Frame {
             kind::SNAPSHOT_AHEAD => Call::SnapshotAhead(self.decode()?),
             kind::DISCARD_RESTORE => Call::DiscardRestore(self.decode()?),
             kind::CLOCK => Call::Clock,
-            kind::ROOM => Call::Space,
             kind::WRITE => self.decode().map(|(submission, terms)| Call::Write(submission, terms))?,
             kind::CLAIMED_WRITE => {
                 let (submission, terms, claimant) = self.decode()?;
@@ -371,8 +364,8 @@ impl Frame {
             kind::LOCK => Call::Lock(self.decode()?),
             kind::ACTIVITY => Call::Activity,
             kind::CANCEL => Call::Cancel(self.decode()?),
-            kind::PROBE => Call::Probe,
             kind::FLOOR => Call::Floor,
+            kind::VERSION_FLOOR => Call::VersionFloor,
             kind::DIGEST => Call::Digest(self.decode()?),
             kind::FINDINGS => Call::Findings(self.decode()?),
             kind::DAMAGED => Call::Damaged(self.decode()?),
@@ -409,7 +402,6 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Confirm(vote) => put_frame(buffer, kind::CONFIRM, number, vote),
         Call::Vote(request) => put_frame(buffer, kind::VOTE, number, &(request.vote, request.last_log_id)),
         Call::PreVote(last) => put_frame(buffer, kind::PRE_VOTE, number, last),
-        Call::Submit(submission) => put_frame(buffer, kind::SUBMIT, number, submission),
         Call::ReadIndex(None) => put_frame(buffer, kind::READ_INDEX, number, &()),
         Call::ReadIndex(Some(follower)) => put_frame(buffer, kind::READ_INDEX, number, follower),
         Call::Ping => put_frame(buffer, kind::PING, number, &()),
@@ -418,7 +410,6 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::SnapshotAhead(progress) => put_frame(buffer, kind::SNAPSHOT_AHEAD, number, progress),
         Call::DiscardRestore(file) => put_frame(buffer, kind::DISCARD_RESTORE, number, file),
         Call::Clock => put_frame(buffer, kind::CLOCK, number, &()),
-        Call::Space => put_frame(buffer, kind::ROOM, number, &()),
         Call::Speed => put_frame(buffer, kind::SPEED, number, &()),
         Call::Write(submission, terms) if !terms.premises.is_empty() => {
             let premises: Vec<_> = terms.premises.iter().map(|premise| &**premise).collect();
@@ -431,8 +422,8 @@ pub(crate) fn put_call(buffer: &mut Vec<u8>, number: u64, call: &Call) -> Result
         Call::Lock(call) => put_frame(buffer, kind::LOCK, number, call),
         Call::Activity => put_frame(buffer, kind::ACTIVITY, number, &()),
         Call::Cancel(id) => put_frame(buffer, kind::CANCEL, number, id),
-        Call::Probe => put_frame(buffer, kind::PROBE, number, &()),
         Call::Floor => put_frame(buffer, kind::FLOOR, number, &()),
+        Call::VersionFloor => put_frame(buffer, kind::VERSION_FLOOR, number, &()),
         Call::Digest(index) => put_frame(buffer, kind::DIGEST, number, index),
         Call::Findings(index) => put_frame(buffer, kind::FINDINGS, number, index),
         Call::Damaged(reason) => put_frame(buffer, kind::DAMAGED, number, reason),

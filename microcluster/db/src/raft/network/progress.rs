@@ -8,21 +8,19 @@ use super::client::Peers;
 use super::message::{Call, Reply};
 use super::peer_timeout::ResponseTimeout;
 use crate::entry::NodeId;
-use crate::state::{Level, Replica, check_space};
+use crate::state::{Replica, check_space};
 use crate::support::progress::{Progress, Step};
 
 /// How long a call about a transfer waits for an unresponsive member.
 pub(crate) const PATIENCE: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(250) };
 
-/// The steps of another member. Empty if it does not respond, or may not know the call.
-pub(crate) async fn steps_of(peers: &Peers, shared: &Replica, id: NodeId, address: &str) -> Vec<Progress> {
-    if shared.has_version(Level::FAIR_LOCK)
-        && let Ok(Reply::Progress(steps)) = peers.ask(id, address, Call::Progress, PATIENCE).await
-    {
-        return steps;
+/// The steps of another member. Empty if it does not respond.
+pub(crate) async fn steps_of(peers: &Peers, id: NodeId, address: &str) -> Vec<Progress> {
+    match peers.ask(id, address, Call::Progress, PATIENCE).await {
+        Ok(Reply::Progress(steps)) => steps,
+        _ => Vec::new(),
     }
-    Vec::new()
 }
 
 /// Starts the step that receives a snapshot into `dir`. A lack of disk space is listed instead.

@@ -69,7 +69,7 @@ async fn fetch_from(
     message::put_frame(&mut tried, kind::STATE, 1, &least).map_err(io::Error::other)?;
     writer.write_all(&tried).await?;
     writer.flush().await?;
-    let copied = || async { done_bytes(&steps_of(peers, shared, target, address).await) };
+    let copied = || async { done_bytes(&steps_of(peers, target, address).await) };
     let response =
         unless_stalled(STALL_MAX, copied, next_frame(&mut frames)).await.ok_or(io::ErrorKind::TimedOut)??;
     if response.kind != kind::STATE {

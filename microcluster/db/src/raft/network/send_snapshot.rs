@@ -180,7 +180,8 @@ async fn prepare(
     let (receiver, meta, file) = match snapshot.snapshot {
         SnapshotData::Incoming(file) => (Receiver { peers, target, address, bytes: None }, snapshot.meta, file),
         SnapshotData::Own(own) => {
-            let (receiver, dir) = (Receiver { peers, target, address, bytes: own.announced_bytes() }, dir.to_owned());
+            let (receiver, dir) =
+                (Receiver { peers, target, address, bytes: Some(own.announced_bytes()) }, dir.to_owned());
             let copy = move |meter| own.copy_to(&dir, &meter);
             let (meta, file) = receiver.waits("waiting for the leader to write a snapshot", copy).await?;
             (receiver, meta, Arc::new(file))

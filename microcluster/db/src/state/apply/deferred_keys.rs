@@ -9,7 +9,7 @@ use rusqlite::Connection;
 use crate::state::execution::executor::Executor;
 
 /// The probe's table, which is empty between requests. It is part of the cluster's own schema from
-/// [`Level::EXACT_COMMITS`](crate::state::Level::EXACT_COMMITS) on.
+/// level 19 on.
 pub const KEY_PROBE_TABLE: &str = "CREATE TABLE IF NOT EXISTS core_cluster_key_probe (
     id INTEGER PRIMARY KEY,
     parent INTEGER REFERENCES core_cluster_key_probe DEFERRABLE INITIALLY DEFERRED

@@ -115,7 +115,7 @@ fn the_rules_change_with_an_entry_of_the_log() {
     let mut entries =
         vec![core(1, version(3)), core(2, format!("{SCHEMA}; CREATE TABLE n(id INTEGER PRIMARY KEY AUTOINCREMENT)"))];
     entries.extend(texts(3));
-    entries.push(core(12, version(Level::STATEMENTS)));
+    entries.push(core(12, version(Level::SQLITE_COMPATIBILITY)));
     entries.extend(texts(13));
     let dir = tempfile::tempdir().unwrap();
     let mut together = Applier::open(&dir.path().join("together.db")).unwrap();
@@ -183,7 +183,7 @@ fn entries_that_stopped_earlier_releases_have_failed() {
         ("CREATE TABLE IF NOT EXISTS if (name TEXT)", "malformed database schema (if) - near \"(\": syntax error"),
         ("INSERT INTO tag VALUES (2)", "done"),
     ];
-    for level in [1, Level::STATEMENTS, Level::BOUNDED] {
+    for level in [1, Level::SQLITE_COMPATIBILITY, Level::WORK_LIMITS] {
         let version =
             format!("CREATE TABLE core_schema(kind, version); INSERT INTO core_schema VALUES ('internal', {level})");
         let mut entries = vec![entry_of(1, Scope::Core, Body::Script(version))];

@@ -15,7 +15,6 @@ use crate::state::apply::{Position, read_position};
 use crate::state::disk::free_space::HEADROOM_BYTES;
 use crate::state::reads::reader_pool::{Readers, open_read_only};
 use crate::state::state_file;
-use crate::state::versions::feature_level::Level;
 use crate::state::wal::limit::Holder;
 use crate::state::writer::Replica;
 use crate::support::files::File;
@@ -74,8 +73,8 @@ impl SnapshotSource for OwnState {
         Ok((meta, file))
     }
 
-    fn announced_bytes(&self) -> Option<u64> {
-        self.0.has_version(Level::FAIR_LOCK).then(|| self.0.state_bytes())
+    fn announced_bytes(&self) -> u64 {
+        self.0.state_bytes()
     }
 }
 

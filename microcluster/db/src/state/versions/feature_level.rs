@@ -38,38 +38,45 @@ impl Default for Level {
     }
 }
 
+/// The values of [`Level::internal`] that enable a feature. The features of one release share a value.
+impl Level {
+    /// The version floor: the lowest level at which this version serves, and shares a cluster with an earlier one.
+    /// Version 0.1.13 has it. A cluster below it is converted first, so the features up to the floor need a check only
+    /// in code that replays old entries or runs before the conversion.
+    pub const FLOOR: u64 = 19;
+
+    /// Statements behave as in `sqlite3`, and members record their SQLite version.
+    pub const SQLITE_COMPATIBILITY: u64 = 4;
+    /// Members record the schema versions of their modules.
+    pub const MODULE_VERSIONS: u64 = 6;
+    /// The work of a request is limited, also within an SQL function.
+    pub const WORK_LIMITS: u64 = 11;
+    /// Writes may use savepoints, temporary tables and more pragmas.
+    pub const SAVEPOINTS: u64 = 17;
+    /// New users get an ID that is never reused.
+    pub const USER_IDS: u64 = 18;
+    /// A write carries a secret key for its random values, and the other rules of
+    /// [`Rules::Exact`](crate::state::Rules::Exact) apply.
+    pub const SECURE_RANDOM: u64 = 19;
+    /// Members have join IDs, under which the cluster records their departures.
+    pub const JOIN_IDS: u64 = 19;
+
+    /// The leader checks that a write's authorization is current.
+    pub const ACCESS_CHECKS: u64 = 20;
+    /// Members report corruption to each other, and the leader grants and records each rebuild.
+    pub const INTEGRITY_CHECKS: u64 = 20;
+    /// A voter that stops has its vote moved to another member.
+    pub const VOTE_TRANSFERS: u64 = 20;
+    /// The cluster records the joins that were abandoned.
+    pub const ABANDONED_JOINS: u64 = 20;
+    /// A member that skips a hook tells the caller.
+    pub const SKIPPED_HOOK_REPORTS: u64 = 20;
+    /// Members report the certificates of their additional servers, and such a certificate can be removed.
+    pub const SERVER_CERTIFICATES: u64 = 20;
+}
+
 #[allow(missing_docs)]
 impl Level {
-    /// The version floor: the lowest value of [`Level::internal`] at which this version serves, and shares a cluster
-    /// with an earlier one. Versions 0.1.5 and 0.1.6 have it. A cluster below it is converted first.
-    pub const FLOOR: u64 = 17;
-
-    /// From this value of [`Level::internal`] on, the cluster has settings, and members record their SQLite version.
-    pub const STATEMENTS: u64 = 4;
-
-    /// The version of the cluster's own tables from which on members record the schema updates of their modules. Until
-    /// the cluster has it, a member with modules waits.
-    pub const MODULES: u64 = 6;
-
-    /// From this value of [`Level::internal`] on, members apply SQL by
-    /// [`Rules::Bounded`](crate::state::Rules::Bounded).
-    pub const BOUNDED: u64 = 11;
-
-    /// From this value of [`Level::internal`] on, members apply SQL by
-    /// [`Rules::Frameworks`](crate::state::Rules::Frameworks).
-    pub const FRAMEWORKS: u64 = 17;
-
-    /// From this value of [`Level::internal`] on, members know the calls of 0.1.8: they name the client for which they
-    /// want the write lock, and report their speed and progress.
-    pub const FAIR_LOCK: u64 = 18;
-
-    /// From this value of [`Level::internal`] on, members know the log entries, SQL rules and calls of 0.1.13.
-    pub const EXACT_COMMITS: u64 = 19;
-
-    /// From this value of [`Level::internal`] on, the leader checks that a write's authorization is current, and
-    /// members know the other log entries, SQL rules and calls of 0.1.14.
-    pub const ACCESS_CHECKS: u64 = 20;
-
     /// The version of SQLite in the first release, and of all members and clusters that name no version.
     pub const FIRST_SQLITE: u64 = 3_054_001;
 

@@ -118,7 +118,7 @@ impl Member {
              INSERT INTO core_schema VALUES ('internal', {});
              CREATE TABLE core_cluster_members(id INTEGER PRIMARY KEY AUTOINCREMENT);
              INSERT INTO core_cluster_members DEFAULT VALUES",
-            Level::BOUNDED
+            Level::WORK_LIMITS
         );
         assert!(member.run(Scope::Core, &level));
         member

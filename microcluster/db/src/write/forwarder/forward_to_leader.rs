@@ -11,7 +11,7 @@ use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Forwarder;
-use crate::entry::{Claimant, Error, LockCall, LockReply, NodeId, Peer, Submission, SubmitError, Terms, WriteResponse};
+use crate::entry::{Error, LockCall, LockReply, NodeId, Peer, Submission, SubmitError, Terms, WriteResponse};
 use crate::raft::{
     AtAddress, Attempt, Call, CallError, CallSlot, LeaderCall, NoResponse, Reply, Route, Status, call_leader,
     version_floor,
@@ -297,7 +297,7 @@ impl LeaderRequest for Submitting {
     }
 
     async fn run_locally(&self, forwarder: &Forwarder) -> Reply {
-        Reply::Submit(forwarder.sequencer.submit(self.submission.clone(), Some(self.terms.clone())).await)
+        Reply::Submit(forwarder.sequencer.submit(self.submission.clone(), self.terms.clone()).await)
     }
 
     async fn run_remotely(
@@ -307,8 +307,7 @@ impl LeaderRequest for Submitting {
         peer: &Peer,
         is_sent: &AtomicBool,
     ) -> Result<Reply, CallError> {
-        let claimant = if forwarder.has_fair_lock() { self.terms.claimant } else { Claimant::Unknown };
-        let call = Call::Write(self.submission.clone(), Terms { claimant, ..self.terms.clone() });
+        let call = Call::Write(self.submission.clone(), self.terms.clone());
         forwarder.call(leader, peer, is_sent, call).await
     }
 

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::lock_queue::Group;
 use super::{NOT_LEADER, Sequencer};
-use crate::entry::{Body, Failure, Outcomes, Request, Submission, SubmitError, TransactionGroup, WriteResponse};
+use crate::entry::{Body, Failure, Outcomes, Request, Submission, SubmitError, Terms, TransactionGroup, WriteResponse};
 
 impl Sequencer {
     pub(super) async fn commit(&self, group: TransactionGroup, is_flush: bool) -> Result<Outcomes, SubmitError> {
@@ -40,7 +40,10 @@ impl Sequencer {
     async fn decide(&self, requests: Vec<Request>) -> Result<Outcomes, SubmitError> {
         let decide = |request| {
             let request = Request { body: Body::Rejected(Failure::Conflict), ..request };
-            self.submit(Submission { resent: true, ..Submission::new(request) }, None)
+            self.submit(
+                Submission { resent: true, ..Submission::new(request) },
+                Terms::anonymous(self.consensus.timings.request),
+            )
         };
         outcomes(requests.into_iter().map(decide)).await
     }

@@ -63,8 +63,7 @@ pub(super) struct Write {
 /// A member that waits for the lock.
 pub(super) struct Member {
     pub grant: oneshot::Sender<Result<LockReply, SubmitError>>,
-    /// `None` for a member that does not name its claimants.
-    pub origin: Option<u64>,
+    origin: u64,
     pub claimants: Vec<Claimant>,
     /// Cancelled when its connection closes. `None` for the leader itself.
     pub closed: Option<CancellationToken>,
@@ -78,8 +77,6 @@ pub(super) struct Lease {
     pub id: u64,
     pub term: u64,
     pub renewed_at: Instant,
-    /// Whether its holder has named its claimants, and so understands [`LockReply::Renewed`].
-    pub is_claimed: bool,
     /// Takes those entries. Dropping it releases the lock.
     pub groups: mpsc::Sender<Group>,
 }
@@ -114,7 +111,7 @@ impl Queue {
 
     pub fn push_member(
         &self,
-        origin: Option<u64>,
+        origin: u64,
         claimants: Vec<Claimant>,
         timeout: Duration,
         closed: Option<CancellationToken>,
@@ -129,7 +126,7 @@ impl Queue {
 
     /// Replaces the claimants of a waiting member.
     pub fn amend(&self, origin: u64, claimants: &[Claimant]) {
-        for member in self.state.lock().members.iter_mut().filter(|member| member.origin == Some(origin)) {
+        for member in self.state.lock().members.iter_mut().filter(|member| member.origin == origin) {
             member.claimants = claimants.to_vec();
         }
         self.pushed.notify_one();
@@ -232,9 +229,6 @@ impl Queue {
         let mut state = self.state.lock();
         let lease = state.lease.as_mut().filter(|lease| lease.id == id).ok_or(SubmitError::Conflict)?;
         lease.renewed_at = Instant::now();
-        if !lease.is_claimed {
-            return Ok(LockReply::Done);
-        }
         let is_urgent = |claimant: &Claimant| *claimant != Claimant::Periodic;
         let writes = state.writes.iter().filter(|write| is_urgent(&write.terms.claimant)).map(|write| write.queued_at);
         let members = state.members.iter().filter(|member| member.claimants.iter().any(is_urgent));

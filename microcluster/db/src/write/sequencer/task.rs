@@ -123,13 +123,10 @@ impl SequencerTask {
         }
         // A flush and its retry can be waiting.
         let (id, (groups, mut committed)) = (rand::random(), mpsc::channel(2));
-        queue.grant(Lease { id, term, renewed_at: Instant::now(), is_claimed: member.origin.is_some(), groups });
+        queue.grant(Lease { id, term, renewed_at: Instant::now(), groups });
         let mut index = *shared.applied.borrow();
         let (grant, catch_up) = (Grant { lease: id, index }, self.caught_up_at - Instant::now());
-        let reply = match member.origin {
-            Some(_) => LockReply::Claimed(grant, Shares { yielding: queue.yielding(&member.claimants), catch_up }),
-            None => LockReply::Granted(grant),
-        };
+        let reply = LockReply::Claimed(grant, Shares { yielding: queue.yielding(&member.claimants), catch_up });
         if member.grant.send(Ok(reply)).is_err() {
             queue.take_lease(id);
         }

@@ -90,7 +90,7 @@ impl Certificates {
 
     /// The names of another member's servers that present the cluster certificate.
     async fn fallback_names_of(&self, row: &MemberRow) -> Option<Vec<CertificateName>> {
-        if row.id == self.local.id || !self.system_db.internal().has_version(Level::ACCESS_CHECKS) {
+        if row.id == self.local.id || !self.system_db.internal().has_version(Level::SERVER_CERTIFICATES) {
             return None;
         }
         let client = self.local.peers.client(row.identity.address).timeout(SERVERS_TIMEOUT);

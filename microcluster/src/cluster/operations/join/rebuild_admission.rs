@@ -24,7 +24,7 @@ pub(crate) struct RebuildRequest {
     /// What is wrong with them. 0.1.13 neither sends nor reads it.
     #[serde(default)]
     pub reason: Option<String>,
-    /// Only asks whether the rebuild can start. Needs [`Level::ACCESS_CHECKS`].
+    /// Only asks whether the rebuild can start. Needs [`Level::INTEGRITY_CHECKS`].
     #[serde(default)]
     pub asks_for_turn: bool,
 }
@@ -80,7 +80,7 @@ impl Joins {
             }
             gone.insert(row.id);
             if let Some(reason) = &request.reason
-                && db::level_in(tx)?.internal >= Level::ACCESS_CHECKS
+                && db::level_in(tx)?.internal >= Level::INTEGRITY_CHECKS
             {
                 events::record_rebuild(tx, &joiner, reason)?;
             }

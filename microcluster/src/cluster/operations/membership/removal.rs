@@ -145,8 +145,7 @@ impl MembershipChanges {
         for join in roster.reserved.keys().copied().filter(|join| !self.removals.members.borrow().contains(join)) {
             match roster.find(join).cloned() {
                 Some(row) if row.role == RowRole::Leaving => {}
-                // While a leader of an earlier version ignores a reservation, it could become arbitrarily old.
-                Some(row) if self.system_db.internal().has_version(Level::EXACT_COMMITS) => {
+                Some(row) => {
                     let membership = self.clone();
                     tasks.spawn("removal", async move {
                         if let Err(e) = membership.carry_out(&row, None).await {
@@ -155,7 +154,7 @@ impl MembershipChanges {
                         }
                     });
                 }
-                _ => self.system_db.local_transaction(move |tx| departures::release(tx, join)).await?,
+                None => self.system_db.local_transaction(move |tx| departures::release(tx, join)).await?,
             }
         }
         Ok(())

@@ -60,7 +60,7 @@ impl MembershipChanges {
         // A single voter leads, and a leader cannot replace itself.
         let may_swap = raft.voters.len() > 1
             && !raft.learners.is_empty()
-            && self.system_db.internal().has_version(Level::ACCESS_CHECKS);
+            && self.system_db.internal().has_version(Level::VOTE_TRANSFERS);
         may_swap
             && (has_offered || raft.voters.contains(&self.local.id))
             && matches!(self.find_successor(self.local.id, None).await, Ok(Some(_)))
@@ -140,7 +140,7 @@ impl MembershipChanges {
     /// Whether a member responds and is not stopping. A stopping member answers pings until its requests have drained.
     pub(super) async fn is_staying_up(&self, row: &MemberRow) -> bool {
         self.local.responds(row).await
-            && (!self.system_db.internal().has_version(Level::ACCESS_CHECKS)
+            && (!self.system_db.internal().has_version(Level::VOTE_TRANSFERS)
                 || self.candidacy(row, Some(0)).await.is_some_and(|candidacy| !candidacy.is_stopping))
     }
 

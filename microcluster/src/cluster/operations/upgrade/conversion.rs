@@ -36,10 +36,10 @@ impl Upgrades {
         let names = self.earlier_members.lock().join(", ");
         (cluster.internal < Level::FLOOR && !names.is_empty()).then(|| {
             format!(
-                "the cluster predates microcluster 0.1.5, and an earlier version is running on {names}. For a rolling \
-                 upgrade, install 0.1.6 first on all members, including this one. For an upgrade with downtime and \
-                 without a rollback, stop all members and start them with this version. You can also go back to the \
-                 previous version on this member"
+                "the cluster has not completed an upgrade to microcluster 0.1.13, and an earlier version is running on \
+                 {names}. For a rolling upgrade, install 0.1.13 first on all members, including this one (from 0.1.4 \
+                 or earlier, 0.1.6 before that). For an upgrade with downtime and without a rollback, stop all members \
+                 and start them with this version. You can also go back to the previous version on this member"
             )
         })
     }

@@ -319,10 +319,10 @@ impl Upgrades {
     /// The versions of this member, as far as its row has columns for them.
     pub(super) fn recordable(&self, row: &MemberRow, cluster: &Level) -> Versions {
         let mut versions = self.local.versions.clone();
-        if cluster.internal < Level::STATEMENTS {
+        if cluster.internal < Level::SQLITE_COMPATIBILITY {
             versions.sqlite = row.versions.sqlite;
         }
-        if cluster.internal < Level::MODULES {
+        if cluster.internal < Level::MODULE_VERSIONS {
             versions.modules = row.versions.modules.clone();
         }
         versions

@@ -8,8 +8,6 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast::error::RecvError;
 
 use super::{Credential, TELL_TIMEOUT, Users};
-use crate::db::AsInternal;
-use crate::db::Level;
 
 /// A revocation goes first, so this spares the short write that happens to be running.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -39,13 +37,11 @@ impl Users {
         loop {
             tokio::time::sleep(INTERVAL).await;
             self.announce(revoked.clone());
-            if self.system_db.internal().has_version(Level::FAIR_LOCK) {
-                let tell = |client: Client| {
-                    let revoked = revoked.clone();
-                    async move { client.query(Method::POST, "/core/internal/revocation", revoked).await }
-                };
-                self.local.notify_others("a revocation", TELL_TIMEOUT, tell).await;
-            }
+            let tell = |client: Client| {
+                let revoked = revoked.clone();
+                async move { client.query(Method::POST, "/core/internal/revocation", revoked).await }
+            };
+            self.local.notify_others("a revocation", TELL_TIMEOUT, tell).await;
         }
     }
 

@@ -43,8 +43,8 @@ async fn read_write(stream: &mut DuplexStream) -> Vec<u8> {
 async fn waiting_calls_share_a_write() {
     let (sender, mut far) = mpsc::unbounded_channel();
     let peers = Peers::new(Arc::new(Far(sender)), Arc::default());
-    let _calls = [Call::Ping, Call::Probe].map(|call| peers.start(2, "127.0.0.1:2", call).unwrap());
-    assert_eq!(read_write(&mut far.recv().await.unwrap()).await, [kind::PING, kind::PROBE]);
+    let _calls = [Call::Ping, Call::Speed].map(|call| peers.start(2, "127.0.0.1:2", call).unwrap());
+    assert_eq!(read_write(&mut far.recv().await.unwrap()).await, [kind::PING, kind::SPEED]);
 }
 
 /// The call is larger than the pipe, and the other end does not read it yet.

@@ -10,8 +10,8 @@ use tokio_util::codec::Decoder;
 
 use super::*;
 use crate::entry::{
-    AccessedTables, Body, Command, Entry, LeaderId, Outcome, Peer, QueryResult, Request, RequestId, Scope, Statement,
-    StoredMembership, Value,
+    Body, Command, Entry, Grant, LeaderId, Outcome, Outcomes, Peer, QueryResult, Request, RequestId, Scope, Shares,
+    Statement, StoredMembership, TransactionGroup, Value,
 };
 use crate::support::fuzz::{almost, cases};
 
@@ -75,12 +75,9 @@ fn call() -> impl Strategy<Value = Call> {
             Call::Append(AppendEntriesRequest { vote, prev_log_id, leader_commit, entries })
         },
     );
-    let tables = || proptest::collection::btree_set("[a-z]{0,6}", 0..3);
-    let touched = (tables(), tables(), any::<bool>());
-    let touched = touched.prop_map(|(reads, writes, schema)| AccessedTables { reads, writes, schema });
-
-    let submit = (request(), option((any::<u64>(), touched)), any::<bool>())
-        .prop_map(|(request, unlocked, resent)| Call::Submit(Submission { request, unlocked, resent }));
+    let submit = (request(), any::<bool>()).prop_map(|(request, resent)| {
+        Call::Write(Submission { resent, ..Submission::new(request) }, Terms::anonymous(Duration::from_secs(1)))
+    });
     prop_oneof![
         append,
         (vote(), option(log_id())).prop_map(|(vote, last)| Call::Vote(VoteRequest::new(vote, last))),
@@ -90,7 +87,7 @@ fn call() -> impl Strategy<Value = Call> {
         Just(()).prop_map(|()| Call::Campaign),
         Just(()).prop_map(|()| Call::Clock),
         Just(()).prop_map(|()| Call::Floor),
-        Just(()).prop_map(|()| Call::Space),
+        Just(()).prop_map(|()| Call::VersionFloor),
         Just(()).prop_map(|()| Call::Activity),
         any::<u32>().prop_map(Call::Cancel),
         any::<u64>().prop_map(|lease| Call::Lock(LockCall::Renew { lease })),
@@ -115,7 +112,7 @@ fn reply() -> impl Strategy<Value = Reply> {
         any::<String>().prop_map(Reply::Failed),
         any::<bool>().prop_map(Reply::WouldVote),
         any::<i64>().prop_map(Reply::Clock),
-        any::<bool>().prop_map(Reply::HasRoom),
+        any::<u64>().prop_map(Reply::VersionFloor),
     ]
 }
 
@@ -138,7 +135,7 @@ fn read_all(bytes: &[u8]) {
         let _ = frame.decode::<Welcome>();
         let _ = frame.decode::<SnapshotStart>();
         let _ = frame.decode::<Reply>();
-        for kind in [*kind].into_iter().chain(kind::HELLO..=kind::CONDEMN) {
+        for kind in [*kind].into_iter().chain(kind::HELLO..=kind::WRITE) {
             let _ = Frame { kind, number: *number, body: body.clone() }.call();
         }
     }
@@ -208,7 +205,7 @@ fn a_wrong_count_of_entries_allocates_no_memory() {
     let mut submission = vec![1, 1, 0, 0, 0, 0, 0, 1];
     submission.extend([0xff; 8]);
     submission.push(0x7f);
-    let frame = Frame { kind: kind::SUBMIT, number: 1, body: submission.into() };
+    let frame = Frame { kind: kind::WRITE, number: 1, body: submission.into() };
     assert!(matches!(frame.call(), Err(MessageError::Malformed(_))));
 }
 
@@ -218,12 +215,40 @@ fn a_frame_over_the_bound_ends_the_connection() {
     assert!(frames().decode(&mut BytesMut::from(&length[..])).is_err());
 }
 
+fn encoded(message: impl Serialize) -> Vec<u8> {
+    postcard::to_stdvec(&message).unwrap()
+}
+
+/// postcard encodes the position of a variant, so removing an unused one would renumber those after it.
+#[test]
+fn messages_keep_their_released_discriminants() {
+    let group = || TransactionGroup { lease: 7, requests: Vec::new(), is_isolated: false, resent: false };
+    let calls = [
+        LockCall::Renew { lease: 7 },
+        LockCall::Commit(group()),
+        LockCall::Release { lease: 7 },
+        LockCall::Claim { origin: 1, waiting: Vec::new(), queue: Duration::ZERO },
+        LockCall::Amend { origin: 1, waiting: Vec::new() },
+        LockCall::Charge(Vec::new()),
+        LockCall::Flush(group()),
+    ];
+    assert_eq!(calls.map(|call| encoded(call)[0]), [1, 2, 3, 4, 5, 6, 7]);
+    let claimed = LockReply::Claimed(Grant { lease: 7, index: 1 }, Shares::default());
+    let replies =
+        [LockReply::Committed(Outcomes::default()), LockReply::Done, claimed, LockReply::Renewed { waited: None }];
+    assert_eq!(replies.map(|reply| encoded(reply)[0]), [1, 2, 3, 4]);
+    let replies = [Reply::Stored, Reply::Lock(Ok(LockReply::Done)), Reply::Cancelled(true), Reply::Floor, Reply::Done];
+    assert_eq!(replies.map(|reply| encoded(reply)[0]), [13, 15, 17, 19, 22]);
+
+    let (id, body) = (RequestId { origin: 1, sequence: 1 }, Body::Mark);
+    let request = Request { id, answered_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body };
+    let expected = [encoded(&request), vec![0, 1]].concat();
+    assert_eq!(encoded(Submission { resent: true, ..Submission::new(request) }), expected);
+}
+
 /// These messages contain openraft's types, so an update of openraft could change them.
 #[test]
 fn raft_messages_keep_their_released_encoding() {
-    fn encoded(message: impl Serialize) -> Vec<u8> {
-        postcard::to_stdvec(&message).unwrap()
-    }
     let (vote, last) = (Vote::new_committed(3, 2), Some(LogId::new(LeaderId { term: 1, node_id: 2 }, 7)));
     let mut request = Vec::new();
     put_call(&mut request, 1, &Call::Vote(VoteRequest::new(vote, last))).unwrap();

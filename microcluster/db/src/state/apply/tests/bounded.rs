@@ -1,4 +1,4 @@
-//! Tests which behaviour changes at [`Level::BOUNDED`], and which does not.
+//! Tests which behaviour changes at [`Level::WORK_LIMITS`], and which does not.
 
 use super::*;
 
@@ -32,7 +32,8 @@ fn date_functions_in_a_schema_need_the_level() {
     let mut applier = Applier::open(&dir.path().join("state.db")).unwrap();
     let table = "CREATE TABLE t(at, CHECK (at <= datetime('now', '+1 day')))";
     let row = "INSERT INTO t VALUES ('1970-01-02'); SELECT count(*) FROM t WHERE date(at) = '1970-01-02'";
-    let texts = [&version(Level::BOUNDED - 1), table, row, INDEX, &version(Level::BOUNDED), row, INDEX, row, table];
+    let texts =
+        [&version(Level::WORK_LIMITS - 1), table, row, INDEX, &version(Level::WORK_LIMITS), row, INDEX, row, table];
     let told = apply_all(&mut applier, &texts);
     assert_eq!(told[..3], ["done", "done", "Integer(1)"]);
     assert!(told[3].contains("non-deterministic functions prohibited in index expressions"), "{}", told[3]);
@@ -54,7 +55,7 @@ fn a_schema_that_earlier_versions_cannot_read_is_read() {
     let day =
         "CREATE TABLE IF NOT EXISTS other(a); INSERT INTO visit VALUES ('2026-01-02'); SELECT max(day) FROM visit";
     let mut applier = Applier::open(&path).unwrap();
-    let texts = [&version(Level::BOUNDED - 1), day, &version(Level::BOUNDED), day];
+    let texts = [&version(Level::WORK_LIMITS - 1), day, &version(Level::WORK_LIMITS), day];
     assert_eq!(apply_all(&mut applier, &texts), ["done", "Text(\"2026-01-02\")", "done", "Text(\"2026-01-02\")"]);
     Applier::open(&path).unwrap();
 }
@@ -74,10 +75,10 @@ fn changed_rows_count_as_more_work_than_read_ones() {
     const ROWS: &str = "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 120000) SELECT x FROM n";
     let dir = tempfile::tempdir().unwrap();
     let mut applier = Applier::open(&dir.path().join("state.db")).unwrap();
-    apply_all(&mut applier, &[&version(Level::BOUNDED - 1), "CREATE TABLE t(x)"]);
+    apply_all(&mut applier, &[&version(Level::WORK_LIMITS - 1), "CREATE TABLE t(x)"]);
     let (read, change) = (format!("SELECT count(*) FROM ({ROWS})"), format!("INSERT INTO t {ROWS}"));
     assert!(is_done(&mut applier, 3, &read) && is_done(&mut applier, 4, &change), "earlier versions count steps alone");
-    let level = version(Level::BOUNDED);
+    let level = version(Level::WORK_LIMITS);
     applier.apply(&[entry_of(5, Scope::Core, Body::Script(level))]).unwrap();
     assert!(is_done(&mut applier, 6, &read) && !is_done(&mut applier, 7, &change));
 }
@@ -91,7 +92,7 @@ fn a_recursion_through_large_values_ends() {
     let dir = tempfile::tempdir().unwrap();
     let mut applier = Applier::open(&dir.path().join("state.db")).unwrap();
     let schema = format!("CREATE TABLE t(x); CREATE VIEW paths AS {PATHS} SELECT path FROM walk");
-    apply_all(&mut applier, &[&version(Level::BOUNDED), &schema]);
+    apply_all(&mut applier, &[&version(Level::WORK_LIMITS), &schema]);
     let mut index = 2;
     let mut run = |sql: &str| {
         index += 1;

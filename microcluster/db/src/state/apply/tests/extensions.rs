@@ -43,7 +43,7 @@ impl Leader {
         let schema = format!(
             "CREATE TABLE core_schema(kind, version); INSERT INTO core_schema VALUES ('internal', {});
              CREATE TABLE t(a)",
-            Level::FRAMEWORKS
+            Level::SAVEPOINTS
         );
         Connection::open(&path).unwrap().execute_batch(&schema).unwrap();
         Leader { applier: Applier::open(&path).unwrap(), dir }

@@ -1,5 +1,5 @@
 //! The generations of the rules for SQL. The authorizer and the executor compare with them wherever a release has
-//! changed what a statement does. A converted cluster has at least [`Rules::Frameworks`].
+//! changed what a statement does. A converted cluster has at least [`Rules::Exact`].
 
 use rusqlite::Connection;
 
@@ -36,10 +36,10 @@ impl Rules {
     /// The rules for SQL that is applied to the state behind `connection`.
     pub fn of(connection: &Connection) -> rusqlite::Result<Rules> {
         Ok(match level(connection)?.internal {
-            Level::EXACT_COMMITS.. => Rules::Exact,
-            Level::FRAMEWORKS.. => Rules::Frameworks,
-            Level::BOUNDED.. => Rules::Bounded,
-            Level::STATEMENTS.. => Rules::Sqlite,
+            Level::SECURE_RANDOM.. => Rules::Exact,
+            Level::SAVEPOINTS.. => Rules::Frameworks,
+            Level::WORK_LIMITS.. => Rules::Bounded,
+            Level::SQLITE_COMPATIBILITY.. => Rules::Sqlite,
             _ => Rules::First,
         })
     }

@@ -91,7 +91,6 @@ impl Group {
     }
 
     fn start_successor(&self) -> Option<(Interactive, Run)> {
-        self.transactions.forwarder.has_fair_lock().then_some(())?;
         let (Work::Interactive(Some(commands)), caller, operation) = self.start_next()? else { return None };
         let run = self.begin_job(&caller, &operation, None).map_err(|error| self.finish_current(Ran::failed(error)));
         Some(Interactive::start(commands, caller, run.ok()?))
