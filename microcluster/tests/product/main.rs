@@ -3,8 +3,6 @@
 
 #[path = "../../src/testing/address.rs"]
 mod address;
-mod hook_rollback;
-mod hooks;
 mod member;
 mod recorder;
 mod servers;

@@ -49,7 +49,7 @@ async fn members_that_join_and_leave_together_succeed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "thirty daemons take a minute of CPU time"]
+#[ignore = "thirty daemons take minutes of CPU time"]
 async fn thirty_machines_join_and_leave_at_once() {
     let (mut cluster, journal) = Journal::cluster(5, true).await;
     join_concurrently(&mut cluster, &journal, 30).await;

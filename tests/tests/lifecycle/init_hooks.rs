@@ -103,7 +103,7 @@ async fn a_failed_bootstrap_or_join_is_cleaned_up_before_it_is_reported() {
     let joiner = cluster.member(1);
     journal.fail("n2 post_bootstrap");
     joiner.app().bootstrap(joiner.name().clone(), joiner.address(), InitConfig::default()).await.unwrap_err();
-    assert_eq!(journal.lines("n2").pop().unwrap(), "n2 on_init_failed n2 bootstrap=true");
+    assert_eq!(journal.lines("n2").pop().unwrap(), "n2 on_init_failed n2 bootstrap=true (no member)");
     let token = token(cluster.member(0), joiner).await;
     for (before, hook) in ["n2 pre_init", "n2 on_joining", "n1 on_new_member", "n2 post_join"].into_iter().enumerate() {
         journal.heal();

@@ -40,7 +40,10 @@ async fn a_member_that_was_down_is_told_after_on_start() {
     journal.wait_for("n4 on_new_member").await;
     let mut lines = journal.lines("n4");
     lines.dedup();
-    assert_eq!(lines, ["n4 on_start", "n4 post_remove n2 in_use=true force=false", "n4 on_new_member n2"]);
+    assert_eq!(
+        lines,
+        ["n4 on_stop", "n4 on_start", "n4 post_remove n2 in_use=true force=false", "n4 on_new_member n2"]
+    );
     eventually("the status is clear", async || failures().await.is_empty().then_some(()).ok_or("no")).await;
 }
 
@@ -78,7 +81,7 @@ async fn a_rebuild_a_restore_and_a_missing_record_cause_no_call() {
     for member in ["n1", "n2", "n3"] {
         journal.wait_for(&format!("{member} on_new_member n4")).await;
         let mut lines = journal.lines(member);
-        lines.retain(|line| !line.ends_with("on_start"));
+        lines.retain(|line| !line.ends_with("on_start") && !line.ends_with("on_stop"));
         assert_eq!(lines, [format!("{member} on_new_member n4")]);
     }
 }

@@ -3,6 +3,9 @@
 
 mod blocking_hooks;
 mod commands;
+mod hook_order;
+mod hook_rollback;
+mod hooks_killed;
 mod init_hooks;
 mod init_restore;
 mod journal;

@@ -1,64 +1,17 @@
 //! The hooks and options that applications of the Go daemon depend on.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::Method;
 use http::header::{HeaderName, HeaderValue};
 use microcluster::client::Fingerprint;
-use microcluster::client::{Client, DaemonConfigUpdate, ServerTrust};
-use microcluster::testing::{Cluster, eventually};
-use microcluster::{Access, DaemonConfig, Endpoint, Error, Hooks, Resources, Result, Server, State, User, action};
+use microcluster::client::{Client, ServerTrust};
+use microcluster::testing::Cluster;
+use microcluster::{Access, Endpoint, Error, Hooks, Resources, Result, Server, State, User, action};
 use microcluster::{Caller, Daemon, Json};
 use tokio::sync::Notify;
-
-#[derive(Default)]
-struct Journal(Mutex<Vec<String>>);
-
-impl Journal {
-    fn sorted(&self) -> Vec<String> {
-        let mut lines = self.0.lock().unwrap().clone();
-        lines.sort();
-        lines
-    }
-}
-
-impl Hooks for Journal {
-    async fn on_daemon_config_update(&self, state: &State, config: &DaemonConfig) -> Result<()> {
-        let own = state.name().unwrap();
-        self.0.lock().unwrap().push(format!("{own}: {} is in {}", config.name, config.failure_domain));
-        if own == config.name { Ok(()) } else { Err(Error::conflict("another member cannot undo the change")) }
-    }
-
-    async fn on_upgrade_needed(&self, state: &State) -> Result<()> {
-        self.0.lock().unwrap().push(format!("{} is behind", state.name().unwrap()));
-        Ok(())
-    }
-}
-
-#[tokio::test]
-async fn the_other_members_learn_of_a_configuration_and_of_a_new_release() {
-    let (journal, is_released) = (Arc::<Journal>::default(), Arc::<AtomicBool>::default());
-    let (hooks, is_new) = (journal.clone(), is_released.clone());
-    let mut cluster = Cluster::start(2, move |builder| {
-        let extensions = is_new.load(Ordering::SeqCst).then_some("new");
-        builder.api_extensions(extensions).hooks(hooks.clone()).broadcast_config_updates(true)
-    })
-    .await;
-    let (client, change) =
-        (cluster.member(1).client(), DaemonConfigUpdate { failure_domain: Some(7), ..Default::default() });
-    client.change_daemon_config(&change).await.unwrap();
-    assert_eq!(journal.sorted(), ["n1: n2 is in 7", "n2: n2 is in 7"]);
-    assert_eq!(client.daemon_config().await.unwrap().failure_domain, 7);
-
-    journal.0.lock().unwrap().clear();
-    is_released.store(true, Ordering::SeqCst);
-    cluster.member_mut(1).stop().await;
-    cluster.member_mut(1).start().await;
-    eventually("the old member runs the hook", async || journal.sorted().pop().ok_or("no call")).await;
-    assert!(journal.sorted().iter().all(|line| line == "n1 is behind"), "{:?}", journal.sorted());
-}
 
 #[tokio::test]
 async fn on_start_has_its_own_timeout() {

@@ -9,7 +9,6 @@ mod embedding;
 mod feeds;
 mod from_go;
 mod go_hooks;
-mod hooks_killed;
 mod invalid_configuration;
 mod jobs;
 mod layers;
