@@ -17,14 +17,14 @@ use super::rebuild::CorruptMember;
 use super::shutdown::transfer_leadership;
 use super::{Core, CoreShared, StartError};
 use crate::cluster::dns::Advertised;
-use crate::cluster::{Node, was_removed};
+use crate::cluster::{Node, QUEUE_TIMEOUT, was_removed};
 use crate::config::MemberConfig;
 use crate::error::{Chain, Fatal};
 use crate::listener;
 use crate::state::{InitError, Lifecycle, OnRejection};
 use crate::tasks::blocking;
 
-/// How long the cluster may take to store the new address of a member. After that the member goes back.
+/// How long the cluster may take to store a new address, apart from any wait in a queue. Then the member goes back.
 const TELL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The HTTP status when a member keeps its old address.
 const CONFLICT: u16 = 409;
@@ -109,7 +109,7 @@ impl CoreShared {
         tracing::info!(%before, %address, "moving this member to another address");
         let rejected = match self.go_on_at(node, to, tcp).await {
             Ok(_) if on_rejection == OnRejection::Retry => return Ok(()),
-            Ok(node) => match node.config.has_told_address(TELL_TIMEOUT).await {
+            Ok(node) => match node.config.has_told_address(TELL_TIMEOUT, QUEUE_TIMEOUT).await {
                 Ok(()) => return Ok(()),
                 Err(reason) => reason,
             },

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cluster_tests::{Daemon, TestCluster, microctl};
+use cluster_tests::{Daemon, TestCluster, address_free, microctl};
 use futures_util::future::join_all;
 use microcluster::db::WriteTimeouts;
 use microcluster::testing::{Cluster, eventually};
@@ -62,26 +62,28 @@ async fn thirty_machines_join_and_leave_at_once() {
     assert_eq!(journal.lines("n35 post_remove").len(), 32);
 }
 
-/// The transaction outlasts both the queue timeout of writes and the time that a joiner allows for an election.
+/// The transaction outlasts the queue timeout of writes, the time that a joiner allows for an election, and the 20 s of
+/// an address change. With one voter, no election can roll it back.
 #[tokio::test(flavor = "multi_thread")]
-async fn joins_and_removals_wait_for_a_long_transaction() {
+async fn membership_changes_wait_for_a_long_transaction() {
     let minute = Duration::from_secs(60);
     let timeouts = WriteTimeouts::default().queue(Duration::from_secs(3)).idle(minute).execution(minute);
-    let (mut cluster, _) = Journal::cluster_with(4, move |_, builder| builder.write_timeouts(timeouts)).await;
+    let (mut cluster, _) = Journal::cluster_with(4, move |_, builder| builder.voters(1).write_timeouts(timeouts)).await;
     let mut tokens = Vec::new();
     for index in 4..7 {
         cluster.add_uninitialised().await;
         tokens.push(token(cluster.member(0), cluster.member(index)).await);
     }
-    let transaction = cluster.member(1).state().database().unwrap().begin().await.unwrap();
+    let transaction = cluster.member(0).state().database().unwrap().begin().await.unwrap();
     transaction.execute("CREATE TABLE t (a)", ()).await.unwrap();
     let commit = async {
-        tokio::time::sleep(Duration::from_secs(8)).await;
-        // An election rolls it back, which also frees the lock.
-        transaction.commit().await.ok();
+        tokio::time::sleep(Duration::from_secs(23)).await;
+        transaction.commit().await.unwrap();
     };
     let joins = join_all(cluster.members().skip(4).zip(&tokens).map(|(joiner, token)| join(joiner, token)));
-    let (joined, (), ()) = tokio::join!(joins, remove(cluster.member(2), cluster.member(3), false), commit);
+    let (mover, removal) = (cluster.member(1).client(), remove(cluster.member(2), cluster.member(3), false));
+    let (joined, moved, (), ()) = tokio::join!(joins, mover.set_address(address_free()), removal, commit);
+    moved.unwrap();
     joined.into_iter().for_each(Result::unwrap);
     assert_eq!(names(cluster.member(0)).await, ["n1", "n2", "n3", "n5", "n6", "n7"]);
 }

@@ -86,8 +86,17 @@ pub(crate) enum ConfigError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AnnounceError {
     pub reason: String,
+    pub kind: AnnounceErrorKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AnnounceErrorKind {
     /// A retry does not help until something else changes.
-    pub is_rejected: bool,
+    Rejected,
+    /// A retry may succeed.
+    Failed,
+    /// The leader records the address when its turn comes.
+    Queued,
 }
 
 impl CurrentConfig {
@@ -148,13 +157,30 @@ impl CurrentConfig {
         self.address.borrow().clone()?.err().map(|not_told| not_told.reason)
     }
 
-    /// Waits for up to `limit` until the cluster has this member's address or rejects it. The error is the reason.
-    pub async fn has_told_address(&self, limit: Duration) -> Result<(), String> {
+    /// Waits until the cluster has this member's address or rejects it. The error is the reason. `limit` starts again
+    /// after a wait in the leader's queue, which may last for `queue_limit`.
+    pub async fn has_told_address(&self, limit: Duration, queue_limit: Duration) -> Result<(), String> {
         let mut address = self.address.subscribe();
-        let is_decided = |outcome: &Option<Result<(), AnnounceError>>| {
-            matches!(outcome, Some(Ok(()) | Err(AnnounceError { is_rejected: true, .. })))
+        let decided = async {
+            let mut deadline = tokio::time::Instant::now() + limit;
+            loop {
+                let outcome = address.borrow_and_update().clone();
+                match outcome.map(|outcome| outcome.map_err(|error| error.kind)) {
+                    Some(Ok(()) | Err(AnnounceErrorKind::Rejected)) => return,
+                    Some(Err(AnnounceErrorKind::Queued)) => {
+                        // The sender is `self`.
+                        address.changed().await.ok();
+                        deadline = tokio::time::Instant::now() + limit;
+                    }
+                    Some(Err(AnnounceErrorKind::Failed)) | None => {
+                        if tokio::time::timeout_at(deadline, address.changed()).await.is_err() {
+                            return;
+                        }
+                    }
+                }
+            }
         };
-        drop(tokio::time::timeout(limit, address.wait_for(is_decided)).await);
+        tokio::time::timeout(queue_limit + limit, decided).await.ok();
         match &*self.address.borrow() {
             Some(Ok(())) => Ok(()),
             Some(Err(not_told)) => Err(not_told.reason.clone()),

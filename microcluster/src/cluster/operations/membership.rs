@@ -14,6 +14,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use microcluster_client::Address;
 use parking_lot::Mutex;
 
 pub(crate) use self::address_change::{DUPLICATE, Move, MoveError, Moved, already_running};
@@ -32,7 +33,7 @@ use crate::cluster::tables::members::{self, MemberRow, RowRole};
 use crate::cluster::tables::tokens;
 use crate::db::{self, AsInternal, Database, NodeId};
 
-/// How long a join or a removal may wait for others, or for a transaction that holds the write lock.
+/// How long a join, a removal or an address change may wait for others, or for the write lock.
 pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Adds, moves and removes members and assigns their roles, on the leader.
@@ -51,6 +52,8 @@ pub(crate) struct MembershipChanges {
     /// Joiners that have asked since the reconciler last ran. Their timeout begins again.
     pub waiting: Mutex<HashSet<NodeId>>,
     removals: RunningRemovals,
+    /// The announced addresses that this leader has checked, and is waiting to record.
+    queued_moves: Mutex<HashSet<(NodeId, Address)>>,
     /// When a leader last considered this member for a vote.
     vote_offered_at: Mutex<Option<Instant>>,
     /// How long an admitted joiner may take to ask for its confirmation while this member leads.
@@ -81,6 +84,7 @@ impl MembershipChanges {
             confirming: Mutex::default(),
             waiting: Mutex::default(),
             removals: RunningRemovals::default(),
+            queued_moves: Mutex::default(),
             vote_offered_at: Mutex::default(),
             pending_timeout,
         }

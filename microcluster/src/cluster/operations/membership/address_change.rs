@@ -37,6 +37,9 @@ pub(crate) struct Move {
 pub(crate) struct Moved {
     /// The cluster has recorded the address. Otherwise only the answering member uses it, because it does not lead.
     pub is_done: bool,
+    /// The leader has an earlier request for this address, which waits for another change or for the write lock.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_queued: bool,
     /// Where the answering member connects to each member. Versions before 0.1.4 omit this.
     #[serde(default)]
     pub members: BTreeMap<Name, Address>,
@@ -84,13 +87,16 @@ impl MembershipChanges {
         let (recorded, mut is_done) = (row.identity.address, self.is_recorded(row, address));
         let mut previous = BTreeSet::from([recorded, self.local.peers.locations.address(&name, recorded)]);
         previous.remove(&address);
-        if !is_done || !previous.is_empty() {
+        let raft = self.system_db.status();
+        let is_queued = raft.is_leader() && raft.has_quorum && self.queued_moves.lock().contains(&(id, address));
+        if !is_done && !is_queued || !previous.is_empty() {
             let (left, reached) =
                 tokio::join!(self.check_left(&name, previous, address), self.reach_at(&name, address));
             left.and(reached)?;
             self.local.peers.locations.found_at(&name, address);
         }
-        if !is_done && self.system_db.status().is_leader() {
+        if !is_done && !is_queued && self.system_db.status().is_leader() {
+            let _queued = QueuedMove::enter(self, (id, address));
             self.move_member(id, address).await.map_err(database)?;
             is_done = true;
         }
@@ -99,7 +105,7 @@ impl MembershipChanges {
         };
         let mut members: BTreeMap<Name, Address> = self.local.trust.current().members().map(located).collect();
         members.insert(self.local.name.clone(), self.local.address);
-        Ok(Moved { is_done, members })
+        Ok(Moved { is_done, is_queued, members })
     }
 
     /// Whether the row of a member has this address, and Raft has no other one.
@@ -124,7 +130,7 @@ impl MembershipChanges {
 
     /// Checks that the member answers at the new address before anything is changed.
     async fn reach_at(&self, name: &Name, address: Address) -> Result<(), MoveError> {
-        let reason = match self.local.peers.identify(address, REACH_TIMEOUT).await {
+        let reason = match self.local.peers.identify(address, REACH_TIMEOUT + self.local.extra_response_time).await {
             Ok(found) if found == *name => return Ok(()),
             Ok(found) => format!("{found} is listening there"),
             Err(e) => e.to_string(),
@@ -158,5 +164,21 @@ impl MembershipChanges {
         let displaced = displaced.map(|other| other.identity.name.as_str());
         tracing::info!(member = %name, %before, %address, displaced, "a member's address changed");
         Ok(())
+    }
+}
+
+/// Lists an address change as queued until this is dropped.
+struct QueuedMove<'a>(&'a MembershipChanges, (NodeId, Address));
+
+impl<'a> QueuedMove<'a> {
+    fn enter(membership: &'a MembershipChanges, change: (NodeId, Address)) -> Self {
+        membership.queued_moves.lock().insert(change);
+        QueuedMove(membership, change)
+    }
+}
+
+impl Drop for QueuedMove<'_> {
+    fn drop(&mut self) {
+        self.0.queued_moves.lock().remove(&self.1);
     }
 }

@@ -13,6 +13,7 @@ use microcluster_client::{Backoff, Error, Name};
 
 use super::address_change::{DUPLICATE, Move, Moved};
 use crate::cluster::local::LocalMember;
+use crate::cluster::operations::member_config::AnnounceErrorKind::{Failed, Queued, Rejected};
 use crate::cluster::operations::member_config::{AnnounceError, CurrentConfig};
 use crate::cluster::operations::membership::MembershipChanges;
 use crate::cluster::tables::members::{self, MemberRow};
@@ -204,10 +205,17 @@ impl Announcer {
             && let Ok(owner) = peers.identify(*address, QUIET).await
             && owner != *name
         {
-            return Err(AnnounceError { reason: format!("{owner} is listening at {address}"), is_rejected: true });
+            return Err(AnnounceError { reason: format!("{owner} is listening at {address}"), kind: Rejected });
         }
-        let moved = self.membership.move_member(self.local.id, self.local.address).await;
-        moved.map_err(|e| AnnounceError { reason: Chain(&e).to_string(), is_rejected: false })
+        let mut moving = std::pin::pin!(self.membership.move_member(self.local.id, self.local.address));
+        let moved = loop {
+            match tokio::time::timeout(TELL_TIMEOUT, &mut moving).await {
+                Ok(moved) => break moved,
+                Err(_) if self.system_db.status().has_quorum => self.record_outcome(Err(queued())),
+                Err(_) => {}
+            }
+        };
+        moved.map_err(|e| AnnounceError { reason: Chain(&e).to_string(), kind: Failed })
     }
 
     /// Sends this member's address to all other members. The outer error means that this daemon is a duplicate.
@@ -226,7 +234,11 @@ impl Announcer {
         let (locations, mut answers) = (&self.local.peers.locations, Vec::new());
         while let Some((name, mut response)) = calls.next().await {
             match &mut response {
-                Ok(Moved { members, .. }) => {
+                Ok(Moved { members, is_queued, .. }) => {
+                    if *is_queued {
+                        // Immediately, because an unresponsive member can delay the outcome of this round.
+                        self.record_outcome(Err(queued()));
+                    }
                     for (other, address) in std::mem::take(members) {
                         let used = trusted.named(&other).map(|known| locations.address(&other, known.address));
                         if used.is_some_and(|used| used != address) {
@@ -248,8 +260,16 @@ impl Announcer {
     }
 }
 
+fn queued() -> AnnounceError {
+    let reason = "the leader is busy with other membership changes or a long transaction; see `microctl status`";
+    AnnounceError { reason: reason.to_owned(), kind: Queued }
+}
+
 /// Why no leader has recorded the address.
 fn outcome(answers: &[(Name, Result<Moved, Error>)]) -> AnnounceError {
+    if answers.iter().any(|(_, response)| matches!(response, Ok(Moved { is_queued: true, .. }))) {
+        return queued();
+    }
     let mut unreachable = Vec::new();
     for (name, response) in answers {
         match response {
@@ -259,10 +279,10 @@ fn outcome(answers: &[(Name, Result<Moved, Error>)]) -> AnnounceError {
                     "{name} runs a version that does not support changing a member's address; upgrade it, or give \
                      this member its former address again"
                 );
-                return AnnounceError { reason, is_rejected: true };
+                return AnnounceError { reason, kind: Rejected };
             }
             Err(Error::Status { code, message, .. }) if *code < 500 => {
-                return AnnounceError { reason: message.clone(), is_rejected: true };
+                return AnnounceError { reason: message.clone(), kind: Rejected };
             }
             Err(e) => unreachable.push(format!("{name}: {}", Chain(e))),
             Ok(_) => {}
@@ -276,7 +296,7 @@ fn outcome(answers: &[(Name, Result<Moved, Error>)]) -> AnnounceError {
         ),
         _ => "the cluster currently has no leader".to_owned(),
     };
-    AnnounceError { reason, is_rejected: false }
+    AnnounceError { reason, kind: Failed }
 }
 
 #[cfg(test)]
@@ -289,8 +309,8 @@ mod tests {
 
     fn reason_for(answers: [Result<Moved, Error>; 2]) -> (String, bool) {
         let names = ["c1", "c2"].map(|name| name.parse().unwrap());
-        let AnnounceError { reason, is_rejected } = outcome(&names.into_iter().zip(answers).collect::<Vec<_>>());
-        (reason, is_rejected)
+        let AnnounceError { reason, kind } = outcome(&names.into_iter().zip(answers).collect::<Vec<_>>());
+        (reason, kind == Rejected)
     }
 
     #[test]
