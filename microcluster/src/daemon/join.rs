@@ -400,7 +400,7 @@ impl Joining<'_> {
         }
         let JoinRecord { name, address, config, is_rebuild, .. } = self.record.clone();
         // The corrupt database may be the last copy of some data.
-        if is_rebuild && let Err(fatal) = self.core.mark_reset_keeping_database().await {
+        if is_rebuild && let Err(fatal) = self.core.mark_removed_in_rebuild().await {
             return self.core.give_up(fatal).await;
         }
         let failure = Event::OnInitFailed { bootstrap: false, config, member: NewIdentity { name, address } };

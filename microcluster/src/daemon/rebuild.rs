@@ -90,7 +90,7 @@ impl CoreShared {
                     member = %corrupt.name,
                     "this member was removed from its cluster and is resetting; its data is in database.removed"
                 );
-                match self.mark_reset_keeping_database().await {
+                match self.mark_removed_in_rebuild().await {
                     Ok(()) => self.undo().await,
                     Err(fatal) => self.give_up(fatal).await,
                 }

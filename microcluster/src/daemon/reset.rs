@@ -53,8 +53,17 @@ impl Core {
 }
 
 impl CoreShared {
+    /// Decides the reset of a member that was removed before its rebuild could finish.
+    pub(super) async fn mark_removed_in_rebuild(&self) -> Result<(), Fatal> {
+        self.mark_reset_keeping_database().await?;
+        if self.record_own_removal(true).await {
+            self.retry_own_removal();
+        }
+        Ok(())
+    }
+
     /// Decides a reset that keeps the database.
-    pub(super) async fn mark_reset_keeping_database(&self) -> Result<(), Fatal> {
+    async fn mark_reset_keeping_database(&self) -> Result<(), Fatal> {
         let dir = self.state.dir().clone();
         let failed = |e: Box<dyn Error + Send + Sync>| Fatal::new("cannot record the pending reset").caused_by(e);
         let marked = blocking("reset marker", move || dir.mark_reset_keeping_database()).await;
@@ -64,10 +73,7 @@ impl CoreShared {
     /// Stops what runs for the member, and forgets its cluster. A failure stops the daemon.
     pub(super) async fn reset(&self, force: bool) {
         let hooks = &self.application.hooks;
-        // A full disk must not prevent the reset, which may free it. The hook then runs only once.
-        let unrecorded = |e: &InitError| tracing::warn!(error = %Chain(e), "cannot record that post_remove is due");
-        let is_recorded = hooks.is_reconciling()
-            && hooks.note_own_removal(self.state.dir(), force).await.inspect_err(unrecorded).is_ok();
+        let is_recorded = self.record_own_removal(force).await;
         // Before `on_start` is done, it has yet to run anyway.
         let restarts_hooks = self.application.restart_hooks && self.state.is_started();
         if restarts_hooks {
@@ -96,6 +102,14 @@ impl CoreShared {
         {
             self.give_up(Fatal::new("the application's hook on_start failed after the removal").caused_by(e)).await;
         }
+    }
+
+    /// With `reconcile_hooks`, records that this member's own `post_remove` is due. Returns whether it did.
+    async fn record_own_removal(&self, force: bool) -> bool {
+        let hooks = &self.application.hooks;
+        // A full disk must not prevent the reset, which may free it.
+        let unrecorded = |e: &InitError| tracing::warn!(error = %Chain(e), "cannot record that post_remove is due");
+        hooks.is_reconciling() && hooks.note_own_removal(self.state.dir(), force).await.inspect_err(unrecorded).is_ok()
     }
 
     /// Runs this member's own `post_remove` in the background, if it is still due.

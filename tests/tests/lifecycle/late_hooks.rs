@@ -138,3 +138,13 @@ async fn the_removed_member_repeats_its_own_post_remove_until_it_succeeds() {
     join(cluster.member(1), &token).await.unwrap();
     assert!(!cluster.member(1).dir().join("post_remove.pending").exists());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_member_without_its_database_runs_its_own_post_remove() {
+    let (mut cluster, journal) = Journal::cluster(3, true).await;
+    cluster.member_mut(2).stop().await;
+    std::fs::remove_dir_all(cluster.member(2).dir().join("database")).unwrap();
+    remove(cluster.member(0), cluster.member(2), true).await;
+    cluster.member_mut(2).start().await;
+    journal.wait_for("n3 post_remove force=true (no member)").await;
+}

@@ -174,7 +174,10 @@ impl HookCalls {
     pub async fn post_remove(&self, Departed { force, join }: Departed) -> Result<(), HookError> {
         let _turn = self.departures.lock().await;
         let hook = Hook::PostRemove(RemovalHook { force });
-        let rows = self.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
+        let rows = self.system_db.read(Consistency::Local, members::all).await.map_err(|e| {
+            tracing::warn!(error = %e, "cannot list the members for post_remove");
+            HookError::Failed { hook: "post_remove", error: Error::internal(format!("cannot list the members: {e}")) }
+        })?;
         let members = rows.iter().filter(|row| row.role.is_full());
         first_failure(join_all(members.map(|row| self.run_while_member(row, &hook, join))).await)
     }
