@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::lenient;
-use crate::{CertificateName, Fingerprint};
+use crate::{CertificateName, Fingerprint, Name};
 
 /// Bootstrap options in addition to those of `ControlRequest`. A join uses only the failure domain.
 ///
@@ -99,6 +99,9 @@ pub struct RenewedCertificate {
     pub replaced: Fingerprint,
     /// The names and addresses in the certificate.
     pub names: Vec<CertificateName>,
+    /// The members that could not be asked for their additional servers, whose addresses the certificate may lack.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unchecked_members: Vec<Name>,
 }
 
 impl RenewedCertificate {
@@ -110,7 +113,7 @@ impl RenewedCertificate {
         replaced: Fingerprint,
         names: Vec<CertificateName>,
     ) -> Self {
-        RenewedCertificate { certificate, fingerprint, replaced, names }
+        RenewedCertificate { certificate, fingerprint, replaced, names, unchecked_members: Vec::new() }
     }
 }
 

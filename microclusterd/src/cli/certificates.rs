@@ -151,6 +151,13 @@ async fn renew(client: &Client, name: &Name, cert_names: Option<Vec<CertificateN
         ));
     }
     let renewed = client.renew_cluster_certificate(&renewal).await?;
+    if !renewed.unchecked_members.is_empty() {
+        note(&format!(
+            "Warning: the new certificate may lack the addresses of additional servers on {}. Once all members are \
+             up and upgraded, `microctl status` shows whether to renew it again.",
+            listed(&renewed.unchecked_members)
+        ));
+    }
     advise(&consequences(&renewed, &outdated_tokens(client).await))
 }
 
@@ -202,7 +209,7 @@ fn token_advice(tokens: &[TokenRecord]) -> Option<String> {
     })
 }
 
-fn listed(names: &[CertificateName]) -> String {
+fn listed(names: &[impl ToString]) -> String {
     names.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 

@@ -62,7 +62,9 @@ pub async fn certificate_renew(
     Body(renewal): Body<CertificateRenewal>,
 ) -> Result<ApiResponse<RenewedCertificate>> {
     let (replaced, renewed) = match (name.as_str(), renewal.names) {
-        (CLUSTER, names) => state.node()?.certificates.renew_cluster(names, state.fallback_names()).await?,
+        (CLUSTER, names) => {
+            return Ok(ApiResponse(state.node()?.certificates.renew_cluster(names, state.fallback_names()).await?));
+        }
         (SERVER, None) => match state.node() {
             Ok(node) => node.certificates.renew_own().await?,
             Err(_) => renew_before_init(&state).await?,

@@ -2,10 +2,13 @@
 
 use std::net::TcpListener;
 
-use cluster_tests::self_signed;
+use cluster_tests::{finished, microctl_command, self_signed};
+use http::StatusCode;
+use microcluster::axum::routing::any;
+use microcluster::axum::{Router, serve};
 use microcluster::testing::{Cluster, eventually};
-use microcluster_client::{Address, Fingerprint};
-use serde_json::Value;
+use microcluster_client::{Address, Fingerprint, RenewedCertificate};
+use serde_json::{Value, json};
 
 use super::{curl_accepts, distinct_addresses, file, microctl, openssl_accepts, server, set};
 
@@ -146,4 +149,38 @@ async fn a_member_that_was_down_drops_a_certificate_that_was_unset() {
     })
     .await;
     assert!(!cluster.member(2).dir().join("certificates/web.key").exists());
+}
+
+#[tokio::test]
+async fn a_renewal_names_the_members_whose_servers_it_may_have_missed() {
+    let mut cluster = Cluster::start(2, |builder| builder.voters(1)).await;
+    cluster.member_mut(1).stop().await;
+    let renewed = microctl(cluster.member(0), "certificates renew cluster --cert-names db.example").await;
+    assert!(renewed.stderr.contains("may lack the addresses of additional servers on n2."), "{renewed:?}");
+    renewed.done();
+}
+
+#[tokio::test]
+async fn a_change_succeeds_with_a_warning_if_the_check_after_it_fails() {
+    let fingerprint = Fingerprint::of_der(b"certificate");
+    let renewed = RenewedCertificate::new(String::new(), fingerprint, fingerprint, Vec::new());
+    let success = json!({"type": "sync", "status": "Success", "status_code": 200, "metadata": renewed}).to_string();
+    let failure = json!({"type": "error", "error_code": 500, "error": "on purpose"}).to_string();
+    let routes = Router::new()
+        .route("/core/1.0/cluster/certificates/{name}", any(success))
+        .fallback((StatusCode::INTERNAL_SERVER_ERROR, failure));
+    let dir = tempfile::tempdir().unwrap();
+    let socket = tokio::net::UnixListener::bind(dir.path().join("control.socket")).unwrap();
+    tokio::spawn(serve(socket, routes).into_future());
+    std::fs::write(dir.path().join("pem"), "PEM").unwrap();
+    for (arguments, warning) in [
+        ("set cluster --cert pem --key pem", "Cannot list the join tokens: on purpose"),
+        ("renew cluster", "Cannot list the join tokens: on purpose"),
+        ("set web --cert pem --key pem", "Cannot check the server: on purpose"),
+    ] {
+        let mut command = microctl_command();
+        command.current_dir(dir.path()).arg("--state-dir").arg(dir.path()).arg("certificates");
+        let changed = finished(command.args(arguments.split(' '))).await;
+        assert!(changed.code == Some(0) && changed.stderr.contains(warning), "{changed:?}");
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use microcluster_client::{Address, CertificateKind, CertificateName};
+use microcluster_client::{Address, CertificateKind, CertificateName, Name, RenewedCertificate};
 
 use super::{CLUSTER, Certificates, InstallError, all};
 use crate::cluster::observation::fan_out;
@@ -42,18 +42,22 @@ pub(crate) fn cluster_pair(
 impl Certificates {
     /// Rotates the generated cluster certificate. The new one lists the current addresses of the members and of the
     /// servers that fall back to it, and either `names` or the names in the old one. `local_names` are those of this
-    /// member's servers. Returns the old and the new certificate.
+    /// member's servers.
     pub async fn renew_cluster(
         &self,
         names: Option<Vec<CertificateName>>,
         local_names: Vec<CertificateName>,
-    ) -> Result<(Certificate, Certificate), RenewError> {
+    ) -> Result<RenewedCertificate, RenewError> {
         let replaced = self.committed_cluster().await?;
         if !replaced.is_generated {
             return Err(RenewError::Given);
         }
         let names = names.unwrap_or_else(|| replaced.all_names());
-        Ok((replaced, self.generate_cluster([names, local_names].concat()).await?))
+        let (generated, unchecked_members) = self.generate_cluster([names, local_names].concat()).await?;
+        let names = generated.all_names();
+        let mut renewed = RenewedCertificate::new(generated.pem, generated.fingerprint, replaced.fingerprint, names);
+        renewed.unchecked_members = unchecked_members;
+        Ok(renewed)
     }
 
     /// Replaces an operator's cluster certificate with a generated one that keeps its names.
@@ -74,18 +78,24 @@ impl Certificates {
         })
     }
 
-    async fn generate_cluster(&self, mut names: Vec<CertificateName>) -> Result<Certificate, RenewError> {
+    /// Also returns the members whose servers are unknown. They must not prevent the rotation of a leaked key.
+    async fn generate_cluster(&self, mut names: Vec<CertificateName>) -> Result<(Certificate, Vec<Name>), RenewError> {
         let mut rows = self.system_db.read(Consistency::Local, members::all).await?;
         rows.retain(|row| row.role.is_full());
         for row in &rows {
             names.extend(listener_names::of_member(row.identity.address, row.host.as_ref()));
         }
         let of_servers = fan_out::each(&rows, async |row| self.fallback_names_of(row).await).await;
+        let unchecked: Vec<Name> = rows
+            .iter()
+            .filter(|row| row.id != self.local.id && !of_servers.contains_key(&row.id))
+            .map(|row| row.identity.name.clone())
+            .collect();
         names.extend(of_servers.into_values().flatten());
         let pair = cluster_pair(rows.iter().map(|row| row.identity.address), names)?;
         let generated = pair.certificate.clone();
         self.set(CLUSTER, &SharedPair::own(pair)).await?;
-        Ok(generated)
+        Ok((generated, unchecked))
     }
 
     /// The names of another member's servers that present the cluster certificate.
