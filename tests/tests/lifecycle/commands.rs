@@ -89,6 +89,20 @@ async fn membership_changes_wait_for_a_long_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn status_names_a_join_as_the_reason_why_the_joiner_accepts_no_writes() {
+    let (mut cluster, journal) = Journal::cluster(1, false).await;
+    cluster.add_uninitialised().await;
+    let token = token(cluster.member(0), cluster.member(1)).await;
+    journal.hold("n2 post_join");
+    let meanwhile = async {
+        journal.wait_for("n2 post_join").await;
+        status_shows(cluster.member(0).dir(), "attention:\n- n2 accepts no writes while it is joining").await;
+        journal.heal();
+    };
+    tokio::join!(join(cluster.member(1), &token), meanwhile).0.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_waits_for_an_upgrade_leaves_only_by_force() {
     let is_upgraded = Arc::new(AtomicBool::new(false));
     let has_table = is_upgraded.clone();

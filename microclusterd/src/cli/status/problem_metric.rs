@@ -19,46 +19,54 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// An older diagnosis is not exported.
 const LIFETIME: Duration = Duration::from_secs(600);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The kind that says that other problems may be missing.
+const INCOMPLETE: &str = "incomplete_diagnosis";
 
 #[derive(Clone, Default)]
 pub(crate) struct ProblemMetric(Arc<Mutex<Diagnoses>>);
 
+/// Each diagnosis has the time when it finished, and the kind of each problem.
 #[derive(Default)]
 struct Diagnoses {
-    latest: Option<(Instant, Vec<Problem>)>,
-    running: JoinSet<(Instant, Vec<Problem>)>,
+    latest: Option<(Instant, Vec<String>)>,
+    running: JoinSet<(Instant, Vec<String>)>,
 }
 
 impl ProblemMetric {
     pub fn measure(&self, state: &State, metrics: &Metrics) {
-        let Diagnoses { latest, running } = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(finished) = running.try_join_next() {
-            *latest = finished.ok();
-        }
-        if running.is_empty() && latest.as_ref().is_none_or(|(at, _)| at.elapsed() >= INTERVAL) {
-            let client = App::new(state.state_dir()).local_client().timeout(REQUEST_TIMEOUT);
-            running.spawn(async move {
-                let problems = diagnose(&client).await;
-                (Instant::now(), problems)
-            });
-        }
-        let mut counts = BTreeMap::<String, u32>::new();
-        for problem in latest.iter().filter(|(at, _)| at.elapsed() < LIFETIME).flat_map(|(_, problems)| problems) {
-            *counts.entry(problem.kind()).or_default() += 1;
-        }
+        let app = App::new(state.state_dir());
         let help = "Problems that `microctl status` reported at the previous scrape, by kind";
-        for (kind, count) in counts {
+        for (kind, count) in self.counts(async move { diagnose(&app.local_client().timeout(REQUEST_TIMEOUT)).await }) {
             metrics.gauge("microcluster_problems", help).with("kind", kind).set(f64::from(count));
         }
+    }
+
+    /// Counts the problems of the latest diagnosis, and starts the next one if it is due.
+    fn counts(&self, next: impl Future<Output = Vec<String>> + Send + 'static) -> BTreeMap<String, u32> {
+        let Diagnoses { latest, running } = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(finished) = running.try_join_next() {
+            *latest = Some(finished.unwrap_or_else(|_panic| (Instant::now(), vec![INCOMPLETE.to_owned()])));
+        }
+        if running.is_empty() && latest.as_ref().is_none_or(|(at, _)| at.elapsed() >= INTERVAL) {
+            running.spawn(async move {
+                let kinds = next.await;
+                (Instant::now(), kinds)
+            });
+        }
+        let mut counts = BTreeMap::new();
+        for kind in latest.iter().filter(|(at, _)| at.elapsed() < LIFETIME).flat_map(|(_, kinds)| kinds) {
+            *counts.entry(kind.clone()).or_default() += 1;
+        }
+        counts
     }
 }
 
 /// The leader asks all members, and so does a voter without a quorum. The others ask only themselves, so that the
 /// requests grow linearly with the cluster.
-async fn diagnose(client: &Client) -> Vec<Problem> {
+async fn diagnose(client: &Client) -> Vec<String> {
     let Ok(report) = client.daemon_report().await else {
         let steps = client.progress().await.unwrap_or_default();
-        return vec![problems::of_pending_rebuild(&steps).unwrap_or(Problem::NotStarted)];
+        return vec![problems::of_pending_rebuild(&steps).unwrap_or(Problem::NotStarted).kind()];
     };
     let status = &report.status;
     let is_leader = status.leader.as_ref().is_some_and(|leader| leader.name == status.name);
@@ -67,7 +75,12 @@ async fn diagnose(client: &Client) -> Vec<Problem> {
     } else {
         Survey::of_contact(client, report).await
     };
-    problems::of(&survey, Timestamp::now())
+    kinds(&survey)
+}
+
+fn kinds(survey: &Survey) -> Vec<String> {
+    let incomplete = (survey.members.is_empty() || survey.steps_error.is_some()).then(|| INCOMPLETE.to_owned());
+    problems::of(survey, Timestamp::now()).iter().map(Problem::kind).chain(incomplete).collect()
 }
 
 impl Problem {
@@ -79,5 +92,30 @@ impl Problem {
             kind.push(letter.to_ascii_lowercase());
         }
         kind
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_evidence_is_a_problem() {
+        let mut survey = Survey::example("c1", &["ONLINE"]);
+        assert_eq!(kinds(&survey), [""; 0]);
+        survey.steps_error = Some("timed out".to_owned());
+        assert_eq!(kinds(&survey), [INCOMPLETE]);
+        assert!(kinds(&Survey::example("c1", &[])).contains(&INCOMPLETE.to_owned()));
+    }
+
+    #[tokio::test]
+    async fn a_diagnosis_that_panics_is_a_problem() {
+        let (metric, (running, unwound)) = (ProblemMetric::default(), tokio::sync::oneshot::channel::<()>());
+        metric.counts(async move {
+            let _running = running;
+            panic!("on purpose")
+        });
+        unwound.await.ok();
+        assert_eq!(metric.counts(async { Vec::new() }), BTreeMap::from([(INCOMPLETE.to_owned(), 1)]));
     }
 }

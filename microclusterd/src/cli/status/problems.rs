@@ -84,6 +84,8 @@ pub(in crate::cli) enum Problem {
     Snapshot { member: String, reason: String },
     #[error("{member} serves no requests until it has received the database. Wait for the transfer to finish.")]
     Joining { member: String },
+    #[error("{member} accepts no writes while it is {operation}. If this lasts, check its log.")]
+    MembershipChange { member: String, operation: String },
     #[error("The write-ahead log of {member} has grown to {what}")]
     LargeWal { member: String, what: String },
     #[error("All reachable members are waiting for the upgrade.")]
@@ -252,6 +254,7 @@ mod tests {
             Problem::Shortage { member: text(), reason: text() },
             Problem::Snapshot { member: text(), reason: text() },
             Problem::Joining { member: text() },
+            Problem::MembershipChange { member: text(), operation: text() },
             Problem::LargeWal { member: text(), what: text() },
             Problem::NoneServes,
             Problem::SlowWrite { what: text(), id: text() },

@@ -29,18 +29,24 @@ pub(super) fn of_writes(survey: &Survey, is_upgrading: bool) -> Vec<Problem> {
         is_joining || is_slow || is_disk_full || is_short || is_upgrading && member.status == MemberStatus::Upgrading
     };
     let mut failed: BTreeMap<&String, Vec<&Name>> = BTreeMap::new();
+    let mut changing = Vec::new();
     for MemberReport { member, .. } in survey.members.iter().filter(|report| !is_explained(report)) {
-        if let Some(reason) = survey.probes.get(&member.name).and_then(|probe| probe.write.error.as_ref()) {
-            failed.entry(reason).or_default().push(&member.name);
+        let Some(reason) = survey.probes.get(&member.name).and_then(|probe| probe.write.error.as_ref()) else {
+            continue;
+        };
+        // The member list is newer than the report, so it may have another joiner.
+        let joining = || (member.role == Role::Pending).then(|| "joining".to_owned());
+        match survey.report.operations.get(&member.name).cloned().or_else(joining) {
+            Some(operation) => changing.push(Problem::MembershipChange { member: member.name.to_string(), operation }),
+            None => failed.entry(reason).or_default().push(&member.name),
         }
     }
     match failed.keys().next() {
-        Some(reason) if survey.probes.values().all(|probe| probe.write.error.is_some()) => {
-            vec![Problem::NoWrites { reason: (*reason).clone() }]
-        }
+        Some(reason) if !is_any_writing => vec![Problem::NoWrites { reason: (*reason).clone() }],
         _ => failed
             .into_iter()
             .map(|(reason, names)| Problem::Unconfirmed { members: list(names), reason: reason.clone() })
+            .chain(changing)
             .collect(),
     }
 }
