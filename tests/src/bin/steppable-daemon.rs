@@ -18,6 +18,9 @@ struct SteppableDaemon {
     /// Time that a joiner has after its admission to ask for confirmation, in milliseconds
     #[arg(long)]
     pending_timeout_ms: Option<u64>,
+    /// Lengthens the time after which an unresponsive member counts as down, in milliseconds
+    #[arg(long, default_value_t = 0)]
+    extra_response_time_ms: u64,
     /// Adds the server metrics.internal, which listens on this address
     #[arg(long, value_name = "IP:PORT")]
     metrics_listen: Option<String>,
@@ -38,6 +41,7 @@ fn main() -> ExitCode {
     let SteppableDaemon {
         state_dir,
         pending_timeout_ms,
+        extra_response_time_ms,
         metrics_listen,
         sqlite_version,
         serves_sqlite_since,
@@ -62,7 +66,7 @@ fn main() -> ExitCode {
             let server = Server::listen(address).resources(Resources::at("").endpoint(metrics));
             builder = builder.server("metrics.internal", server);
         }
-        builder
+        builder.extra_response_time(Duration::from_millis(extra_response_time_ms))
     })
 }
 

@@ -300,11 +300,21 @@ async fn kill_forwarder(cluster: &mut TestCluster, before: usize, step: &str, jo
 
 #[tokio::test]
 async fn a_cluster_killed_at_any_step_of_a_vote_transfer_starts_again() {
-    let mut cluster = steppable_cluster(4).await;
+    let mut daemons = ["c1", "c2", "c3", "c4"].map(Daemon::steppable);
+    for daemon in &mut daemons {
+        // Otherwise a voter keeps its vote if the machine is busy.
+        daemon.arguments(["--extra-response-time-ms", "10000"]);
+    }
+    let mut cluster = TestCluster::of(daemons.into()).await;
     for step in ["successor chosen", "vote transferred"] {
         let leader = cluster.leader().await;
         let others: Vec<&Daemon> = (1..4).map(|offset| &cluster.members[(leader + offset) % 4]).collect();
-        until_held(&others, step, cluster.members[leader].client().shutdown()).await.expect(step);
+        let stop = async {
+            cluster.members[leader].client().shutdown().await.unwrap();
+            // The transfer follows the response.
+            std::future::pending::<()>().await;
+        };
+        until_held(&others, step, stop).await.expect(step);
         cluster.members.iter_mut().for_each(Daemon::kill);
         cluster.members.iter().for_each(Daemon::release);
         cluster.start_all().await;

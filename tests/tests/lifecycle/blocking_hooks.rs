@@ -7,7 +7,7 @@ use cluster_tests::address_free;
 use microcluster::testing::{Cluster, eventually};
 use microcluster::{App, Daemon, Hooks, MemberLocal, Result, State};
 
-use crate::journal::{join, status_shows, token};
+use crate::journal::{EXTRA_RESPONSE_TIME, join, status_shows, token};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -49,7 +49,11 @@ impl Hooks for Blocker {
 async fn a_blocking_hook_times_out_while_its_member_serves() {
     let (blocker, release) = Blocker::of("on_new_member");
     let hooks = blocker.clone();
-    let mut cluster = Cluster::start(1, move |builder| builder.hooks(hooks.clone()).hook_timeout(TIMEOUT)).await;
+    let mut cluster = Cluster::start_each(1, move |index, builder| match index {
+        0 => builder.hooks(hooks.clone()).hook_timeout(TIMEOUT).extra_response_time(EXTRA_RESPONSE_TIME),
+        _ => builder,
+    })
+    .await;
     cluster.add_uninitialised().await;
     let token = token(cluster.member(0), cluster.member(1)).await;
     for reason in ["timed out after 1s", "on_new_member was still running"] {

@@ -37,14 +37,20 @@ async fn members_that_join_and_leave_together_succeed() {
     let leader = cluster.leader().await;
     let survivor = cluster.member((leader + 4) % 5);
     let leavers = (0..3).map(|offset| cluster.member((leader + offset) % 5));
-    let app = survivor.app();
+    let (app, term) = (survivor.app(), || survivor.state().database().unwrap().status().term);
+    let first_term = term();
     for removed in join_all(leavers.clone().map(|leaver| app.remove_member(leaver.name(), true))).await {
         removed.unwrap();
     }
     assert_eq!(names(survivor).await.len(), 2);
-    assert_eq!(journal.lines(&format!("{} post_remove force=true", survivor.name())).len(), 3);
+    // A leader that finishes the removal of its predecessor runs `post_remove` in the background.
+    let calls = || journal.lines(&format!("{} post_remove force=true", survivor.name())).len();
+    eventually("post_remove has run three times", async || (calls() == 3).then_some(()).ok_or_else(calls)).await;
+    // One election replaces the leaving leader. Each further one may repeat `pre_remove`.
+    let calls_max = (term() - first_term).max(1);
     for leaver in leavers {
-        assert_eq!(journal.lines(&format!("{} pre_remove", leaver.name())).len(), 1);
+        let calls = journal.lines(&format!("{} pre_remove", leaver.name()));
+        assert!((1..=calls_max).contains(&(calls.len() as u64)), "{calls:?}");
     }
 }
 
@@ -180,8 +186,7 @@ async fn the_next_leader_completes_a_removal_that_has_run_pre_remove() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_machine_can_join_as_soon_as_its_removal_returns() {
-    let (mut cluster, journal) = Journal::cluster(2, false).await;
-    cluster.add().await;
+    let (mut cluster, journal) = Journal::cluster_with_fixed_leader(3).await;
     // It is still resetting when the join arrives.
     journal.hold("n3 post_remove");
     let (app, name) = (cluster.member(0).app(), cluster.member(2).name().clone());

@@ -13,7 +13,8 @@ async fn rejoin(cluster: &Cluster, index: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_was_down_is_told_after_on_start() {
-    let (mut cluster, journal) = Journal::cluster(4, true).await;
+    // With one voter, no election postpones the hooks of n1.
+    let (mut cluster, journal) = Journal::cluster_with(4, |_, builder| builder.reconcile_hooks(true).voters(1)).await;
     cluster.member_mut(3).stop().await;
     // n2 is replaced under its name, and n5 comes and goes unseen.
     remove(cluster.member(0), cluster.member(1), false).await;

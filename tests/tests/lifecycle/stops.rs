@@ -13,7 +13,11 @@ use crate::journal::{Journal, join, names, status_shows, token};
 
 /// Without heartbeats, so that the failure detector replaces no voter.
 async fn cluster(size: usize) -> Cluster {
-    Journal::cluster_with(size, |_, builder| builder.heartbeat_interval(Duration::from_secs(3600))).await.0
+    let (cluster, _) =
+        Journal::cluster_with(size, |_, builder| builder.heartbeat_interval(Duration::from_secs(3600))).await;
+    // A stopping member looks for a successor in its own replica.
+    join_all(cluster.members().map(names)).await;
+    cluster
 }
 
 /// The Raft IDs of the voters, which are the numbers in their names. Needs a quorum.

@@ -95,8 +95,8 @@ impl MembershipChanges {
             *self.vote_offered_at.lock() = Some(Instant::now());
             let mut applied = self.system_db.applied_index_watch();
             let caught_up = async { applied.wait_for(|applied| *applied >= index).await.is_ok() };
-            is_fit &=
-                timeout(self.system_db.internal().extend_timeout(CATCH_UP_TIMEOUT), caught_up).await.unwrap_or(false);
+            let limit = self.system_db.internal().extend_timeout(CATCH_UP_TIMEOUT) + self.local.extra_response_time;
+            is_fit &= timeout(limit, caught_up).await.unwrap_or(false);
         }
         Candidacy { is_stopping: self.hooks.runner.is_stopping(), is_fit }
     }
