@@ -19,6 +19,7 @@ pub type Members = BTreeMap<usize, Member>;
 pub struct Member {
     pub name: Name,
     pub never_votes: bool,
+    pub is_voter: bool,
     incarnation: i64,
     peer: Peer,
     /// The number of the last restore in its replica.
@@ -88,14 +89,15 @@ async fn settled(site: &Site) -> Result<Members, String> {
         let address = state.address().ok_or("a member is restarting")?;
         let report = listed.iter().find(|it| it.member.name == *name && it.member.address == address);
         let report = report.filter(|it| it.member.status == MemberStatus::Online && it.member.role != Role::Pending);
-        let never_votes = report.ok_or_else(|| wrong("a daemon is not listed as online"))?.never_votes;
+        let report = report.ok_or_else(|| wrong("a daemon is not listed as online"))?;
+        let (never_votes, is_voter) = (report.never_votes, report.member.role == Role::Voter);
         let incarnation = site.observer.lock().incarnations[machine];
         let peer =
             Peer { incarnation, address, certificate: Fingerprint::of_pem(&state.server_certificate_pem()).unwrap() };
         let database = state.database().map_err(|e| e.to_string())?;
         let restore = database.query_row_as(Consistency::Linearizable, "SELECT number FROM restores", ()).await;
         let restore = restore.map_err(|e| format!("{name} cannot read: {e}"))?;
-        members.insert(*machine, Member { name: name.clone(), never_votes, incarnation, peer, restore });
+        members.insert(*machine, Member { name: name.clone(), never_votes, is_voter, incarnation, peer, restore });
     }
     if listed.len() != members.len() {
         return Err(wrong("a listed member has no daemon"));

@@ -17,6 +17,8 @@ pub struct Round {
     pub faults: Vec<Fault>,
     /// Whether the faults begin before the commands, so that they interrupt none.
     pub are_faults_early: bool,
+    /// Whether the faults last until the commands have returned, however slow the machine is.
+    pub are_faults_lasting: bool,
     pub failure_rate: f64,
 }
 
@@ -78,6 +80,33 @@ impl Round {
     }
 
     pub fn draw(random: &mut StdRng, site: &Site, members: &Members) -> Round {
+        let mut voters: Vec<usize> = members.keys().copied().filter(|machine| members[machine].is_voter).collect();
+        voters.shuffle(random);
+        match voters[..] {
+            [leaver, other, _] if site.reconciles && random.random_bool(0.2) => {
+                Round::with_bare_quorum(random, members, [leaver, other])
+            }
+            _ => Round::mixed(random, site, members),
+        }
+    }
+
+    /// Crashes all members except two voters, and removes the first of those. Independent choices rarely get there.
+    fn with_bare_quorum(random: &mut StdRng, members: &Members, voters: [usize; 2]) -> Round {
+        let (machine, through) = (voters[0], *voters.choose(random).unwrap());
+        let (name, action) =
+            (members[&machine].name.clone(), Action::Remove { force: random.random(), rejoins: false });
+        let crash =
+            |machine: &usize| Fault { kind: FaultKind::Crash, machines: vec![*machine], delay_ms: 0, duration_ms: 1 };
+        Round {
+            commands: vec![Command { machine, name, through, action, delay_ms: 0, repeat_ms: None }],
+            faults: members.keys().filter(|machine| !voters.contains(machine)).map(crash).collect(),
+            are_faults_early: true,
+            are_faults_lasting: true,
+            failure_rate: 0.0,
+        }
+    }
+
+    fn mixed(random: &mut StdRng, site: &Site, members: &Members) -> Round {
         let mut machines: Vec<usize> = (0..site.size()).collect();
         let mut names: Vec<Name> = (1..=site.size()).map(|number| format!("n{number}").parse().unwrap()).collect();
         names.retain(|name| members.values().all(|member| member.name != *name));
@@ -164,6 +193,6 @@ impl Round {
             }
         }
         let failure_rate = if site.reconciles && random.random_bool(0.3) { 0.25 } else { 0.0 };
-        Round { commands, faults, are_faults_early, failure_rate }
+        Round { commands, faults, are_faults_early, are_faults_lasting: false, failure_rate }
     }
 }

@@ -12,7 +12,7 @@ use microcluster_client::{Address, Approval, Client, Error, RegistrationState, R
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::application::{Application, Observer, SCHEMA};
 use super::plan::{Action, Command, FaultKind, Round};
@@ -114,11 +114,14 @@ impl Site {
         }
         steps.push((0, None));
         steps.sort_by_key(|(at_ms, _)| *at_ms);
-        let (begun, mut running) = (tokio::time::Instant::now(), JoinSet::new());
+        let (begun, mut running, mut outcomes) = (Instant::now(), JoinSet::new(), Vec::new());
         for (at_ms, step) in steps {
             sleep_until(begun + Duration::from_millis(at_ms)).await;
             let Some((fault, begins)) = step else {
                 running.extend(round.commands.iter().map(|command| self.operator(command).run()));
+                if round.are_faults_lasting {
+                    outcomes = finish(&mut running, begun).await;
+                }
                 continue;
             };
             match (fault.kind, begins) {
@@ -136,16 +139,7 @@ impl Site {
                 (FaultKind::Partition, false) => self.cluster.heal(),
             }
         }
-        let (deadline, mut outcomes) = (tokio::time::Instant::now() + COMMAND_TIMEOUT, Vec::new());
-        while let Some(ended) =
-            tokio::time::timeout_at(deadline, running.join_next()).await.expect("a command is stuck")
-        {
-            for outcome in ended.unwrap() {
-                let result = outcome.result.as_ref().map_or_else(ToString::to_string, |()| "ok".into());
-                println!("  {:?} of {} by {:.0?}: {result}", outcome.action, outcome.machine, begun.elapsed());
-                outcomes.push(outcome);
-            }
-        }
+        outcomes.extend(finish(&mut running, begun).await);
         self.observer.lock().failure_rate = 0.0;
         outcomes
     }
@@ -222,6 +216,19 @@ impl Operator {
         let approved = self.send(|| self.through.approve(&found.fingerprint, &approval)).await;
         approved.into_iter().map(|result| result.map(drop)).collect()
     }
+}
+
+/// Waits for the running commands, and prints their results.
+async fn finish(running: &mut JoinSet<Vec<Outcome>>, begun: Instant) -> Vec<Outcome> {
+    let (deadline, mut outcomes) = (Instant::now() + COMMAND_TIMEOUT, Vec::new());
+    while let Some(ended) = tokio::time::timeout_at(deadline, running.join_next()).await.expect("a command is stuck") {
+        for outcome in ended.unwrap() {
+            let result = outcome.result.as_ref().map_or_else(ToString::to_string, |()| "ok".into());
+            println!("  {:?} of {} by {:.0?}: {result}", outcome.action, outcome.machine, begun.elapsed());
+            outcomes.push(outcome);
+        }
+    }
+    outcomes
 }
 
 /// Binds without listening, so that the daemon can still listen there, but no connection takes the port.
