@@ -31,18 +31,13 @@ pub(super) struct Certificate {
 }
 
 impl Endpoint {
-    /// `None` if the member has no API server, or runs a version before 0.1.5.
+    /// `None` if the member has no API server.
     pub async fn of(client: &Client) -> anyhow::Result<Option<Endpoint>> {
         match client.query(Method::GET, "/apiserver/1.0/endpoint", ()).await {
             Ok(endpoint) => Ok(Some(endpoint)),
             Err(error) if error.code() == Some(404) => Ok(None),
             Err(error) => Err(error.into()),
         }
-    }
-
-    /// A server that presents this generated cluster certificate.
-    pub fn with_cluster_certificate(trust: String) -> Endpoint {
-        Endpoint { certificate: Certificate { names: vec![CLUSTER_NAME.to_owned()], trust }, ..Endpoint::default() }
     }
 
     /// The certificate for a client that asks for this name, if it is valid for the name.

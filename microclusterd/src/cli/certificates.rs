@@ -176,7 +176,7 @@ async fn rotate_signing_key(client: &Client) -> anyhow::Result<()> {
     match client.query::<()>(Method::POST, "/apiserver/1.0/signing-key", ()).await {
         Ok(()) => print("The API server has a new signing key. All service account tokens are revoked.\n"),
         Err(error) if error.code() == Some(404) => {
-            bail!("this member has no API server, or runs a version before 0.1.3; try another member")
+            bail!("this member has no API server; try another member")
         }
         Err(error) => Err(error.into()),
     }

@@ -26,7 +26,6 @@ use super::unresponsive;
 /// How long a member may take for one file.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const PROFILE_SECONDS_MAX: u64 = 60;
-const EVENTS_MAX: usize = 1_000;
 /// The directory that the archive unpacks to.
 const ROOT: &str = "microcluster-debug";
 
@@ -136,14 +135,6 @@ async fn of_member(client: Client, profile: Option<Duration>) -> Findings {
             for part in ["raft", "settings", "cluster_settings", "events"] {
                 findings.json(&format!("{part}.json"), Ok(&state[part]));
             }
-        }
-        // Before 0.1.4, these need a quorum, and only the status and the metrics describe Raft.
-        Err(error) if error.code() == Some(404) => {
-            findings.json("cluster_settings.json", client.cluster_settings().await);
-            findings.json("events.json", client.newest_events(EVENTS_MAX).await);
-            findings
-                .errors
-                .insert("raft.json".to_owned(), "that member or the contacted one is older than 0.1.4".to_owned());
         }
         Err(error) => findings.text("raft.json", Err(error)),
     }

@@ -1,6 +1,5 @@
 //! `microctl kubeconfig`: prints a kubeconfig with the API server's addresses and a credential.
 
-use std::fs;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -58,13 +57,13 @@ impl Arguments {
         let mut servers = Vec::new();
         for member in client.cluster_members().await? {
             if member.name.as_str() == status.name {
-                let cluster = cluster(context, &client, member.address, self.server.clone()).await?;
+                let cluster = cluster(&client, member.address, self.server.clone()).await?;
                 servers.insert(0, (member.name, cluster));
                 continue;
             }
             let other = client.target(member.name.clone()).timeout(MEMBER_TIMEOUT);
             // Members that do not answer get no context.
-            servers.extend(cluster(context, &other, member.address, None).await.map(|cluster| (member.name, cluster)));
+            servers.extend(cluster(&other, member.address, None).await.map(|cluster| (member.name, cluster)));
         }
         let (user, credential) = match &self.issuer {
             Some(name) => {
@@ -135,18 +134,16 @@ fn without_scheme(server: &str) -> Result<String, &'static str> {
 }
 
 /// How clients reach and verify the API server of a member. `server` overrides its address.
-async fn cluster(context: &Context, client: &Client, member: Address, server: Option<String>) -> anyhow::Result<Value> {
+async fn cluster(client: &Client, member: Address, server: Option<String>) -> anyhow::Result<Value> {
     let endpoint = Endpoint::of(client).await?;
-    let server = match server.or_else(|| endpoint.as_ref()?.advertised_address.clone()) {
+    let endpoint = endpoint.context("this member has no API server: start the daemon with --apiserver ADDRESS")?;
+    let server = match server.or_else(|| endpoint.advertised_address.clone()) {
         Some(server) => server,
         None => {
-            let listens = client.query(Method::GET, "/apiserver/1.0/address", ()).await;
-            let listens =
-                listens.context("this member has no API server: start the daemon with --apiserver ADDRESS")?;
+            let listens = client.query(Method::GET, "/apiserver/1.0/address", ()).await?;
             reachable_address(listens, member).to_string()
         }
     };
-    let endpoint = endpoint.map_or_else(|| endpoint_of_older_member(context), Ok)?;
     let host = server.rsplit_once(':').map_or(server.as_str(), |(host, _)| host).trim_matches(['[', ']']);
     let authority = STANDARD.encode(&endpoint.certificate.trust);
     let mut cluster = json!({"server": format!("https://{server}"), "certificate-authority-data": authority});
@@ -155,14 +152,6 @@ async fn cluster(context: &Context, client: &Client, member: Address, server: Op
         cluster["tls-server-name"] = name.into();
     }
     Ok(cluster)
-}
-
-/// Members before 0.1.5 do not describe their certificate.
-fn endpoint_of_older_member(context: &Context) -> anyhow::Result<Endpoint> {
-    let state_dir = context.local_dir().context("run this command on a member's machine with --state-dir DIR")?;
-    let path = state_dir.join("cluster.crt");
-    let certificate = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    Ok(Endpoint::with_cluster_certificate(certificate))
 }
 
 /// Where clients reach a server that `listens` on the machine of a member with this cluster address.

@@ -27,7 +27,6 @@ pub(super) async fn samples(client: &Client, members: &[MemberReport]) -> BTreeM
     for member in members.iter().filter(|member| member.member.status != MemberStatus::Unreachable) {
         let name = member.member.name.clone();
         let client = client.target(name.clone()).timeout(RESPONSE_TIMEOUT);
-        // A member of an earlier version has no metrics.
         calls.spawn(async move { Some((name, Sample::parse(&client.metrics().await.ok()?))) });
     }
     calls.join_all().await.into_iter().flatten().collect()

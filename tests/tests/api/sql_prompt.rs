@@ -4,9 +4,8 @@ use std::path::Path;
 use std::process::Stdio;
 
 use cluster_tests::{DEADLINE, Daemon, TestCluster, eventually, microctl, microctl_command};
-use microcluster::axum::routing::post;
-use microcluster::axum::{Json, Router, serve};
-use microcluster_client::{Client, Secret, SqlRequest};
+use microcluster::axum::{Router, serve};
+use microcluster_client::{Client, Secret};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
@@ -162,21 +161,11 @@ async fn ctrl_c_cancels_the_statement_and_its_transaction() {
 }
 
 #[tokio::test]
-async fn begin_fails_on_a_daemon_without_sessions() {
-    let cluster = TestCluster::start(1).await;
-    let (client, dir) = (cluster.any().client(), tempfile::tempdir().unwrap());
-    let sql = move |Json(request): Json<SqlRequest>| async move {
-        Json(json!({"metadata": client.sql(&request).await.unwrap()}))
-    };
+async fn the_prompt_rejects_a_daemon_without_sessions() {
+    let dir = tempfile::tempdir().unwrap();
     let listener = tokio::net::UnixListener::bind(dir.path().join("control.socket")).unwrap();
-    tokio::spawn(serve(listener, Router::new().route("/core/internal/sql", post(sql))).into_future());
-    let steps = [
-        ("BEGIN; CREATE TABLE t (a); INSERT INTO t VALUES ('kept'); COMMIT;", "", "sql> "),
-        ("BEGIN;", "0.1.9", "sql!> "),
-        ("DELETE FROM t;", "nothing runs", "sql!> "),
-        ("ROLLBACK;", "", "sql> "),
-        ("SELECT a FROM t;", "kept", "sql> "),
-    ];
+    tokio::spawn(serve(listener, Router::new().fallback(async |_: String| http::StatusCode::NOT_FOUND)).into_future());
+    let steps = [("SELECT 1;", "0.1.9 or later", "sql> "), ("BEGIN;", "0.1.9 or later", "sql!> ")];
     Prompt::open(dir.path()).await.run(&steps).await;
 }
 

@@ -93,7 +93,7 @@ pub(super) async fn warn_of_one_voter(client: &Client, members: &[MemberReport],
     if members.len() < MEMBERS_SAFE || voters >= MEMBERS_SAFE || !matches!(format, Format::Table | Format::Compact) {
         return;
     }
-    // Ignores errors, because daemons of earlier versions have no settings.
+    // Ignores errors, because the list must also work without a quorum.
     if let Ok(ClusterSettings { voters: 1, .. }) = client.cluster_settings().await {
         note(
             "Warning: the cluster is configured with one voter, so all writes fail if that member is down. For high \

@@ -39,9 +39,9 @@ pub(super) struct Caller(WhoAmI);
 /// GET `/session`
 pub(super) async fn session_show(State(console): State<Arc<Console>>) -> ApiResult<Session> {
     let client = console.client();
-    let (caller, routes) = tokio::try_join!(Caller::of(&client), permitted_routes(&client))?;
-    let may =
-        |route: &str| routes.as_ref().map_or(caller.is_admin_before_0_1_4(), |all| all.iter().any(|r| r == route));
+    let routes = client.query::<Vec<String>>(Method::GET, "/core/1.0/whoami/routes", ());
+    let (caller, routes) = tokio::try_join!(Caller::of(&client), routes)?;
+    let may = |route: &str| routes.iter().any(|permitted| permitted == route);
     let may = Permissions {
         add_members: may("POST /core/1.0/tokens"),
         remove_members: may("DELETE /core/1.0/cluster/{name}"),
@@ -58,14 +58,6 @@ pub(super) async fn session_show(State(console): State<Arc<Console>>) -> ApiResu
     Ok(Json(Session { user, groups, may, sql }))
 }
 
-/// `None` from a daemon before 0.1.4.
-async fn permitted_routes(client: &Client) -> Result<Option<Vec<String>>, Error> {
-    match client.query(Method::GET, "/core/1.0/whoami/routes", ()).await {
-        Err(error) if error.code() == Some(404) => Ok(None),
-        routes => routes.map(Some),
-    }
-}
-
 impl Caller {
     pub async fn of(client: &Client) -> Result<Caller, Error> {
         client.who_am_i().await.map(Caller)
@@ -73,7 +65,7 @@ impl Caller {
 
     /// Whether the caller's SQL can use all tables, including those of the cluster.
     pub fn is_unrestricted(&self) -> bool {
-        self.0.sql_unrestricted || self.0.sql.is_none() && self.is_admin_before_0_1_4()
+        self.0.sql_unrestricted
     }
 
     /// Whether one of the caller's SQL permissions names this table of the application.
@@ -88,11 +80,5 @@ impl Caller {
 
     fn patterns(&self) -> impl Iterator<Item = &TablePattern> {
         self.0.sql.iter().flat_map(|sql| sql.patterns())
-    }
-
-    /// Those versions do not report permissions. Of their callers, members and the control socket have no group, and a
-    /// user without a group cannot open the console.
-    fn is_admin_before_0_1_4(&self) -> bool {
-        self.0.groups.is_empty() || self.0.groups.iter().any(|group| group == "admins")
     }
 }

@@ -39,7 +39,7 @@ impl Endpoints {
         Endpoints { load_balancers: vec![address], ..Endpoints::default() }
     }
 
-    /// Replaces the members with those that the cluster has named. Versions before 0.1.4 name none.
+    /// Replaces the members with those that the cluster has named, if any.
     pub fn follow(&mut self, members: &[HostAddress]) {
         if members.is_empty() {
             return;

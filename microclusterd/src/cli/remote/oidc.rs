@@ -58,11 +58,6 @@ pub(super) async fn login(mut remote: Remote, way: &LoginFlags) -> anyhow::Resul
     }
     let client = client.bearer(tokens.id_token.clone());
     let user = client.who_am_i().await.context("the issuer signed you in, but the cluster did not accept the token")?;
-    if user.members.is_empty() {
-        // Before 0.1.4, only users in the groups of the Core API can learn the members.
-        let members = client.cluster_members().await.unwrap_or_default();
-        remote.endpoints.follow(&members.iter().map(|member| member.address.into()).collect::<Vec<_>>());
-    }
     remote.user.clone_from(&user.name);
     remote.store()?;
     tokens.store(&remote.dir)?;

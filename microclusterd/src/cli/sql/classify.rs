@@ -4,7 +4,7 @@ use std::fmt;
 
 use anyhow::bail;
 use microcluster_client::sql::statements;
-use microcluster_client::sql::tokens::{begins_with, tokens, unquoted};
+use microcluster_client::sql::tokens::{tokens, unquoted};
 use microcluster_db::internal::Pragma;
 
 /// The kind of a statement in a long text.
@@ -69,11 +69,6 @@ fn setting(statement: &str) -> Option<Setting> {
     Some(Setting { name: known.name, is_on: pragma.is_on()? })
 }
 
-/// Whether a statement keeps all existing rows and tables, as those of a dump do.
-pub(super) fn only_adds(statement: &str) -> bool {
-    [&["CREATE"][..], &["SELECT"], &["INSERT", "INTO"]].iter().any(|words| begins_with(statement, words))
-}
-
 /// Rejects commands of `sqlite3`, and statements with a NUL byte, where SQLite stops reading. The error names the line.
 pub(super) fn reject_invalid(statement: &str, line: usize) -> anyhow::Result<()> {
     if statement.starts_with('.') {
@@ -135,6 +130,8 @@ impl Completeness {
 
 #[cfg(test)]
 mod tests {
+    use microcluster_client::sql::tokens::begins_with;
+
     use super::*;
 
     #[test]
@@ -168,22 +165,6 @@ mod tests {
             "beginning",
         ] {
             assert_eq!(kind(text), Kind::Other, "{text}");
-        }
-    }
-
-    #[test]
-    fn statements_of_a_dump_only_add() {
-        for text in ["CREATE TABLE t (a);", "INSERT INTO t VALUES (1);"] {
-            assert!(only_adds(text), "{text}");
-        }
-        for text in [
-            "DROP TABLE t;",
-            "INSERT OR REPLACE INTO t VALUES (1);",
-            "REPLACE INTO t VALUES (1);",
-            "DELETE FROM t;",
-            "",
-        ] {
-            assert!(!only_adds(text), "{text}");
         }
     }
 

@@ -70,7 +70,7 @@ fn check(mut script: impl Read, file: Option<(File, u64)>, from_line: usize) -> 
         "cannot copy standard input to a temporary file; set TMPDIR, or redirect the input from a file";
     let is_copy = file.is_none();
     let (mut file, start) = file.map_or_else(|| tempfile::tempfile().map(|copy| (copy, 0)), Ok).context(NO_COPY)?;
-    let (mut chunker, mut part) = (Chunker::new(from_line, true), Vec::new());
+    let (mut chunker, mut part) = (Chunker::new(from_line), Vec::new());
     while script.by_ref().take(PART_BYTES).read_to_end(&mut part)? > 0 {
         if is_copy {
             file.write_all(&part).context(NO_COPY)?;
@@ -90,8 +90,6 @@ pub(super) struct Load {
     client: Client,
     form: Form,
     chunker: Chunker,
-    /// Whether the daemon supports chunks. Otherwise each chunk is an ordinary request.
-    has_chunks: bool,
     from_line: usize,
     /// The first line that is not loaded.
     next_line: usize,
@@ -104,20 +102,15 @@ pub(super) struct Load {
 
 impl Load {
     pub async fn begin(client: Client, form: Form, from_line: usize, file: Option<File>) -> anyhow::Result<Load> {
-        // A daemon of an earlier version rejects chunks, and so does a cluster during an upgrade.
-        let has_chunks = match client.sql_piece("SELECT 1").await {
-            Ok(_) => true,
-            Err(error) if error.code() == Some(400) => false,
-            Err(error) => return Err(error.into()),
-        };
+        // Fails immediately if the cluster is unavailable, whereas a chunk is retried for minutes.
+        client.sql_piece("SELECT 1").await?;
         tell("Loading in chunks of about 1 MiB, one transaction each.");
         let size =
             file.as_ref().and_then(|file| file.metadata().ok()).filter(|file| file.is_file()).map(|file| file.len());
         Ok(Load {
             client,
             form,
-            chunker: Chunker::new(from_line, has_chunks),
-            has_chunks,
+            chunker: Chunker::new(from_line),
             from_line,
             next_line: from_line,
             progress: Progress::new("loaded", size),
@@ -156,7 +149,7 @@ impl Load {
     async fn run_chunks(&mut self) -> anyhow::Result<()> {
         while let Some(chunk) = self.chunker.next().map_err(|error| anyhow!("{error}; {}", self.next_step()))? {
             // The daemon names every line but the first.
-            let sent = send(&self.client, &format!("\n{}", chunk.text), self.has_chunks).await;
+            let sent = send(&self.client, &format!("\n{}", chunk.text)).await;
             let results = sent.map_err(|error| self.failed(&error, &chunk))?;
             self.rows_affected += results.results.iter().flatten().map(|result| result.rows_affected).sum::<u64>();
             self.next_line = self.next_line.max(chunk.last_line() + 1);
@@ -210,11 +203,10 @@ impl Load {
 }
 
 /// Sends statements. Retries while the cluster answers 503, because rejected statements have changed nothing.
-async fn send(client: &Client, text: &str, is_chunk: bool) -> Result<SqlResults, Error> {
+async fn send(client: &Client, text: &str) -> Result<SqlResults, Error> {
     let begun = Instant::now();
     loop {
-        let sent = if is_chunk { client.sql_piece(text).await } else { client.sql(&SqlRequest::new(text)).await };
-        match sent {
+        match client.sql_piece(text).await {
             Err(error) if error.code() == Some(503) && begun.elapsed() < RETRIES_DURATION => {
                 tokio::time::sleep(error.retry_after().unwrap_or(RETRY_INTERVAL)).await;
             }

@@ -3,7 +3,7 @@
 use anyhow::bail;
 use microcluster_client::sql::{Span, Splitter};
 
-use super::classify::{Completeness, Kind, Setting, kind, only_adds, reject_invalid};
+use super::classify::{Completeness, Kind, Setting, kind, reject_invalid};
 
 /// A chunk with this many bytes ends at the end of its last line. Other clients can write between two chunks.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -21,8 +21,6 @@ pub(super) struct Chunker {
     chunk: Chunk,
     /// An earlier load has run the lines before this one.
     from_line: usize,
-    /// Whether a chunk can have settings. Otherwise foreign keys stay on.
-    has_settings: bool,
     /// The present settings that differ from the defaults.
     settings: Vec<Setting>,
     /// Statements that write the schema directly. They come last, because SQLite rejects writes to the tables behind a
@@ -45,10 +43,8 @@ pub(super) struct Chunk {
 }
 
 impl Chunker {
-    const LATER: &str = "only when all members of the cluster run this version";
-
     /// At the beginning of a text. The chunks leave out the statements before `from_line`.
-    pub fn new(from_line: usize, has_settings: bool) -> Self {
+    pub fn new(from_line: usize) -> Self {
         Chunker {
             splitter: Splitter::new(),
             text: Vec::new(),
@@ -56,7 +52,6 @@ impl Chunker {
             is_ended: false,
             chunk: Chunk::default(),
             from_line,
-            has_settings,
             settings: Vec::new(),
             schema: Chunk::default(),
             foreign_keys_were_off: false,
@@ -131,9 +126,6 @@ impl Chunker {
                 "line {line}: the script ends with ROLLBACK, because the tool that wrote it hit an error; rows may be \
                  missing"
             ),
-            Kind::Schema if !self.has_settings => {
-                bail!("line {line}: virtual tables in a dump can be loaded {}", Self::LATER)
-            }
             Kind::Schema => {
                 if self.schema.text.is_empty() {
                     self.schema.text.push_str("PRAGMA writable_schema=ON;");
@@ -147,21 +139,17 @@ impl Chunker {
             Kind::Setting(setting) => {
                 self.settings.retain(|known| known.name != setting.name);
                 if !setting.is_default() {
-                    self.foreign_keys_were_off |= self.has_settings && setting.name == "foreign_keys";
+                    self.foreign_keys_were_off |= setting.name == "foreign_keys";
                     self.settings.push(setting);
                 }
                 // The next chunks begin with the present settings. This chunk needs the change itself.
-                if self.has_settings && !self.chunk.text.is_empty() {
+                if !self.chunk.text.is_empty() {
                     self.chunk.add(text, line);
                 }
                 return Ok(None);
             }
             Kind::Other if line < self.from_line => return Ok(None),
             Kind::Other => {}
-        }
-        // With foreign keys on, the statement could also delete the rows that refer to removed rows.
-        if !self.has_settings && !self.settings.is_empty() && !only_adds(text) {
-            bail!("line {line}: this statement can run without foreign keys {}", Self::LATER);
         }
         let length = self.chunk.text.len();
         let is_new_line = line > self.chunk.last;
@@ -170,7 +158,7 @@ impl Chunker {
             bail!("line {line}: more than 16 MiB of statements on one line; put each on its own line");
         }
         let full = (is_too_long || length >= CHUNK_BYTES && is_new_line).then(|| std::mem::take(&mut self.chunk));
-        if self.chunk.text.is_empty() && self.has_settings {
+        if self.chunk.text.is_empty() {
             self.chunk.text.extend(self.settings.iter().map(Setting::to_string));
         }
         self.chunk.add(text, line);

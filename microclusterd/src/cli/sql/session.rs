@@ -84,14 +84,8 @@ impl Session {
         for (index, statement) in all.iter().enumerate() {
             let is_expected = unended.is_some_and(|unended| index <= unended);
             match self.execute(statement.text, is_expected).await {
-                Ok(Some(_)) if is_control(statement.text) => {}
-                Ok(Some(results)) => print_results(&results, form)?,
-                Ok(None) if is_expected => {
-                    bail!("transactions at the prompt need a daemon of version 0.1.9 or later; {FAILED}")
-                }
-                Ok(None) => {
-                    return print_results(&self.settings.run(&self.client, &input[statement.offset..]).await?, form);
-                }
+                Ok(_) if is_control(statement.text) => {}
+                Ok(results) => print_results(&results, form)?,
                 Err(error) if all.len() == 1 => return Err(error),
                 Err(error) => {
                     return Err(error.context(format!("stopped at statement {}, line {}", index + 1, statement.line)));
@@ -103,10 +97,7 @@ impl Session {
 
     /// Runs statements that neither begin nor end a transaction.
     pub async fn query(&mut self, sql: &str) -> anyhow::Result<SqlResults> {
-        match self.execute(sql, false).await? {
-            Some(results) => Ok(results),
-            None => self.settings.run(&self.client, sql).await,
-        }
+        self.execute(sql, false).await
     }
 
     /// Call this after each input, also an interrupted one.
@@ -124,13 +115,13 @@ impl Session {
         (self.token, self.is_lost) = (None, false);
     }
 
-    /// `None` if the daemon has no sessions. With `is_expected`, the next input is meant for a transaction.
-    async fn execute(&mut self, sql: &str, is_expected: bool) -> anyhow::Result<Option<SqlResults>> {
+    /// With `is_expected`, the next input is meant for a transaction.
+    async fn execute(&mut self, sql: &str, is_expected: bool) -> anyhow::Result<SqlResults> {
         let is_rollback = TransactionControl::parse(sql) == Some(TransactionControl::Rollback);
         if self.has_failed {
             self.has_failed = !is_rollback && (is_expected || !ends(sql));
             return match (is_rollback, self.has_failed) {
-                (true, _) => Ok(Some(SqlResults::default())),
+                (true, _) => Ok(SqlResults::default()),
                 (_, true) => Err(anyhow!(FAILED)),
                 _ => Err(anyhow!("the transaction had failed, and is rolled back instead of committed")),
             };
@@ -150,16 +141,13 @@ impl Session {
             outcome = Ok(SqlResults::default());
         }
         self.has_failed &= outcome.is_err() && !self.is_in_transaction;
-        if outcome.as_ref().is_err_and(|error| error.code() == Some(404)) && !was_open {
-            return Ok(None);
-        }
         // A failed input may not have reached its pragmas, so a new session applies them.
         self.is_lost |= self.settings.note(sql) && outcome.is_err() && !self.is_in_transaction;
-        outcome.map(Some).map_err(|error| {
+        outcome.map_err(|error| {
             let is_rolled_back = was_open && !self.is_in_transaction && !error.outcome_unknown();
             let error = match (error.code(), self.holder()) {
-                // From another member, which may be too old to forward the request.
                 (Some(404), Some(member)) => anyhow!("cannot reach {member}, which has the transaction"),
+                (Some(404), None) => anyhow!("the prompt needs a daemon of 0.1.9 or later; pass SQL as an argument"),
                 _ => hints::explain(error, sql),
             };
             match (self.has_failed, is_rolled_back) {

@@ -76,8 +76,6 @@ impl Survey {
         }
         let (steps, steps_error) = match steps {
             Ok(steps) => (steps, None),
-            // Before 0.1.8, a daemon reports no steps.
-            Err(error) if error.code() == Some(404) => (Vec::new(), None),
             Err(error) => (Vec::new(), Some(one_line(&error.into()))),
         };
         Survey { report, members, samples, probes, ending: Vec::new(), none_serves, steps, steps_error }
@@ -90,7 +88,7 @@ pub(in crate::cli) fn round_trip(result: &ProbeResult) -> Result<String, &str> {
         (Some(error), _) => Err(error),
         (None, Some(ms)) if ms < 10.0 => Ok(format!("{ms:.1} ms")),
         (None, Some(ms)) => Ok(format!("{ms:.0} ms")),
-        (None, None) => Ok("not measured before 0.1.4".to_owned()),
+        (None, None) => Ok("not measured".to_owned()),
     }
 }
 
@@ -105,19 +103,13 @@ async fn probes(client: &Client, members: &[MemberReport]) -> BTreeMap<Name, Mem
 }
 
 async fn probe(client: &Client) -> MemberProbe {
-    let ready = match client.probe().await {
+    let error = match client.probe().await {
         Ok(probe) => return probe,
-        // The best evidence before 0.1.4: a ready member has just completed a linearizable read through the leader.
-        Err(error) if error.code() == Some(404) => client.daemon_status().await.map(|status| status.ready),
-        Err(error) => Err(error),
+        Err(error) => error,
     };
-    let is_unavailable = ready.as_ref().is_err_and(|error| error.code() == Some(503));
+    let is_unavailable = error.code() == Some(503);
     let mut probe = MemberProbe::default();
-    probe.write.error = match ready {
-        Ok(true) => None,
-        Ok(false) => Some("it is not ready".to_owned()),
-        Err(error) => Some(one_line(&error.into())),
-    };
+    probe.write.error = Some(one_line(&error.into()));
     // A member that has stopped serving for its rebuild gives the reason only here.
     if is_unavailable && let Some(step) = client.timeout(LOOKUP_TIMEOUT).progress().await.unwrap_or_default().pop() {
         (probe.corruption, probe.rebuild_obstacle) = (step.damage, step.error);

@@ -11,7 +11,7 @@ pub(super) async fn warn_of_typos(client: &Client, user: &Name, groups: &[Name])
     if groups.iter().all(|group| BUILT_IN.contains(&group.as_str())) {
         return;
     }
-    // A cluster of an earlier version has no grants.
+    // Ignores errors, because this is only a hint.
     let grants = client.sql_grants().await.unwrap_or_default();
     let known: Vec<&str> = BUILT_IN.into_iter().chain(grants.iter().map(|grant| grant.group.as_str())).collect();
     for group in groups {

@@ -5,7 +5,7 @@ use super::*;
 
 /// All chunks of a text that comes in parts of `part` bytes.
 fn pieces(text: &[u8], part: usize, from_line: usize) -> anyhow::Result<Vec<Chunk>> {
-    let mut pieces = Chunker::new(from_line, true);
+    let mut pieces = Chunker::new(from_line);
     let mut found = Vec::new();
     for bytes in text.chunks(part) {
         pieces.push(bytes);
@@ -75,7 +75,7 @@ fn remembers_that_foreign_keys_were_off() {
     for (text, were_off) in
         [("PRAGMA foreign_keys=OFF; PRAGMA foreign_keys=ON;", true), ("PRAGMA foreign_keys=ON;", false)]
     {
-        let mut pieces = Chunker::new(1, true);
+        let mut pieces = Chunker::new(1);
         pieces.push(text.as_bytes());
         pieces.end();
         assert_eq!(pieces.next().unwrap(), None);
@@ -91,23 +91,4 @@ fn refusals_name_the_line() {
     assert!(refused(row.repeat(17).as_bytes()).starts_with("line 1: more than 16 MiB of statements on one line"));
     let open = format!("SELECT 1;\nSELECT '{}", "x;\n".repeat(REQUEST_BYTES_MAX / 2));
     assert!(refused(open.as_bytes()).starts_with("line 2: the statement that starts here is longer than 16 MiB"));
-}
-
-/// While a member has an earlier version.
-#[test]
-fn without_settings_a_piece_has_plain_statements_that_only_add() {
-    let run = |text: &str| {
-        let mut pieces = Chunker::new(1, false);
-        pieces.push(text.as_bytes());
-        pieces.end();
-        pieces.next().map(|chunk| (chunk.unwrap_or_default().text, pieces.foreign_keys_were_off()))
-    };
-    let dump = "PRAGMA foreign_keys=OFF;\nBEGIN;\nCREATE TABLE t (a);\nPRAGMA foreign_keys=OFF;\nINSERT INTO t VALUES (1);\nCOMMIT;\n";
-    assert_eq!(run(dump).unwrap(), ("CREATE TABLE t (a);\nINSERT INTO t VALUES (1);".to_owned(), false));
-    assert_eq!(run("DROP TABLE t;").unwrap().0, "DROP TABLE t;");
-    let refused = run("PRAGMA foreign_keys=OFF;\nDROP TABLE t;").unwrap_err().to_string();
-    assert!(
-        refused.starts_with("line 2: this statement can run without foreign keys only when all members"),
-        "{refused}"
-    );
 }

@@ -1,6 +1,6 @@
 //! Problems with the quorum, and with members that cannot reach each other.
 
-use microcluster_client::{MemberReport, MemberStatus, Name, Role, RunningStatement, StatementKind};
+use microcluster_client::{MemberReport, MemberStatus, Name, Role};
 
 use super::Problem;
 use crate::cli::status::evidence::Survey;
@@ -21,14 +21,10 @@ pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
         let (by, address) = (list(&report.not_reached_by), report.status.address.to_string());
         problems.push(Problem::NotReached { by, address });
     }
-    // Up to 0.1.7, a member that applies for long cannot complete the read that proves its quorum.
-    let is_applying =
-        |write: &RunningStatement| write.kind == StatementKind::Apply && write.member == report.status.name.as_str();
-    let is_only_busy = !lacks_majority(survey) && report.slow_writes.iter().any(is_applying);
     let without_data = || survey.members.iter().filter(|report| report.lacks_data);
     if blocks_majority(survey, without_data()) && !has_quorum(survey) {
         problems.push(Problem::MajorityWithoutData { members: list(without_data().map(|report| &report.member.name)) });
-    } else if !has_quorum(survey) && !is_only_busy && (!is_not_reached || unreachable(survey).next().is_some()) {
+    } else if !has_quorum(survey) && (!is_not_reached || unreachable(survey).next().is_some()) {
         let names = unreachable(survey).filter(|report| !report.lacks_data).map(|report| &report.member.name);
         let (running, down): (Vec<&Name>, Vec<&Name>) = names.partition(|name| is_reached(survey, name));
         let others_write =
@@ -129,7 +125,7 @@ mod tests {
         assert_eq!(found(&survey), [Problem::Unresponsive { member: "c3".into() }]);
         set_link(&mut survey, "c2", "c3", true);
         assert_eq!(found(&survey), [link("c1", "c3")]);
-        // A leader before 0.1.4 reports no links.
+        // A leader whose probe has failed reports no links.
         survey.probe_mut("c2").links.clear();
         assert_eq!(found(&survey), [Problem::UnresponsiveHere { member: "c3".into() }]);
     }
