@@ -7,7 +7,7 @@ use std::process::Command;
 /// Version 0.1.13.
 pub const PREVIOUS_RELEASE: &str = "f2af619";
 /// The last version below the version floor.
-pub const VERSION_0_1_4: &str = "1267e06";
+pub const VERSION_0_1_12: &str = "735678b";
 
 /// The path of a released binary. It is built once, unless `MICROCLUSTER_BINARIES_<commit>` names a directory with it.
 pub fn released_program(commit: &str, package: &str, program: &str) -> PathBuf {
