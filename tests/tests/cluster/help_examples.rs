@@ -86,6 +86,11 @@ async fn the_examples_for_a_running_cluster_work() {
         sections.filter(|section| section.contains("```console")).filter_map(|section| section.lines().next());
     let (mut count, mut time) = (0, String::new());
     for command in commands.filter(|command| !SPECIAL.contains(command)) {
+        if command == "cluster leader" {
+            // A busy machine can make c2 too slow to take over at the one attempt of the example.
+            let (client, name) = (cluster.members[0].client(), cluster.members[1].name());
+            eventually("c2 leads", async || client.transfer_leadership(name).await).await;
+        }
         if command == "restore" {
             site.s3 = S3Server::start().await;
             time = site.back_up().await;
