@@ -5,8 +5,6 @@ use std::ops::Bound;
 
 use rusqlite::{Connection, Row};
 
-use super::triggers::Names;
-
 pub(super) struct SchemaIndex<'a> {
     pub connection: &'a Connection,
     /// The tables and views, by their names in lower case.
@@ -59,10 +57,10 @@ impl<'a> SchemaIndex<'a> {
     }
 
     /// The SQL of a feed's own tables and triggers, by name.
-    pub fn objects_of(&self, names: &Names) -> BTreeMap<String, String> {
-        let tables = [&names.changes, &names.notes].into_iter().filter_map(|name| self.feed_tables.get_key_value(name));
-        let triggers = self.feed_triggers.range::<String, _>((Bound::Included(&names.prefix), Bound::Unbounded));
-        let triggers = triggers.take_while(|(name, _)| name.starts_with(&names.prefix));
+    pub fn objects_of(&self, tables: [&String; 2], trigger_prefix: &str) -> BTreeMap<String, String> {
+        let tables = tables.into_iter().filter_map(|name| self.feed_tables.get_key_value(name));
+        let triggers = self.feed_triggers.range::<str, _>((Bound::Included(trigger_prefix), Bound::Unbounded));
+        let triggers = triggers.take_while(|(name, _)| name.starts_with(trigger_prefix));
         tables.chain(triggers).map(|(name, sql)| (name.clone(), sql.clone())).collect()
     }
 }

@@ -55,7 +55,7 @@ pub(super) fn plan(
 ) -> Result<Option<String>, FeedError> {
     let refused = |table: &str, source| FeedError { feed: feed.to_owned(), table: table.to_owned(), source };
     let names = Names::new(feed);
-    let objects = index.objects_of(&names);
+    let objects = index.objects_of([&names.changes, &names.notes], &names.prefix);
     let wanted = Stamp { schema, form: FORM };
     let (mut steps, mut known) = (Vec::new(), Vec::new());
     let mut expected = HashSet::new();
