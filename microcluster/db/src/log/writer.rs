@@ -263,8 +263,8 @@ impl Writer {
                 Tail { segment, file, last_write: 0, position: 0, allocated: 0 }
             }
         };
-        let name = segment_name(tail.segment);
-        let io = |action| LogError::io(action, storage.path(&name));
+        let segment = tail.segment;
+        let io = |action| move |error| LogError::io(action, storage.path(&segment_name(segment)))(error);
         let bytes = self.group.finish(self.last_group + 1);
         let end = tail.position + bytes.len() as u64;
         if end > tail.allocated {
