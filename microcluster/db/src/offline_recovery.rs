@@ -255,7 +255,7 @@ impl Draft {
                 "INSERT INTO microcluster_recovery(log_index, term, node, nonce) VALUES (?1, ?2, ?3, ?4)",
                 [index, mark.term, node_id, mark.nonce].map(u64::cast_signed),
             )?;
-            put_position(&connection, &Position { last_applied: Some(log_id), membership })?;
+            put_position(&connection, &Position { last_applied: Some(log_id), membership: membership.into() })?;
             connection.execute_batch("COMMIT")?;
             connection.close().map_err(|(_, error)| error)?;
             Ok(())

@@ -379,7 +379,7 @@ impl Applier {
         for entry in entries {
             position.last_applied = Some(entry.log_id);
             if let EntryPayload::Membership(membership) = &entry.payload {
-                position.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+                position.membership = StoredMembership::new(Some(entry.log_id), membership.clone()).into();
             }
         }
         position

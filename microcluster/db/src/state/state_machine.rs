@@ -195,7 +195,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let position = self.writer.position().await.map_err(with_causes)?;
-        Ok((position.last_applied, position.membership))
+        Ok((position.last_applied, Arc::unwrap_or_clone(position.membership)))
     }
 
     async fn apply<S>(&mut self, mut committed: S) -> io::Result<()>
@@ -249,7 +249,8 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let synced = self.sync().await.map_err(with_causes)?;
         // The state may have moved on since the sync, but the log may be purged only up to the synced index.
-        let meta = SnapshotMeta { last_log_id: synced.last_applied, last_membership: synced.membership };
+        let meta =
+            SnapshotMeta { last_log_id: synced.last_applied, last_membership: Arc::unwrap_or_clone(synced.membership) };
         Ok(Snapshot { meta, ..self.own().await? })
     }
 }

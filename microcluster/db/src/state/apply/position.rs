@@ -1,5 +1,7 @@
 //! The last applied log position, which is stored in the state file.
 
+use std::sync::Arc;
+
 use rusqlite::{Connection, OptionalExtension};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -28,7 +30,8 @@ const PUT_POSITION: &str = "INSERT OR REPLACE INTO microcluster_raft(id, format,
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Position {
     pub last_applied: Option<LogId>,
-    pub membership: StoredMembership,
+    /// Shared, because the position is copied and compared for each entry.
+    pub membership: Arc<StoredMembership>,
 }
 
 /// Reads the position of the state behind `connection`.
@@ -41,7 +44,7 @@ pub(crate) fn read_position(connection: &Connection) -> Result<Position, ApplyEr
     match row {
         None => Ok(Position::default()),
         Some((FORMAT, last_applied, membership)) => {
-            Ok(Position { last_applied: decode(&last_applied)?, membership: decode(&membership)? })
+            Ok(Position { last_applied: decode(&last_applied)?, membership: Arc::new(decode(&membership)?) })
         }
         Some((found, ..)) => Err(ApplyError::Format { found }),
     }
@@ -61,7 +64,7 @@ pub(crate) fn put_position(connection: &Connection, position: &Position) -> Resu
     let index = position.last_applied.map_or(0, |log_id| log_id.index);
     connection.execute(
         PUT_POSITION,
-        (FORMAT, index.cast_signed(), encode(&position.last_applied)?, encode(&position.membership)?),
+        (FORMAT, index.cast_signed(), encode(&position.last_applied)?, encode(&*position.membership)?),
     )?;
     Ok(())
 }
@@ -69,7 +72,7 @@ pub(crate) fn put_position(connection: &Connection, position: &Position) -> Resu
 /// Writes the new position in the open transaction, and the membership only if it has changed.
 pub(super) fn write_position(executor: &Executor, before: &Position, position: &Position) -> Result<(), ApplyError> {
     let index = position.last_applied.map_or(0, |log_id| log_id.index);
-    if position.membership == before.membership {
+    if Arc::ptr_eq(&position.membership, &before.membership) {
         let updated = executor.engine_execute(
             "UPDATE microcluster_raft SET applied_index = ?1, last_applied = ?2",
             (index.cast_signed(), encode(&position.last_applied)?),
@@ -80,7 +83,7 @@ pub(super) fn write_position(executor: &Executor, before: &Position, position: &
     }
     executor.engine_execute(
         PUT_POSITION,
-        (FORMAT, index.cast_signed(), encode(&position.last_applied)?, encode(&position.membership)?),
+        (FORMAT, index.cast_signed(), encode(&position.last_applied)?, encode(&*position.membership)?),
     )?;
     Ok(())
 }

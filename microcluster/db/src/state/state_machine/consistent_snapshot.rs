@@ -118,7 +118,7 @@ impl PinnedSnapshot {
 
     /// openraft's description of the snapshot.
     pub fn meta(&self) -> SnapshotMeta {
-        SnapshotMeta { last_log_id: self.position.last_applied, last_membership: self.position.membership.clone() }
+        SnapshotMeta { last_log_id: self.position.last_applied, last_membership: (*self.position.membership).clone() }
     }
 
     /// For installing hooks.
