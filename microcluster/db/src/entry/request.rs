@@ -347,8 +347,10 @@ impl Batch {
     }
 
     fn encode_after(&self, header: &[u8]) -> Result<Command, postcard::Error> {
+        let mut bytes = Vec::with_capacity(header.len() + self.requests.iter().map(Request::size).sum::<usize>());
+        bytes.extend_from_slice(header);
         // Without spare capacity, because the log's cache keeps the buffer.
-        Ok(Command(Bytes::from(postcard::to_extend(self, header.to_vec())?.into_boxed_slice())))
+        Ok(Command(Bytes::from(postcard::to_extend(self, bytes)?.into_boxed_slice())))
     }
 
     /// Decodes the requests of a log entry.

@@ -27,7 +27,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rusqlite::config::DbConfig;
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::{CachedStatement, Connection, OpenFlags};
 
 use super::authorizer::{Guard, Mode};
 use super::determinism::{self, Environment, Hazard, UnlistedUse, clock, with_clock_in_checks};
@@ -77,6 +77,8 @@ pub(crate) struct Executor {
     cache_size: CacheSize,
     /// The random start of privileged statements, so that the text of a user never matches them in the statement cache.
     nonce: String,
+    /// The nonce, followed by the last of the database's own statements. Its buffer is reused.
+    cache_key: RefCell<String>,
     /// A statement has changed the schema since [`Executor::take_schema_changed`].
     schema_changed: Cell<bool>,
     notes: WriteNotes,
@@ -144,6 +146,7 @@ impl Executor {
             rules: Cell::new(Rules::Bounded),
             request_state: RefCell::default(),
             cache_size: CacheSize::default(),
+            cache_key: RefCell::new(nonce.clone()),
             nonce,
             schema_changed: Cell::new(false),
             notes: WriteNotes::default(),
@@ -170,7 +173,7 @@ impl Executor {
 
     /// Runs one of the database's own statements.
     pub fn engine_execute(&self, sql: &str, parameters: impl rusqlite::Params) -> rusqlite::Result<usize> {
-        self.work.aside(|| self.engine().prepare_cached(&self.privileged(sql))?.execute(parameters))
+        self.work.aside(|| self.engine_statement(sql)?.execute(parameters))
     }
 
     /// Maps the first row of one of the database's own queries.
@@ -180,7 +183,14 @@ impl Executor {
         parameters: impl rusqlite::Params,
         map: impl FnOnce(&rusqlite::Row<'_>) -> rusqlite::Result<T>,
     ) -> rusqlite::Result<T> {
-        self.work.aside(|| self.engine().prepare_cached(&self.privileged(sql))?.query_row(parameters, map))
+        self.work.aside(|| self.engine_statement(sql)?.query_row(parameters, map))
+    }
+
+    fn engine_statement(&self, sql: &str) -> rusqlite::Result<CachedStatement<'_>> {
+        let mut key = self.cache_key.borrow_mut();
+        key.truncate(self.nonce.len());
+        key.push_str(sql);
+        self.engine().prepare_cached(&key)
     }
 
     /// The text of one of the database's own statements in the statement cache.
@@ -257,7 +267,7 @@ impl Executor {
         let allocated = operation::allocated_bytes();
         let (seed, streams) = request.randomness();
         self.environment.begin_request(request.time_ms, seed, streams);
-        self.rowids_after.take();
+        self.rowids_after.borrow_mut().clear();
         self.begin_work(request.scope);
         if self.reserved.borrow().is_none() {
             let reserved = reserved_names::reserved(self.engine(), self.rules.get())?;

@@ -11,7 +11,7 @@
 //! request. The timestamps come from several members' clocks, and one incorrect clock must not expire sessions with
 //! requests in flight.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
@@ -49,14 +49,14 @@ struct OriginOutcomes {
 /// All sessions, in memory; [`Deduplication::save`] brings what changed into the open transaction.
 #[derive(Debug, Default)]
 pub(crate) struct Deduplication {
-    sessions: HashMap<u64, OriginOutcomes>,
+    sessions: BTreeMap<u64, OriginOutcomes>,
     changed: BTreeSet<u64>,
 }
 
 impl Deduplication {
     /// Reads the sessions from their table.
     pub fn load(connection: &Connection) -> rusqlite::Result<Deduplication> {
-        let mut sessions = HashMap::new();
+        let mut sessions = BTreeMap::new();
         let mut statement = connection.prepare("SELECT origin, state FROM microcluster_sessions")?;
         let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {
