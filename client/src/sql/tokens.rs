@@ -63,6 +63,12 @@ impl<'a> Iterator for Tokens<'a> {
     fn next(&mut self) -> Option<(usize, &'a str)> {
         loop {
             let rest = &self.text[self.at..];
+            // Most callers need only the keyword with which a statement starts.
+            if rest.as_bytes().first()?.is_ascii_alphabetic() {
+                let (at, word) = (self.at, &rest[..word_length(rest)]);
+                self.at += word.len();
+                return Some((at, word));
+            }
             // For SQLite, a NUL ends the text.
             let first = rest.chars().next().filter(|first| *first != '\0')?;
             let length = token_length(rest, first).clamp(first.len_utf8(), rest.len());
@@ -89,9 +95,14 @@ fn token_length(text: &str, first: char) -> usize {
         '?' => 1 + after.bytes().take_while(u8::is_ascii_digit).count(),
         ':' | '@' | '$' => 1 + name_length(after),
         BYTE_ORDER_MARK => first.len_utf8(),
-        c if is_part_of_name(c) => text.find(|c| !is_part_of_name(c)).unwrap_or(text.len()),
+        c if is_part_of_name(c) => word_length(text),
         _ => first.len_utf8(),
     }
+}
+
+/// Needs no decoding, because no byte of a longer character is ASCII.
+fn word_length(text: &str) -> usize {
+    text.bytes().position(|byte| !byte.is_ascii_alphabetic() && !is_part_of_name(byte.into())).unwrap_or(text.len())
 }
 
 fn is_part_of_name(c: char) -> bool {

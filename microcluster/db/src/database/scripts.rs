@@ -4,7 +4,7 @@ use microcluster_client::sql::statements;
 
 use super::submit::check_effect;
 use super::{Consistency, Database, WriteForm};
-use crate::entry::{Error, QueryResult, REQUEST_BYTES_MAX, Statement, Value, places};
+use crate::entry::{Body, Error, QueryResult, REQUEST_BYTES_MAX, Statement, Value, places};
 use crate::sql::{Verb, contains, tokens};
 use crate::state::Read;
 use crate::state::reads::local_queries;
@@ -24,13 +24,19 @@ impl Database {
         consistency: Consistency,
     ) -> Result<Vec<QueryResult>, Error> {
         let sql = without_end(sql)?;
+        let verb = Verb::of(sql);
+        // One statement that changes rows needs neither the checks nor the splitting below.
+        if verb.changes_rows() && !parameters.is_empty() && is_single(sql) && !self.internal().is_read_only() {
+            let body = Body::Statements([Statement { sql: sql.to_owned(), parameters }].into());
+            return Ok(Box::pin(self.submit(body, None)).await?.1);
+        }
         check_effect(std::iter::once(sql))?;
         if !parameters.is_empty()
             && let Some(parts) = parts(sql, &parameters)?
         {
             return self.internal().write(parts, WriteForm::Parts.into()).await;
         }
-        if !Verb::of(sql).writes() {
+        if !verb.writes() {
             self.reach(consistency).await?;
             let values = parameters.clone();
             let read = if self.internal().is_restricted() {
@@ -74,9 +80,14 @@ pub fn written_rows<'a>(texts: impl IntoIterator<Item = &'a str> + Clone) -> Vec
     texts.into_iter().flat_map(statements).map(|statement| Verb::of(statement.text).changes_rows()).collect()
 }
 
+/// Whether the text certainly has at most one statement.
+fn is_single(sql: &str) -> bool {
+    !sql.trim_end_matches([';', ' ', '\n']).contains(';')
+}
+
 /// The statements of a text, each with its values; `None` for a single statement.
 pub(super) fn parts(sql: &str, values: &[Value]) -> Result<Option<Vec<Statement>>, Error> {
-    if !sql.trim_end_matches([';', ' ', '\n']).contains(';') {
+    if is_single(sql) {
         return Ok(None);
     }
     let mut parts = Vec::new();

@@ -8,7 +8,7 @@ use super::rows::{Queried, query};
 use super::virtual_tables::schema_row;
 use super::{Collected, Executor, Stop, time_zones};
 use crate::entry::{Body, Failure, QueryResult, RESULT_BYTES_MAX, Request, Scope, Statement, Value};
-use crate::sql::{Script, begins_with, lacks_statement, names_last_write, prepare_one, tokens};
+use crate::sql::{Script, Verb, begins_with, lacks_statement, names_last_write, prepare_one, tokens};
 use crate::state::Rules;
 use crate::state::execution::authorizer::NO_LAST_WRITE;
 use crate::state::execution::replay::Rejection;
@@ -85,7 +85,8 @@ impl Executor {
         collected: &mut Collected,
     ) -> Result<bool, Stop> {
         let is_planned_by_time = self.environment.is_time_read();
-        let next = match self.before_run(&statement.sql) {
+        let verb = Verb::of(&statement.sql);
+        let next = match self.before_run(&statement.sql, verb) {
             Ok(next) => next,
             Err(stop) => {
                 // A cached statement would not be rejected again.
@@ -99,7 +100,7 @@ impl Executor {
             Ok(())
         } else {
             self.run_one(&mut prepared, &statement.parameters, collected)
-                .and_then(|()| self.check_temporary(&prepared, &statement.sql))
+                .and_then(|()| self.check_temporary(&prepared, verb))
                 .map(|()| self.check_rebuild(&statement.sql))
         };
         // SQLite may have compiled the statement again before it ran.
@@ -170,7 +171,8 @@ impl Executor {
             }
             Err(error) => return Err(error.into()),
         };
-        if matches!(self.before_run(script.sql())?, Next::Done) {
+        let verb = Verb::of(script.sql());
+        if matches!(self.before_run(script.sql(), verb)?, Next::Done) {
             collected.add(NOTHING);
             return Ok(true);
         }
@@ -178,7 +180,7 @@ impl Executor {
         let ran = self.run_one(&mut prepared, &[], collected);
         self.note_hazard(script.sql());
         ran?;
-        self.check_temporary(&prepared, script.sql())?;
+        self.check_temporary(&prepared, verb)?;
         self.check_rebuild(script.sql());
         self.request_state.borrow_mut().has_written |= !prepared.readonly();
         let touched = self.end_without_change(version)?.unwrap_or_else(|| self.end_compiling());
@@ -188,7 +190,7 @@ impl Executor {
     }
 
     /// Checks a compiled statement before it runs, and carries out a directive.
-    fn before_run(&self, sql: &str) -> Result<Next, Stop> {
+    fn before_run(&self, sql: &str, verb: Verb) -> Result<Next, Stop> {
         self.check_text(sql)?;
         if self.rules.get() == Rules::First {
             return Ok(Next::Run);
@@ -198,7 +200,9 @@ impl Executor {
             self.carry_out(directive, sql)?;
             return Ok(Next::Done);
         }
-        time_zones::check_definition(sql)?;
+        if verb == Verb::Define {
+            time_zones::check_definition(sql)?;
+        }
         self.note_old_orphans(sql)?;
         self.find_cascade(sql);
         if self.request_state.borrow().is_unordered && is_replacing(sql) {

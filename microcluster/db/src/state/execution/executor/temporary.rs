@@ -11,8 +11,8 @@ use crate::state::Rules;
 impl Executor {
     /// Checks the temporary objects after a statement. It does not rely on the authorizer, which sees neither a cached
     /// statement nor the new name of a table.
-    pub(super) fn check_temporary(&self, prepared: &Statement<'_>, sql: &str) -> Result<(), Stop> {
-        let may_define = !prepared.readonly() && !Verb::of(sql).changes_rows();
+    pub(super) fn check_temporary(&self, prepared: &Statement<'_>, verb: Verb) -> Result<(), Stop> {
+        let may_define = !prepared.readonly() && !verb.changes_rows();
         if !may_define || self.connection.transaction_state(Some("temp"))? != TransactionState::Write {
             return Ok(());
         }
