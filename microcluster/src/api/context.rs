@@ -49,18 +49,18 @@ pub(crate) struct RequestId {
 pub(super) struct SqlClient {
     method: Method,
     uri: Uri,
-    peer: Peer,
+    peer: Arc<str>,
     user: Option<Arc<Credential>>,
     /// The user of a request that another member has forwarded.
     forwarded_for: Option<String>,
 }
 
 impl SqlClient {
-    pub fn of(request: &Request) -> SqlClient {
-        let context = request.extensions().get::<RequestContext>();
-        let peer = context.map_or(Peer::Unknown, |context| context.connection.peer);
-        let user = context.and_then(|context| context.user.clone());
-        let forwarded_for = match context.and_then(|context| context.caller.as_ref()) {
+    const PATH_BYTES_MAX: usize = 100;
+
+    pub fn of(context: &RequestContext, request: &Request) -> SqlClient {
+        let (peer, user) = (Arc::clone(&context.connection.peer_name), context.user.clone());
+        let forwarded_for = match &context.caller {
             Some(Caller::User(caller)) if user.is_none() => Some(caller.full_name().to_owned()),
             _ => None,
         };
@@ -70,9 +70,11 @@ impl SqlClient {
 
 impl fmt::Display for SqlClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {:.100} from {}", self.method, self.uri.path(), self.peer)?;
-        self.forwarded_for.iter().try_for_each(|name| write!(f, " as {name}"))?;
-        self.user.as_ref().map_or(Ok(()), |credential| write!(f, " as {}", credential.user.full_name()))
+        let path = self.uri.path();
+        let path = (0..=path.len().min(SqlClient::PATH_BYTES_MAX)).rev().find_map(|end| path.get(..end)).unwrap_or("");
+        [self.method.as_str(), " ", path, " from ", &self.peer].into_iter().try_for_each(|part| f.write_str(part))?;
+        let user = self.user.as_ref().map(|credential| credential.user.full_name()).or(self.forwarded_for.as_deref());
+        user.map_or(Ok(()), |name| write!(f, " as {name}"))
     }
 }
 

@@ -345,6 +345,7 @@ mod tests {
             certificate: None,
             chain: Default::default(),
             peer: Peer::Unknown,
+            peer_name: Arc::default(),
             body_timeout: Duration::from_millis(500),
             stream_owner: Default::default(),
             user: Default::default(),

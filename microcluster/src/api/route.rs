@@ -57,6 +57,8 @@ pub(crate) struct Connection {
     pub chain: ClientCertificates,
     /// The client, for the log.
     pub peer: Peer,
+    /// The same as text. The description of each write contains it.
+    pub peer_name: Arc<str>,
     /// How long the body of a request may take.
     pub body_timeout: Duration,
     /// Gets the stream back after a websocket.

@@ -131,6 +131,7 @@ fn connection(server: &Server, listener: ListenerKind, peer: Peer, slot: &Arc<Sl
         certificate: None,
         chain: ClientCertificates::default(),
         peer,
+        peer_name: peer.to_string().into(),
         body_timeout: server.limits.body,
         stream_owner: StreamOwner::default(),
         user: ConnectionUser::default(),

@@ -1,5 +1,6 @@
 //! The caller of a write: its permissions, its deadlines, and how operators recognise it.
 
+use std::fmt::Write;
 use std::sync::Arc;
 
 use super::authorization::revoked;
@@ -96,5 +97,11 @@ pub fn periodic<F: Future>(work: F) -> impl Future<Output = F::Output> {
 
 /// The description of the current task's requester, or an empty string.
 pub(crate) fn client() -> String {
-    Requester::current(|requester| requester.description.as_ref().map(ToString::to_string)).unwrap_or_default()
+    /// Enough for most descriptions, so that the string need not grow.
+    const CAPACITY: usize = 96;
+    let describe = |requester: &Requester| {
+        let (description, mut text) = (requester.description.as_ref()?, String::with_capacity(CAPACITY));
+        write!(text, "{description}").ok().map(|()| text)
+    };
+    Requester::current(describe).unwrap_or_default()
 }

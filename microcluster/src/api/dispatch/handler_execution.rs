@@ -39,7 +39,11 @@ pub(super) async fn run(
         Err(e) => return e.into_response(),
     };
     let mut scope = RequestScope {
-        requester: Requester { key, description: Some(Arc::new(SqlClient::of(request))), ..Requester::default() },
+        requester: Requester {
+            key,
+            description: Some(Arc::new(SqlClient::of(context, request))),
+            ..Requester::default()
+        },
         memory: metered.as_ref().map(|metered| metered.memory.clone()),
         grant: Grant { slot: Some(Arc::new(Mutex::new(slot))), revocation: None },
     };
