@@ -125,7 +125,7 @@ impl Flags {
     }
 
     fn values(&self, name: &str) -> impl Iterator<Item = &str> {
-        let pairs = self.0.query().unwrap_or_default().split('&');
+        let pairs = self.0.query().into_iter().flat_map(|query| query.split('&'));
         pairs.filter_map(|pair| pair.split_once('=')).filter(move |(key, _)| *key == name).map(|(_, value)| value)
     }
 }

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{DefaultBodyLimit, Request};
+use futures_util::{StreamExt, stream};
 use http::StatusCode;
 use http::header::EXPECT;
-use http_body_util::{BodyExt, LengthLimitError, Limited};
+use http_body_util::{BodyExt, BodyStream, LengthLimitError, Limited, StreamBody};
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::oneshot;
 
@@ -75,7 +76,7 @@ fn bounds(context: &RequestContext) -> (Duration, usize) {
 
 async fn read_within((timeout, bytes_max): (Duration, usize), body: Body) -> Result<Bytes, Error> {
     // A short body usually arrives with the head, and hyper hands it over after the first poll. It needs no timer.
-    let (mut collected, mut polls) = (pin!(body.collect()), 0);
+    let (mut collected, mut polls) = (pin!(collect(body)), 0);
     let arrived = poll_fn(|context| {
         polls += 1;
         match collected.as_mut().poll(context) {
@@ -92,7 +93,7 @@ async fn read_within((timeout, bytes_max): (Duration, usize), body: Body) -> Res
         None => Box::pin(tokio::time::timeout(timeout, collected)).await,
     };
     match body {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Ok(body)) => Ok(body),
         Ok(Err(e)) if is_over_limit(&e) => Err(too_large(bytes_max)),
         Ok(Err(e)) => Err(Error::bad_request("the request body is truncated").caused_by(e)),
         Err(_) => {
@@ -100,6 +101,17 @@ async fn read_within((timeout, bytes_max): (Duration, usize), body: Body) -> Res
             Err(Error::new(StatusCode::REQUEST_TIMEOUT, late))
         }
     }
+}
+
+/// Needs no list of chunks for a body that arrives in one.
+async fn collect(mut body: Body) -> Result<Bytes, axum::Error> {
+    let Some(first) = body.frame().await.transpose()? else { return Ok(Bytes::new()) };
+    let first = first.into_data().unwrap_or_default();
+    let Some(second) = body.frame().await.transpose()? else { return Ok(first) };
+    let all = Box::pin(BodyExt::collect(StreamBody::new(
+        stream::iter([Ok(Frame::data(first)), Ok(second)]).chain(BodyStream::new(body)),
+    )));
+    Ok(all.await?.to_bytes())
 }
 
 /// The answer to a body over its bound.
@@ -200,6 +212,13 @@ mod tests {
         Request::new(Body::from_stream(futures_util::stream::iter(
             body.split(' ').map(|part| Ok::<_, std::io::Error>(Bytes::from(part))),
         )))
+    }
+
+    #[tokio::test]
+    async fn a_body_is_read_whole_from_any_number_of_chunks() {
+        for (body, text) in [(Body::empty(), ""), (Body::from("a"), "a"), (request("a b c").into_body(), "abc")] {
+            assert_eq!(collect(body).await.unwrap(), text);
+        }
     }
 
     #[tokio::test]
