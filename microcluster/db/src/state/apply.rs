@@ -1,11 +1,13 @@
 //! Applies committed log entries to the state file. All pending entries share one SQLite transaction, which also
-//! records the last applied log id. Each request runs in a savepoint, or in its own transaction (`isolated`). The
-//! leader has usually executed the requests already, and only commits them (`execute_first`).
+//! records the last applied log id. A request that fails is undone by a savepoint (`savepoint_policy`), or runs in its
+//! own transaction (`isolated`). The leader has usually executed the requests already, and only commits them
+//! (`execute_first`).
 
 mod deferred_keys;
 mod execute_first;
 mod isolated;
 mod position;
+mod savepoint_policy;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +32,7 @@ use crate::support::errors::chain;
 use execute_first::Pending;
 use isolated::catch_panic;
 use position::{FORMAT, TABLE as POSITION_TABLE, write_position};
+use savepoint_policy::SavepointPolicy;
 
 pub(crate) use deferred_keys::DeferredKeys;
 pub use deferred_keys::KEY_PROBE_TABLE;
@@ -84,6 +87,7 @@ pub(crate) struct Applier {
     sessions: Deduplication,
     position: Position,
     deferred_keys: DeferredKeys,
+    savepoints: SavepointPolicy,
     /// The request that rolled back its group's transaction, and its failure.
     group_ended_by: Option<(RequestId, Failure)>,
     is_reopened: bool,
@@ -120,6 +124,7 @@ impl Applier {
             sessions,
             position,
             deferred_keys,
+            savepoints: SavepointPolicy::default(),
             group_ended_by: None,
             is_reopened: false,
             needs_reopening: false,
@@ -196,6 +201,12 @@ impl Applier {
         {
             match catch_panic(|| self.apply_together(&decoded)) {
                 Ok(Some(answers)) => return Ok(answers),
+                // The second run has all savepoints, so there is no third.
+                Ok(None) if self.savepoints.needs_rerun() => {
+                    self.roll_back()?;
+                    drop(decoded);
+                    return self.run_entries(entries);
+                }
                 Ok(None) => self.roll_back()?,
                 Err(error) if operation::is_stopped() => return Err(error),
                 // `apply_alone` finds out which request is to blame, if any.
@@ -228,11 +239,12 @@ impl Applier {
     /// Applies all entries in one transaction. `None` if a request needs a transaction of its own.
     fn apply_together(&mut self, decoded: &[Decoded<'_>]) -> Result<Option<Vec<CompletedWrite>>, ApplyError> {
         let mut answers = Vec::with_capacity(decoded.len());
+        self.savepoints.begin_transaction();
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
         for decoded in decoded {
             let mut place = decoded.start();
             for request in &decoded.requests {
-                let Some(outcome) = self.apply_in_savepoint(request, place)? else { return Ok(None) };
+                let Some(outcome) = self.apply_shared(request, place)? else { return Ok(None) };
                 if !self.may_continue()? {
                     return Ok(None);
                 }
@@ -252,8 +264,8 @@ impl Applier {
         Ok(!self.needs_reopening && self.deferred_keys.are_satisfied(&self.executor)?)
     }
 
-    /// Applies one request in a savepoint. `None` if it needs a transaction of its own.
-    fn apply_in_savepoint(&mut self, request: &Request, place: Place) -> Result<Option<Outcome>, ApplyError> {
+    /// Applies one request in a shared transaction. `None` if that must be rolled back.
+    fn apply_shared(&mut self, request: &Request, place: Place) -> Result<Option<Outcome>, ApplyError> {
         if let Some(outcome) = self.outcome_of_retry(request)? {
             return Ok(Some(outcome));
         }
@@ -264,7 +276,11 @@ impl Applier {
             if is_reset {
                 self.executor.engine_execute(RESET, [])?;
             }
-            self.executor.engine_execute("SAVEPOINT request", [])?;
+            let has_savepoint =
+                place.execution.is_none() || self.savepoints.is_needed(&self.executor, &request.body)?;
+            if has_savepoint {
+                self.executor.engine_execute("SAVEPOINT request", [])?;
+            }
             let ran = self.run(request, place, false)?;
             let needs_reset = !is_reset && self.executor.asks_for_connection_state();
             if !self.executor.is_in_transaction() {
@@ -282,10 +298,18 @@ impl Applier {
             if needs_reset || needs_rollback || self.executor.needs_own_transaction() {
                 return Ok(None);
             }
-            if ran.is_err() {
+            if ran.is_ok() {
+                self.savepoints.note_success();
+            } else {
+                self.savepoints.note_failure(has_savepoint);
+                if !has_savepoint {
+                    return Ok(None);
+                }
                 self.executor.engine_execute("ROLLBACK TO request", [])?;
             }
-            self.executor.engine_execute("RELEASE request", [])?;
+            if has_savepoint {
+                self.executor.engine_execute("RELEASE request", [])?;
+            }
             ran.unwrap_or_else(Outcome::Failed)
         };
         self.remember(request, place.log_id.index, &outcome)?;
@@ -333,6 +357,7 @@ impl Applier {
     /// different orders.
     fn reload_changed_schema(&mut self) -> Result<(), ApplyError> {
         if self.executor.take_schema_changed() {
+            self.savepoints.forget_schema();
             self.executor.make_all_reload_schema()?;
             self.deferred_keys = DeferredKeys::of(self.executor.engine())?;
             // An upgrade of the cluster changes the schema, too.
@@ -353,6 +378,7 @@ impl Applier {
             self.executor.forget_schema()?;
         }
         self.executor.forget_reserved();
+        self.savepoints.forget_schema();
         self.needs_reopening = false;
         self.executor.set_rules(Rules::of(self.executor.engine())?)?;
         self.deferred_keys = DeferredKeys::of(self.executor.engine())?;

@@ -99,6 +99,7 @@ impl Applier {
         let (mut requests, mut answers, started) = (Vec::new(), Vec::new(), Instant::now());
         // By the rules before the entry: a member that missed an upgrade must be able to decode the entry with it.
         let (mut is_kept, has_keys) = (true, self.executor.rules() >= Rules::Exact);
+        self.savepoints.begin_transaction();
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
         operation::check_running()?;
         while let Some(mut candidate) = candidates.pop_front() {
@@ -209,6 +210,7 @@ impl Applier {
                 return Ok((Ran::NotFirst, false));
             }
             ran = self.run_under(operation, |applier| {
+                applier.savepoints.begin_transaction();
                 applier.executor.engine_execute("BEGIN IMMEDIATE", [])?;
                 applier.repair_indexes(error)?;
                 applier.run_request(request, place, true).map(|_| Ran::Last)
@@ -259,7 +261,7 @@ impl Applier {
     /// Runs every attempt that applying the request would make.
     fn run_request(&mut self, request: &Request, place: Place, is_first: bool) -> Result<Ran, ApplyError> {
         let was_reset = self.executor.asks_for_connection_state();
-        if let Some(outcome) = self.apply_in_savepoint(request, place)? {
+        if let Some(outcome) = self.apply_shared(request, place)? {
             let may_continue = match self.deferred_keys {
                 // The entry is applied again in any case.
                 DeferredKeys::AtCommit => !self.needs_reopening && !self.executor.violates_deferred_keys(),

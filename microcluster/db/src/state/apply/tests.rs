@@ -4,6 +4,7 @@
 mod bounded;
 mod deferred_keys;
 mod extensions;
+mod savepoints;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
