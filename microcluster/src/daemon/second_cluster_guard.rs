@@ -26,6 +26,8 @@ use crate::trust_store::Trust;
 const LISTEN_TIME: Duration = Duration::from_secs(3);
 /// Most connections that are read concurrently meanwhile.
 const CONNECTIONS_MAX: usize = 256;
+/// An error such as a lack of file descriptors would otherwise repeat immediately.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(10);
 const CALLED: &str = "members of another cluster are calling this address, so this machine has probably lost its \
                       state and bootstrapped a second cluster. Run `microctl reset --force` here, and join the \
                       original again";
@@ -55,7 +57,7 @@ impl PreviousCluster {
                 tokio::select! {
                     accepted = tcp.accept(), if hellos.len() < CONNECTIONS_MAX => match accepted {
                         Ok((stream, peer)) => hellos.push(async move { opens_raft(stream).await.then_some(peer.ip()) }),
-                        Err(_) => tokio::task::yield_now().await,
+                        Err(_) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
                     },
                     Some(caller) = hellos.next() => if let Some(caller) = caller { break caller },
                 }
