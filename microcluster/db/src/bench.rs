@@ -82,7 +82,7 @@ impl State {
     pub fn insertions(&mut self, entries: u64, requests: u64) -> io::Result<Entries> {
         let insert = |number: u64| {
             let statement = Statement::new("INSERT INTO t(k, text) VALUES (?1, ?2)");
-            Body::Statements(vec![statement.bind(number as i64).bind("a row as small as rows of clusters are")])
+            Body::Statements([statement.bind(number as i64).bind("a row as small as rows of clusters are")].into())
         };
         let entries = (0..entries).map(|_| self.entry((0..requests).map(insert).collect()));
         Ok(Entries(entries.collect::<io::Result<_>>()?))

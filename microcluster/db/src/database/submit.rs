@@ -110,7 +110,7 @@ impl Internal<Database> {
             let body = match form {
                 WriteForm::Script => Body::Script(texts.into_iter().map(|text| text.sql).collect()),
                 WriteForm::Parts | WriteForm::Chunk => Body::Parts { parts: texts, is_piece },
-                WriteForm::Statements => Body::Statements(texts),
+                WriteForm::Statements => Body::Statements(texts.into()),
             };
             Ok(self.submit(body, None).await?.1)
         })

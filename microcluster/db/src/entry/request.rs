@@ -3,6 +3,7 @@
 //! These types are written to the log and sent between members, so the encoding is versioned, and a member rejects
 //! unknown versions.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -158,8 +159,8 @@ fn version(entry: &Entry) -> Option<u8> {
 /// What a request runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Body {
-    /// Statements that run in order.
-    Statements(Vec<Statement>),
+    /// Statements that run in order. Shared, because a member keeps a copy of each write for a retry.
+    Statements(Arc<[Statement]>),
     /// An SQL script, split into statements by SQLite's parser.
     Script(String),
     /// No SQL. Every member pins its state here and computes a digest of it. The only request of its entry.
@@ -194,7 +195,8 @@ impl Body {
             Body::Client(write) => write.body.size(),
             Body::Seeded(seeded) => seeded.body.size(),
             Body::Restore(restore_parameters) => restore_parameters.size(),
-            Body::Statements(statements) | Body::Settled(statements) | Body::Parts { parts: statements, .. } => {
+            Body::Statements(statements) => statements.iter().map(Statement::size).sum(),
+            Body::Settled(statements) | Body::Parts { parts: statements, .. } => {
                 statements.iter().map(Statement::size).sum()
             }
         }

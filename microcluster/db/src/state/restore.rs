@@ -207,7 +207,7 @@ fn number(connection: &Connection, sql: &str) -> rusqlite::Result<Option<Option<
 
 /// The entry with statements instead of the restore. They run as any others, with the time and the seed of the request.
 fn with_statements(entry: &Entry, request: &Request, statements: Vec<Statement>) -> Result<Entry, ApplyError> {
-    let request = Request { scope: Scope::Core, body: Body::Statements(statements), ..request.clone() };
+    let request = Request { scope: Scope::Core, body: Body::Statements(statements.into()), ..request.clone() };
     let command = Batch { requests: vec![request] }.encode()?;
     Ok(Entry { log_id: entry.log_id, payload: EntryPayload::Normal(command) })
 }

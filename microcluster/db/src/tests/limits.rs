@@ -189,7 +189,7 @@ fn insertion(sequence: u64, value: Value) -> Submission {
         seed: 0,
         only_in_term: None,
         scope: Scope::User,
-        body: Body::Statements(vec![statement]),
+        body: Body::Statements([statement].into()),
     };
     Submission::new(request)
 }

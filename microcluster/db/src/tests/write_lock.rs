@@ -253,8 +253,10 @@ fn a_group_counts_only_under_the_current_lease_and_only_once() {
             other => panic!("{other:?}"),
         };
         let commit = async |lease, sequence, resent| {
-            let (id, body) =
-                (RequestId { origin: 7, sequence }, Body::Statements(vec![Statement::new("UPDATE c SET n = n + 1")]));
+            let (id, body) = (
+                RequestId { origin: 7, sequence },
+                Body::Statements([Statement::new("UPDATE c SET n = n + 1")].into()),
+            );
             let request =
                 Request { id, answered_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body };
             let group = TransactionGroup { lease, requests: vec![request], is_isolated: false, resent };

@@ -35,7 +35,7 @@ impl Fence {
             statements
         };
         match body {
-            Body::Statements(statements) => Body::Statements(with(statements)),
+            Body::Statements(statements) => Body::Statements(with(statements.to_vec()).into()),
             Body::Settled(statements) => Body::Settled(with(statements)),
             Body::Script(text) => Body::Parts { parts: with(vec![Statement::new(text)]), is_piece: false },
             Body::Parts { parts, is_piece } => Body::Parts { parts: with(parts), is_piece },

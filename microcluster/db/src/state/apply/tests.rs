@@ -15,7 +15,7 @@ use crate::state::Level;
 
 fn entry(index: u64, sql: &str) -> Entry {
     let statement = Statement { sql: sql.to_owned(), parameters: Vec::new() };
-    entry_of(index, Scope::User, Body::Statements(vec![statement]))
+    entry_of(index, Scope::User, Body::Statements([statement].into()))
 }
 
 fn entry_of(index: u64, scope: Scope, body: Body) -> Entry {

@@ -120,7 +120,7 @@ impl History {
                 return (Asked::Again(again), Meaning::Nothing);
             }
         };
-        (Asked::Now(Body::Statements(statements)), meaning)
+        (Asked::Now(Body::Statements(statements.into())), meaning)
     }
 
     fn push_requests(&mut self, asked: Vec<(Asked, Meaning)>) {

@@ -118,7 +118,7 @@ impl Run {
         let body = match self.asks_for_connection_state.get() {
             _ if statements.is_empty() => return None,
             true => Body::Settled(statements),
-            false => Body::Statements(statements),
+            false => Body::Statements(statements.into()),
         };
         let (seed, body) = match self.environment.1 {
             Seed::Predictable(seed) => (seed, body),

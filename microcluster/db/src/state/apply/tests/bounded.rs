@@ -96,7 +96,7 @@ fn a_recursion_through_large_values_ends() {
     let mut index = 2;
     let mut run = |sql: &str| {
         index += 1;
-        let body = Body::Statements(vec![Statement::new(sql)]);
+        let body = Body::Statements([Statement::new(sql)].into());
         applier.apply(&[entry_of(index, Scope::User, body)]).unwrap().remove(0).2
     };
     for runaway in [

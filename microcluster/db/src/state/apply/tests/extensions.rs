@@ -101,7 +101,7 @@ fn script(sql: &str) -> Body {
 }
 
 fn statement(sql: &str) -> Body {
-    Body::Statements(vec![Statement::new(sql)])
+    Body::Statements([Statement::new(sql)].into())
 }
 
 fn functions(connection: Connection) -> rusqlite::Result<()> {

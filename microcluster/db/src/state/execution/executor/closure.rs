@@ -76,7 +76,7 @@ impl Executor {
         // Restores the settings that the previous closure changed.
         self.end_request()?;
         self.restrict(permissions)?;
-        self.begin_request(&Body::Statements(Vec::new()), false)?;
+        self.begin_request(&Body::Statements([].into()), false)?;
         let mut state = self.request_state.borrow_mut();
         state.is_closure = true;
         // A closure may ask at any time. Before its first write, the answer is 0.

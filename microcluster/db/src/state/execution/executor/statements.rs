@@ -31,7 +31,7 @@ impl Executor {
     pub(super) fn run_body(&self, request: &Request, collected: &mut Collected) -> Result<(), Stop> {
         match request.body.sql() {
             Body::Statements(statements) => (0..)
-                .zip(statements)
+                .zip(statements.iter())
                 .try_for_each(|(index, statement)| self.run_statement(index, statement, request.scope, collected)),
             Body::Settled(statements) => self.run_settled(statements, request.scope, collected),
             Body::Script(script) => self.run_script(script, collected),

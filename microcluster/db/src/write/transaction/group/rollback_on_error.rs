@@ -25,7 +25,7 @@ impl Group {
         }
         run.with(|connection| Ok(connection.executor.engine_execute("SAVEPOINT job", ())?))?;
         // The commit adds the statement of a fence, which must fit as well.
-        run.writes_bytes.set(caller.guard(Body::Statements(Vec::new())).size());
+        run.writes_bytes.set(caller.guard(Body::Statements([].into())).size());
         Ok(run)
     }
 
