@@ -16,6 +16,7 @@ pub mod memory_budget;
 pub mod opaque;
 pub(crate) mod own_tasks;
 pub(crate) mod pace;
+pub(crate) mod precise_timer;
 pub mod progress;
 pub mod requester;
 pub mod tasks;

@@ -4,21 +4,22 @@
 //! entry, the others would wait for it to commit, and half of the clients would then always wait for the other half.
 //! PostgreSQL has the same delay (`commit_delay`, `commit_siblings`).
 
-use std::thread;
+use std::pin::pin;
 use std::time::Duration;
 
-use tokio::task;
 use tokio::time::Instant;
 
 use crate::support::backoff::Backoff;
+use crate::support::precise_timer::PreciseTimer;
 
-/// How long to wait for the next request.
-const GAP: Duration = Duration::from_micros(200);
+/// The wait continues while requests arrive at least this often on average.
+const GAP: Duration = Duration::from_micros(150);
+/// The average is taken over one gap for this many expected requests, because no request arrives while the member is
+/// sending the responses of a batch.
+const REQUESTS_PER_GAP: usize = 8;
+const GAPS_MAX: usize = 8;
 /// How long to wait for all of them.
 const TIME_MAX: Duration = Duration::from_millis(10);
-
-/// How often to yield while no request comes. This ends the wait on a paused clock, which stands still meanwhile.
-const YIELDS_MAX: u32 = if cfg!(test) { 8 } else { 4_096 };
 
 /// How many requests the next batch should have, and how long to wait for them.
 #[derive(Debug)]
@@ -29,12 +30,13 @@ pub(crate) struct GroupCommit {
     /// When it was answered.
     done: Instant,
     backoff: Backoff,
+    timer: PreciseTimer,
 }
 
 impl GroupCommit {
     pub fn new() -> GroupCommit {
         let now = Instant::now();
-        GroupCommit { expected: 0, sent: now, done: now, backoff: Backoff::default() }
+        GroupCommit { expected: 0, sent: now, done: now, backoff: Backoff::default(), timer: PreciseTimer::default() }
     }
 
     /// The waiting requests are sent now.
@@ -47,25 +49,31 @@ impl GroupCommit {
         (self.expected, self.done) = (expected, at);
     }
 
-    /// Waits until the expected requests are there, or until no more come; at most twice as long as the last batch
-    /// took. Yields to the runtime instead of sleeping, because timers are too coarse.
-    pub async fn wait(&mut self, waiting: impl Fn() -> usize) {
+    /// Sleeps until the expected requests are there, or until they come too slowly; at most twice as long as the last
+    /// batch took. `waiting` counts the requests, and the future of `gather` completes once there are so many.
+    pub async fn wait<F: Future<Output = ()>>(&mut self, waiting: impl Fn() -> usize, gather: impl FnOnce(usize) -> F) {
         let until = self.done + (self.done - self.sent).saturating_mul(2).min(TIME_MAX);
-        let (first, mut present, mut since) = (waiting(), waiting(), Instant::now());
-        if present >= self.expected || since >= until || !self.backoff.is_time() {
+        let first = waiting();
+        if first >= self.expected || Instant::now() >= until || !self.backoff.is_time() {
             return;
         }
-        let mut yields = 0;
-        while present < self.expected && yields < YIELDS_MAX && since.elapsed() < GAP && Instant::now() < until {
-            thread::yield_now();
-            task::yield_now().await;
-            yields += 1;
-            if waiting() > present {
-                (present, since, yields) = (waiting(), Instant::now(), 0);
+        let gaps = (self.expected / REQUESTS_PER_GAP).clamp(1, GAPS_MAX);
+        let (mut gathered, mut present) = (pin!(gather(self.expected)), first);
+        loop {
+            let is_complete = tokio::select! {
+                biased;
+                () = &mut gathered => true,
+                () = self.timer.sleep((GAP * gaps as u32).min(until - Instant::now())) => false,
+            };
+            let before = std::mem::replace(&mut present, waiting());
+            // The responses can take most of the first period.
+            let least = if before == first { 1 } else { gaps };
+            if is_complete || present < before + least || Instant::now() >= until {
+                break;
             }
         }
         // Other requests come too. The wait has paid off if at least half of the expected ones came.
-        self.backoff.note((present - first) * 2 >= self.expected - first);
+        self.backoff.note(present.saturating_sub(first) * 2 >= self.expected - first);
     }
 }
 
@@ -73,70 +81,61 @@ impl GroupCommit {
 mod tests {
     use std::cell::Cell;
 
-    use super::*;
+    use tokio::time::sleep;
 
-    /// Just after a batch that took long.
-    fn after(expected: usize) -> GroupCommit {
+    use super::*;
+    use crate::tests::virtual_time;
+
+    /// The resolution of virtual time.
+    const TICK: Duration = Duration::from_millis(1);
+
+    /// Just after a batch that took three ticks.
+    async fn after(expected: usize) -> GroupCommit {
         let mut group_commit = GroupCommit::new();
-        // An hour ahead, so that a pause of the machine makes no difference.
-        group_commit.done(expected, Instant::now() + Duration::from_secs(3600));
+        sleep(TICK * 3).await;
+        group_commit.done(expected, Instant::now());
         group_commit
     }
 
-    /// How often the requests are counted when no more come. Twice means without a wait.
-    async fn counts(group_commit: &mut GroupCommit) -> u32 {
-        let counts = Cell::new(0);
-        let count = || {
-            counts.set(counts.get() + 1);
-            1
-        };
-        group_commit.wait(count).await;
-        counts.get()
-    }
-
-    #[tokio::test]
-    async fn waits_for_clients_that_were_answered_together() {
-        // A pause of the machine can be longer than the wait.
-        for _ in 0..100 {
-            let (waiting, mut group_commit) = (Cell::new(1), after(5));
-            let come = async {
-                while waiting.get() < 5 {
-                    waiting.set(waiting.get() + 1);
-                    task::yield_now().await;
-                }
-            };
-            let gathered = async {
-                group_commit.wait(|| waiting.get()).await;
-                waiting.get()
-            };
-            let (gathered, ()) = tokio::join!(biased; gathered, come);
-            if gathered == 5 {
-                return;
+    /// How many ticks one request waits if so many more arrive with each tick.
+    async fn ticks(group_commit: &mut GroupCommit, arrivals: usize) -> u128 {
+        let (waiting, started) = (&Cell::new(1), Instant::now());
+        let gather = |expected| async move {
+            while waiting.get() < expected {
+                sleep(TICK).await;
+                waiting.set(waiting.get() + arrivals);
             }
-        }
-        panic!("it did not wait");
+        };
+        group_commit.wait(|| waiting.get(), gather).await;
+        started.elapsed().as_millis()
     }
 
-    #[tokio::test]
-    async fn does_not_delay_a_lone_client() {
-        for expected in [0, 1] {
-            assert_eq!(counts(&mut after(expected)).await, 2);
-        }
+    #[test]
+    fn waits_only_while_the_expected_requests_arrive_quickly() {
+        virtual_time::run(async || {
+            assert_eq!(ticks(&mut after(1).await, 0).await, 0, "a lone client");
+            assert_eq!(ticks(&mut after(64).await, 21).await, 3, "until all are there");
+            assert_eq!(ticks(&mut after(64).await, 1).await, 4, "a trickle");
+            assert_eq!(ticks(&mut after(500).await, 21).await, 6, "twice the last batch");
+        });
     }
 
-    #[tokio::test]
-    async fn backs_off_after_an_unsuccessful_wait() {
-        let mut group_commit = after(2);
-        group_commit.backoff.note(false);
-        assert_eq!(counts(&mut group_commit).await, 2, "after an unsuccessful wait");
-        counts(&mut group_commit).await;
-        assert!(!group_commit.backoff.is_time(), "the next wait was unsuccessful too");
+    #[test]
+    fn backs_off_after_an_unsuccessful_wait() {
+        virtual_time::run(async || {
+            let mut group_commit = after(2).await;
+            for expected in [1, 0, 1, 0, 0, 1] {
+                assert_eq!(ticks(&mut group_commit, 0).await, expected);
+            }
+        });
     }
 
-    #[tokio::test]
-    async fn does_not_wait_when_the_last_answers_are_old() {
-        let mut group_commit = after(2);
-        group_commit.done = group_commit.sent;
-        assert_eq!(counts(&mut group_commit).await, 2);
+    #[test]
+    fn does_not_wait_when_the_last_responses_are_old() {
+        virtual_time::run(async || {
+            let mut group_commit = after(2).await;
+            sleep(TICK * 6).await;
+            assert_eq!(ticks(&mut group_commit, 1).await, 0);
+        });
     }
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -164,19 +165,24 @@ impl Connection {
                 // Without open calls, the connection was idle, not stalled.
                 note_progress(progress);
             }
-            if matches!(first.call, Call::Write(..)) {
+            let is_write = matches!(first.call, Call::Write(..));
+            // Returns whether the buffer has room for another call.
+            let mut add = |call| {
+                enqueue(&mut buffer, &mut number, call, &in_flight);
+                buffer.len() < WRITE_BYTES
+            };
+            let mut has_room = add(first);
+            if is_write && has_room {
                 if let Some((count, at)) = answers.lock().take() {
                     group_commit.done(if count <= GROUP_MAX { count } else { 0 }, at);
                 }
-                group_commit.wait(|| calls.len() + 1).await;
+                has_room = gather_writes(&mut group_commit, calls, &mut add).await;
                 group_commit.sent();
                 // Of many requests, some are ready now, and go with the first.
                 tokio::task::yield_now().await;
             }
-            let mut pending = Some(first);
-            while let Some(call) = pending {
-                enqueue(&mut buffer, &mut number, call, &in_flight);
-                pending = if buffer.len() < WRITE_BYTES { calls.try_recv().ok() } else { None };
+            while has_room && let Ok(call) = calls.try_recv() {
+                has_room = add(call);
             }
             tokio::select! {
                 written = async { writer.write_all(&buffer).await?; writer.flush().await } => {
@@ -230,6 +236,28 @@ impl Connection {
             }
         }
     }
+}
+
+/// Adds the writes that are expected after a first one. A call of another kind ends the wait. Returns the last result
+/// of `add`, which says whether there is room for more.
+async fn gather_writes(
+    group_commit: &mut GroupCommit,
+    calls: &mut mpsc::Receiver<Pending>,
+    mut add: impl FnMut(Pending) -> bool,
+) -> bool {
+    let (count, mut has_room) = (&AtomicUsize::new(1), true);
+    let room = &mut has_room;
+    let gather = move |expected| async move {
+        while let Some(pending) = calls.recv().await {
+            let is_write = matches!(pending.call, Call::Write(..));
+            *room = add(pending);
+            if !*room || !is_write || count.fetch_add(1, Ordering::Relaxed) + 1 >= expected {
+                break;
+            }
+        }
+    };
+    group_commit.wait(|| count.load(Ordering::Relaxed), gather).await;
+    has_room
 }
 
 /// Opens a connection of its own to node `id`, for a snapshot.

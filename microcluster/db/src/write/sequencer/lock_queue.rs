@@ -29,6 +29,8 @@ const OVERTAKEN_MAX: u64 = IN_FLIGHT_MAX as u64 / 4;
 pub(super) struct Queue {
     state: Mutex<Contenders>,
     pushed: Notify,
+    /// The number of waiting writes has reached `Contenders::expected_writes`.
+    gathered: Notify,
 }
 
 #[derive(Default)]
@@ -38,6 +40,7 @@ struct Contenders {
     writes: VecDeque<Write>,
     /// When their last turn ended, and they went to the back of the queue.
     writes_served_at: Option<Instant>,
+    expected_writes: usize,
     ledger: Ledger,
     lease: Option<Lease>,
     is_closed: bool,
@@ -105,6 +108,9 @@ impl Queue {
             queued_at: Instant::now(),
             _permit: permit,
         });
+        if state.writes.len() == state.expected_writes {
+            self.gathered.notify_one();
+        }
         self.pushed.notify_one();
         Ok(receiver)
     }
@@ -156,6 +162,14 @@ impl Queue {
                 Some((rank, _)) if rank.due_at - now <= LONG_TURN || now >= deadline => return,
                 Some(_) => drop(tokio::time::timeout_at(deadline, self.pushed.notified()).await),
             }
+        }
+    }
+
+    /// Waits until so many plain writes are waiting. Only the last of them wakes the caller.
+    pub async fn gather_writes(&self, count: usize) {
+        self.state.lock().expected_writes = count;
+        while self.waiting_writes() < count {
+            self.gathered.notified().await;
         }
     }
 

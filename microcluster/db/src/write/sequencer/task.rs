@@ -159,7 +159,7 @@ impl SequencerTask {
     /// Makes one entry of the waiting plain writes.
     async fn serve_writes(&mut self, term: u64) -> Option<()> {
         let queue = Arc::clone(&self.sequencer.queue);
-        self.group_commit.wait(|| queue.waiting_writes()).await;
+        self.group_commit.wait(|| queue.waiting_writes(), |count| queue.gather_writes(count)).await;
         let mut writes = queue.take_writes();
         let Some(first) = writes.front() else { return Some(()) };
         let (count, is_sql) = (writes.len(), !first.submission.request.body.is_alone());
