@@ -40,7 +40,7 @@ pub(crate) use execution::executor::{
 pub(crate) use execution::replay::{NumberedWrite, Rules};
 pub(crate) use execution::schema_copy::SchemaCopy;
 pub(crate) use file_lock::{Entered, Preemptible};
-pub(crate) use outcomes::waiters::ResponseSender;
+pub(crate) use outcomes::waiters::{Recipient, ResponseSender};
 pub(crate) use reads::local_queries::Read;
 pub(crate) use reads::read_scheduler::ReadScheduler;
 pub(crate) use reads::reader_pool::{ReadTransaction, Reader, Readers, open_read_only};

@@ -26,6 +26,11 @@ pub trait LeaderCall {
     /// The leader of this status, if the call can go to it.
     fn leader(&self, status: &Status) -> Option<Self::Leader>;
 
+    /// The leader that has the call already. The first attempt then goes to it, whatever the status says.
+    fn first_leader(&self) -> Option<Self::Leader> {
+        None
+    }
+
     /// The deadline after an [`Attempt::NotDone`], if attempts can extend it.
     fn deadline(&self) -> Option<Instant> {
         None
@@ -67,10 +72,10 @@ pub async fn call_leader<C: LeaderCall>(
     mut status: watch::Receiver<Status>,
     mut deadline: Instant,
 ) -> Result<C::Response, NoResponse<C::Error>> {
-    let (mut maybe_done, mut last) = (false, None);
+    let (mut maybe_done, mut last, mut first) = (false, None, call.first_leader());
     loop {
         let leader_of = |status: &Status| if status.is_shut_down() { None } else { call.leader(status) };
-        let mut leader = leader_of(&status.borrow_and_update());
+        let mut leader = first.take().or_else(|| leader_of(&status.borrow_and_update()));
         if leader.is_none() {
             let known = status.wait_for(|status| {
                 leader = leader_of(status);

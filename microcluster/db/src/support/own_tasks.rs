@@ -6,7 +6,7 @@
 //! | resource | owner |
 //! |---|---|
 //! | the lease, and the timeouts of a transaction | the member's transaction task |
-//! | a request number, and a slot in the queue to the leader | a task for each plain write |
+//! | a request number, and a slot in the queue to the leader | the write's task, or the leader's sequencer |
 //! | a place in the queue for a closure's or a read's thread | a task, if the caller has to wait |
 //! | the turn of a membership change or a leadership transfer | a task for each change |
 //! | a reader, its memory, and its hold on the write-ahead log | the thread that runs the query |

@@ -106,6 +106,24 @@ fn a_parked_write_does_not_limit_the_request_numbers() {
     });
 }
 
+#[test]
+fn a_write_on_the_leader_gets_a_task_and_its_deadline_only_if_it_is_slow() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(1, SCHEMA).await;
+        let second = Duration::from_secs(1);
+        let db = cluster.db(1).with_timeouts(WriteTimeouts::default().queue(second).execution(second));
+        sleep(second).await;
+        let tasks = db.inner.tasks.len();
+        virtual_time::keep_writer_busy(1, second * 3_600);
+        let mut write = Box::pin(db.execute(INSERT, ()));
+        assert!(write.as_mut().now_or_never().is_none());
+        assert_eq!((db.inner.tasks.len(), db.inner.forwarder.in_flight()), (tasks, 1));
+        sleep(db.inner.forwarder.timeout() + second * 4).await;
+        assert_eq!(db.inner.forwarder.in_flight(), 0, "also while its caller does not poll");
+        assert!(matches!(write.await, Err(Error::OutcomeUnknown { .. })));
+    });
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn parked_closures_keep_no_slot() {
     let cluster = Cluster::new(1).await;

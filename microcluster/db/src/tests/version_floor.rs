@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
 
 use crate::entry::{Batch, Body, Outcome, Request, RequestId, Scope, SubmitError, Vote};
 use crate::harness::{Cluster, address, number, script, until};
@@ -119,7 +118,7 @@ fn a_member_of_0_1_13_with_an_empty_replica_learns_the_floor_and_gets_no_lock() 
 
 /// Logs a script without running it first, as versions up to 0.1.2 did.
 pub(super) async fn log_unexecuted(leader: &Database, script: String) -> Outcome {
-    let (request, (sender, response)) = (request(script), oneshot::channel());
+    let (request, (sender, response)) = (request(script), crate::state::ResponseSender::channel());
     leader.inner.shared.waiters.register([(request.id, sender)]);
     let command = Batch { requests: vec![request] }.encode().unwrap();
     leader.inner.consensus.openraft().client_write(command).await.unwrap();

@@ -3,15 +3,14 @@
 
 mod access_checks;
 mod forward_to_leader;
+mod local_write;
 mod plain_write;
 mod read_index_batch;
+mod request_numbers;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -20,8 +19,7 @@ use super::disk_reserve::{NO_SPACE, may_use_reserve};
 use super::lock_metrics::LockMetrics;
 use super::sequencer::Sequencer;
 use crate::entry::{
-    Body, Claimant, Error, Grant, LockCall, LockReply, Outcome, REQUEST_BYTES_MAX, Request, RequestId, Scope, Shares,
-    TransactionGroup,
+    Body, Claimant, Error, Grant, LockCall, LockReply, Outcome, REQUEST_BYTES_MAX, Scope, Shares, TransactionGroup,
 };
 use crate::raft::{Consensus, Peers, ReadIndex, Status};
 use crate::state::{DiskSpace, Replica};
@@ -29,18 +27,17 @@ use crate::support::own_tasks::OwnTasks;
 pub use access_checks::AccessCheck;
 pub(super) use forward_to_leader::BUSY;
 use forward_to_leader::{Leader, Locking, ReadingIndex};
+use local_write::LocalWrites;
 use read_index_batch::ReadIndexBatch;
+use request_numbers::RequestNumbers;
 
 /// How many requests of this member may be in flight. The sessions of the replicated state remember as many.
 pub(crate) const IN_FLIGHT_MAX: usize = 4_096;
 
 /// Brings requests to the leader.
 pub(crate) struct Forwarder {
-    origin: u64,
-    sequence: AtomicU64,
-    in_flight: Mutex<BTreeSet<u64>>,
-    /// The highest log index of a request that this member has answered.
-    answered: AtomicU64,
+    numbers: Arc<RequestNumbers>,
+    local_writes: Arc<LocalWrites>,
     sequencer: Sequencer,
     read_index: ReadIndex,
     peers: Arc<Peers>,
@@ -50,12 +47,6 @@ pub(crate) struct Forwarder {
     timeout: Duration,
     tasks: OwnTasks,
     cancelled: CancellationToken,
-}
-
-/// The number of a request in flight, until it is dropped.
-struct Ticket<'a> {
-    forwarder: &'a Forwarder,
-    sequence: u64,
 }
 
 /// The writes of a transaction that has run on this member.
@@ -88,11 +79,11 @@ impl Forwarder {
         let (read_index_batch, task) =
             ReadIndexBatch::new(Arc::clone(&peers), move || asking.follower(), cancelled.clone());
         tasks.spawn(task);
+        let local_writes = Arc::<LocalWrites>::default();
+        tasks.spawn(cancelled.clone().run_until_cancelled_owned(Arc::clone(&local_writes).hand_over_slow_writes()));
         Arc::new(Forwarder {
-            origin: rand::random(),
-            sequence: AtomicU64::new(0),
-            in_flight: Mutex::new(BTreeSet::new()),
-            answered: AtomicU64::new(0),
+            numbers: RequestNumbers::new(),
+            local_writes,
             sequencer,
             read_index,
             peers,
@@ -127,7 +118,7 @@ impl Forwarder {
 
     /// Waits for the write lock: until `deadline` for a leader with a quorum, and for `queue` in its queue.
     pub async fn lock(&self, waiting: Vec<Claimant>, deadline: Instant, queue: Duration) -> Result<Lock, Error> {
-        let call = LockCall::Claim { origin: self.origin, waiting, queue };
+        let call = LockCall::Claim { origin: self.numbers.origin, waiting, queue };
         match self.ask_leader(&mut Locking { call, patience: queue }, deadline).await? {
             (leader, LockReply::Claimed(grant, shares)) => Ok(Lock { grant, shares, leader }),
             _ => Err(forward_to_leader::wrong_reply()),
@@ -138,7 +129,7 @@ impl Forwarder {
     pub async fn amend(&self, waiting: Vec<Claimant>) {
         let leader = Leader::of(&self.status.borrow());
         if let Some(leader) = leader {
-            self.tell(&leader, LockCall::Amend { origin: self.origin, waiting }).await;
+            self.tell(&leader, LockCall::Amend { origin: self.numbers.origin, waiting }).await;
         }
     }
 
@@ -193,7 +184,7 @@ impl Forwarder {
         patience: Duration,
         keeps_lock: bool,
     ) -> Result<(Vec<Outcome>, Option<u64>), Error> {
-        let numbered = writes.into_iter().map(|writes| self.number(writes));
+        let numbered = writes.into_iter().map(|writes| self.numbers.assign(writes));
         let (_tickets, requests): (Vec<_>, _) = match numbered.collect() {
             Ok(numbered) => numbered,
             Err(error) => {
@@ -206,13 +197,13 @@ impl Forwarder {
         let mut locking = Locking { call, patience };
         let (_, reply) = self.ask_leader(&mut locking, Instant::now() + self.timeout).await?;
         let LockReply::Committed(committed) = reply else { return Err(forward_to_leader::wrong_reply()) };
-        self.note_answered(committed.index);
+        self.numbers.note_answered(committed.index);
         Ok((committed.outcomes, matches!(locking.call, LockCall::Flush(_)).then_some(committed.index)))
     }
 
     /// The highest log index of a request that this member has answered.
     pub fn answered_index(&self) -> u64 {
-        self.answered.load(Ordering::Acquire)
+        self.numbers.answered_index()
     }
 
     /// The log index that a linearizable read must have seen, confirmed by a quorum after this call began.
@@ -273,32 +264,7 @@ impl Forwarder {
     /// How many request numbers are in use.
     #[cfg(test)]
     pub fn in_flight(&self) -> usize {
-        self.in_flight.lock().len()
-    }
-
-    fn note_answered(&self, index: u64) {
-        self.answered.fetch_max(index, Ordering::AcqRel);
-    }
-
-    /// Gives a write the next request id of this member.
-    fn number(&self, writes: Recorded) -> Result<(Ticket<'_>, Request), Error> {
-        let mut in_flight = self.in_flight.lock();
-        let sequence = self.sequence.load(Ordering::Relaxed) + 1;
-        let oldest = in_flight.first().copied().unwrap_or(sequence);
-        if sequence - oldest >= IN_FLIGHT_MAX as u64 {
-            return Err(Error::Busy { detail: "too many writes of this member wait for their answers" });
-        }
-        self.sequence.store(sequence, Ordering::Relaxed);
-        in_flight.insert(sequence);
-        let (Recorded { scope, time_ms, seed, body }, id) = (writes, RequestId { origin: self.origin, sequence });
-        let request = Request { id, answered_below: oldest, time_ms, seed, only_in_term: None, scope, body };
-        Ok((Ticket { forwarder: self, sequence }, request))
-    }
-}
-
-impl Drop for Ticket<'_> {
-    fn drop(&mut self) {
-        self.forwarder.in_flight.lock().remove(&self.sequence);
+        self.numbers.in_flight()
     }
 }
 

@@ -11,17 +11,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::disk_reserve::may_use_reserve;
 use super::lock_metrics::LockMetrics;
-use crate::entry::{Body, LockCall, LockReply, Scope, Submission, SubmitError, Terms, WriteResponse};
+use crate::entry::{Body, LockCall, LockReply, Request, Scope, Submission, SubmitError, Terms, WriteResponse};
 use crate::raft::Consensus;
 use crate::state::operation::TIMEOUT_MAX;
-use crate::state::{Replica, Writer};
-use lock_queue::Queue;
+use crate::state::{Replica, ResponseSender, Writer};
+use lock_queue::{Queue, Write};
 use task::SequencerTask;
 
 /// How many bytes of plain writes may wait or be in flight.
@@ -53,22 +53,24 @@ impl Sequencer {
         let sequencer = Sequencer { queue: Arc::default(), consensus, shared, bytes, metrics: Arc::default() };
         let handle = sequencer.clone();
         let task = async move {
-            cancelled.run_until_cancelled(SequencerTask::new(handle.clone(), writer).run()).await;
-            handle.queue.close();
-            handle.shared.waiters.close();
+            cancelled.run_until_cancelled(SequencerTask::new(handle, writer).run()).await;
         };
         (sequencer, task)
     }
 
     /// Queues a plain write and waits until this member has applied it.
     pub async fn submit(&self, submission: Submission, terms: Terms) -> Result<WriteResponse, SubmitError> {
-        self.check_leader()?;
-        self.check_space(submission.request.scope, &submission.request.body)?;
-        let bytes = u32::try_from(submission.request.size().saturating_sub(FREE_BYTES)).unwrap_or(u32::MAX);
-        // Held until the request is applied, even if the caller stops waiting.
-        let permit = Arc::clone(&self.bytes).try_acquire_many_owned(bytes).map_err(|_| SubmitError::Busy)?;
-        let response = self.queue.push_write(submission, terms, permit)?;
+        let (answer, response) = ResponseSender::channel();
+        self.enqueue(submission, terms, answer);
         response.await.unwrap_or(Err(SubmitError::Lost))
+    }
+
+    /// Queues a plain write, or rejects it through `answer`.
+    pub(super) fn enqueue(&self, submission: Submission, terms: Terms, answer: ResponseSender) {
+        match self.admit(&submission.request) {
+            Ok(permit) => self.queue.push_write(Write::new(submission, terms, answer, permit)),
+            Err(error) => answer.send(Err(error)),
+        }
     }
 
     /// Serves a call about the write lock. A lease expires when the caller's connection is `closed`.
@@ -120,6 +122,15 @@ impl Sequencer {
     /// Extends a timeout for a LAN by the distance to the leader and its quorum.
     pub fn extend(&self, timeout: Duration) -> Duration {
         self.consensus.timeouts.extend(timeout)
+    }
+
+    /// The permit is held until the request is applied, even if the caller stops waiting.
+    fn admit(&self, request: &Request) -> Result<Option<OwnedSemaphorePermit>, SubmitError> {
+        self.check_leader()?;
+        self.check_space(request.scope, &request.body)?;
+        let bytes = u32::try_from(request.size().saturating_sub(FREE_BYTES)).unwrap_or(u32::MAX);
+        let permit = (bytes > 0).then(|| Arc::clone(&self.bytes).try_acquire_many_owned(bytes));
+        permit.transpose().map_err(|_| SubmitError::Busy)
     }
 
     fn check_leader(&self) -> Result<(), SubmitError> {

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::sync::watch;
+use parking_lot::Mutex;
+use tokio::sync::{oneshot, watch};
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -56,7 +57,7 @@ impl Forwarder {
         ask: &mut A,
         deadline: Instant,
     ) -> Result<A::Response, Error> {
-        let (started, changes) = (Instant::now(), ask.changes());
+        let (started, changes) = (ask.queued_at().unwrap_or_else(Instant::now), ask.changes());
         let asking = Retrying { forwarder: self, ask, deadline, is_extended: false, lost_leaders: BTreeSet::new() };
         match call_leader(asking, self.status.clone(), deadline).await {
             Ok(response) => response,
@@ -146,6 +147,10 @@ impl<A: LeaderRequest> LeaderCall for Retrying<'_, A> {
         Leader::of(status)
     }
 
+    fn first_leader(&self) -> Option<Leader> {
+        self.ask.queued_at().map(|_| Leader::Here(self.forwarder.consensus().node_id))
+    }
+
     fn deadline(&self) -> Option<Instant> {
         Some(self.deadline)
     }
@@ -159,7 +164,7 @@ impl<A: LeaderRequest> LeaderCall for Retrying<'_, A> {
         if maybe_done {
             self.ask.again();
         }
-        let (started, is_sent) = (Instant::now(), AtomicBool::new(false));
+        let (started, is_sent) = (self.ask.queued_at().unwrap_or_else(Instant::now), AtomicBool::new(false));
         let unanswered = |error| match is_sent.load(Ordering::Relaxed) {
             true => Failed::MaybeDone(error),
             false => Failed::NotDone(error),
@@ -255,6 +260,10 @@ pub(super) trait LeaderRequest {
     fn patience(&self) -> Duration {
         Duration::ZERO
     }
+    /// When this member's own sequencer got the call, if the next attempt only has to wait for that response.
+    fn queued_at(&self) -> Option<Instant> {
+        None
+    }
     /// Called before each attempt that may be a repetition.
     fn again(&mut self) {}
     async fn run_locally(&self, forwarder: &Forwarder) -> Reply;
@@ -273,6 +282,13 @@ pub(super) trait LeaderRequest {
 pub(super) struct Submitting {
     pub submission: Submission,
     pub terms: Terms,
+    pub queued: Mutex<Option<Queued>>,
+}
+
+/// A first attempt that the caller has started at this member's own sequencer.
+pub(super) struct Queued {
+    pub at: Instant,
+    pub response: oneshot::Receiver<Result<WriteResponse, SubmitError>>,
 }
 
 impl LeaderRequest for Submitting {
@@ -292,12 +308,21 @@ impl LeaderRequest for Submitting {
         self.terms.queue + self.terms.execution * 2
     }
 
+    fn queued_at(&self) -> Option<Instant> {
+        self.queued.lock().as_ref().map(|queued| queued.at)
+    }
+
     fn again(&mut self) {
         self.submission.resent = true;
+        *self.queued.get_mut() = None;
     }
 
     async fn run_locally(&self, forwarder: &Forwarder) -> Reply {
-        Reply::Submit(forwarder.sequencer.submit(self.submission.clone(), self.terms.clone()).await)
+        let queued = self.queued.lock().take();
+        Reply::Submit(match queued {
+            Some(queued) => queued.response.await.unwrap_or(Err(SubmitError::Lost)),
+            None => forwarder.sequencer.submit(self.submission.clone(), self.terms.clone()).await,
+        })
     }
 
     async fn run_remotely(

@@ -1,14 +1,16 @@
-//! Sends a plain write to the leader. The write has a task of its own, because its request number limits those of all
-//! later writes, and its caller may stop polling.
+//! Sends a plain write to the leader. Its request number limits those of all later writes, and its caller may stop
+//! polling. The number therefore belongs to a task, or on the leader to the sequencer (`local_write`).
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::forward_to_leader::{LeaderRequest, Submitting};
+use super::request_numbers::Ticket;
 use super::{BUSY, Forwarder, Recorded};
-use crate::entry::{Body, Error, Failure, Outcome, QueryResult, Scope, Submission, Terms, WriteResponse};
+use crate::entry::{Body, Error, Failure, Outcome, QueryResult, Submission, Terms, WriteResponse};
 use crate::state::Level;
 use crate::write::Caller;
 use crate::write::authorization::Authorization;
@@ -22,7 +24,14 @@ enum Sent {
     Returned { body: Body, terms: Terms, has_access_changed: bool },
 }
 
-type Done = oneshot::Sender<Result<Sent, Error>>;
+/// A write with a request number, and the way to its caller.
+pub(super) struct PendingWrite {
+    pub write: Submitting,
+    ticket: Ticket,
+    /// Set if a session waits for the outcome.
+    pub unsettled: Option<Unsettled>,
+    done: oneshot::Sender<Result<Sent, Error>>,
+}
 
 impl Forwarder {
     /// Has a plain write applied once, and returns its log index and its results. Once the future is dropped, the write
@@ -48,9 +57,9 @@ impl Forwarder {
                 }
             }
             let (done, sent) = oneshot::channel();
-            let unsettled = caller.order.as_ref().map(WriteOrder::begin_write);
-            self.tasks.spawn(Arc::clone(self).send(caller.scope, body, terms, unsettled, done));
+            let guard = self.start(caller, body, terms, done);
             let sent = sent.await.unwrap_or_else(|_| Err(Error::OutcomeUnknown { waited: started.elapsed() }));
+            drop(guard);
             if let Some(authorization) = &authorization {
                 match &sent {
                     Ok(Sent::Returned { .. }) => authorization.end_write(caller.scope, Some(&BUSY)),
@@ -74,49 +83,76 @@ impl Forwarder {
         Ok((index, results))
     }
 
-    async fn send(
-        self: Arc<Self>,
-        scope: Scope,
+    /// Numbers the write and sends it. The returned ticket releases the number as soon as the caller is dropped, so
+    /// that the write is stale after any later one. A session gets none, because it still needs the outcome.
+    fn start(
+        self: &Arc<Self>,
+        caller: &Caller,
         body: Body,
         terms: Terms,
-        unsettled: Option<Unsettled>,
-        mut done: Done,
-    ) {
-        if done.is_closed() {
-            return;
-        }
+        done: oneshot::Sender<Result<Sent, Error>>,
+    ) -> Option<Ticket> {
         // The leader sets the time and the seed.
-        let (ticket, request) = match self.number(Recorded { scope, time_ms: 0, seed: 0, body }) {
+        let (ticket, request) = match self.numbers.assign(Recorded { scope: caller.scope, time_ms: 0, seed: 0, body }) {
             Ok(numbered) => numbered,
-            Err(error) => return drop(done.send(Err(error))),
-        };
-        let mut write = Submitting { submission: Submission::new(request), terms };
-        let response = tokio::select! {
-            biased;
-            () = done.closed() => None,
-            response = self.ask_about(&mut write) => Some(response),
-        };
-        match response {
-            Some(response) => {
-                drop((ticket, unsettled));
-                drop(done.send(response.and_then(|response| Sent::of(write, response))));
+            Err(error) => {
+                drop(done.send(Err(error)));
+                return None;
             }
-            // The session waits for a final outcome. A rejection under the same number either finds that of the write,
-            // or keeps the write from running.
-            None if unsettled.is_some() => {
-                write.submission.request.body = Body::Rejected(Failure::Conflict);
-                write.again();
-                if let Err(error) = self.ask_about(&mut write).await {
-                    tracing::debug!(%error, "the outcome of an abandoned write is not known");
-                }
-            }
-            None => {}
+        };
+        let guard = caller.order.is_none().then(|| ticket.clone());
+        let write = Submitting { submission: Submission::new(request), terms, queued: Mutex::default() };
+        let pending =
+            PendingWrite { write, ticket, unsettled: caller.order.as_ref().map(WriteOrder::begin_write), done };
+        if self.status.borrow().is_leader() {
+            self.queue_locally(pending);
+        } else {
+            self.spawn_sender(pending);
         }
+        guard
     }
 
-    async fn ask_about(&self, write: &mut Submitting) -> Result<Option<WriteResponse>, Error> {
-        let response = self.ask_leader(write, Instant::now() + self.timeout).await?;
-        Ok(response.inspect(|response| self.note_answered(response.index)))
+    /// Gives the write a task, which enforces its deadline and sends it to one leader after the other.
+    pub(super) fn spawn_sender(self: &Arc<Self>, mut pending: PendingWrite) {
+        let this = Arc::clone(self);
+        self.tasks.spawn(async move {
+            if let Some(response) = this.send(&mut pending).await {
+                pending.finish(response);
+            }
+        });
+    }
+
+    /// `None` if the caller is gone, and nothing more is known.
+    async fn send(&self, pending: &mut PendingWrite) -> Option<Result<Option<WriteResponse>, Error>> {
+        let PendingWrite { write, unsettled, done, .. } = pending;
+        if done.is_closed() && write.queued_at().is_none() {
+            return None;
+        }
+        let deadline = write.queued_at().unwrap_or_else(Instant::now) + self.timeout;
+        tokio::select! {
+            biased;
+            () = done.closed() => {}
+            response = self.ask_leader(write, deadline) => return Some(response),
+        }
+        // A session waits for a final outcome. A rejection under the same number either finds that of the write, or
+        // keeps the write from running.
+        unsettled.as_ref()?;
+        write.submission.request.body = Body::Rejected(Failure::Conflict);
+        write.again();
+        let response = self.ask_leader(write, Instant::now() + self.timeout).await;
+        Some(response.inspect_err(|error| tracing::debug!(%error, "the outcome of an abandoned write is not known")))
+    }
+}
+
+impl PendingWrite {
+    /// Releases the request number, and responds to the caller.
+    pub fn finish(self, response: Result<Option<WriteResponse>, Error>) {
+        let PendingWrite { write, ticket, unsettled, done } = self;
+        if let Ok(Some(response)) = &response {
+            ticket.numbers.note_answered(response.index);
+        }
+        drop((ticket, unsettled));
+        drop(done.send(response.and_then(|response| Sent::of(write, response))));
     }
 }
 

@@ -4,11 +4,10 @@
 //! transactions only under the current lease. So they directly follow the state that they ran on. They also carry the
 //! term of the lease, and every member rejects them in any other.
 
-use tokio::sync::oneshot;
-
 use super::lock_queue::Group;
 use super::{NOT_LEADER, Sequencer};
 use crate::entry::{Body, Failure, Outcomes, Request, Submission, SubmitError, Terms, TransactionGroup, WriteResponse};
+use crate::state::ResponseSender;
 
 impl Sequencer {
     pub(super) async fn commit(&self, group: TransactionGroup, is_flush: bool) -> Result<Outcomes, SubmitError> {
@@ -30,7 +29,7 @@ impl Sequencer {
         }
         requests.iter().try_for_each(|request| self.check_space(request.scope, &request.body))?;
         requests.iter_mut().for_each(|request| request.only_in_term = Some(lease.term));
-        let (answers, receivers): (Vec<_>, Vec<_>) = requests.iter().map(|_| oneshot::channel()).unzip();
+        let (answers, receivers): (Vec<_>, Vec<_>) = requests.iter().map(|_| ResponseSender::channel()).unzip();
         lease.groups.try_send(Group { requests, answers, is_isolated }).map_err(|_| NOT_LEADER)?;
         outcomes(receivers.into_iter().map(|response| async { response.await.unwrap_or(Err(SubmitError::Lost)) })).await
     }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::NOT_LEADER;
-use crate::entry::{Claimant, LockReply, Request, RequestId, Submission, SubmitError, Terms, WriteResponse};
+use crate::entry::{Claimant, LockReply, Request, RequestId, Submission, SubmitError, Terms};
 use crate::state::ResponseSender;
 use crate::state::activity::has_tag;
 use crate::write::IN_FLIGHT_MAX;
@@ -59,8 +59,8 @@ pub(super) struct Write {
     /// `None` once the writer thread has it.
     answer: Option<ResponseSender>,
     pub queued_at: Instant,
-    /// Its share of the bytes that may wait.
-    _permit: OwnedSemaphorePermit,
+    /// Its share of the bytes that may wait, unless it is small.
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// A member that waits for the lock.
@@ -92,27 +92,18 @@ pub(super) struct Group {
 }
 
 impl Queue {
-    pub fn push_write(
-        &self,
-        submission: Submission,
-        terms: Terms,
-        permit: OwnedSemaphorePermit,
-    ) -> Result<oneshot::Receiver<Result<WriteResponse, SubmitError>>, SubmitError> {
-        let (answer, receiver) = oneshot::channel();
+    pub fn push_write(&self, write: Write) {
         let mut state = self.state.lock();
-        state.check_space(state.writes.len())?;
-        state.writes.push_back(Write {
-            submission,
-            terms,
-            answer: Some(answer),
-            queued_at: Instant::now(),
-            _permit: permit,
-        });
-        if state.writes.len() == state.expected_writes {
+        if let Err(error) = state.check_space(state.writes.len()) {
+            return write.fail(error);
+        }
+        state.writes.push_back(write);
+        let is_gathered = state.writes.len() == state.expected_writes;
+        drop(state);
+        if is_gathered {
             self.gathered.notify_one();
         }
         self.pushed.notify_one();
-        Ok(receiver)
     }
 
     pub fn push_member(
@@ -292,6 +283,15 @@ impl Queue {
 }
 
 impl Write {
+    pub fn new(
+        submission: Submission,
+        terms: Terms,
+        answer: ResponseSender,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Write {
+        Write { submission, terms, answer: Some(answer), queued_at: Instant::now(), _permit: permit }
+    }
+
     /// A resent write has to keep its id, so it must not be overtaken for long.
     fn claimant(&self) -> Claimant {
         if self.submission.resent { Claimant::Unknown } else { self.terms.claimant }
@@ -304,7 +304,9 @@ impl Write {
 
     /// Tells the caller that the write was not logged.
     pub fn fail(self, error: SubmitError) {
-        drop(self.answer.map(|response| response.send(Err(error))));
+        if let Some(answer) = self.answer {
+            answer.send(Err(error));
+        }
     }
 }
 

@@ -269,6 +269,13 @@ impl SequencerTask {
     }
 }
 
+impl Drop for SequencerTask {
+    fn drop(&mut self) {
+        self.sequencer.queue.close();
+        self.sequencer.shared.waiters.close();
+    }
+}
+
 /// Divides the execution time of a batch. No write starts after [`BATCH_TIME_MAX`], so the rest is the last one's.
 fn usage(writes: &VecDeque<Write>, time: Duration) -> Vec<(Claimant, Duration)> {
     let (mut usage, shared) = (Vec::new(), time.min(BATCH_TIME_MAX));
