@@ -57,4 +57,4 @@ pub use versions::feature_level::level;
 pub use versions::module_versions::ModuleVersions;
 pub(crate) use wal::checkpoint::CHECKPOINT;
 pub(crate) use wal::limit::{BRIEF_READ, Holder};
-pub(crate) use writer::{Replica, Writer, WriterError};
+pub(crate) use writer::{Executed, Replica, ReservedExecution, Writer, WriterError};

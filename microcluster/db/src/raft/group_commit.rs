@@ -39,9 +39,14 @@ impl GroupCommit {
         GroupCommit { expected: 0, sent: now, done: now, backoff: Backoff::default(), timer: PreciseTimer::default() }
     }
 
-    /// The waiting requests are sent now.
-    pub fn sent(&mut self) {
-        self.sent = Instant::now();
+    /// The waiting requests were sent at this time.
+    pub fn sent(&mut self, at: Instant) {
+        self.sent = at;
+    }
+
+    /// Whether the next request may have to wait for others.
+    pub fn expects_several(&self) -> bool {
+        self.expected > 1
     }
 
     /// The last batch was answered. `expected` requests should come: those waiting, and one for each answer.

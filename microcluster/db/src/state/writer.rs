@@ -151,7 +151,24 @@ pub enum WriterError {
 }
 
 /// The entry to propose, and the candidates that it does not contain.
-type Executed = (Command, VecDeque<Candidate>);
+pub(crate) type Executed = (Command, VecDeque<Candidate>);
+
+/// A place in the writer thread's queue, from [`Writer::reserve_execution`].
+pub(crate) struct ReservedExecution {
+    permit: mpsc::OwnedPermit<Job>,
+    leader: (u64, NodeId),
+    done: oneshot::Sender<Result<Executed, WriterError>>,
+}
+
+impl ReservedExecution {
+    pub fn term(&self) -> u64 {
+        self.leader.0
+    }
+
+    pub fn start(self, candidate: Candidate) {
+        self.permit.send(Job::Execute { candidates: [candidate].into(), leader: self.leader, done: self.done });
+    }
+}
 
 enum Job {
     Execute {
@@ -277,6 +294,15 @@ impl Writer {
         leader: (u64, NodeId),
     ) -> Result<Executed, WriterError> {
         self.ask(|done| Job::Execute { candidates, leader, done }).await
+    }
+
+    /// Splits [`Writer::execute`] into its start and its result, for different threads. `None` if the queue is full.
+    pub(crate) fn reserve_execution(
+        &self,
+        leader: (u64, NodeId),
+    ) -> Option<(ReservedExecution, impl Future<Output = Result<Executed, WriterError>> + use<>)> {
+        let (permit, (done, result)) = (self.jobs.clone().try_reserve_owned().ok()?, oneshot::channel());
+        Some((ReservedExecution { permit, leader, done }, async { result.await.map_err(|_| WriterError::Ended)? }))
     }
 
     /// Applies committed entries, and answers the callers that wait for them. After an error, the call can be repeated.

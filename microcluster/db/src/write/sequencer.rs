@@ -68,7 +68,9 @@ impl Sequencer {
     /// Queues a plain write, or rejects it through `answer`.
     pub(super) fn enqueue(&self, submission: Submission, terms: Terms, answer: ResponseSender) {
         match self.admit(&submission.request) {
-            Ok(permit) => self.queue.push_write(Write::new(submission, terms, answer, permit)),
+            Ok(permit) => self.queue.push_write(Write::new(submission, terms, answer, permit), || {
+                (self.consensus.term(), self.shared.clock.now_ms())
+            }),
             Err(error) => answer.send(Err(error)),
         }
     }

@@ -177,7 +177,7 @@ impl Connection {
                     group_commit.done(if count <= GROUP_MAX { count } else { 0 }, at);
                 }
                 has_room = gather_writes(&mut group_commit, calls, &mut add).await;
-                group_commit.sent();
+                group_commit.sent(Instant::now());
                 // Of many requests, some are ready now, and go with the first.
                 tokio::task::yield_now().await;
             }

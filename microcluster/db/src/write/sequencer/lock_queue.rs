@@ -9,9 +9,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::NOT_LEADER;
-use crate::entry::{Claimant, LockReply, Request, RequestId, Submission, SubmitError, Terms};
-use crate::state::ResponseSender;
+use crate::entry::{Body, Claimant, Failure, LockReply, Request, RequestId, Submission, SubmitError, Terms};
 use crate::state::activity::has_tag;
+use crate::state::{Candidate, ReservedExecution, ResponseSender};
 use crate::write::IN_FLIGHT_MAX;
 use crate::write::durations::{ANTICIPATION, LONG_TURN};
 use crate::write::fairness::{Ledger, Rank};
@@ -43,6 +43,10 @@ struct Contenders {
     expected_writes: usize,
     ledger: Ledger,
     lease: Option<Lease>,
+    /// The next turn, while the sequencer is idle.
+    offer: Option<ReservedExecution>,
+    /// The write that has taken that turn.
+    started: Option<Write>,
     is_closed: bool,
 }
 
@@ -92,10 +96,22 @@ pub(super) struct Group {
 }
 
 impl Queue {
-    pub fn push_write(&self, write: Write) {
+    /// Queues a write, or starts it if a turn is on offer. `now` returns the current term and the cluster's time.
+    pub fn push_write(&self, mut write: Write, now: impl FnOnce() -> (u64, i64)) {
         let mut state = self.state.lock();
         if let Err(error) = state.check_space(state.writes.len()) {
             return write.fail(error);
+        }
+        if state.offer.is_some()
+            && state.may_start(&write)
+            && let (term, time_ms) = now()
+            && let Some(execution) = state.offer.take_if(|offer| offer.term() == term)
+        {
+            write.stamp(time_ms);
+            let candidate = write.take_candidate();
+            state.started = Some(write);
+            drop(state);
+            return execution.start(candidate);
         }
         state.writes.push_back(write);
         let is_gathered = state.writes.len() == state.expected_writes;
@@ -162,6 +178,20 @@ impl Queue {
         while self.waiting_writes() < count {
             self.gathered.notified().await;
         }
+    }
+
+    /// Lets the next plain write start its own turn, if nothing else is waiting then.
+    pub fn offer_turn(&self, execution: ReservedExecution) {
+        let mut state = self.state.lock();
+        assert!(state.lease.is_none(), "no turn is on offer while a member holds the write lock");
+        state.offer = Some(execution);
+    }
+
+    /// Withdraws the offer. Returns the write that has taken it, if there is one.
+    pub fn end_offer(&self) -> Option<Write> {
+        let mut state = self.state.lock();
+        state.offer = None;
+        state.started.take()
     }
 
     /// Starts the next turn. [`Turn::Writes`] lasts until [`Queue::end_writes_turn`].
@@ -278,6 +308,9 @@ impl Queue {
         let mut state = self.state.lock();
         (state.is_closed, state.lease) = (true, None);
         drop(state);
+        if let Some(write) = self.end_offer() {
+            write.fail(NOT_LEADER);
+        }
         self.reject(|_, _| Some(NOT_LEADER));
     }
 }
@@ -297,6 +330,19 @@ impl Write {
         if self.submission.resent { Claimant::Unknown } else { self.terms.claimant }
     }
 
+    /// Sets the time and the seed with which the write runs.
+    pub fn stamp(&mut self, time_ms: i64) {
+        (self.submission.request.time_ms, self.submission.request.seed) = (time_ms, rand::random());
+    }
+
+    /// Moves out what the writer thread needs to execute the write.
+    pub fn take_candidate(&mut self) -> Candidate {
+        let Write { submission, terms, .. } = self;
+        let body = std::mem::replace(&mut submission.request.body, Body::Rejected(Failure::Conflict));
+        let (client, premises) = (std::mem::take(&mut terms.client), std::mem::take(&mut terms.premises));
+        Candidate { request: Request { body, ..submission.request }, client, premises, timeout: terms.execution }
+    }
+
     /// The caller, for the writer thread to answer.
     pub fn take_caller(&mut self) -> Option<(RequestId, ResponseSender)> {
         Some((self.submission.request.id, self.answer.take()?))
@@ -311,6 +357,14 @@ impl Write {
 }
 
 impl Contenders {
+    /// Whether the sequencer would execute this write immediately.
+    fn may_start(&self, write: &Write) -> bool {
+        self.writes.is_empty()
+            && self.members.is_empty()
+            && !write.submission.request.body.is_alone()
+            && self.ledger.remaining(write.claimant(), write.queued_at) <= LONG_TURN
+    }
+
     /// The rank of the next turn, and the position of its member unless it is that of the plain writes.
     fn first(&self, now: Instant) -> Option<(Rank, Option<usize>)> {
         let members = self.members.iter().enumerate().map(|(position, member)| {

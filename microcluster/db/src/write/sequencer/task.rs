@@ -6,16 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::{Either, ready};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-use super::lock_queue::{BATCH_REQUESTS_MAX, Group, Lease, Member, Turn, Write};
+use super::lock_queue::{BATCH_REQUESTS_MAX, Group, Lease, Member, Queue, Turn, Write};
 use super::{NOT_LEADER, Sequencer};
-use crate::entry::{
-    Batch, Body, Claimant, Command, Execution, Failure, Grant, LockReply, Request, RequestId, Shares, SubmitError,
-};
+use crate::entry::{Batch, Claimant, Command, Execution, Grant, LockReply, Request, RequestId, Shares, SubmitError};
 use crate::raft::{GroupCommit, Status};
-use crate::state::{BATCH_TIME_MAX, Candidate, ResponseSender, Writer};
+use crate::state::{BATCH_TIME_MAX, Candidate, Executed, ResponseSender, Writer, WriterError};
 use crate::support::errors::chain;
 use crate::write::durations::{CATCH_UP_MAX, LONG_TURN, QUEUE_CHECK_INTERVAL};
 use crate::write::fairness::add_usage;
@@ -61,33 +60,7 @@ impl SequencerTask {
     pub async fn run(mut self) {
         let queue = Arc::clone(&self.sequencer.queue);
         loop {
-            queue.wait().await;
-            // Another entry would renew the lease whose end a leadership transfer is waiting for.
-            let is_leaving = self.sequencer.consensus.leadership.transferring.load(Ordering::Acquire);
-            let term = if is_leaving { None } else { self.settle().await };
-            let served = match (term, queue.next_turn()) {
-                (_, None) => Some(()),
-                (term, Some(Turn::Writes)) => {
-                    let served = match term {
-                        Some(term) => self.serve_writes(term).await,
-                        None => None,
-                    };
-                    queue.end_writes_turn();
-                    served
-                }
-                (Some(term), Some(Turn::Member(member))) => {
-                    let (started, is_cluster) = (Instant::now(), member.claimants.contains(&Claimant::Cluster));
-                    let served = self.serve_member(term, member).await;
-                    self.sequencer.metrics.turns.observe(started.elapsed().as_secs_f64());
-                    // Members report only long turns, but the cluster has to give up its priority after each.
-                    if is_cluster {
-                        queue.charge(&[(Claimant::Cluster, started.elapsed().min(BATCH_TIME_MAX))]);
-                    }
-                    served
-                }
-                (None, Some(Turn::Member(_))) => None,
-            };
-            if served.is_none() {
+            if self.serve_next(&queue).await.is_none() {
                 // The callers send the same requests to the next leader.
                 self.settled_term = None;
                 self.sequencer.shared.waiters.close();
@@ -97,9 +70,64 @@ impl SequencerTask {
         }
     }
 
-    /// Waits until this leader has applied the entries that this task did not propose, and returns its term.
+    /// Waits for the next turn, and serves it. Meanwhile, the caller of a lone write may pass it to the writer thread
+    /// itself, which saves a thread switch. Only this task proposes entries.
     ///
     /// This and the following methods return `None` if this member is no longer the leader.
+    async fn serve_next(&mut self, queue: &Queue) -> Option<()> {
+        if let Some(term) = self.settled_term.filter(|_| !self.group_commit.expects_several())
+            && let Some((execution, executed)) = self.writer.reserve_execution((term, self.sequencer.consensus.node_id))
+        {
+            queue.offer_turn(execution);
+            let mut executed = pin!(executed);
+            let result = tokio::select! {
+                biased;
+                result = &mut executed => Some(result),
+                () = queue.wait() => None,
+            };
+            if let Some(write) = queue.end_offer() {
+                let started = write.queued_at;
+                let executed = result.map_or(Either::Left(executed), |result| Either::Right(ready(result)));
+                self.log_executed(term, [write].into(), started, executed).await?;
+                self.note_served(1, started);
+                queue.end_writes_turn();
+                return Some(());
+            }
+        } else {
+            queue.wait().await;
+        }
+        self.serve_queued(queue).await
+    }
+
+    async fn serve_queued(&mut self, queue: &Queue) -> Option<()> {
+        // Another entry would renew the lease whose end a leadership transfer is waiting for.
+        let is_leaving = self.sequencer.consensus.leadership.transferring.load(Ordering::Acquire);
+        let term = if is_leaving { None } else { self.settle().await };
+        match (term, queue.next_turn()) {
+            (_, None) => Some(()),
+            (term, Some(Turn::Writes)) => {
+                let served = match term {
+                    Some(term) => self.serve_writes(term).await,
+                    None => None,
+                };
+                queue.end_writes_turn();
+                served
+            }
+            (Some(term), Some(Turn::Member(member))) => {
+                let (started, is_cluster) = (Instant::now(), member.claimants.contains(&Claimant::Cluster));
+                let served = self.serve_member(term, member).await;
+                self.sequencer.metrics.turns.observe(started.elapsed().as_secs_f64());
+                // Members report only long turns, but the cluster has to give up its priority after each.
+                if is_cluster {
+                    queue.charge(&[(Claimant::Cluster, started.elapsed().min(BATCH_TIME_MAX))]);
+                }
+                served
+            }
+            (None, Some(Turn::Member(_))) => None,
+        }
+    }
+
+    /// Waits until this leader has applied the entries that this task did not propose, and returns its term.
     async fn settle(&mut self) -> Option<u64> {
         if self.settled_term != Some(self.sequencer.consensus.term()) {
             let (consensus, mut applied) =
@@ -163,35 +191,39 @@ impl SequencerTask {
         let mut writes = queue.take_writes();
         let Some(first) = writes.front() else { return Some(()) };
         let (count, is_sql) = (writes.len(), !first.submission.request.body.is_alone());
-        for Write { submission, .. } in &mut writes {
-            (submission.request.time_ms, submission.request.seed) =
-                (self.sequencer.shared.clock.now_ms(), rand::random());
-        }
-        self.group_commit.sent();
-        let started = Instant::now();
+        let (time_ms, started) = (self.sequencer.shared.clock.now_ms(), Instant::now());
+        writes.iter_mut().for_each(|write| write.stamp(time_ms));
         if is_sql {
-            self.execute_and_log(term, writes).await?;
+            let (writer, leader) = (Arc::clone(&self.writer), (term, self.sequencer.consensus.node_id));
+            let executed = writer.execute(writes.iter_mut().map(Write::take_candidate).collect(), leader);
+            self.log_executed(term, writes, started, executed).await?;
         } else {
             self.log_alone(writes).await?;
         }
-        self.sequencer.metrics.turns.observe(started.elapsed().as_secs_f64());
-        // After a full batch, more requests are ready, so the next one need not wait.
-        let expected = if count < BATCH_REQUESTS_MAX { count + queue.waiting_writes() } else { 0 };
-        self.group_commit.done(expected.min(BATCH_REQUESTS_MAX), Instant::now());
+        self.note_served(count, started);
         Some(())
     }
 
-    async fn execute_and_log(&mut self, term: u64, mut writes: VecDeque<Write>) -> Option<()> {
-        let candidates = writes.iter_mut().map(|Write { submission, terms, .. }| {
-            let body = std::mem::replace(&mut submission.request.body, Body::Rejected(Failure::Conflict));
-            let request = Request { body, ..submission.request };
-            let (client, premises) = (std::mem::take(&mut terms.client), std::mem::take(&mut terms.premises));
-            Candidate { request, client, premises, timeout: terms.execution }
-        });
-        let (writer, leader) = (Arc::clone(&self.writer), (term, self.sequencer.consensus.node_id));
-        let started = Instant::now();
-        let (command, unexecuted) = match self.wait(Awaiting::Sql, writer.execute(candidates.collect(), leader)).await {
-            Some(Ok(executed)) => executed,
+    /// Notes a turn with so many plain writes.
+    fn note_served(&mut self, count: usize, started: Instant) {
+        self.group_commit.sent(started);
+        self.sequencer.metrics.turns.observe(started.elapsed().as_secs_f64());
+        // After a full batch, more requests are ready, so the next one need not wait.
+        let expected = if count < BATCH_REQUESTS_MAX { count + self.sequencer.waiting() } else { 0 };
+        self.group_commit.done(expected.min(BATCH_REQUESTS_MAX), Instant::now());
+    }
+
+    /// Logs the writes once the writer thread has executed them.
+    async fn log_executed(
+        &mut self,
+        term: u64,
+        mut writes: VecDeque<Write>,
+        started: Instant,
+        executed: impl Future<Output = Result<Executed, WriterError>>,
+    ) -> Option<()> {
+        let (command, unexecuted) = match self.wait(Awaiting::Sql, executed).await {
+            // In a later term, the entry might not follow the state that it ran on.
+            Some(Ok(executed)) if self.sequencer.consensus.term() == term => executed,
             failed => {
                 if let Some(Err(error)) = failed {
                     tracing::warn!(error = %chain(&error), "the leader cannot execute writes");
