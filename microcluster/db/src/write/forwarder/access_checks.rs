@@ -47,7 +47,9 @@ impl Forwarder {
         let (authorization, mut rejected_at) = (Authorization::current(), None);
         loop {
             let premises = authorization.as_ref().map(|it| it.begin_write(caller.scope)).transpose()?;
-            let result = start(premises.unwrap_or_default()).await;
+            let premises = premises.unwrap_or_default();
+            self.learn(&premises);
+            let result = start(premises).await;
             let Some(authorization) = &authorization else { return result };
             authorization.end_write(caller.scope, result.as_ref().err());
             match result {
@@ -55,6 +57,20 @@ impl Forwarder {
                 Err(error) => error.downcast::<AccessChanged>()?,
             };
             self.reauthorize(authorization, caller, &mut rejected_at).await?;
+        }
+    }
+
+    /// Evaluates a write's premises about the cluster's tables, unless they are known. The leader's own result does not
+    /// come back, so it would otherwise evaluate them in every write of a user who never reads.
+    pub(super) fn learn(&self, premises: &[Arc<Premise>]) {
+        for premise in premises.iter().filter(|premise| premise.is_of_cluster && !self.is_known(premise)) {
+            let applied = *self.shared.applied.borrow();
+            // Any other result leaves the decision to the leader.
+            if applied >= self.shared.access_index.current()
+                && matches!(self.shared.readers.with(INLINE_MAX, |reader| reader.upholds(premise)), Ok(true))
+            {
+                premise.note_held(applied);
+            }
         }
     }
 

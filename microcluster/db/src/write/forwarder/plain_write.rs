@@ -49,6 +49,7 @@ impl Forwarder {
             }
             if let Some(authorization) = &authorization {
                 terms.premises = authorization.begin_write(caller.scope)?;
+                self.learn(&terms.premises);
                 // The leader checks only what it executes first, and 0.1.13 checks nothing.
                 if !terms.premises.is_empty() && (body.is_alone() || !self.shared.has_version(Level::ACCESS_CHECKS)) {
                     terms.premises.clear();
