@@ -203,6 +203,7 @@ impl Writer {
         if self.open.is_some() {
             return;
         }
+        debug_assert!(self.records.is_empty(), "a group starts without records");
         match &self.tail {
             Some(tail) if tail.position < self.options.segment_bytes => {
                 self.group.start(tail.segment, tail.position);
@@ -282,6 +283,7 @@ impl Writer {
         }
         // A sync of the state may have failed meanwhile.
         self.check()?;
+        debug_assert!(end <= tail.allocated, "a group lies in the allocated part of its segment");
         tail.position = end;
         self.last_group += 1;
         self.tail = Some(tail);
@@ -299,6 +301,7 @@ impl Writer {
                 newest.bytes = tail.position;
             }
         }
+        debug_assert!(self.tail.is_some() && self.open.is_none(), "only a written group enters the index");
         // Cannot happen, because `LogInMemory::append` checks the order of entries.
         let gap = |gap: Discontinuity| LogError::NotConsecutive { expected: gap.expected, found: gap.found };
         state.flushed(&self.records).map_err(gap)?;

@@ -192,10 +192,17 @@ impl Applier {
         if !rest.is_empty() {
             answers.extend(without_depth_limit(|| self.run_entries(rest))?);
         }
+        debug_assert!(!self.executor.is_in_transaction(), "no outcome is reported before its commit");
+        debug_assert!(
+            entries.last().is_none_or(|last| self.position.last_applied == Some(last.log_id)),
+            "the state is at the last of the applied entries"
+        );
+        debug_assert!(answers.is_sorted_by_key(|(_, index, _)| *index), "outcomes are in the order of the log");
         Ok(answers)
     }
 
     fn run_entries(&mut self, entries: &[Entry]) -> Result<Vec<CompletedWrite>, ApplyError> {
+        debug_assert!(self.pending.is_none(), "no entry is applied on top of an uncommitted one");
         let decoded = entries.iter().map(Decoded::of).collect::<Result<Vec<_>, _>>()?;
         if self.deferred_keys != DeferredKeys::AtCommit && !decoded.iter().any(|decoded| decoded.start().is_isolated())
         {
@@ -251,6 +258,10 @@ impl Applier {
                 answers.push(place.pass(request, outcome));
             }
         }
+        debug_assert!(
+            answers.len() == decoded.iter().map(|decoded| decoded.requests.len()).sum::<usize>(),
+            "each request has one outcome"
+        );
         self.sessions.save(&self.executor)?;
         let position = self.position_after(decoded.iter().map(|decoded| decoded.entry));
         write_position(&self.executor, &self.position, &position)?;
@@ -312,6 +323,7 @@ impl Applier {
             }
             ran.unwrap_or_else(Outcome::Failed)
         };
+        debug_assert!(self.executor.is_in_transaction(), "an outcome is committed together with its changes");
         self.remember(request, place.log_id.index, &outcome)?;
         self.reload_changed_schema()?;
         Ok(Some(outcome))

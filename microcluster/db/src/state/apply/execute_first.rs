@@ -142,6 +142,15 @@ impl Applier {
             }
         }
         operation::check_running()?;
+        debug_assert!(
+            requests.iter().all(|request| request.body.permissions().is_none()),
+            "permissions are never logged"
+        );
+        debug_assert!(
+            !is_kept || answers.len() == requests.len(),
+            "a kept transaction has the outcome of each request"
+        );
+        debug_assert!(!execution.is_isolated || requests.len() == 1, "an isolated request has an entry of its own");
         let command = Batch { requests }.encode_executed(execution)?;
         propose(command.clone(), candidates);
 
@@ -169,6 +178,7 @@ impl Applier {
         let Some(Pending { position, answers, .. }) = self.pending.take_if(is_proposed) else {
             return self.discard_pending().map(|()| None);
         };
+        debug_assert!(self.executor.is_in_transaction(), "the transaction of a proposed entry is still open");
         if let Err(error) = self.executor.commit() {
             // Applying the entry again finds out whether a request or this machine is at fault.
             tracing::debug!(%error, "cannot commit the executed entry");

@@ -72,6 +72,7 @@ pub(crate) fn put_position(connection: &Connection, position: &Position) -> Resu
 /// Writes the new position in the open transaction, and the membership only if it has changed.
 pub(super) fn write_position(executor: &Executor, before: &Position, position: &Position) -> Result<(), ApplyError> {
     let index = position.last_applied.map_or(0, |log_id| log_id.index);
+    debug_assert!(executor.is_in_transaction(), "the position is committed together with the state");
     if Arc::ptr_eq(&position.membership, &before.membership) {
         let updated = executor.engine_execute(
             "UPDATE microcluster_raft SET applied_index = ?1, last_applied = ?2",

@@ -184,6 +184,7 @@ impl Queue {
     pub fn offer_turn(&self, execution: ReservedExecution) {
         let mut state = self.state.lock();
         assert!(state.lease.is_none(), "no turn is on offer while a member holds the write lock");
+        debug_assert!(state.started.is_none(), "the last turn has ended");
         state.offer = Some(execution);
     }
 
@@ -197,6 +198,8 @@ impl Queue {
     /// Starts the next turn. [`Turn::Writes`] lasts until [`Queue::end_writes_turn`].
     pub fn next_turn(&self) -> Option<Turn> {
         let mut state = self.state.lock();
+        debug_assert!(state.lease.is_none(), "a turn starts after the last lease has ended");
+        debug_assert!(state.offer.is_none() && state.started.is_none(), "one turn runs at a time");
         match state.first(Instant::now())?.1 {
             Some(position) => state.members.remove(position).map(Turn::Member),
             None => Some(Turn::Writes),

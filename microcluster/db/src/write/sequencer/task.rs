@@ -151,6 +151,7 @@ impl SequencerTask {
         }
         // A flush and its retry can be waiting.
         let (id, (groups, mut committed)) = (rand::random(), mpsc::channel(2));
+        debug_assert!(self.settled_term == Some(term), "the lock is granted on a state with all earlier entries");
         queue.grant(Lease { id, term, renewed_at: Instant::now(), groups });
         let mut index = *shared.applied.borrow();
         let (grant, catch_up) = (Grant { lease: id, index }, self.caught_up_at - Instant::now());
@@ -175,6 +176,7 @@ impl SequencerTask {
                 *shared.applied.borrow() == index || consensus.term() != term,
                 "a group directly follows the state that it ran on"
             );
+            debug_assert!(requests.len() == answers.len(), "each transaction of a group has one caller");
             queue.return_overtaken(requests.iter().map(|request| request.id));
             self.sequencer.metrics.requests_per_commit.observe(requests.len() as f64);
             let callers = ids(&requests).into_iter().zip(answers);
@@ -232,6 +234,7 @@ impl SequencerTask {
                 return None;
             }
         };
+        debug_assert!(unexecuted.len() < writes.len(), "each turn executes at least one write");
         let mut later = writes.split_off(writes.len() - unexecuted.len());
         for (write, Candidate { request, client, premises, .. }) in later.iter_mut().zip(unexecuted) {
             (write.submission.request, write.terms.client, write.terms.premises) = (request, client, premises);
@@ -252,6 +255,7 @@ impl SequencerTask {
 
     /// Logs a mark or a restore. It has no SQL that could run first.
     async fn log_alone(&mut self, mut writes: VecDeque<Write>) -> Option<()> {
+        debug_assert!(writes.len() == 1, "a mark or a restore has an entry of its own");
         let requests = writes.iter().map(|write| write.submission.request.clone()).collect();
         self.replicate(encoded(Batch { requests }.encode())?, writes.iter_mut().filter_map(Write::take_caller)).await
     }
