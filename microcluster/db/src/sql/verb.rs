@@ -22,6 +22,12 @@ pub enum Verb {
 impl Verb {
     /// The verb of the first statement: its first word, or the first one after the tables of `WITH`.
     pub fn of(sql: &str) -> Verb {
+        // Each write is classified several times, and most start like this.
+        match sql.as_bytes().first_chunk::<7>() {
+            Some(b"INSERT ") => return Verb::Insert,
+            Some(b"UPDATE " | b"DELETE ") => return Verb::Change,
+            _ => {}
+        }
         let Some(word) = keyword(sql) else { return Verb::None };
         let verbs: [(&[&str], Verb); 4] = [
             (&["INSERT", "REPLACE"], Verb::Insert),
