@@ -30,7 +30,10 @@ pub(crate) struct Seeded {
 
 impl Key {
     pub fn random() -> Key {
-        Key(rand::random())
+        // `rand::random` would draw four bytes for each one.
+        let mut key = [0_u8; 32];
+        rand::fill(&mut key[..]);
+        Key(key)
     }
 }
 

@@ -74,9 +74,10 @@ impl Applier {
         (activity, quotas): (&Arc<Activity>, &Arc<Quotas>),
         propose: impl FnOnce(Command, VecDeque<Candidate>),
     ) -> Result<(), ApplyError> {
+        // One write runs at a time, so all clients can share one account.
+        let shared = ClientKey::of("plain writes");
         let start = |candidate: &mut Candidate| {
-            // One write runs at a time, so all clients can share one account.
-            let account = (candidate.request.scope == Scope::User).then(|| ClientKey::of("plain writes"));
+            let account = (candidate.request.scope == Scope::User).then_some(shared);
             let operation = Operation::new(candidate.timeout).charged_to(quotas, account);
             activity.start(Kind::Write, std::mem::take(&mut candidate.client), operation)
         };
