@@ -9,7 +9,6 @@ import contextlib
 import http.client
 import itertools
 import json
-import pathlib
 import select
 import signal
 import socket
@@ -19,45 +18,21 @@ import sys
 import tempfile
 import threading
 import time
+from pathlib import Path
 
-DEADLINE = 120
-CONFIGURATION = pathlib.Path(__file__).resolve().parents[2] / "doc/haproxy.cfg"
+sys.path.append(str(Path(__file__).resolve().parents[1] / "python"))
+from harness import DEADLINE, Member, form_cluster, free_port, spawn, wait_for
+
+CONFIGURATION = Path(__file__).resolve().parents[2] / "doc/haproxy.cfg"
 # The machine may be overloaded.
 FLAGS = ["--hrana", "--shutdown-delay", "3s", "--transaction-idle-timeout", "10s", "--write-timeout", "60s"]
 
 
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
-
-
-def wait_until(what, condition):
-    deadline = time.monotonic() + DEADLINE
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out: {what}"
-        time.sleep(0.02)
-
-
-def spawn(stack, command):
-    process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
-    stack.callback(process.kill)
-    return process
-
-
-class Member:
-    def __init__(self, programs, directory, name, stack):
-        self.name, self.programs, self.state, self.stack = name, programs, directory / name, stack
-        self.address, self.health = f"127.0.0.1:{free_port()}", free_port()
-        self.start()
-
-    def start(self):
-        own = ["--state-dir", self.state, "--health-listen", f"127.0.0.1:{self.health}"]
-        self.process = spawn(self.stack, [self.programs / "microclusterd", *own, *FLAGS])
-        self.microctl("waitready")
-
-    def microctl(self, *arguments):
-        command = [self.programs / "microctl", "--state-dir", self.state, *arguments]
-        return subprocess.run(command, check=True, timeout=DEADLINE, stdout=subprocess.PIPE, text=True).stdout.strip()
+class Backend(Member):
+    def __init__(self, state, programs):
+        self.health = free_port()
+        flags = ["--health-listen", f"127.0.0.1:{self.health}", *FLAGS]
+        super().__init__(state, programs, flags=flags, host="127.0.0.1")
 
 
 class Balancer:
@@ -69,8 +44,9 @@ class Balancer:
         for number, member in enumerate(members, 1):
             text = text.replace(f"10.0.0.{number}:9000", f"{member.address} port {member.health}")
         (directory / "haproxy.cfg").write_text(f"global\n    maxconn 100\n    stats socket {self.socket}\n{text}")
-        spawn(stack, ["haproxy", "-db", "-f", directory / "haproxy.cfg"])
-        wait_until("HAProxy starts", self.socket.exists)
+        command = ["haproxy", "-db", "-f", directory / "haproxy.cfg"]
+        spawn(stack, command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        wait_for("HAProxy starts", self.socket.exists)
 
     def column(self, name):
         with socket.socket(socket.AF_UNIX) as stats:
@@ -80,7 +56,7 @@ class Balancer:
         return {row[1]: row[header.index(name)] for row in rows}
 
     def wait_for(self, member, status):
-        wait_until(f"{member.name} is {status}", lambda: self.column("status")[member.name] == status)
+        wait_for(f"{member.name} is {status}", lambda: self.column("status")[member.name] == status)
 
 
 class Client(threading.Thread):
@@ -119,7 +95,7 @@ class Client(threading.Thread):
 
 def advance(clients):
     for client, count in [(client, len(client.commits) + 2) for client in clients]:
-        wait_until("each client commits", lambda client=client, count=count: len(client.commits) >= count)
+        wait_for("each client commits", lambda client=client, count=count: len(client.commits) >= count)
 
 
 def restart(member, balancer, slow):
@@ -127,7 +103,7 @@ def restart(member, balancer, slow):
     slow.execute("BEGIN")
     member.process.terminate()
     balancer.wait_for(member, "NOLB")
-    wait_until("the member has no client", lambda: balancer.column("scur")[member.name] == "0")
+    wait_for("the member has no client", lambda: balancer.column("scur")[member.name] == "0")
     # The transaction outlasts the delay, and continues through another member.
     time.sleep(2)
     slow.connection.close()
@@ -137,6 +113,7 @@ def restart(member, balancer, slow):
     slow.connection.close()
     assert member.process.wait(DEADLINE) == 0
     member.start()
+    member.microctl("waitready")
     balancer.wait_for(member, "UP")
 
 
@@ -151,12 +128,9 @@ def hang(member, clients):
 
 def main(programs):
     with tempfile.TemporaryDirectory() as name, contextlib.ExitStack() as stack:
-        directory = pathlib.Path(name)
-        first, *others = members = [Member(pathlib.Path(programs), directory, f"c{n}", stack) for n in (1, 2, 3)]
-        first.microctl("init", first.name, first.address, "--bootstrap")
-        for member in others:
-            member.microctl("init", member.name, member.address, "--token", first.microctl("tokens", "add", member.name))
-        wait_until("three voters", lambda: first.microctl("cluster", "list", "-f", "csv").count("voter") == 3)
+        directory = Path(name)
+        first, *_ = members = [stack.enter_context(Backend(directory / f"c{n}", Path(programs))) for n in (1, 2, 3)]
+        form_cluster(members)
         first.microctl("sql", "CREATE TABLE t (a)")
         first.microctl("users", "sql", "grant", "shop", "--write", "t")
         token = first.microctl("users", "token", "shop", "--group", "shop")
@@ -168,7 +142,7 @@ def main(programs):
         advance(clients)
 
         for member in members:
-            restart(member, balancer, Client(int(member.address.split(":")[1]), trust, token))
+            restart(member, balancer, Client(member.port, trust, token))
             advance(clients)
         errors = [error for client in clients for error in client.errors]
         assert not errors, f"the rolling restart has failed requests: {errors}"

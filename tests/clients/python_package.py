@@ -4,17 +4,18 @@ Usage: python_package.py DIRECTORY_OF_THE_PROGRAMS
 """
 
 import logging
-import pathlib
 import queue
-import socket
-import subprocess
 import sys
 import tempfile
+from pathlib import Path
 
 from kubernetes import client, config, watch
 from kubernetes.client.exceptions import ApiException
 from kubernetes.dynamic import DynamicClient
 from kubernetes.informer import SharedInformer
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "python"))
+from harness import Member, free_port
 
 GROUP, VERSION, PLURAL = "fleet.example", "v1", "hosts"
 DEADLINE = 60
@@ -152,32 +153,20 @@ def rights():
         assert answer.status.allowed == allowed, answer
 
 
-def free_address():
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{listener.getsockname()[1]}"
-
-
 def main(programs):
-    with tempfile.TemporaryDirectory() as state:
-        daemon = [programs / "microclusterd", "--state-dir", state, "--apiserver", free_address()]
-        microctl = [programs / "microctl", "--state-dir", state]
-        with open(pathlib.Path(state, "log"), "w") as log:
-            running = subprocess.Popen(daemon, stdout=log, stderr=log)
-        try:
-            subprocess.run([*microctl, "waitready"], check=True, timeout=DEADLINE)
-            subprocess.run([*microctl, "init", "c1", free_address(), "--bootstrap"], check=True, timeout=DEADLINE)
-            kubeconfig = subprocess.run([*microctl, "kubeconfig"], check=True, timeout=DEADLINE, capture_output=True)
-            path = pathlib.Path(state, "kubeconfig")
-            path.write_bytes(kubeconfig.stdout)
-            config.load_kube_config(str(path))
-            for flow in (objects, dynamic, informer, rights):
-                flow()
-                print(f"{flow.__name__}: ok")
-        finally:
-            running.terminate()
-            running.wait(timeout=DEADLINE)
+    flags = ["--apiserver", f"127.0.0.1:{free_port()}"]
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        Member(Path(directory, "c1"), programs, flags=flags, host="127.0.0.1") as member,
+    ):
+        member.initialise(member)
+        path = Path(directory, "kubeconfig")
+        path.write_text(member.microctl("kubeconfig"))
+        config.load_kube_config(str(path))
+        for flow in (objects, dynamic, informer, rights):
+            flow()
+            print(f"{flow.__name__}: ok")
 
 
 if __name__ == "__main__":
-    main(pathlib.Path(sys.argv[1]))
+    main(Path(sys.argv[1]))

@@ -3,10 +3,13 @@
 import contextlib
 import http.client
 import os
-import socket
 import ssl
 import subprocess
+import sys
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "python"))
+from harness import Member, free_port
 
 MIB = 1 << 20
 MEMORY_BYTES = 512 * MIB
@@ -55,17 +58,9 @@ def mount_disk(path: Path, stack: contextlib.ExitStack) -> None:
     stack.callback(lambda: subprocess.run(["umount", path], check=False))
 
 
-def free_port() -> int:
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return int(listener.getsockname()[1])
-
-
-class Member:
+class LimitedMember(Member):
     def __init__(self, binaries: Path, directory: Path, name: str, stack: contextlib.ExitStack) -> None:
-        self.binaries, self.name, self.disk = binaries, name, directory / name
-        self.state, self.log = self.disk / "state", directory / f"{name}.log"
-        self.port, self.kubernetes_port = free_port(), free_port()
+        self.disk, self.kubernetes_port = directory / name, free_port()
         self.peak_resident_bytes = self.peak_disk_bytes = 0
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         # The member is this script's own, on loopback.
@@ -74,21 +69,18 @@ class Member:
         self.cgroup = Cgroup(name, stack)
         # The daemon has to be in its cgroup when it starts, because its default budget follows the limit.
         enter = ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(self.cgroup.path / "cgroup.procs")]
-        flags = ["--state-dir", str(self.state), "--apiserver", f"127.0.0.1:{self.kubernetes_port}", "-v"]
-        with self.log.open("w") as log:
-            command = [*enter, str(binaries / "all-routes-daemon"), *flags]
-            environment = os.environ | {"SQLITE_TMPDIR": str(self.disk)}
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
-        stack.callback(self.process.wait)
-        stack.callback(self.process.kill)
-        self.microctl("waitready", "--timeout", str(TIMEOUT_SECONDS))
-
-    def microctl(self, *arguments: str) -> str:
-        command = [str(self.binaries / "microctl"), "--state-dir", str(self.state), *arguments]
-        done = subprocess.run(command, check=False, timeout=TIMEOUT_SECONDS, capture_output=True, text=True)
-        if done.returncode:
-            raise RuntimeError(f"microctl {' '.join(arguments[:2])} on {self.name}: {done.stdout}{done.stderr}")
-        return done.stdout.strip()
+        super().__init__(
+            self.disk / name,
+            binaries,
+            os.environ | {"SQLITE_TMPDIR": str(self.disk)},
+            TIMEOUT_SECONDS,
+            program="all-routes-daemon",
+            flags=["--apiserver", f"127.0.0.1:{self.kubernetes_port}", "-v"],
+            host="127.0.0.1",
+            wrapper=enter,
+            log=directory / f"{name}.log",
+        )
+        stack.enter_context(self).microctl("waitready")
 
     def send(
         self, token: str, request: str, body: bytes | None = None, headers: dict[str, str] | None = None

@@ -23,7 +23,7 @@ from pathlib import Path
 
 import loads
 from loads import Load, Reading
-from members import MIB, TIMEOUT_SECONDS, Member
+from members import MIB, TIMEOUT_SECONDS, LimitedMember
 
 GREEDY_USERS = 4
 # A greedy client keeps so many connections open, and then closes the oldest.
@@ -33,7 +33,7 @@ IN_NAMESPACE = "GREEDY_IN_MOUNT_NAMESPACE"
 
 
 class Run:
-    def __init__(self, members: list[Member], pause: float) -> None:
+    def __init__(self, members: list[LimitedMember], pause: float) -> None:
         self.members, self.pause = members, pause
         self.is_over, self.lock = threading.Event(), threading.Lock()
         self.counts: dict[str, collections.Counter[str]] = collections.defaultdict(collections.Counter)
@@ -42,7 +42,7 @@ class Run:
         self.failures: list[str] = []
 
     def exchange(
-        self, member: Member, token: str, load: Load, kept: collections.deque[http.client.HTTPSConnection]
+        self, member: LimitedMember, token: str, load: Load, kept: collections.deque[http.client.HTTPSConnection]
     ) -> tuple[str, str]:
         """Sends one request and counts its outcome. Returns the outcome and the start of the response."""
         text = ""
@@ -134,12 +134,11 @@ class Run:
             print("FAILED:", failure)
 
 
-def prepare(members: list[Member]) -> list[str]:
+def prepare(members: list[LimitedMember]) -> list[str]:
     """Forms the cluster and fills it. Returns the tokens of the modest user and the greedy ones."""
     first = members[0]
     for member in members:
-        how = ["--bootstrap"] if member is first else ["--token", first.microctl("tokens", "add", member.name)]
-        member.microctl("init", member.name, f"127.0.0.1:{member.port}", *how)
+        member.initialise(first)
     for statement in loads.SCHEMA:
         first.microctl("sql", statement)
     names = ["modest", *(f"greedy{number}" for number in range(GREEDY_USERS))]
@@ -173,7 +172,7 @@ def main() -> int:
 
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="greedy-", dir="/var/tmp")))
-        members = [Member(options.binaries.resolve(), directory, f"m{number}", stack) for number in (1, 2, 3)]
+        members = [LimitedMember(options.binaries.resolve(), directory, f"m{number}", stack) for number in (1, 2, 3)]
         modest, *tokens = prepare(members)
         run = Run(members, options.pause)
         threads = [

@@ -12,10 +12,13 @@ import itertools
 import json
 import socket
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "python"))
+from harness import Member
 
 TOUCHED_MAX, UNTOUCHED_MAX = 12, 1.5
 ROUNDS = 7
@@ -49,22 +52,13 @@ class Client(http.client.HTTPConnection):
         self.baton = reply["baton"]
 
 
-class Member:
+class MeasuredMember(Member):
     def __init__(self, programs, stack, feeds):
-        self.directory = stack.enter_context(tempfile.TemporaryDirectory())
-        command = [f"{programs}/transaction-daemon", "--state-dir", self.directory, "--hrana", f"--feeds={feeds}"]
-        self.process = stack.enter_context(subprocess.Popen(command, stderr=subprocess.DEVNULL))
-        stack.callback(self.process.kill)
-        self.microctl = [f"{programs}/microctl", "--state-dir", self.directory]
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            address = f"127.0.0.1:{free.getsockname()[1]}"
-        self.run("waitready")
-        self.run("init", "c1", address, "--bootstrap")
-        self.client, self.value, self.open = Client(self.directory), "x" * 100, []
+        state = Path(stack.enter_context(tempfile.TemporaryDirectory()), "c1")
+        super().__init__(state, Path(programs), program="transaction-daemon", flags=["--hrana", f"--feeds={feeds}"])
+        stack.enter_context(self).initialise(self)
+        self.client, self.value, self.open = Client(self.state), "x" * 100, []
         self.client.sql("CREATE TABLE item (id INTEGER PRIMARY KEY, value, n); INSERT INTO item VALUES (1, '', 0)")
-
-    def run(self, *arguments):
-        subprocess.run([*self.microctl, *arguments], check=True, capture_output=True, timeout=120)
 
     def cost(self, operation, repeats):
         # Other transactions begin and end all the time, so each round has new ones.
@@ -110,7 +104,7 @@ def add_grants(member, count):
 
 
 def add_transactions(member, count):
-    member.open += [Client(member.directory) for _ in range(count)]
+    member.open += [Client(member.state) for _ in range(count)]
 
 
 def add_bytes(member, count):
@@ -131,7 +125,7 @@ OPERATIONS = {
     "schema": (change_schema, 2, ["tables", "deferred", "indexes", "feeds"]),
     "token": (new_token, 3, []),
     "scrape": (lambda member: member.client.call("GET", "/core/1.0/metrics"), 5, ["users"]),
-    "status": (lambda member: member.run("status"), 2, ["users"]),
+    "status": (lambda member: member.microctl("status"), 2, ["users"]),
 }
 # Each with its smaller size.
 DIMENSIONS = {
@@ -150,7 +144,7 @@ PAIRS = [("tables", "transactions"), ("deferred", "bytes"), ("users", "grants"),
 
 def ratios(programs, dimensions):
     with contextlib.ExitStack() as stack:
-        members = [Member(programs, stack, FEEDS * factor * ("feeds" in dimensions)) for factor in (1, 10)]
+        members = [MeasuredMember(programs, stack, FEEDS * factor * ("feeds" in dimensions)) for factor in (1, 10)]
         for member, factor in zip(members, (1, 10)):
             for add, size in (DIMENSIONS[name] for name in dimensions):
                 add(member, size * factor)

@@ -8,21 +8,19 @@ space in TMPDIR for 6.3 times the database. Rows are mostly zeros, so backups ar
 import argparse
 import contextlib
 import datetime
-import http.client
-import json
 import shutil
 import signal
-import socket
-import subprocess
 import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 import bucket
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "python"))
+from harness import FAILURES, Member, wait_for
 
 STEPS = ["upgrade", "restart", "join", "rebuild", "verify", "backup", "pitr", "restore", "index", "vacuum"]
 BUCKET = "s3://backups/large"
@@ -31,90 +29,6 @@ BATCH_ROWS = 10_000
 WRITE_INTERVAL_SECONDS = 0.02
 RESIDENT_MIB_MAX = 200
 COPIES_AT_PEAK = 6.3
-FAILURES = (RuntimeError, OSError, http.client.HTTPException, subprocess.TimeoutExpired)
-
-
-def wait_for(what: str, condition: Callable[[], object], seconds: float) -> None:
-    deadline, reason = time.monotonic() + seconds, ""
-    while time.monotonic() < deadline:
-        try:
-            if condition():
-                return
-        except FAILURES as error:
-            reason = f": {error}"
-        time.sleep(0.1)
-    raise RuntimeError(f"timed out waiting for {what}{reason}")
-
-
-class Member:
-    def __init__(self, state: Path, binaries: Path, environment: dict[str, str], limit: int) -> None:
-        self.name, self.state, self.files = state.name, state, state / "database/state"
-        self.binaries, self.environment, self.limit = binaries, environment, limit
-        with socket.create_server((f"127.0.0.1{self.name[-1]}", 0)) as unused:
-            self.address = "{}:{}".format(*unused.getsockname())
-        self.start()
-
-    def start(self, *flags: str, wrapper: Sequence[str] = ()) -> None:
-        command = [*wrapper, str(self.binaries / "microclusterd"), "--state-dir", str(self.state), "--verbose", *flags]
-        with self.state.with_suffix(".log").open("a") as log:
-            self.process = subprocess.Popen(command, env=self.environment, stdout=log, stderr=log)
-
-    def stop(self) -> None:
-        self.process.terminate()
-        self.process.wait(self.limit)
-
-    def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
-
-    def restart(self, *flags: str) -> None:
-        self.stop()
-        self.start(*flags)
-        self.catch_up()
-
-    def catch_up(self) -> None:
-        wait_for(self.name, lambda: self.process.poll() is not None or self.sql("SELECT 1"), self.limit)
-        if self.process.poll() is not None:
-            raise RuntimeError(f"{self.name} has exited")
-
-    def initialise(self, through: "Member") -> None:
-        self.microctl("waitready")
-        how = ["--bootstrap"] if through is self else ["--token", through.microctl("tokens", "add", self.name)]
-        self.microctl("init", self.name, self.address, *how)
-
-    def microctl(self, *words: str) -> str:
-        command = [str(self.binaries / "microctl"), "--state-dir", str(self.state), *words]
-        done = subprocess.run(
-            command, env=self.environment, input="", capture_output=True, text=True, timeout=self.limit, check=False
-        )
-        if done.returncode:
-            raise RuntimeError(f"microctl {words[0]} on {self.name}: {done.stdout} {done.stderr}")
-        return done.stdout.strip()
-
-    def sql(self, query: str, *parameters: object) -> Any:
-        """The rows of the last statement."""
-        with contextlib.closing(http.client.HTTPConnection("localhost")) as connection:
-            connection.sock = socket.socket(socket.AF_UNIX)
-            connection.sock.settimeout(self.limit)
-            connection.sock.connect(str(self.state / "control.socket"))
-            body = json.dumps({"query": query, "parameters": parameters})
-            connection.request("POST", f"/core/internal/sql?timeout_ms={self.limit * 1000}", body)
-            response = json.load(connection.getresponse())
-        if response["error"]:
-            raise RuntimeError(f"{self.name}: {response['error']}")
-        return response["metadata"]["Results"][-1]["rows"]
-
-    def state_file(self) -> Path:
-        return self.files / (self.files / "current").read_text().split()[0]
-
-    def take_peak_mib(self) -> int:
-        """The highest RSS since the last call; 0 for a stopped member."""
-        with contextlib.suppress(OSError, IndexError):
-            process = Path(f"/proc/{self.process.pid}")
-            peak = int((process / "status").read_text().split("VmHWM:")[1].split()[0]) >> 10
-            (process / "clear_refs").write_text("5")
-            return peak
-        return 0
 
 
 class Drill:

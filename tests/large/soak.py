@@ -45,12 +45,7 @@ GROWTH_MAX = {"private_kib": 2048, "heap_used_kib": 1024, "descriptors": 8, "thr
 FAILURES = (*run.FAILURES, ValueError, LookupError)
 
 
-class Member(run.Member):
-    def start(self, *flags: str) -> None:
-        command = [str(self.binaries / "kvd"), "--state-dir", str(self.state), *BACKUP_FLAGS, *flags]
-        with self.state.with_suffix(".log").open("a") as log:
-            self.process = subprocess.Popen(command, env=self.environment, stdout=log, stderr=log)
-
+class KvMember(run.Member):
     @contextlib.contextmanager
     def response(self, method: str, path: str, body: object = None, **headers: str) -> Iterator[Any]:
         """Over TLS if the request has a token, and over the control socket otherwise."""
@@ -92,7 +87,7 @@ class Load:
 
     WEIGHTS = (("transaction", 45), ("write", 20), ("read", 24), ("scan", 4), ("user", 2), ("token", 2), ("events", 3))
 
-    def __init__(self, members: list[Member], output: Path) -> None:
+    def __init__(self, members: list[KvMember], output: Path) -> None:
         self.members, self.output, self.random = members, output, random.Random(1)
         self.counts: collections.Counter[str] = collections.Counter()
 
@@ -114,10 +109,10 @@ class Load:
         """Large enough to fill the caches early in the run."""
         return self.random.randbytes(50).hex() * self.random.randrange(1, 160)
 
-    def transaction(self, member: Member) -> None:
+    def transaction(self, member: KvMember) -> None:
         member.call("PUT", f"/1.0/kv/key-{self.random.randrange(KEYS)}", {"value": self.value()})
 
-    def write(self, member: Member) -> None:
+    def write(self, member: KvMember) -> None:
         """Each statement has another text, which tests the statement caches."""
         statements = [
             {"query": f"REPLACE INTO notes VALUES ({self.random.randrange(KEYS)}, ?1)", "parameters": [self.value()]},
@@ -125,24 +120,24 @@ class Load:
         ]
         member.call("POST", "/core/internal/sql", {"statements": statements}, Idempotency_Key=str(uuid.uuid4()))
 
-    def read(self, member: Member) -> None:
+    def read(self, member: KvMember) -> None:
         member.sql(f"SELECT * FROM kv WHERE key = 'key-{self.random.randrange(KEYS)}'")
 
-    def scan(self, member: Member) -> None:
+    def scan(self, member: KvMember) -> None:
         member.call("GET", f"/1.0/kv?prefix=key-{self.random.randrange(10, 40)}")
 
-    def user(self, member: Member) -> None:
+    def user(self, member: KvMember) -> None:
         request = {"name": f"user-{uuid.uuid4()}", "groups": ["viewers"], "token": True, "expire_after": 60 * 10**9}
         token = member.call("POST", "/core/1.0/users", request)
         member.call("GET", "/core/1.0/cluster", Authorization=f"Bearer {token}")
 
-    def token(self, member: Member) -> None:
+    def token(self, member: KvMember) -> None:
         member.call("POST", "/core/1.0/tokens", {"name": f"joiner-{uuid.uuid4()}", "expire_after": 60 * 10**9})
 
-    def events(self, member: Member) -> None:
+    def events(self, member: KvMember) -> None:
         member.call("GET", "/core/1.0/events?newest=10")
 
-    def subscription(self, member: Member, path: str) -> None:
+    def subscription(self, member: KvMember, path: str) -> None:
         deadline = time.monotonic() + SUBSCRIPTION_SECONDS
         with member.response("GET", path) as response:
             while response.readline() and time.monotonic() < deadline:
@@ -165,7 +160,7 @@ class Load:
 
 
 class Sampler:
-    def __init__(self, member: Member, load: Load, output: Path) -> None:
+    def __init__(self, member: KvMember, load: Load, output: Path) -> None:
         self.member, self.load, self.output = member, load, output
         self.process = Path(f"/proc/{member.process.pid}")
         self.started_at = self.details_at = time.monotonic()
@@ -218,7 +213,7 @@ class Sampler:
             (self.output / f"smaps-{elapsed // 60:03.0f}").write_text((self.process / "smaps").read_text())
 
 
-def cpu_seconds(members: list[Member]) -> float:
+def cpu_seconds(members: list[KvMember]) -> float:
     """Of this script, the running members and all children that have exited."""
     total = sum(os.times()[:4])
     for member in members:
@@ -246,15 +241,16 @@ def report(output: Path) -> bool:
     return not growing
 
 
-def start_cluster(options: argparse.Namespace, stack: contextlib.ExitStack) -> list[Member]:
+def start_cluster(options: argparse.Namespace, stack: contextlib.ExitStack) -> list[KvMember]:
     output, library = options.output, options.output / "heap.so"
     source = Path(__file__).with_name("soak_heap.c")
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
     environment = bucket.serve() | {"HOME": str(output), "TMPDIR": str(output), "AWS_EC2_METADATA_DISABLED": "true"}
     observed = {"LD_PRELOAD": " ".join([str(library), *options.preload]), "SOAK_HEAP": str(output / "heap")}
-    members: list[Member] = []
+    members: list[KvMember] = []
     for name in "c1", "c2", "c3":
-        members.append(Member(output / name, options.binaries, environment | ({} if members else observed), 60))
+        variables = environment | ({} if members else observed)
+        members.append(KvMember(output / name, options.binaries, variables, 60, program="kvd", flags=BACKUP_FLAGS))
         stack.callback(members[-1].kill)
         members[-1].environment = environment
         members[-1].initialise(members[0])

@@ -11,47 +11,28 @@ import contextlib
 import http.client
 import http.server
 import itertools
-import json
 import os
-import pathlib
 import shlex
-import socket
 import ssl
 import subprocess
 import sys
 import tempfile
 import threading
-import time
+from pathlib import Path
 
 import schema_tools
 
-DEADLINE = 120
+sys.path.append(str(Path(__file__).resolve().parents[2] / "python"))
+from harness import DEADLINE, Member, form_cluster, spawn, wait_for
+
 # The machine may be overloaded. A killed driver's transaction blocks the others for the idle timeout.
-TIMEOUTS = ["--transaction-idle-timeout", "10s", "--write-timeout", "60s"]
-
-
-class Member:
-    def __init__(self, programs, directory, name, stack):
-        self.name, self.programs, self.state = name, programs, directory / name
-        with socket.socket() as listener:
-            listener.bind(("127.0.0.1", 0))
-            self.address = f"127.0.0.1:{listener.getsockname()[1]}"
-        with open(directory / f"{name}.log", "w") as log:
-            command = [programs / "microclusterd", "--state-dir", self.state, "--hrana", *TIMEOUTS]
-            self.process = start(stack, command, stdout=log, stderr=log)
-
-    def microctl(self, *arguments):
-        command = [self.programs / "microctl", "--state-dir", self.state, *arguments]
-        return subprocess.run(command, check=True, timeout=DEADLINE, stdout=subprocess.PIPE, text=True).stdout.strip()
-
-    def sql(self, script):
-        return json.loads(self.microctl("sql", "-f", "json", script))["Results"][-1].get("rows") or []
+FLAGS = ["--hrana", "--transaction-idle-timeout", "10s", "--write-timeout", "60s"]
 
 
 class Driver:
     def __init__(self, name, command, environment, stack):
         self.name, self.committed = name, []
-        self.process = start(stack, shlex.split(command), env=os.environ | environment, stdout=subprocess.PIPE)
+        self.process = spawn(stack, shlex.split(command), env=os.environ | environment, stdout=subprocess.PIPE)
         self.reader = threading.Thread(target=lambda: self.committed.extend(map(int, self.process.stdout)), daemon=True)
         self.reader.start()
 
@@ -60,31 +41,7 @@ class Driver:
             assert self.process.poll() is None, f"{self.name} has exited with {self.process.returncode}"
             return len(self.committed) >= count
 
-        wait_until(f"{self.name} commits {count} transactions", has_committed)
-
-
-def start(stack, command, **options):
-    process = stack.enter_context(subprocess.Popen(command, **options))
-    stack.callback(process.kill)
-    return process
-
-
-def wait_until(what, condition):
-    deadline = time.monotonic() + DEADLINE
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out: {what}"
-        time.sleep(0.05)
-
-
-def start_cluster(programs, directory, stack):
-    first, *others = members = [Member(programs, directory, name, stack) for name in ("c1", "c2", "c3")]
-    for member in members:
-        member.microctl("waitready")
-    first.microctl("init", first.name, first.address, "--bootstrap")
-    for member in others:
-        member.microctl("init", member.name, member.address, "--token", first.microctl("tokens", "add", member.name))
-    wait_until("three voters", lambda: first.microctl("cluster", "list", "-f", "csv").lower().count("voter") == 3)
-    return members
+        wait_for(f"{self.name} commits {count} transactions", has_committed)
 
 
 def start_balancer(members):
@@ -137,7 +94,7 @@ def test(members, installed, tests, stack):
         "NODE_EXTRA_CA_CERTS": str(first.state / "cluster.crt"),
     }
     for tool in (name for name in tests if "=" not in name):
-        schema_tools.test(tool, installed, environment, first.sql)
+        schema_tools.test(tool, installed, environment, lambda script: first.sql(script) or [])
         print(f"{tool}: ok")
 
     first.sql("CREATE TABLE ledger (driver TEXT, number INTEGER, part INTEGER)")
@@ -165,8 +122,10 @@ def test(members, installed, tests, stack):
 
 def main(programs, installed, *tests):
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
-        members = start_cluster(pathlib.Path(programs), pathlib.Path(directory), stack)
-        test(members, pathlib.Path(installed).resolve(), tests, stack)
+        states = [Path(directory, name) for name in ("c1", "c2", "c3")]
+        members = [stack.enter_context(Member(it, Path(programs), flags=FLAGS, host="127.0.0.1")) for it in states]
+        form_cluster(members)
+        test(members, Path(installed).resolve(), tests, stack)
 
 
 if __name__ == "__main__":
