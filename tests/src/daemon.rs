@@ -32,7 +32,7 @@ pub struct Daemon {
     /// The program to run.
     program: PathBuf,
     /// Contains the log, and usually the state directory.
-    root: TempDir,
+    pub(crate) root: TempDir,
     state_dir: PathBuf,
     /// Arguments beyond those that every daemon gets.
     arguments: Vec<String>,

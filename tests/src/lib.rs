@@ -23,6 +23,7 @@ mod distance;
 mod handbook;
 mod identity;
 mod ledger;
+pub mod machine;
 mod microctl;
 mod network;
 mod no_retry_clients;

@@ -1,34 +1,10 @@
 //! Clock skew between members, and joins that fail because of it.
 
-use std::path::Path;
 use std::time::Duration;
 
-use cluster_tests::preload::library;
+use cluster_tests::machine::{Machine, Setting};
 use cluster_tests::{Daemon, TestCluster, eventually, microctl};
 use microcluster_client::{Client, TicketRequest, Timestamp, TokenRequest, UserRequest};
-
-/// A library that adds seconds to the clock of each process that preloads it.
-pub const SHIFTED_CLOCK: &str = r#"
-#define _GNU_SOURCE
-#include <stdlib.h>
-#include <sys/syscall.h>
-#include <time.h>
-#include <unistd.h>
-
-int clock_gettime(clockid_t clock, struct timespec *now) {
-    int result = (int)syscall(SYS_clock_gettime, clock, now);
-    const char *ahead = getenv("TEST_CLOCK_AHEAD");
-    if (result == 0 && clock == CLOCK_REALTIME && ahead != NULL) {
-        now->tv_sec += atol(ahead);
-    }
-    return result;
-}
-"#;
-
-pub fn shift(daemon: &mut Daemon, library: &Path, seconds: i64) {
-    daemon.environment("LD_PRELOAD", library.to_str().unwrap());
-    daemon.environment("TEST_CLOCK_AHEAD", &seconds.to_string());
-}
 
 /// Waits until every member reports the expected clock differences, in the order of the members.
 async fn wait_for_clocks(cluster: &TestCluster, is_expected: impl Fn(&[Option<i64>]) -> bool) {
@@ -44,15 +20,13 @@ async fn wait_for_clocks(cluster: &TestCluster, is_expected: impl Fn(&[Option<i6
 
 #[tokio::test]
 async fn a_wrong_clock_is_logged_once_and_reported_until_it_is_right() {
-    let dir = tempfile::tempdir().unwrap();
-    let library = library(dir.path(), "clock", SHIFTED_CLOCK);
     let mut cluster = TestCluster::start(3).await;
     wait_for_clocks(&cluster, |clocks| clocks == [None; 3]).await;
     let wrong = cluster.follower().await;
     let name = cluster.members[wrong].name().to_string();
     let restart = async |daemon: &mut Daemon, seconds| {
         assert_eq!(daemon.stop().await.code(), Some(0));
-        shift(daemon, &library, seconds);
+        Machine::under(daemon).set(Setting::ClockAhead, seconds);
         daemon.start_again().await;
     };
     restart(&mut cluster.members[wrong], -3600).await;
@@ -92,8 +66,6 @@ async fn a_wrong_clock_is_logged_once_and_reported_until_it_is_right() {
 async fn wrong_clocks_delete_nothing_and_date_nothing() {
     const DAY: Duration = Duration::from_secs(86_400);
     const YEARS: i64 = 2 * 365 * 86_400;
-    let dir = tempfile::tempdir().unwrap();
-    let library = library(dir.path(), "clock", SHIFTED_CLOCK);
     let mut cluster = TestCluster::start(3).await;
     let right = cluster.leader().await;
     let wrong = [1, 2].map(|step| (right + step) % 3);
@@ -102,7 +74,7 @@ async fn wrong_clocks_delete_nothing_and_date_nothing() {
     for (index, seconds) in wrong.into_iter().zip([YEARS, -YEARS]) {
         let daemon = &mut cluster.members[index];
         assert_eq!(daemon.stop().await.code(), Some(0));
-        shift(daemon, &library, seconds);
+        Machine::under(daemon).set(Setting::ClockAhead, seconds);
         daemon.arguments(["--backup-every", "2s", "--backup-keep", "1"]);
         daemon.start_again().await;
         eventually("the member knows the right time", async || {
@@ -162,11 +134,9 @@ async fn wrong_clocks_delete_nothing_and_date_nothing() {
 /// With a clock that is days ahead, the joiner's own certificate is not valid yet for the other members.
 #[tokio::test]
 async fn a_join_that_fails_because_of_a_clock_names_the_clock() {
-    let dir = tempfile::tempdir().unwrap();
-    let library = library(dir.path(), "clock", SHIFTED_CLOCK);
     let mut cluster = TestCluster::start(1).await;
     let mut joiner = Daemon::new("c2");
-    shift(&mut joiner, &library, 3 * 86_400);
+    Machine::under(&mut joiner).set(Setting::ClockAhead, 3 * 86_400);
     joiner.start_again().await;
     let token = cluster.members[0].token(joiner.name()).await;
     let refused = joiner.join(&token).await.unwrap_err();
@@ -180,7 +150,7 @@ async fn a_join_that_fails_because_of_a_clock_names_the_clock() {
     );
     joiner.is_uninitialised().await.unwrap();
     assert_eq!(joiner.stop().await.code(), Some(0));
-    shift(&mut joiner, &library, 0);
+    Machine::under(&mut joiner).set(Setting::ClockAhead, 0);
     joiner.start_again().await;
     joiner.join(&token).await.unwrap();
     cluster.members.push(joiner);

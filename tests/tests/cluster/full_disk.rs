@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use cluster_tests::preload::library;
+use cluster_tests::machine::{Machine, Setting};
 use cluster_tests::{Daemon, TestCluster, eventually, microctl, status_says};
 use microcluster_client::{Error, Role, SqlRequest};
 use serde_json::json;
@@ -61,48 +61,17 @@ async fn members_with_full_disks_leave_the_writes_to_the_one_with_room() {
     status_says(other, "The cluster is healthy.").await;
 }
 
-/// A library whose syncs do not end while a file exists.
-const HANGING_DISK: &str = r#"
-#define _GNU_SOURCE
-#include <stdlib.h>
-#include <sys/syscall.h>
-#include <unistd.h>
-
-static void wait_for_disk(void) {
-    const char *file = getenv("TEST_DISK_HANGS");
-    while (file != NULL && access(file, F_OK) == 0) {
-        usleep(10000);
-    }
-}
-
-int fsync(int file) {
-    wait_for_disk();
-    return (int)syscall(SYS_fsync, file);
-}
-
-int fdatasync(int file) {
-    wait_for_disk();
-    return (int)syscall(SYS_fdatasync, file);
-}
-"#;
-
 #[tokio::test]
 async fn a_stand_by_takes_the_vote_of_a_voter_whose_disk_hangs() {
-    let dir = tempfile::tempdir().unwrap();
-    let (library, switch) = (library(dir.path(), "disk", HANGING_DISK), dir.path().join("hangs"));
-    let daemons = (1..=4).map(|number| {
-        let mut daemon = Daemon::new(&format!("c{number}"));
-        daemon.environment("LD_PRELOAD", library.to_str().unwrap());
-        let own = dir.path().join(format!("hangs{number}"));
-        daemon.environment("TEST_DISK_HANGS", own.to_str().unwrap());
-        daemon
-    });
-    let mut cluster = TestCluster::of(daemons.collect()).await;
+    let mut daemons = ["c1", "c2", "c3", "c4"].map(Daemon::new);
+    let machines = daemons.each_mut().map(Machine::under);
+    let mut cluster = TestCluster::of(daemons.into()).await;
     cluster.any().sql("CREATE TABLE t (a)").await;
     let leader = &cluster.members[cluster.leader().await];
     let voters = leader.members().await.unwrap().into_iter().filter(|member| member.role == Role::Voter);
     let hung = voters.map(|member| member.name).find(|name| name != leader.name()).unwrap();
-    fs::write(format!("{}{}", switch.display(), &hung.as_str()[1..]), "").unwrap();
+    let index = cluster.members.iter().position(|member| *member.name() == hung).unwrap();
+    machines[index].set(Setting::DiskHung, 1);
     eventually("a stand-by votes instead", async || {
         let _ = leader.try_sql(INSERT).await;
         let members = leader.client().cluster_report().await.map_err(|e| e.to_string())?;
@@ -113,9 +82,9 @@ async fn a_stand_by_takes_the_vote_of_a_voter_whose_disk_hangs() {
     })
     .await;
     until_said(leader, &format!("{hung} is reachable, but its disk is unresponsive.")).await;
-    fs::remove_file(format!("{}{}", switch.display(), &hung.as_str()[1..])).unwrap();
-    let (leader, hung) = (cluster.leader().await, cluster.members.iter().position(|member| *member.name() == hung));
-    let hung = &mut cluster.members[hung.unwrap()];
+    machines[index].set(Setting::DiskHung, 0);
+    let leader = cluster.leader().await;
+    let hung = &mut cluster.members[index];
     assert!(hung.stop().await.success());
     hung.start_again().await;
     status_says(&cluster.members[leader], "The cluster is healthy.").await;

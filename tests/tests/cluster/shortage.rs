@@ -1,68 +1,32 @@
 //! Members whose disks are too small for a committed write.
 
-use std::fs;
-use std::path::PathBuf;
-
-use cluster_tests::preload::library;
+use cluster_tests::machine::{Machine, Setting};
 use cluster_tests::{Daemon, TestCluster, eventually, microctl, status_says};
 use microcluster_client::Error;
 use serde_json::json;
-use tempfile::TempDir;
 
 /// SQLite keeps this much in memory until the commit, so the leader's first run does not notice a small disk.
 const LARGE: &str = "INSERT INTO t VALUES (zeroblob(1200000))";
 const COUNT: &str = "SELECT count(*) FROM t";
 const NEEDS_SPACE: &str = "cannot apply a committed write: it needs more disk space";
+const SMALL_WAL_BYTES: i64 = 1_000_000;
 
-/// A library that keeps write-ahead logs below 1 MB while a file exists.
-const SMALL_DISK: &str = r#"
-#define _GNU_SOURCE
-#include <errno.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-#include <sys/syscall.h>
-#include <unistd.h>
-
-ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
-    char link[64], path[4096] = {0};
-    if (offset + count > 1000000 && access(getenv("TEST_SMALL_DISK"), F_OK) == 0) {
-        snprintf(link, sizeof link, "/proc/self/fd/%d", file);
-        if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, ".db-wal") != NULL) {
-            errno = ENOSPC;
-            return -1;
-        }
-    }
-    return syscall(SYS_pwrite64, file, bytes, count, offset);
-}
-
-ssize_t pwrite(int file, const void *bytes, size_t count, off_t offset) { return pwrite64(file, bytes, count, offset); }
-"#;
-
-/// Three members with one row. Each has a small disk while its file in the returned list exists.
-async fn cluster_in(dir: &TempDir) -> (TestCluster, [PathBuf; 3]) {
-    let library = library(dir.path(), "disk", SMALL_DISK);
-    let switches = ["c1", "c2", "c3"].map(|name| dir.path().join(name));
-    let daemons = (1..).zip(&switches).map(|(number, switch)| {
-        let mut daemon = Daemon::new(&format!("c{number}"));
-        daemon.environment("LD_PRELOAD", library.to_str().unwrap());
-        daemon.environment("TEST_SMALL_DISK", switch.to_str().unwrap());
-        daemon.expect_faults();
-        daemon
-    });
-    let cluster = TestCluster::of(daemons.collect()).await;
+/// Three members with one row.
+async fn cluster() -> (TestCluster, [Machine; 3]) {
+    let mut daemons = ["c1", "c2", "c3"].map(Daemon::new);
+    let machines = daemons.each_mut().map(Machine::under);
+    let cluster = TestCluster::of(daemons.into()).await;
     cluster.any().sql("CREATE TABLE t (a); INSERT INTO t VALUES (1)").await;
     cluster.replicas_agree().await;
-    (cluster, switches)
+    (cluster, machines)
 }
 
 #[tokio::test]
 async fn a_follower_with_a_smaller_disk_stays_up_and_catches_up() {
-    let dir = tempfile::tempdir().unwrap();
-    let (cluster, switches) = cluster_in(&dir).await;
+    let (cluster, machines) = cluster().await;
     let (leader, small) = (&cluster.members[cluster.leader().await], cluster.follower().await);
     let follower = &cluster.members[small];
-    fs::write(&switches[small], "").unwrap();
+    machines[small].set(Setting::WalBytesMax, SMALL_WAL_BYTES);
     leader.sql(LARGE).await;
     for asked in [leader, follower] {
         let status = status_says(asked, &format!("- {} {NEEDS_SPACE}", follower.name())).await;
@@ -74,7 +38,7 @@ async fn a_follower_with_a_smaller_disk_stays_up_and_catches_up() {
     let rejected = follower.try_sql("DELETE FROM t").await.unwrap_err();
     assert!(matches!(rejected, Error::Status { code: 507, .. }), "{rejected}");
 
-    fs::remove_file(&switches[small]).unwrap();
+    machines[small].set(Setting::WalBytesMax, 0);
     assert_eq!(eventually("it catches up", async || follower.try_sql(COUNT).await).await, [[json!(3)]]);
     assert_eq!(follower.log().matches("committed write, and keeps trying").count(), 1, "{}", follower.log());
     status_says(leader, "The cluster is healthy.").await;
@@ -83,8 +47,8 @@ async fn a_follower_with_a_smaller_disk_stays_up_and_catches_up() {
 #[tokio::test]
 async fn members_that_all_lack_space_restart_and_name_ways_out_that_work() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut cluster, switches) = cluster_in(&dir).await;
-    switches.iter().for_each(|switch| fs::write(switch, "").unwrap());
+    let (mut cluster, machines) = cluster().await;
+    machines.iter().for_each(|machine| machine.set(Setting::WalBytesMax, SMALL_WAL_BYTES));
     tokio::select! {
         answer = cluster.any().try_sql(LARGE) => assert!(answer.is_err()),
         _ = status_says(cluster.any(), NEEDS_SPACE) => {}
@@ -108,13 +72,13 @@ async fn members_that_all_lack_space_restart_and_name_ways_out_that_work() {
 
     status_says(&new, "The cluster is healthy.").await;
 
-    let larger = switches.each_ref().map(|_| tempfile::tempdir().unwrap());
-    for ((member, switch), larger) in cluster.members.iter_mut().zip(&switches).zip(&larger) {
+    let larger = machines.each_ref().map(|_| tempfile::tempdir().unwrap());
+    for ((member, machine), larger) in cluster.members.iter_mut().zip(&machines).zip(&larger) {
         assert!(member.stop().await.success());
         let state = member.dir();
         member.keep_state_in(larger.path());
         member.take_over(&state);
-        fs::remove_file(switch).unwrap();
+        machine.set(Setting::WalBytesMax, 0);
         member.spawn();
     }
     status_says(cluster.any(), "The cluster is healthy.").await;

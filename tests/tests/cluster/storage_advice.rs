@@ -4,12 +4,12 @@
 use std::fs;
 use std::time::Duration;
 
+use cluster_tests::machine::{Fault, Machine, Plan};
 use cluster_tests::{Daemon, TestCluster, eventually, microctl, microctl_with, status_says};
 use microcluster_client::{Error, SqlRequest};
 use serde_json::json;
 
 use crate::corruption::{copy, restore};
-use crate::storage_faults::disk::{Fault, FaultyDisk, Plan};
 
 const HEALTHY: &str = "The cluster is healthy.";
 const COUNT: &str = "SELECT count(*) FROM t";
@@ -116,7 +116,7 @@ async fn a_joiner_and_a_restore_succeed_once_their_disks_have_space() {
     })
     .await;
     let mut joiner = Daemon::new("c2");
-    let disk = FaultyDisk::under(&mut joiner);
+    let disk = Machine::under(&mut joiner);
     joiner.start_again().await;
     let token = cluster.any().token(joiner.name()).await;
     fs::create_dir(joiner.dir().join("database")).unwrap();
@@ -145,7 +145,7 @@ async fn a_joiner_and_a_restore_succeed_once_their_disks_have_space() {
 #[tokio::test]
 async fn members_return_from_errors_of_all_disks() {
     let mut daemons = daemons(3);
-    let disks: Vec<_> = daemons.iter_mut().map(FaultyDisk::under).collect();
+    let disks: Vec<_> = daemons.iter_mut().map(Machine::under).collect();
     let mut cluster = with_a_row(daemons).await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
@@ -170,7 +170,7 @@ async fn members_return_from_errors_of_all_disks() {
     })
     .await;
     cluster.members.iter_mut().filter(|member| member.is_running()).for_each(Daemon::kill);
-    disks.iter().for_each(FaultyDisk::repair);
+    disks.iter().for_each(Machine::repair);
     cluster.start_all().await;
     status_says(cluster.any(), HEALTHY).await;
     assert_eq!(cluster.any().sql(COUNT).await, [[json!(2)]]);

@@ -2,17 +2,15 @@
 //! backups, log shipping, restores, certificate renewals, startup and shutdown. Each case injects one fault at the n-th
 //! operation. `STORAGE_FAULTS=all` tries every opportunity with every fault.
 
-pub mod disk;
-
 use std::fs;
 use std::time::Duration;
 
+use cluster_tests::machine::{Fault, Machine, Plan};
 use cluster_tests::{Daemon, Finished, Ledger, Seed, TestCluster, eventually, finished, microctl_command, until};
 use rand::RngExt;
 use tempfile::TempDir;
 
 use crate::bucket::server::S3Server;
-use disk::{Fault, FaultyDisk, Plan};
 
 const BUCKET: &str = "s3://backups/production";
 /// How many cases of each activity run by default.
@@ -79,7 +77,7 @@ async fn search(activity: Activity) {
 struct Site {
     activity: Activity,
     cluster: TestCluster,
-    disk: FaultyDisk,
+    disk: Machine,
     s3: S3Server,
     files: TempDir,
     ledger: Ledger,
@@ -89,7 +87,7 @@ struct Site {
 impl Site {
     async fn new(activity: Activity) -> Site {
         let (mut daemon, s3) = (Daemon::new("c1"), S3Server::start().await);
-        let disk = FaultyDisk::under(&mut daemon);
+        let disk = Machine::under(&mut daemon);
         s3.environment().into_iter().for_each(|(name, value)| daemon.environment(name, value));
         match activity {
             Activity::ScheduledBackup => daemon.arguments(["--backup-every", "1s", "--backup-keep", "2"]),

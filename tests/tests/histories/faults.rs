@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster_tests::machine::Setting;
 use cluster_tests::{Daemon, eventually};
 use microcluster_client::StatementKind;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use crate::machine::Setting;
 use crate::setting;
 use crate::test_bed::Bed;
 

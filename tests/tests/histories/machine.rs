@@ -1,53 +1,13 @@
-//! The clocks and the disk of one member, as the library `machine.c` shows them to its daemon.
-
-use std::fs::File;
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+//! The faults of a machine reach its daemon.
 
 use cluster_tests::Daemon;
-use cluster_tests::preload;
-
-/// The fields of the file that the library reads, in their order.
-#[derive(Clone, Copy)]
-pub enum Setting {
-    /// By how many seconds the time of day is ahead.
-    ClockAhead,
-    /// The speed of the time of day and of the monotonic clock in percent, from the next start on.
-    ClockSpeed,
-    /// With 1, each write to a file fails.
-    DiskFull,
-}
-
-pub struct Machine(File);
-
-impl Machine {
-    /// Compiles the library into `dir`.
-    pub fn library(dir: &Path) -> PathBuf {
-        preload::library(dir, "machine", include_str!("machine.c"))
-    }
-
-    /// Puts a daemon on a machine without faults.
-    pub fn new(library: &Path, daemon: &mut Daemon) -> Machine {
-        let path = library.with_file_name(daemon.name().as_str());
-        daemon.environment("LD_PRELOAD", library.to_str().unwrap());
-        daemon.environment("TEST_MACHINE", path.to_str().unwrap());
-        let machine = Machine(File::create(path).unwrap());
-        machine.set(Setting::ClockSpeed, 100);
-        machine.set(Setting::DiskFull, 0);
-        machine
-    }
-
-    pub fn set(&self, setting: Setting, value: i64) {
-        self.0.write_all_at(&value.to_ne_bytes(), 8 * setting as u64).unwrap();
-    }
-}
+use cluster_tests::machine::{Machine, Setting};
 
 /// Without this test, faults that do not reach the daemon would look like faults that it survives.
 #[tokio::test]
 async fn a_daemon_has_the_clock_and_the_disk_of_its_machine() {
-    let dir = tempfile::tempdir().unwrap();
     let mut daemon = Daemon::new("c1");
-    let machine = Machine::new(&Machine::library(dir.path()), &mut daemon);
+    let machine = Machine::under(&mut daemon);
     machine.set(Setting::ClockSpeed, 200);
     daemon.start_again().await;
     daemon.bootstrap().await;

@@ -6,13 +6,12 @@ use std::process::Child;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_tests::machine::Machine;
 use cluster_tests::{Daemon, Network, Seed, TestCluster, address_free};
 use microcluster_client::{Address, Client};
 use rand::rngs::StdRng;
-use tempfile::TempDir;
 
 use crate::clients::Run;
-use crate::machine::Machine;
 use crate::setting;
 
 pub const MEMBERS: usize = 3;
@@ -27,7 +26,6 @@ pub struct Bed {
     pub run: Arc<Run>,
     pub random: StdRng,
     relays: Vec<Child>,
-    _library_dir: TempDir,
 }
 
 /// How hard the clients of a workload work.
@@ -53,8 +51,7 @@ impl Bed {
     /// its host.
     pub async fn start(mut prepare: impl FnMut(&mut Daemon, Address)) -> Bed {
         let voters = setting("HISTORY_VOTERS").map_or(MEMBERS, |count| count as usize);
-        let (network, library_dir) = (Network::new(voters).await, tempfile::tempdir().unwrap());
-        let library = Machine::library(library_dir.path());
+        let network = Network::new(voters).await;
         let (mut daemons, mut machines) = (Vec::new(), Vec::new());
         for host in 0..voters {
             let name = format!("c{}", host + 1);
@@ -67,11 +64,11 @@ impl Bed {
             };
             daemon.environment("MICROCLUSTERD_VOTERS", &voters.to_string());
             prepare(&mut daemon, address);
-            machines.push(Machine::new(&library, &mut daemon));
+            machines.push(Machine::under(&mut daemon));
             daemons.push(daemon);
         }
         let (cluster, random) = (TestCluster::of(daemons).await, Seed::new().random);
-        Bed { cluster, network, machines, run: Run::begin(), random, relays: Vec::new(), _library_dir: library_dir }
+        Bed { cluster, network, machines, run: Run::begin(), random, relays: Vec::new() }
     }
 
     /// Clients for the control sockets, which no fault of the network touches.

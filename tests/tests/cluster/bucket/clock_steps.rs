@@ -2,22 +2,20 @@
 
 use std::time::Duration;
 
-use cluster_tests::preload::library;
+use cluster_tests::machine::{Machine, Setting};
 use cluster_tests::{Daemon, TestCluster, microctl};
 use microcluster_client::Timestamp;
 
 use super::{ADDRESS, Site, begin, note};
-use crate::clock_skew::{SHIFTED_CLOCK, shift};
 
 #[tokio::test]
 async fn a_time_that_the_clock_stepped_back_over_is_rejected() {
     let site = Site::new().await;
-    let library = library(site.folder.path(), "clock", SHIFTED_CLOCK);
     let mut cluster = TestCluster::of(vec![site.daemon("c1", &[])]).await;
     let daemon = &mut cluster.members[0];
     let restart = async |daemon: &mut Daemon, seconds| {
         assert!(daemon.stop().await.success());
-        shift(daemon, &library, seconds);
+        Machine::under(daemon).set(Setting::ClockAhead, seconds);
         daemon.start_again().await;
     };
     begin(daemon).await;

@@ -1,35 +1,8 @@
-/* A preloaded library that fails the n-th file operation below TEST_DISK_DIR. The test and the daemon share the plan
- * through the file TEST_DISK_PLAN. */
-#define _GNU_SOURCE
-#include <errno.h>
-#include <fcntl.h>
-#include <pthread.h>
-#include <stdarg.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-#include <sys/mman.h>
-#include <sys/stat.h>
-#include <sys/syscall.h>
-#include <unistd.h>
+/* A disk that is full or hung, or that fails the n-th file operation below TEST_DISK_DIR. */
 
 enum operation { OPEN, CREATE, READ, WRITE, SYNC, RENAME, REMOVE };
 
-/* The fields of `Plan` in disk.rs. */
-static volatile struct {
-    int error, operations, skip, is_lasting, is_short, includes_database;
-    int hits, is_first_sync, has_failed_final_sync;
-} *plan;
-static const char *directory;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-
-__attribute__((constructor)) static void map_plan(void) {
-    int file = (int)syscall(SYS_openat, AT_FDCWD, getenv("TEST_DISK_PLAN"), O_RDWR);
-    directory = getenv("TEST_DISK_DIR");
-    plan = mmap(NULL, sizeof *plan, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
-    if (plan == MAP_FAILED) abort();
-    close(file);
-}
 
 static int is_database(const char *path) { return strstr(path, "/database/log") || strstr(path, "/state/state-"); }
 
@@ -47,7 +20,8 @@ static int is_due(enum operation operation, const char *path) {
 }
 
 static int fails(enum operation operation, const char *path) {
-    if (plan == NULL || plan->error == 0 || !(plan->operations >> operation & 1)) return 0;
+    begin();
+    if (plan->error == 0 || !(plan->operations >> operation & 1)) return 0;
     if (strncmp(path, directory, strlen(directory)) != 0 || (is_database(path) && !plan->includes_database)) return 0;
     /* A file that exists cannot be reported as missing to a reader: it would rightly conclude that there is none. */
     if (plan->error == ENOENT && operation == OPEN) return 0;
@@ -62,7 +36,8 @@ static int fails(enum operation operation, const char *path) {
 static const char *path_of(int file, char path[static 4096]) {
     char link[64];
     path[0] = 0;
-    if (plan == NULL || plan->error == 0) return path;
+    begin();
+    if (plan->error == 0 && machine->wal_bytes_max == 0) return path;
     snprintf(link, sizeof link, "/proc/self/fd/%d", file);
     ssize_t length = readlink(link, path, 4095);
     path[length > 0 ? length : 0] = 0;
@@ -98,20 +73,38 @@ ssize_t pread64(int file, void *bytes, size_t count, off64_t offset) {
     return file_fails(READ, file) ? -1 : syscall(SYS_pread64, file, bytes, count, offset);
 }
 
+/* A full disk also rejects overwrites, as file systems with copy on write do. The daemon's log is on another disk. */
+static int lacks_space(int file, off64_t end) {
+    char path[4096];
+    struct stat status;
+    begin();
+    int64_t limit = machine->wal_bytes_max;
+    int is_full = machine->is_disk_full ? file != STDERR_FILENO && fstat(file, &status) == 0 && S_ISREG(status.st_mode)
+                                        : limit > 0 && end > limit && strstr(path_of(file, path), ".db-wal");
+    if (is_full) errno = ENOSPC;
+    return is_full;
+}
+
 ssize_t write(int file, const void *bytes, size_t count) {
+    if (lacks_space(file, 0)) return -1;
     if (!file_fails(WRITE, file)) return syscall(SYS_write, file, bytes, count);
     return plan->is_short && count > 1 ? syscall(SYS_write, file, bytes, count / 2) : -1;
 }
 
 ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
+    if (lacks_space(file, offset + count)) return -1;
     if (!file_fails(WRITE, file)) return syscall(SYS_pwrite64, file, bytes, count, offset);
     return plan->is_short && count > 1 ? syscall(SYS_pwrite64, file, bytes, count / 2, offset) : -1;
 }
+
+ssize_t pwrite(int file, const void *bytes, size_t count, off_t offset) { return pwrite64(file, bytes, count, offset); }
 
 /* A failed sync of a temporary file drops its pages, so that the file is corrupt if it is used all the same. */
 static int sync_file(long call, int file) {
     char path[4096];
     struct stat status;
+    begin();
+    while (machine->is_disk_hung) usleep(10000);
     if (!fails(SYNC, path_of(file, path))) return (int)syscall(call, file);
     int error = errno;
     const char *name = strrchr(path, '/') + 1;

@@ -1,13 +1,11 @@
-//! Controls the library `disk.c`, which injects errors into a daemon's file operations.
+//! Injects errors into a daemon's file operations.
 
-use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use cluster_tests::Daemon;
-use cluster_tests::preload::library;
 use rustix::io::Errno;
-use tempfile::TempDir;
+
+use super::{Machine, PLAN_OFFSET};
 
 // The bits of `enum operation`.
 const OPEN: i32 = 1;
@@ -29,6 +27,7 @@ pub struct Fault {
 /// When a fault begins and ends.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
+    /// What fails, and how.
     pub fault: Fault,
     /// How many opportunities pass first.
     pub skip: i32,
@@ -38,12 +37,8 @@ pub struct Plan {
     pub includes_database: bool,
 }
 
-pub struct FaultyDisk {
-    plan: File,
-    _dir: TempDir,
-}
-
 impl Fault {
+    /// The faults that the search tries.
     pub const ALL: [Fault; 7] = [
         Fault::new(Errno::IO, OPEN | CREATE | READ | WRITE | SYNC | RENAME | REMOVE),
         Fault::new(Errno::NOSPC, CREATE | WRITE | SYNC | RENAME),
@@ -53,7 +48,9 @@ impl Fault {
         Fault::new(Errno::NOENT, CREATE | RENAME),
         Fault { is_short: true, ..Fault::new(Errno::NOSPC, WRITE) },
     ];
+    /// An I/O error of a sync.
     pub const FAILED_SYNC: Fault = Fault::new(Errno::IO, SYNC);
+    /// A write that exceeds the disk quota.
     pub const OVER_QUOTA: Fault = Fault::new(Errno::DQUOT, WRITE);
 
     const fn new(error: Errno, operations: i32) -> Fault {
@@ -67,32 +64,23 @@ impl Fault {
     }
 }
 
-impl FaultyDisk {
-    /// Puts the state directory of a daemon on such a disk, from its next start on.
-    pub fn under(daemon: &mut Daemon) -> FaultyDisk {
-        let dir = tempfile::tempdir().unwrap();
-        let (library, path) = (library(dir.path(), "disk", include_str!("disk.c")), dir.path().join("plan"));
-        let plan = File::create_new(&path).unwrap();
-        plan.set_len(4096).unwrap();
-        daemon.environment("LD_PRELOAD", library.to_str().unwrap());
-        daemon.environment("TEST_DISK_PLAN", path.to_str().unwrap());
-        daemon.environment("TEST_DISK_DIR", daemon.dir().to_str().unwrap());
-        FaultyDisk { plan, _dir: dir }
-    }
-
+impl Machine {
+    /// Starts counting the opportunities of a plan, which replaces any earlier one.
     pub fn inject(&self, plan: Plan) {
         let Plan { fault, skip, is_lasting, includes_database } = plan;
         let fields =
             [fault.operations, skip, is_lasting.into(), fault.is_short.into(), includes_database.into(), 0, 0, 0];
-        self.plan.write_all_at(&fields.map(i32::to_ne_bytes).concat(), 4).unwrap();
+        self.0.write_all_at(&fields.map(i32::to_ne_bytes).concat(), PLAN_OFFSET + 4).unwrap();
         // Last, because it arms the plan.
-        self.plan.write_all_at(&fault.error.raw_os_error().to_ne_bytes(), 0).unwrap();
+        self.0.write_all_at(&fault.error.raw_os_error().to_ne_bytes(), PLAN_OFFSET).unwrap();
     }
 
+    /// Stops injecting the error of the plan.
     pub fn repair(&self) {
-        self.plan.write_all_at(&[0; 4], 0).unwrap();
+        self.0.write_all_at(&[0; 4], PLAN_OFFSET).unwrap();
     }
 
+    /// Whether an operation has failed because of the plan.
     pub fn is_hit(&self) -> bool {
         self.field(6) > 0
     }
@@ -104,7 +92,7 @@ impl FaultyDisk {
 
     fn field(&self, index: u64) -> i32 {
         let mut bytes = [0; 4];
-        self.plan.read_exact_at(&mut bytes, 4 * index).unwrap();
+        self.0.read_exact_at(&mut bytes, PLAN_OFFSET + 4 * index).unwrap();
         i32::from_ne_bytes(bytes)
     }
 }
