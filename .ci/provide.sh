@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by the scripts that need a program from Debian.
+# Sourced by the scripts that need a program from Debian or conda-forge.
 
 # provide PROGRAM PACKAGE: unless the program is installed, unpacks the package and its missing dependencies into the
 # target directory, and adds them to the search paths. Fails if the program is still missing.
@@ -23,6 +23,20 @@ provide() {
     export PATH=$PATH:$root/usr/lib/chromium:$root/usr/bin:$root/usr/sbin
     export LD_LIBRARY_PATH=${LD_LIBRARY_PATH:+$LD_LIBRARY_PATH:}$libraries:$libraries/pulseaudio:$root/usr/lib
     command -v "$program" > /dev/null || { echo "$program is missing: install the package $package" >&2 && false; }
+}
+
+# from_conda_forge PROGRAM PACKAGE=VERSION: installs the package into the target directory, and prints the directory
+# that contains the program.
+from_conda_forge() {
+    local root
+    root=$(realpath -m "${CARGO_TARGET_DIR:-target}/${2/=/-}")
+    if ! [ -x "$root/bin/$1" ]; then
+        command -v micromamba > /dev/null || { echo "$2 is missing: install it, or micromamba" >&2 && return 1; }
+        rm -rf "$root"
+        timeout 600 micromamba create --quiet --yes --prefix "$root" --override-channels --channel conda-forge \
+            "$2" >&2 || return
+    fi
+    echo "$root/bin"
 }
 
 download() {

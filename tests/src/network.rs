@@ -34,7 +34,7 @@ impl Network {
         match Network::make(hosts).await {
             Ok(network) => Some(network),
             Err(reason) => {
-                println!("SKIPPED: no network namespaces on this machine: {reason}");
+                crate::report_skipped(&format!("no network namespaces on this machine: {reason}"));
                 None
             }
         }

@@ -36,9 +36,10 @@ async fn go() {
 
 #[tokio::test]
 async fn typescript() {
-    if succeeds(&["node", "-e", "process.exit(process.features.typescript ? 0 : 1)"]).await {
+    let node = std::env::var("TYPESCRIPT_NODE").unwrap_or_else(|_| "node".to_owned());
+    if succeeds(&[&node, "-e", "process.exit(process.features.typescript ? 0 : 1)"]).await {
         let (_dir, source) = source(include_str!("../../../doc/rest-clients/main.mts"), "main.mts");
-        writes_once_and_follows(&["node", &source], "NODE_EXTRA_CA_CERTS").await;
+        writes_once_and_follows(&[&node, &source], "NODE_EXTRA_CA_CERTS").await;
     }
 }
 
@@ -46,7 +47,7 @@ async fn succeeds(command: &[&str]) -> bool {
     let output = Command::new(command[0]).args(&command[1..]).output().await;
     let is_installed = output.is_ok_and(|output| output.status.success());
     if !is_installed {
-        eprintln!("left out: {} is not installed, or too old", command[0]);
+        cluster_tests::report_skipped(&format!("{} is not installed, or too old", command[0]));
     }
     is_installed
 }

@@ -21,7 +21,7 @@ impl Hosts {
         let launcher = hosts.launcher();
         let works = Command::new(&launcher[0]).args(&launcher[1..]).arg("true").status().is_ok_and(|end| end.success());
         if !works {
-            println!("SKIPPED: no mount namespaces on this machine");
+            cluster_tests::report_skipped("no mount namespaces on this machine");
         }
         works.then_some(hosts)
     }

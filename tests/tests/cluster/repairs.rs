@@ -257,7 +257,7 @@ async fn a_recovery_on_a_full_disk_leaves_no_files_behind() {
     let members = microctl(&daemon, &["cluster", "list", "--local", "-f", "yaml"]).await.done();
     fs::write(daemon.dir().join("members.yaml"), members).unwrap();
     let Some(said) = on_small_disks(&daemon.dir(), &[1, 6, 11, 16, 21, 80]).await else {
-        println!("SKIPPED: no mount namespaces on this machine");
+        cluster_tests::report_skipped("no mount namespaces on this machine");
         return;
     };
     let tries: Vec<&str> = said.lines().collect();
