@@ -1,6 +1,6 @@
 //! Requesters that connect from one address have separate shares, and so has the background work for them.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -22,7 +22,6 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 /// Three of them fill a log entry.
 const BULK_WRITES: usize = 12;
-const ROUNDS_MAX: usize = 4;
 const LONG: Duration = Duration::from_secs(120);
 
 /// Creates a service account that may do everything, and returns its token.
@@ -124,49 +123,36 @@ async fn a_lease_does_not_wait_behind_the_bulk_writes_of_another_account() {
     let database = member.state().database().expect("a database");
     // A connection each, which limits its concurrent requests.
     let connect = |token: &str| Api::with_token(member, member.server_address("apiserver"), token).with_timeout(LONG);
-    // A stall can expire the lock's lease, or keep the member from confirming the access of a waiting write. Such a
-    // round shows nothing about the order.
-    for round in 0..ROUNDS_MAX {
-        ADMITTED.store(0, Ordering::SeqCst);
-        let has_response = AtomicBool::new(false);
-        let has_queued = async |count: usize| {
-            let is_reached = async || match (ADMITTED.load(Ordering::SeqCst), database.stats().await.waiting_writes) {
-                _ if has_response.load(Ordering::SeqCst) => Ok(false),
-                (admitted, waiting) if admitted.min(waiting) < count => Err(format!("{admitted}, {waiting}, {count}")),
-                _ => Ok(true),
-            };
-            eventually("the writes wait for the lock", is_reached).await
-        };
-        // The lock is held until the renewal has queued up last, so the order does not depend on the machine's speed.
-        let holder = database.begin().await.expect("the lock");
-        let bulk = join_all((0..BULK_WRITES).map(async |number: usize| {
-            let map = json!({"metadata": {"name": format!("m{round}-{number}")}, "data": {"a": "x".repeat(400_000)}});
-            let response = connect(&site.busy_token).call("POST", MAPS, map).await;
-            has_response.store(true, Ordering::SeqCst);
-            response
-        }));
-        let renewal = async {
-            has_queued(BULK_WRITES).await;
-            let renewal = json!({"spec": {"holderIdentity": round.to_string()}});
-            let response = patch(&site.quiet, &format!("{LEASES}/l"), "application/merge-patch+json", renewal).await;
-            has_response.store(true, Ordering::SeqCst);
-            response
-        };
-        let release = async {
-            let is_queued = has_queued(BULK_WRITES + 1).await;
-            drop(holder);
-            is_queued
-        };
-        let (maps, (status, renewed), is_queued) = tokio::join!(bulk, renewal, release);
-        let statuses: Vec<u16> = maps.iter().map(|map| map.0).collect();
-        if is_queued && status == 200 && statuses == [201; BULK_WRITES] {
-            let waited = maps.iter().filter(|(_, map)| version(map) < version(&renewed)).count();
-            assert!(waited <= BULK_WRITES / 2, "the renewal waited for {waited} writes");
-            return;
-        }
-        println!("round {round}: queued: {is_queued}, renewal: {status}, bulk writes: {statuses:?}");
-    }
-    panic!("in no round did all writes wait for the lock and then succeed");
+    ADMITTED.store(0, Ordering::SeqCst);
+    let wait_for_queue = async |count: usize| {
+        eventually("the writes wait for the lock", async || {
+            let is_queued =
+                ADMITTED.load(Ordering::SeqCst) >= count && database.internal().stats().await.waiting_writes >= count;
+            is_queued.then_some(()).ok_or(count)
+        })
+        .await;
+    };
+    // The lock is held until the renewal has queued up last, so the order does not depend on the machine's speed.
+    let holder = database.begin().await.expect("the lock");
+    let bulk = join_all((0..BULK_WRITES).map(async |number: usize| {
+        // One at a time: a member that parses all bodies at once is too busy to confirm the access of waiting writes.
+        wait_for_queue(number).await;
+        let map = json!({"metadata": {"name": format!("m{number}")}, "data": {"a": "x".repeat(400_000)}});
+        connect(&site.busy_token).create(MAPS, map).await
+    }));
+    let renewal = async {
+        wait_for_queue(BULK_WRITES).await;
+        let renewal = json!({"spec": {"holderIdentity": "quiet"}});
+        patch(&site.quiet, &format!("{LEASES}/l"), "application/merge-patch+json", renewal).await
+    };
+    let release = async {
+        wait_for_queue(BULK_WRITES + 1).await;
+        drop(holder);
+    };
+    let (maps, (status, renewed), ()) = tokio::join!(bulk, renewal, release);
+    assert_eq!(status, 200, "{renewed}");
+    let waited = maps.iter().filter(|map| version(map) < version(&renewed)).count();
+    assert!(waited <= BULK_WRITES / 2, "the renewal waited for {waited} writes");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -197,6 +197,23 @@ fn a_long_step_keeps_the_lock_and_fails_no_predecessor() {
     });
 }
 
+#[test]
+fn a_stall_of_the_leader_does_not_expire_the_lock() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(1, SCHEMA).await;
+        let db = cluster.db(1).with_timeouts(WriteTimeouts::default().idle(DEADLINE));
+        // Either the renewal or the leader's check is due first.
+        for offset_ms in (0..500).step_by(50) {
+            let tx = db.begin().await.unwrap();
+            tx.execute(INSERT, ()).await.unwrap();
+            sleep(Duration::from_millis(offset_ms)).await;
+            tokio::time::advance(db.inner.forwarder.lease_time() * 3).await;
+            sleep(Duration::from_millis(10)).await;
+            tx.commit().await.unwrap();
+        }
+    });
+}
+
 /// The database is opened on a runtime with one thread, which the application then blocks.
 #[test]
 fn a_blocked_runtime_loses_no_lock_and_stops_no_other_runtime() {
@@ -208,18 +225,11 @@ fn a_blocked_runtime_loses_no_lock_and_stops_no_other_runtime() {
         crate::harness::script(&db, SCHEMA).await.unwrap();
         db
     });
-    let keeps_lock = || {
-        let tx = application.block_on(async {
-            let tx = db.with_timeouts(WriteTimeouts::default().idle(DEADLINE)).begin().await?;
-            tx.execute(INSERT, ()).await?;
-            Ok::<_, Error>(tx)
-        });
-        // Nothing runs on the application's runtime between two calls of `block_on`.
-        std::thread::sleep(db.inner.forwarder.lease_time() * 3 / 2);
-        tx.and_then(|tx| application.block_on(tx.commit())).inspect_err(|error| println!("{error}")).is_ok()
-    };
-    // A stall of the whole process expires the lease too, but not every time.
-    assert!((0..3).any(|_| keeps_lock()), "the lock is lost every time");
+    let tx = application.block_on(db.with_timeouts(WriteTimeouts::default().idle(DEADLINE)).begin()).unwrap();
+    application.block_on(tx.execute(INSERT, ())).unwrap();
+    // Nothing runs on the application's runtime between two calls of `block_on`.
+    std::thread::sleep(db.inner.forwarder.lease_time() * 3 / 2);
+    application.block_on(tx.commit()).unwrap();
     let forgotten = application.block_on(db.begin()).unwrap();
     other.block_on(Requester::with_key(Some(ClientKey::of("other"))).scope(async {
         db.execute(INSERT, ()).await.unwrap();

@@ -284,6 +284,13 @@ impl Queue {
         self.state.lock().lease.take_if(|lease| lease.id == id)
     }
 
+    /// Postpones the expiry of the current lease, by no more than a renewal would.
+    pub fn extend_lease(&self, by: Duration) {
+        if let Some(lease) = &mut self.state.lock().lease {
+            lease.renewed_at = Instant::now().min(lease.renewed_at + by);
+        }
+    }
+
     /// Drops the current lease if it has not been renewed for `timeout`. Returns whether it did.
     pub fn expire_lease(&self, timeout: Duration) -> bool {
         self.state.lock().lease.take_if(|lease| lease.renewed_at.elapsed() >= timeout).is_some()

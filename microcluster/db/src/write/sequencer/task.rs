@@ -281,7 +281,8 @@ impl SequencerTask {
                 done = &mut work => return Some(done),
                 // A deposed leader may not learn for long what has become of its entry.
                 _ = status.wait_for(|status| !status.is_leader()) => return None,
-                _ = checks.tick() => {}
+                // A leader that was stalled could not receive renewals, so that time does not count.
+                due_at = checks.tick() => queue.extend_lease(due_at.elapsed()),
             }
             if queue.expire_lease(consensus.timeouts.write_lock()) {
                 tracing::warn!(
