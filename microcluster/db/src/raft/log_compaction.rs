@@ -135,10 +135,17 @@ pub(crate) async fn purge(
     log: &LogStore,
     upto: u64,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    raft.trigger().snapshot().await?;
-    raft.wait(Some(SYNC_TIMEOUT))
-        .metrics(|metrics| metrics.snapshot.is_some_and(|log_id| log_id.index >= upto), "synced the state file")
-        .await?;
+    let wait = raft.wait(Some(SYNC_TIMEOUT));
+    let synced = wait.metrics(|metrics| metrics.snapshot.is_some_and(|id| id.index >= upto), "synced the state file");
+    let mut synced = std::pin::pin!(synced);
+    loop {
+        // Raft ignores the request during an earlier sync, which may cover fewer entries.
+        raft.trigger().snapshot().await?;
+        if let Ok(synced) = tokio::time::timeout(INTERVAL, &mut synced).await {
+            synced?;
+            break;
+        }
+    }
     raft.trigger().purge_log(upto).await?;
     log.note_due_for_purge(upto);
     tracing::debug!(upto, "compacted the Raft log");

@@ -1,6 +1,7 @@
 //! Members that cannot apply a committed entry for a while.
 
 use super::restore::{restore_parameters, taken};
+use super::virtual_time;
 use crate::harness::{Cluster, number, until};
 use crate::state::state_file;
 use crate::support::internal_handle::AsInternal;
@@ -122,6 +123,20 @@ async fn a_checkpoint_that_does_not_fit_waits_and_the_log_is_still_compacted() {
     panic!("no shutdown has checkpointed the WAL");
 }
 
+#[test]
+fn a_compaction_succeeds_during_an_earlier_sync() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
+        let (db, latency) = (cluster.db(1), std::time::Duration::from_secs(2));
+        virtual_time::set_latency(1, "sqlite-checkpoint", latency..=latency);
+        db.inner.consensus.openraft().trigger().snapshot().await.unwrap();
+        tokio::time::sleep(latency / 2).await;
+        db.execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
+        let written = db.status().last_log_index;
+        crate::raft::purge(db.inner.consensus.openraft(), &db.inner.log, written).await.unwrap();
+    });
+}
+
 /// Raft waits for the installation before it purges the log, and would not see the error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_that_can_never_be_installed_stops_raft() {
@@ -137,7 +152,7 @@ async fn a_snapshot_that_can_never_be_installed_stops_raft() {
 #[test]
 fn a_member_notices_each_lost_file_and_accepts_no_writes_until_it_returns() {
     for lost in ["state/state-1.db", "state/state-1.db-wal", "state/current", "log/00000000000000000001.log"] {
-        super::virtual_time::run(async || {
+        virtual_time::run(async || {
             let cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
             let (db, path) = (cluster.db(1), cluster.dir(1).join(lost));
             let away = cluster.dir(1).join("away");

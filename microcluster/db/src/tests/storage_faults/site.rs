@@ -99,8 +99,7 @@ impl Site {
 
     pub async fn compact_everywhere(&self) {
         for id in MEMBERS {
-            // Raft ignores the request while it still works on one from the time of the fault.
-            assert!(self.compact(id).await || self.compact(id).await, "member {id} cannot compact its log");
+            assert!(self.compact(id).await, "member {id} cannot compact its log");
         }
         self.settle().await;
     }
