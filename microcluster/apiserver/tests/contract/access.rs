@@ -104,25 +104,16 @@ async fn a_half_sent_body_times_out_and_blocks_no_other_write() {
     let trust = ServerTrust::pinned_pem(&site.cluster.member(0).state().cluster_certificate().expect("a certificate"));
     let token = site.token("root", &["admins"]).await;
     let trust = trust.expect("a certificate");
-    // Another write may take the only place first, so each attempt gives the slow request a longer head start.
-    for head_start in [250, 500, 1000, 2000, 3000].map(Duration::from_millis) {
-        let slow = tokio::spawn(HalfSent::post(site.address, &trust, MAPS, &token).await.status());
-        tokio::time::sleep(head_start).await;
-        // One write may come before the slow request, but not several in a row.
-        let mut accepted = 0;
-        while !slow.is_finished() {
-            let (status, _) = site.admin.call("POST", MAPS, json!({"kind": "Wrong", "apiVersion": "x"})).await;
-            accepted += usize::from(status != 429);
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        let status = slow.await.expect("a response");
-        if status != 429 {
-            assert_eq!(status, 408);
-            assert!(accepted > 3, "{accepted}");
-            return;
-        }
+    let slow = tokio::spawn(HalfSent::accepted(site.address, &trust, MAPS, &token).await.status());
+    let mut accepted = 0;
+    while !slow.is_finished() {
+        let (status, _) = site.admin.call("POST", MAPS, json!({"kind": "Wrong", "apiVersion": "x"})).await;
+        accepted += usize::from(status != 429);
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    panic!("the slow request never got a place");
+    assert_eq!(slow.await.expect("a response"), 408);
+    // The last write may have come after the timeout.
+    assert!(accepted > 1, "{accepted}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -204,13 +204,28 @@ pub struct HalfSent(TlsStream<TcpStream>);
 
 impl HalfSent {
     pub async fn post(address: Address, trust: &ServerTrust, path: &str, token: &str) -> HalfSent {
+        HalfSent::post_with(address, trust, path, token, "").await
+    }
+
+    /// Returns once the server has accepted the request and waits for its body.
+    pub async fn accepted(address: Address, trust: &ServerTrust, path: &str, token: &str) -> HalfSent {
+        const CONTINUE: &str = "HTTP/1.1 100 Continue\r\n\r\n";
+        let mut sent = HalfSent::post_with(address, trust, path, token, "Expect: 100-continue\r\n").await;
+        let mut response = [0; CONTINUE.len()];
+        let read = tokio::time::timeout(Duration::from_secs(60), sent.0.read_exact(&mut response));
+        read.await.expect("a response in time").expect("a response");
+        assert_eq!(String::from_utf8_lossy(&response), CONTINUE);
+        sent
+    }
+
+    async fn post_with(address: Address, trust: &ServerTrust, path: &str, token: &str, headers: &str) -> HalfSent {
         let mut config = client_config(None, trust).expect("a configuration");
         config.alpn_protocols.clear();
         let stream = TcpStream::connect(address.to_string()).await.expect("a connection");
         let name = "cluster.microcluster".try_into().expect("a name");
         let mut stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await.expect("a handshake");
         let head = format!("POST {path} HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {token}\r\nContent-Length: 9\r\n");
-        stream.write_all(format!("{head}\r\n{{").as_bytes()).await.expect("a write");
+        stream.write_all(format!("{head}{headers}\r\n{{").as_bytes()).await.expect("a write");
         stream.flush().await.expect("a write");
         HalfSent(stream)
     }

@@ -87,24 +87,25 @@ async fn the_bytes_that_wait_for_the_leader_have_a_bound() {
     drop(entered);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_that_wait_together_share_an_entry() {
-    let cluster = Cluster::new(1).await;
-    let db = cluster.db(1);
-    db.execute("CREATE TABLE t(a)", ()).await.unwrap();
-    let holder = db.begin().await.unwrap();
-    let waiting = FuturesUnordered::new();
-    for sequence in 1..=3 {
-        let mut submitted = Box::pin(
-            db.inner.service.sequencer.submit(insertion(sequence, Value::Integer(1)), Terms::anonymous(DEADLINE)),
-        );
-        assert!(submitted.as_mut().now_or_never().is_none());
-        waiting.push(submitted);
-    }
-    drop(holder);
-    let indices: Vec<u64> = waiting.map(|response| response.unwrap().index).collect().await;
-    // A batch that has run for 50 ms is closed, and a busy machine can pause for that long.
-    assert!(indices.iter().max().unwrap() - indices.iter().min().unwrap() <= 1, "{indices:?}");
+#[test]
+fn writes_that_wait_together_share_an_entry() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(1).await;
+        let db = cluster.db(1);
+        db.execute("CREATE TABLE t(a)", ()).await.unwrap();
+        let holder = db.begin().await.unwrap();
+        let waiting = FuturesUnordered::new();
+        for sequence in 1..=3 {
+            let mut submitted = Box::pin(
+                db.inner.service.sequencer.submit(insertion(sequence, Value::Integer(1)), Terms::anonymous(DEADLINE)),
+            );
+            assert!(submitted.as_mut().now_or_never().is_none());
+            waiting.push(submitted);
+        }
+        drop(holder);
+        let indices: Vec<u64> = waiting.map(|response| response.unwrap().index).collect().await;
+        assert_eq!(indices, [indices[0]; 3]);
+    });
 }
 
 /// No entry is applied meanwhile. After a while, the member pings the leader, behind all its writes.
@@ -196,48 +197,33 @@ fn insertion(sequence: u64, value: Value) -> Submission {
 
 /// The follower's writer thread is blocked. Its log stays bounded, it does not count as dead, and it starts no
 /// election.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test]
 #[ignore = "slow"]
-async fn a_member_that_applies_too_slowly_is_held_back() {
-    // A slow disk can cost the leader its lead. One run without an election is enough.
-    for _ in 0..3 {
-        if slow_member_is_held_back().await {
-            return;
+fn a_member_that_applies_too_slowly_is_held_back() {
+    virtual_time::run(async || {
+        let cluster = Cluster::new(3).await;
+        let leader = cluster.leader().await;
+        let db = cluster.db(leader);
+        db.execute("CREATE TABLE t(a)", ()).await.unwrap();
+        let slow = cluster.db(leader % 3 + 1);
+        let (term, writes) = (db.status().term, BACKLOG_ENTRIES_MAX + APPEND_ENTRIES_MAX + 50);
+        virtual_time::keep_writer_busy(leader % 3 + 1, Duration::from_secs(3600));
+        for a in 0..writes.cast_signed() {
+            db.execute("INSERT INTO t VALUES (?1)", [a]).await.unwrap();
         }
-    }
-    panic!("somebody stood for election each time");
-}
-
-/// Returns whether there was no election.
-async fn slow_member_is_held_back() -> bool {
-    let cluster = Cluster::new(3).await;
-    let leader = cluster.leader().await;
-    let db = cluster.db(leader);
-    db.execute("CREATE TABLE t(a)", ()).await.unwrap();
-    let slow = cluster.db(leader % 3 + 1);
-    let (term, writes) = (db.status().term, BACKLOG_ENTRIES_MAX + APPEND_ENTRIES_MAX + 50);
-    let is_undisturbed = || db.status().term == term;
-    let entered = slow.inner.shared.gate.enter_as_writer();
-    for a in 0..writes.cast_signed() {
-        let written = db.execute("INSERT INTO t VALUES (?1)", [a]).await;
-        // The slow member may lead now, and applies nothing.
-        if !is_undisturbed() {
-            return false;
-        }
-        written.unwrap();
-    }
-    let behind = || {
-        let last = slow.status().last_log_index;
-        last - *slow.applied_index_watch().borrow()
-    };
-    until("the member has what may wait", || async { behind() >= BACKLOG_ENTRIES_MAX }).await;
-    // The entries of one message are accepted together.
-    assert!(behind() <= BACKLOG_ENTRIES_MAX + APPEND_ENTRIES_MAX + 3, "{} entries wait", behind());
-    db.execute("INSERT INTO t VALUES (-1)", ()).await.unwrap();
-    drop(entered);
-    cluster.wait_same().await;
-    assert_eq!(count(&cluster, leader, "t").await, writes.cast_signed() + 1);
-    is_undisturbed()
+        let behind = || {
+            let last = slow.status().last_log_index;
+            last - *slow.applied_index_watch().borrow()
+        };
+        until("the member has what may wait", || async { behind() >= BACKLOG_ENTRIES_MAX }).await;
+        // The entries of one message are accepted together.
+        assert!(behind() <= BACKLOG_ENTRIES_MAX + APPEND_ENTRIES_MAX + 3, "{} entries wait", behind());
+        db.execute("INSERT INTO t VALUES (-1)", ()).await.unwrap();
+        virtual_time::keep_writer_busy(leader % 3 + 1, Duration::ZERO);
+        cluster.wait_same().await;
+        assert_eq!(count(&cluster, leader, "t").await, writes.cast_signed() + 1);
+        assert_eq!(db.status().term, term, "a member stood for election");
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -363,32 +349,24 @@ fn slow_disks_make_writes_slow_and_keep_the_leader() {
                 virtual_time::slow_down_log(id, delay);
             }
         };
-        // A pause of the machine can spoil an attempt.
-        for attempt in 1.. {
-            let leader = cluster.leader().await;
-            let term = cluster.db(leader).status().term;
-            let mut rounds = Vec::new();
-            for but in [Some(leader), None] {
-                slow_down(but, Duration::from_millis(900));
-                // The write of one member is in flight while that of another is synced.
-                let writers = (1..=3).map(|id| {
-                    let db = cluster.db(id);
-                    async move {
-                        for _ in 0..2 {
-                            db.execute("INSERT INTO t VALUES (1)", ()).await?;
-                        }
-                        Ok::<_, Error>(())
+        let leader = cluster.leader().await;
+        let term = cluster.db(leader).status().term;
+        for but in [Some(leader), None] {
+            slow_down(but, Duration::from_millis(900));
+            // The write of one member is in flight while that of another is synced.
+            let writers = (1..=3).map(|id| {
+                let db = cluster.db(id);
+                async move {
+                    for _ in 0..2 {
+                        db.execute("INSERT INTO t VALUES (1)", ()).await?;
                     }
-                });
-                rounds.push(futures_util::future::try_join_all(writers).await.is_ok());
-                slow_down(None, Duration::ZERO);
-                cluster.db(1).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
-                rounds.push(cluster.db(cluster.leader().await).status().term == term);
-            }
-            if rounds == [true; 4] {
-                return;
-            }
-            assert!(attempt < 4, "term {term}, {rounds:?}");
+                    Ok::<_, Error>(())
+                }
+            });
+            futures_util::future::try_join_all(writers).await.unwrap();
+            slow_down(None, Duration::ZERO);
+            cluster.db(1).execute("INSERT INTO t VALUES (1)", ()).await.unwrap();
+            assert_eq!(cluster.db(cluster.leader().await).status().term, term);
         }
     });
 }

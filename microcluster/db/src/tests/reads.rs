@@ -108,32 +108,26 @@ fn linearizable_reads_wait_for_no_disk() {
         let cluster = Cluster::new(3).await;
         cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
         let slow_down = |delay| (1..=3).for_each(|id| virtual_time::slow_down_log(id, delay));
-        // A pause of the machine can spoil an attempt.
-        for attempt in 1.. {
-            let leader = cluster.leader().await;
-            slow_down(Duration::from_secs(2));
-            let writing = cluster.db(leader).clone();
-            let log = || (writing.inner.log.ends().1, writing.inner.log.stats().fsyncs);
-            let (last, syncs) = log();
-            let write = {
-                let db = writing.clone();
-                tokio::spawn(async move { db.execute("INSERT INTO t VALUES (1)", ()).await })
-            };
-            until("the log is given the entry", async || log().0 != last).await;
-            let reads = (1..=3).map(|id| {
-                let db = cluster.db(id).clone();
-                async move { db.query(Consistency::Linearizable, "SELECT a FROM t", (), |_| Ok(())).await }
-            });
-            let reads = join_all(reads).await;
-            let is_synced = log().1 != syncs;
-            slow_down(Duration::ZERO);
-            write.await.unwrap().unwrap();
-            assert!(reads.iter().all(Result::is_ok), "{reads:?}");
-            if !is_synced {
-                return;
-            }
-            assert!(attempt < 4, "the reads waited for the leader's disk");
-        }
+        let leader = cluster.leader().await;
+        slow_down(Duration::from_secs(2));
+        let writing = cluster.db(leader).clone();
+        let log = || (writing.inner.log.ends().1, writing.inner.log.stats().fsyncs);
+        let (last, syncs) = log();
+        let write = {
+            let db = writing.clone();
+            tokio::spawn(async move { db.execute("INSERT INTO t VALUES (1)", ()).await })
+        };
+        until("the log is given the entry", async || log().0 != last).await;
+        let reads = (1..=3).map(|id| {
+            let db = cluster.db(id).clone();
+            async move { db.query(Consistency::Linearizable, "SELECT a FROM t", (), |_| Ok(())).await }
+        });
+        let reads = join_all(reads).await;
+        let is_synced = log().1 != syncs;
+        slow_down(Duration::ZERO);
+        write.await.unwrap().unwrap();
+        assert!(reads.iter().all(Result::is_ok), "{reads:?}");
+        assert!(!is_synced, "the reads waited for the leader's disk");
     });
 }
 
@@ -143,21 +137,17 @@ fn a_leader_that_is_replaced_for_its_slow_disk_redirects_its_clients_at_once() {
     virtual_time::run(async || {
         let cluster = Cluster::new(3).await;
         cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
-        // A pause of the machine can spoil an attempt.
-        for attempt in 1.. {
-            let leader = cluster.leader().await;
-            let old = cluster.db(leader).clone();
-            let syncs = || old.inner.log.stats().fsyncs;
-            virtual_time::slow_down_log(leader, Duration::from_secs(4));
-            let (before, led) = (syncs(), old.status().is_leader());
-            let written = old.execute("INSERT INTO t VALUES (1)", ()).await;
-            let (is_synced, leads) = (syncs() != before, old.status().is_leader());
-            virtual_time::slow_down_log(leader, Duration::ZERO);
-            if written.is_ok() && led && !leads && !is_synced {
-                return;
-            }
-            assert!(attempt < 4, "{written:?}: it is answered when the disk is done");
-        }
+        let leader = cluster.leader().await;
+        let old = cluster.db(leader).clone();
+        let syncs = || old.inner.log.stats().fsyncs;
+        virtual_time::slow_down_log(leader, Duration::from_secs(4));
+        let (before, led) = (syncs(), old.status().is_leader());
+        let written = old.execute("INSERT INTO t VALUES (1)", ()).await;
+        let (is_synced, leads) = (syncs() != before, old.status().is_leader());
+        virtual_time::slow_down_log(leader, Duration::ZERO);
+        written.unwrap();
+        assert!(led && !leads, "the leader was not replaced");
+        assert!(!is_synced, "the write waited for the slow disk");
     });
 }
 

@@ -1,5 +1,7 @@
 //! Members that cannot apply a committed entry for a while.
 
+use std::time::Duration;
+
 use super::restore::{restore_parameters, taken};
 use super::virtual_time;
 use crate::harness::{Cluster, number, until};
@@ -101,33 +103,31 @@ async fn a_snapshot_waits_for_disk_space_also_across_a_restart() {
     assert_eq!(local_count(&cluster.db(away)).await, 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_checkpoint_that_does_not_fit_waits_and_the_log_is_still_compacted() {
-    let mut cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
-    cluster.db(1).execute("INSERT INTO t VALUES (zeroblob(3000000))", ()).await.unwrap();
-    let free = cluster.dir(1).join("free-bytes");
-    std::fs::write(&free, "1000000").unwrap();
-    cluster.shorten_log_now(1).await;
-    cluster.restart(1).await;
-    assert!(cluster.state_bytes(1, ".db") < 1_000_000);
-    assert_eq!(local_count(&cluster.db(1)).await, 1);
-    std::fs::remove_file(free).unwrap();
-    // A shutdown checkpoints only if no reader is still open. Otherwise the WAL stays until the next start.
-    for _ in 0..10 {
+#[test]
+fn a_checkpoint_that_does_not_fit_waits_and_the_log_is_still_compacted() {
+    virtual_time::run(async || {
+        let mut cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
+        cluster.db(1).execute("INSERT INTO t VALUES (zeroblob(3000000))", ()).await.unwrap();
+        let free = cluster.dir(1).join("free-bytes");
+        std::fs::write(&free, "1000000").unwrap();
+        cluster.shorten_log_now(1).await;
+        cluster.restart(1).await;
+        assert!(cluster.state_bytes(1, ".db") < 1_000_000);
+        assert_eq!(local_count(&cluster.db(1)).await, 1);
+        std::fs::remove_file(free).unwrap();
+        // A nearly full member counts its free pages after its start, and a shutdown during a read keeps the WAL.
+        tokio::time::sleep(Duration::from_millis(10)).await;
         cluster.restart(1).await;
         assert_eq!(local_count(&cluster.db(1)).await, 1);
-        if cluster.state_bytes(1, ".db") > 3_000_000 {
-            return;
-        }
-    }
-    panic!("no shutdown has checkpointed the WAL");
+        assert!(cluster.state_bytes(1, ".db") > 3_000_000, "the shutdown has not checkpointed the WAL");
+    });
 }
 
 #[test]
 fn a_compaction_succeeds_during_an_earlier_sync() {
     virtual_time::run(async || {
         let cluster = Cluster::with_schema(1, "CREATE TABLE t(a)").await;
-        let (db, latency) = (cluster.db(1), std::time::Duration::from_secs(2));
+        let (db, latency) = (cluster.db(1), Duration::from_secs(2));
         virtual_time::set_latency(1, "sqlite-checkpoint", latency..=latency);
         db.inner.consensus.openraft().trigger().snapshot().await.unwrap();
         tokio::time::sleep(latency / 2).await;

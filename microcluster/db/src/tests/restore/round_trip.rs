@@ -61,7 +61,8 @@ fn round_trip(seed: u64) -> usize {
             true => generator::statement(&mut rng),
             false => schemas::statement(&mut rng, &names),
         };
-        if member.run(Scope::User, &sql) {
+        // A leader rejects or isolates writes whose results depend on the connection, but this log has no leader.
+        if !CONNECTION_DEPENDENT.iter().any(|part| sql.contains(part)) && member.run(Scope::User, &sql) {
             history.push(sql);
         }
     }
@@ -74,10 +75,7 @@ fn round_trip(seed: u64) -> usize {
     for segment in member.log.chunks(7) {
         assert!(!replay.apply(chunk::encode(segment).into(), None).unwrap(), "{context}");
     }
-    // A leader rejects or isolates writes whose results depend on the connection, but this log has had no leader.
-    let is_deterministic = |sql: &String| !CONNECTION_DEPENDENT.iter().any(|part| sql.contains(part));
-    let is_same = replay.finish(|db| Ok(contents(db))).unwrap() == expected;
-    assert!(is_same || !history.iter().all(is_deterministic), "log: {context}");
+    assert!(replay.finish(|db| Ok(contents(db))).unwrap() == expected, "log: {context}");
 
     let backup = restore::file_path(dir.path(), 1);
     state.backup("main", &backup, None::<fn(_)>).unwrap();
