@@ -17,12 +17,12 @@ mod token_validation;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use futures_util::future::join_all;
 use microcluster_client::{Name, Timestamp};
 
 #[cfg(feature = "oidc")]
 use crate::http_client::Web;
 use crate::metrics::{Metrics, number};
+use crate::tasks::join_all;
 use issuers_file::IssuerSettings;
 #[cfg(feature = "oidc")]
 use key_refresh::KeyRefresher;

@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 
 use crate::error::{Error, Result};
 use crate::runtimes::run_on;
 use crate::state::{Lifecycle, LifecycleError, State};
-use crate::tasks::panic_message;
+use crate::tasks::{join_all, panic_message};
 
 use client_release::ClientRelease;
 pub(crate) use client_release::{Held, KeepClients, release_clients_while_unready};

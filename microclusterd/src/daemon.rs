@@ -24,6 +24,7 @@ use clap::builder::RangedU64ValueParser;
 use microcluster::db::WriteTimeouts;
 use microcluster::{BackupBucket, BackupSchedule, Builder, Daemon, Issuers, Metrics, RunError};
 use microcluster_client::Address;
+use microcluster_db::internal::support::tasks::blocking;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::parse_duration;
@@ -300,7 +301,7 @@ async fn with_log(log: Option<LogFile>, run: impl Future<Output = Result<(), Run
             ended = &mut run => return Ok(ended?),
             Some(()) = hangup.recv() => {
                 let log = log.clone();
-                match tokio::task::spawn_blocking(move || log.reopen()).await {
+                match blocking("log rotation", move || log.reopen()).await {
                     Ok(Ok(())) => tracing::info!("reopened the log file"),
                     Ok(Err(e)) => tracing::error!(error = %e, "cannot reopen the log file, keeping the old one"),
                     Err(e) => tracing::error!(error = %e, "failed to reopen the log file"),

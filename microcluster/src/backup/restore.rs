@@ -205,7 +205,7 @@ pub(super) async fn restore_file(
     // The daemon adds this value when it starts.
     let restores = state.shared::<Restores>().ok_or(RestoreError::Starting)?;
     let _running = restores.running.try_lock().map_err(|_| RestoreError::Running)?;
-    let replaced = replace_tables(node, &restores, takeover, versioning, fill).await;
+    let replaced = replace_tables(node, &restores, takeover, versioning, Box::new(fill)).await;
     if takeover == Takeover::Users {
         state.reload_server_certificates().await;
     }
@@ -221,12 +221,15 @@ pub(super) async fn restore_file(
     }
 }
 
+/// Boxed, so that the restore is compiled once for all sources.
+type Fill = Box<dyn FnOnce(&Path) -> Result<Option<BackupDescription>, RestoreError> + Send>;
+
 async fn replace_tables(
     node: &Node,
     restores: &Restores,
     takeover: Takeover,
     versioning: Versioning,
-    fill: impl FnOnce(&Path) -> Result<Option<BackupDescription>, RestoreError> + Send + 'static,
+    fill: Fill,
 ) -> Result<RestoreReport, RestoreError> {
     let file = node.system_db.internal().restore_file();
     let (path, db) = (file.path(), node.system_db.clone());

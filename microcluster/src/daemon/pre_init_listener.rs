@@ -3,13 +3,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use microcluster_client::Address;
 
 use super::{CoreShared, StartError};
 use crate::api::{Api, ListenerKind};
 use crate::listener::{self, Listener};
-use crate::tasks::Tasks;
+use crate::tasks::{Tasks, join_all};
 use crate::tls;
 
 /// Most listeners whose requests may still run. Each failed bootstrap or join can leave one.

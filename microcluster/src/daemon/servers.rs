@@ -8,7 +8,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use microcluster_client::{Address, Name};
 use tokio::sync::Mutex;
 
@@ -21,7 +20,7 @@ use crate::error::Chain;
 use crate::extension::Additional;
 use crate::listener::{self, Listener};
 use crate::state::{Lifecycle, ServerCertificateError, State};
-use crate::tasks::Tasks;
+use crate::tasks::{Tasks, join_all};
 use crate::tls::{self, listener_names};
 
 use certificate_selection::{Resolver, ServerCertificate};

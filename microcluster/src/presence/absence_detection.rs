@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use http::Method;
 
 use super::heartbeats::{Memory, PresenceQuery, PresenceReport};
@@ -16,6 +16,7 @@ use crate::aligned_timers::due;
 use crate::db::{AsInternal, Consistency, Database, NodeId, Statement};
 use crate::error::{Error, Result};
 use crate::state::State;
+use crate::tasks::join_all;
 
 /// The route at which members ask each other.
 const ROUTE: &str = "/core/internal/presence";

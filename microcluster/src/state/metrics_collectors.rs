@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 
 use super::State;
 use crate::error::{Chain, Result};
 use crate::metrics::Metrics;
-use crate::tasks::panic_message;
+use crate::tasks::{join_all, panic_message};
 
 /// How long the measurements may take. Less than the 10 s that Prometheus waits for an answer.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -13,6 +13,7 @@ use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use microcluster::{BackupBucket, NewFile, check_backup, describe_backup, validate_backup};
 use microcluster_client::{BackupDescription, BucketStatus, Client};
+use microcluster_db::internal::support::tasks::blocking;
 
 use super::confirmation::{confirm, is_asking};
 use super::exit_code::Usage;
@@ -220,7 +221,7 @@ pub(super) async fn checked(file: &Path) -> anyhow::Result<BackupDescription> {
         let mut progress = Progress::new("checked", Some(size));
         check_backup(&path, |bytes| progress.show(bytes))
     };
-    Ok(tokio::task::spawn_blocking(check).await??)
+    Ok(blocking("backup check", check).await??)
 }
 
 /// Runs the checks of a restore on a temporary copy of the backup's database, and prints their warnings.
@@ -231,7 +232,7 @@ pub(super) async fn validated(file: &Path) -> anyhow::Result<BackupDescription> 
         let mut progress = Progress::new("checked", Some(size));
         validate_backup(&path, scratch.path(), |bytes| progress.show(bytes))
     };
-    let backup = tokio::task::spawn_blocking(validate).await??;
+    let backup = blocking("backup check", validate).await??;
     show_warnings(&backup.warnings);
     Ok(backup.description)
 }

@@ -14,6 +14,7 @@ use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 use hdrhistogram::Histogram;
 use microcluster_client::{Client, Consistency, Server, SqlRequest};
+use microcluster_db::internal::support::tasks::blocking;
 use serde_json::{Value, json};
 
 use super::exit_code::Usage;
@@ -124,7 +125,7 @@ impl Arguments {
 
     async fn measure(&self, client: &Client, state_dir: Option<PathBuf>, text: &str) -> anyhow::Result<Report> {
         let disk = match state_dir {
-            Some(dir) => Some(tokio::task::spawn_blocking(move || disk::measure(&dir)).await??),
+            Some(dir) => Some(blocking("disk benchmark", move || disk::measure(&dir)).await??),
             None => None,
         };
         let mut workloads = Vec::new();

@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal};
 
 use anyhow::{Context as _, ensure};
+use microcluster_db::internal::support::tasks::blocking;
 
 use super::output::activity::{self, Activity};
 use super::output::prompt;
@@ -15,7 +16,7 @@ pub(super) fn is_asking(yes: bool) -> bool {
 /// Fails unless the user agrees. Signals are handled meanwhile.
 pub(super) async fn confirm(what: &str) -> anyhow::Result<()> {
     prompt(&format!("{what} Continue? [y/N] "));
-    ensure!(tokio::task::spawn_blocking(is_answered_yes).await??, "nothing was changed");
+    ensure!(blocking("confirmation", is_answered_yes).await??, "nothing was changed");
     Ok(())
 }
 

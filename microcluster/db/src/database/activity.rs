@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-
 use super::Database;
 use crate::raft::{Call, Reply};
 use crate::state::activity::{Kind, Running};
 use crate::support::internal_handle::{AsInternal, Internal};
+use crate::support::tasks::join_all;
 
 /// How long a member may take to respond.
 const TIMEOUT: Duration = Duration::from_millis(500);

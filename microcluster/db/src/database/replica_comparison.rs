@@ -12,6 +12,7 @@ use crate::raft::{Call, Reply, ResponseTimeout};
 use crate::state::{Digest, Findings, Level};
 use crate::support::internal_handle::{AsInternal, Internal};
 use crate::support::progress::{done_bytes, unless_stalled};
+use crate::support::tasks::join_all;
 
 /// How long a member may make no progress towards its digest.
 const STALL_MAX: Duration = Duration::from_secs(120);
@@ -161,7 +162,7 @@ impl Database {
             let digest = unless_stalled(STALL_MAX, progress, self.digest_of(id, &peer, index)).await;
             (id, peer, digest.unwrap_or(Ok(Digest::Pending)))
         });
-        let (mut digests, mut findings) = (futures_util::future::join_all(questions).await, BTreeMap::new());
+        let (mut digests, mut findings) = (join_all(questions).await, BTreeMap::new());
         for (id, peer, digest) in digests.iter_mut().filter(|(_, _, digest)| matches!(digest, Ok(Digest::Done(_)))) {
             match self.findings_of(*id, peer, index).await {
                 Ok(found) => findings.extend(found.map(|found| (*id, found))),
@@ -287,7 +288,7 @@ impl Internal<Database> {
                 self.condemn_member(*id, peer, reason).await;
             });
         }
-        futures_util::future::join_all(calls).await;
+        join_all(calls).await;
     }
 
     /// Tells one member to move its database aside and rebuild it from the others.

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use rand::random;
 use sha2::{Digest, Sha256};
 
@@ -21,7 +20,7 @@ use crate::state::{restore, state_file};
 use crate::support::files::File;
 use crate::support::internal_handle::Internal;
 use crate::support::progress::Step;
-use crate::support::tasks::{TaskLost, blocking};
+use crate::support::tasks::{TaskLost, blocking, join_all};
 
 /// How long the outcome of a restore is looked for when its answer is lost.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(120);

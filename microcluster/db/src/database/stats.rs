@@ -13,7 +13,7 @@ use crate::state::{free_bytes, state_file};
 use crate::support::internal_handle::Internal;
 use crate::support::latencies::RawHistogram;
 use crate::support::progress::{Progress, Steps};
-use crate::support::tasks::blocking;
+use crate::support::tasks::{blocking, join_all};
 use crate::write::LockMetrics;
 
 /// How long Raft's task may take to tell its commit index. It is late when it waits for the disk.
@@ -70,7 +70,7 @@ impl Internal<Database> {
         let calls = others
             .into_iter()
             .map(|(id, peer)| async move { (peer.name, steps_of(&inner.consensus.peers, id, &peer.address).await) });
-        futures_util::future::join_all(calls).await
+        join_all(calls).await
     }
 
     /// Reads the figures. Needs no other member.

@@ -1,8 +1,8 @@
 //! Task supervision. All tasks are spawned here, so that each has an owner that cancels and joins it.
 //!
 //! The SDK's compile time follows the number of generic instantiations, not its lines. Each new type in a `BTreeMap`, a
-//! `spawn`, a `join_all` or one of tokio's channels compiles that code again. So spawn through this module, which boxes
-//! the future first. To measure, use `-Zself-profile` with `RUSTC_BOOTSTRAP=1`, and `nm -C`.
+//! `spawn`, a `join_all` or one of tokio's channels compiles that code again. So spawn and join through this module,
+//! which boxes the futures first. To measure, use `-Zself-profile` with `RUSTC_BOOTSTRAP=1`, and `nm -C`.
 //!
 //! An `async fn` is compiled in each crate that polls it. A public one with much code behind it should await a boxed
 //! future from a non-generic function. A generic function should erase the types of its closure and result before it
@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -147,12 +148,38 @@ impl Tasks {
     }
 }
 
+/// Like [`futures_util::future::join_all`], which compiles about 200 functions for each type of future. This one costs
+/// two allocations for each future instead.
+pub fn join_all<'a, T: Send + 'static>(
+    futures: impl IntoIterator<Item: Future<Output = T> + Send + 'a>,
+) -> BoxFuture<'a, Vec<T>> {
+    let mut erased: Vec<BoxFuture<'a, Erased>> = Vec::new();
+    for future in futures {
+        erased.push(Box::pin(async { Box::new(future.await) as Erased }));
+    }
+    join_erased(erased)
+}
+
+fn join_erased<T: Send + 'static>(futures: Vec<BoxFuture<'_, Erased>>) -> BoxFuture<'_, Vec<T>> {
+    let joined = futures_util::future::join_all(futures);
+    Box::pin(async {
+        let mut outputs = Vec::new();
+        for output in joined.await {
+            outputs.push(unerase(output));
+        }
+        outputs
+    })
+}
+
 /// Runs blocking work, such as file access, off the runtime's threads. The work goes on when the caller is dropped.
 pub async fn blocking<T: Send + 'static>(
     name: &'static str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, TaskLost> {
-    caught(work).await.map_err(|_| TaskLost::Panicked { task: name })
+    match caught_erased(&Handle::current(), Box::new(move || Box::new(work()))).await {
+        Ok(value) => Ok(unerase(value)),
+        Err(_) => Err(TaskLost::Panicked { task: name }),
+    }
 }
 
 /// Like [`blocking`], for file access.

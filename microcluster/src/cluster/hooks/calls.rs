@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use http::Method;
 use microcluster_client::{Client, Empty, Error as ClientError, Hook, Name, NewMemberHook, RemovalHook};
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,7 @@ use crate::cluster::tables::departures::Roster;
 use crate::cluster::tables::members::{self, JoinId, MemberRow, RowRole};
 use crate::db::{Consistency, Database, Level, ResponseTimeout};
 use crate::error::Error;
+use crate::tasks::join_all;
 
 /// Timeouts for a member that stops answering while it runs a hook.
 const HOOK_TIMEOUT: ResponseTimeout =

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use microcluster_client::{Client, Empty, Error};
 
 use crate::cluster::local::LocalMember;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::db::{AsInternal, Consistency, NodeId, ResponseTimeout};
 use crate::error::Chain;
+use crate::tasks::join_all;
 
 /// Timeouts of a ping when the next step depends on the answer.
 pub const ALIVE: ResponseTimeout =
@@ -24,7 +24,8 @@ pub async fn each<'a, T, F>(
     ask: impl Fn(&'a MemberRow) -> F,
 ) -> BTreeMap<NodeId, T>
 where
-    F: Future<Output = Option<T>>,
+    T: Send + 'static,
+    F: Future<Output = Option<T>> + Send,
 {
     let questions = members.into_iter().map(|row| {
         let response = ask(row);
@@ -38,7 +39,7 @@ impl LocalMember {
     /// member learns the same from the log later.
     pub async fn notify_others<F>(&self, what: &str, timeout: Duration, tell: impl Fn(Client) -> F)
     where
-        F: Future<Output = Result<Empty, Error>>,
+        F: Future<Output = Result<Empty, Error>> + Send,
     {
         let rows = self.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
         let others = rows.iter().filter(|row| row.id != self.id && row.role.is_full());

@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context as _, bail};
 use microcluster::{App, PreparedRecovery, RaftMember, Recovery, yaml};
 use microcluster_client::{Role, text};
-use tokio::task::spawn_blocking;
+use microcluster_db::internal::support::tasks::blocking;
 
 use super::super::output::{advise, note, tell};
 
@@ -40,7 +40,7 @@ pub async fn run(app: &App) -> anyhow::Result<()> {
         note(&format!("Warning: {warning}."));
     }
     let present = prepared.members().to_vec();
-    let (prepared, members) = spawn_blocking(move || {
+    let (prepared, members) = blocking("member list", move || {
         let members = if io::stdin().is_terminal() { edit(&prepared) } else { read(&prepared) };
         members.map(|members| (prepared, members))
     })

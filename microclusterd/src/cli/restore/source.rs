@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 use anyhow::{Context as _, bail};
 use microcluster::{copy_sqlite_file, describe_backup};
 use microcluster_client::{BackupDescription, BootstrapOptions, Client, ControlRequest, RestoreReport};
+use microcluster_db::internal::support::tasks::blocking;
 use tempfile::NamedTempFile;
 use tokio::fs::File;
 use tokio::io::{AsyncRead, ReadBuf};
@@ -37,7 +38,7 @@ pub(in crate::cli) async fn send(
     }
     let path = file.to_owned();
     // Removed when it was sent.
-    let whole = tokio::task::spawn_blocking(move || with_log(&path)).await??;
+    let whole = blocking("restore source", move || with_log(&path)).await??;
     let file = whole.as_ref().map_or(file, NamedTempFile::path);
     let opened = File::open(file).await.with_context(|| format!("cannot read {}", file.display()))?;
     upload(client, opened, users, schema_version, bootstrap).await
@@ -73,7 +74,7 @@ pub(in crate::cli) async fn described(file: &Path) -> anyhow::Result<Option<Back
     if fs::metadata(&path).is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir()) {
         return Ok(None);
     }
-    Ok(tokio::task::spawn_blocking(move || describe_backup(&path)).await??)
+    Ok(blocking("restore source", move || describe_backup(&path)).await??)
 }
 
 /// A copy of an SQLite file with the rows that are only in its write-ahead log: an application that runs, or was

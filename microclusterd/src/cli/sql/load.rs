@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail};
 use microcluster_client::text::Reader;
 use microcluster_client::{Client, Error, SqlRequest, SqlResult, SqlResultType, SqlResults};
+use microcluster_db::internal::support::tasks::blocking;
 use serde_json::Value;
 
 use super::catalog::Lookup;
@@ -31,7 +32,7 @@ pub(super) async fn load(client: &Client, form: Form, in_chunks: bool, from_line
     let mut stdin = File::from(io::stdin().as_fd().try_clone_to_owned().context("cannot read the input")?);
     let position = if stdin.metadata()?.is_file() { Some(stdin.stream_position()?) } else { None };
     let source = stdin.try_clone()?;
-    let start = tokio::task::spawn_blocking(|| hints::reject_binary(source)).await??;
+    let start = blocking("SQL input", || hints::reject_binary(source)).await??;
     let mut input = Reader::sql(Cursor::new(start).chain(stdin.try_clone()?));
     let mut text = Vec::new();
     let mut is_whole = false;
@@ -43,7 +44,7 @@ pub(super) async fn load(client: &Client, form: Form, in_chunks: bool, from_line
     }
     if text.len() > REQUEST_BYTES_MAX || in_chunks && !text.is_empty() {
         let file = position.map(|position| (stdin, position));
-        let checked = tokio::task::spawn_blocking(move || check(Cursor::new(text).chain(input), file, from_line));
+        let checked = blocking("SQL input", move || check(Cursor::new(text).chain(input), file, from_line));
         let file = checked.await?.map_err(|error| anyhow!("{error:#}; nothing was loaded"))?;
         let load = Load::begin(client.clone(), form, from_line, Some(file.try_clone()?)).await?;
         // The copy of a pipe is decoded already.
@@ -249,7 +250,7 @@ async fn read<R: Read + Send + 'static>(mut input: R) -> anyhow::Result<(R, Vec<
         let mut part = Vec::new();
         input.by_ref().take(PART_BYTES).read_to_end(&mut part).map(|_| (input, part))
     };
-    tokio::task::spawn_blocking(read).await?.map_err(|error| match error.kind() {
+    blocking("SQL input", read).await?.map_err(|error| match error.kind() {
         // The message names the line.
         io::ErrorKind::InvalidData => error.into(),
         _ => anyhow::Error::new(error).context("cannot read the input"),

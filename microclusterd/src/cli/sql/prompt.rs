@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use microcluster_client::sql::Splitter;
 use microcluster_client::{Client, ClusterName};
+use microcluster_db::internal::support::tasks::blocking;
 use rustyline::error::ReadlineError;
 use rustyline::{Config, DefaultEditor};
 use signal_hook::consts::{SIGHUP, SIGTERM};
@@ -59,7 +60,7 @@ async fn read_and_run(client: &Client, session: &mut Session) -> anyhow::Result<
     loop {
         let mut label = name.as_ref().map_or("sql", ClusterName::as_str).to_owned();
         label.extend(session.marker());
-        let (returned, entered) = tokio::task::spawn_blocking(move || {
+        let (returned, entered) = blocking("prompt", move || {
             let entered = read_statement(&mut editor, &label);
             (editor, entered)
         })

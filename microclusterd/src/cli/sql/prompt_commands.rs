@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use microcluster_client::sql::tokens::unquoted;
 use microcluster_client::text::Reader;
+use microcluster_db::internal::support::tasks::blocking;
 
 use super::classify::reject_invalid_in;
 use super::hints::reject_binary;
@@ -78,5 +79,5 @@ pub(super) async fn script(argument: &str) -> anyhow::Result<String> {
         // The remaining NUL bytes are between statements. SQLite would stop reading there.
         Ok(text.replace('\0', " "))
     };
-    tokio::task::spawn_blocking(read).await?.with_context(|| format!("cannot run {name}"))
+    blocking("SQL input", read).await?.with_context(|| format!("cannot run {name}"))
 }

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use http::StatusCode;
 use microcluster_client::{ControlRequest, Name};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -14,6 +13,7 @@ use crate::db::Consistency;
 use crate::error::{Error, Result};
 use crate::join_token::JoinToken;
 use crate::state::{InitError, Lifecycle, LifecycleError, State};
+use crate::tasks::join_all;
 
 /// How long a request waits for another bootstrap or join, or for the cluster to confirm this member.
 const WAIT: Duration = Duration::from_secs(5);

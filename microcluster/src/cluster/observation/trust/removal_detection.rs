@@ -17,7 +17,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use http::Method;
 use microcluster_client::{Address, Backoff, Client, Fingerprint};
 use serde::{Deserialize, Serialize};
@@ -30,7 +29,7 @@ use crate::db::offline_recovery::RecoveryId;
 use crate::db::{self, AsInternal, Consistency, PingError};
 use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
-use crate::tasks::{Tasks, blocking};
+use crate::tasks::{Tasks, blocking, join_all};
 
 /// Answers with a [`Membership`].
 const PATH: &str = "/core/internal/membership";

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use microcluster_client::Name;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -16,6 +15,7 @@ use crate::cluster::operations::source_check::SourceCheck;
 use crate::cluster::tables::members::RowRole;
 use crate::db::{self, AsInternal, NodeId, ResponseTimeout};
 use crate::error::Error;
+use crate::tasks::join_all;
 
 /// How long a member may take from its turn to its readmission.
 const TURN_LIFETIME: Duration = Duration::from_secs(60);

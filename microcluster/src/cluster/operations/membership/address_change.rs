@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use http::StatusCode;
 use microcluster_client::{Address, AddressError, Fingerprint, MemberLocal, Name};
 use serde::{Deserialize, Serialize};
@@ -15,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::operations::membership::MembershipChanges;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::db::{self, AsInternal, Consistency, NodeId, Peer};
+use crate::tasks::join_all;
 use crate::trust_store::TrustedMember;
 
 /// The status of [`MoveError::Duplicate`]. It makes the announcing daemon exit.
