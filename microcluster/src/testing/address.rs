@@ -1,4 +1,4 @@
-//! Addresses for test daemons. This crate's tests include this file without the `test-util` feature.
+//! Addresses for test daemons.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::{AtomicU8, Ordering};

@@ -1,12 +1,8 @@
 //! Daemons of an application in the test process: hooks, additional servers and upgrades.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-#[path = "../../src/testing/address.rs"]
-mod address;
-mod member;
-mod recorder;
+mod daemon;
 mod servers;
-mod upgrades;
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
 

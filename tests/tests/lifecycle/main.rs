@@ -12,3 +12,4 @@ mod journal;
 mod late_hooks;
 mod search;
 mod stops;
+mod upgrades;
