@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Records what the roles view, edit and admin allow in Kubernetes, for the test in tests/kube/roles.rs.
+"""Records what the roles view, edit and admin allow in Kubernetes, for the test `kube_client::roles`.
 
-Usage: record-roles.py DIRECTORY > tests/kube/roles.txt
+Usage: record-roles.py DIRECTORY > tests/contract/kube_client/roles.txt
 
 DIRECTORY contains etcd, kube-apiserver and kube-controller-manager. They run on loopback until the script exits.
 """

@@ -7,7 +7,8 @@ KUBERNETES contains etcd, kube-apiserver, kube-controller-manager and kubectl, a
 and microctl. The script also needs openssl and unshare. A TCP proxy takes the place of the Service's load balancer.
 The member c3 runs with `--host-cluster in-cluster`, in a mount namespace that has a pod's service account.
 
-COMMAND runs with a service account's kubeconfig in HOST_KUBECONFIG: `cargo test --workspace --test kube host_cluster::`
+COMMAND runs with a service account's kubeconfig in HOST_KUBECONFIG:
+`cargo test --workspace --test contract host_cluster::`
 """
 
 import contextlib

@@ -85,7 +85,7 @@
 )]
 
 // The layers, lowest first (doc/architecture.md). A module uses lower layers, its own children, and siblings without a
-// loop. `tests/layers.rs` checks that.
+// loop. `tests/product/layers.rs` checks that.
 
 // L0
 mod audit;

@@ -6,7 +6,7 @@
 //! The `kube` feature gives the application's controllers and handlers an in-process `kube::Client`. The `test-server`
 //! feature adds `TestServer`, an API server for operator tests.
 
-// Each module uses only the modules below it in this list: `microcluster/tests/layers.rs` checks that.
+// Each module uses only the modules below it in this list: `microcluster/tests/product/layers.rs` checks that.
 mod server;
 
 mod verb;

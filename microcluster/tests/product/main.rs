@@ -1,8 +1,10 @@
-//! Daemons of an application in the test process: hooks, additional servers and upgrades.
+//! The SDK from outside: in-process daemons, their additional servers, SQL splitting, and the layers of the source.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod daemon;
+mod layers;
 mod servers;
+mod sql_text;
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
 

@@ -1,6 +1,6 @@
 //! Replays recorded requests, and compares the responses with those of Kubernetes 1.37.
 
-#![allow(clippy::expect_used)]
+#![allow(clippy::expect_used, clippy::unwrap_used)]
 
 mod access;
 mod aggregated;
@@ -22,6 +22,8 @@ mod error_messages;
 mod fleet;
 mod garbage_collector;
 mod kinds;
+#[cfg(all(feature = "kube", feature = "test-server"))]
+mod kube_client;
 mod large_objects;
 mod members;
 mod mutants;

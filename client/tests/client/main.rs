@@ -1,0 +1,7 @@
+//! The client against a test server and recorded exchanges, and its parsers.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod contract;
+mod parsers;
+mod requests;
+mod server;

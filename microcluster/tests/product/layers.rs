@@ -1,0 +1,422 @@
+//! Holds the order of the layers: a module uses lower layers and siblings, never what lies above it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The modules of each layer, lowest first.
+const LAYERS: &[&[&str]] = &[
+    &[
+        "audit",
+        "config",
+        "error",
+        "fair_share",
+        "fuzz",
+        "memory_budget",
+        "memory_release",
+        "metrics",
+        "runtimes",
+        "tar_gz",
+        "yaml",
+    ],
+    &["oidc", "s3", "state_dir", "tls", "join_token", "trust_store", "http_client"],
+    &["db"],
+    &["changes", "cluster", "events", "hooks", "jobs", "presence", "readiness", "state"],
+    &["api", "backup", "extension", "module", "recovery"],
+    &["app", "builder", "daemon", "listener"],
+    &["testing"],
+];
+
+/// The modules of the database, lowest first. Each uses only modules before it.
+const DATABASE_MODULES: &[&[&str]] = &[
+    &["support"],
+    &["sql"],
+    &["entry"],
+    &["log"],
+    &["state"],
+    &["timeouts"],
+    &["raft"],
+    &["write"],
+    &["rpc_server"],
+    &["database", "offline_recovery", "point_in_time_replay"],
+    &["pooled_session"],
+    &["bench", "harness", "tests"],
+    &["internal"],
+    &["lib"],
+];
+
+/// The modules of the API server, lowest first. Each uses only modules before it.
+const API_SERVER_MODULES: &[&[&str]] = &[&["wire"], &["kind"], &["auth"], &["store"], &["verb"], &["server"]];
+
+/// The layers of `cluster`, lowest first.
+const CLUSTER_LAYERS: &[&str] = &["tables", "local", "observation", "hooks", "operations", "node", "metrics"];
+
+/// The only imports that close a cycle between siblings, as (directory, user, used). Do not add one.
+const BACK_IMPORTS: &[(&str, &str, &str)] = &[
+    // A request and its route carry the state of the checks that read them.
+    ("src/api", "request_scope", "auth"),
+    ("src/api", "request_scope", "limits"),
+    ("src/api", "context", "auth"),
+    ("src/api", "route", "auth"),
+    ("src/api", "route", "limits"),
+    // Routes contain their descriptions, and one of them serves all descriptions.
+    ("src/api", "route", "openapi"),
+    ("src/api", "openapi", "route_table"),
+    // A history starts its subscribers and its retention, which read it.
+    ("src/changes", "retention", "history"),
+    ("src/changes", "topics", "history"),
+    ("src/changes", "subscriber", "history"),
+    // The types of a log entry contain each other.
+    ("db/src/entry", "restore_parameters", "request"),
+    ("db/src/entry", "shortage", "request"),
+    ("db/src/entry", "receipt", "request"),
+    ("db/src/entry", "request", "client_write"),
+    ("db/src/entry", "request", "seed"),
+    ("db/src/entry", "snapshot", "raft_types"),
+    // `Replica` holds the state of the tasks that work on it.
+    ("db/src/state", "wal", "writer"),
+    ("db/src/state", "verification", "writer"),
+    ("db/src/state", "state_machine", "writer"),
+    // Errors, constants and readers of the log position that lower modules need.
+    ("db/src/state", "state_file", "writer"),
+    ("db/src/state", "disk", "apply"),
+    ("db/src/state", "reads", "apply"),
+    ("db/src/state", "state_file", "apply"),
+    ("db/src/state", "execution", "apply"),
+    // The VFS and the WAL tell files apart by their names, and the check of the VFS uses its clock.
+    ("db/src/state", "wal", "restore"),
+    ("db/src/state", "operation", "restore"),
+    ("db/src/state", "state_file", "operation"),
+    ("db/src/state", "operation", "execution"),
+    // SQLite's callbacks use the rules that install them.
+    ("db/src/state/execution", "determinism", "executor"),
+    ("db/src/state/execution", "replay", "determinism"),
+    // The allocator charges an account, which reads its counter. Tests inject faults into both.
+    ("db/src/state/operation", "allocator", "account"),
+    ("db/src/state/operation", "faults", "account"),
+    ("db/src/state/operation", "faults", "allocator"),
+    // Parts of one type or one protocol in several files.
+    ("db/src/write/transaction", "queue", "interactive"),
+    ("db/src/write/transaction", "queue", "group"),
+    ("db/src/write/transaction", "run", "trial"),
+    ("db/src/write/transaction", "overlap", "run"),
+    ("db/src/write/transaction", "savepoint", "run"),
+    ("db/src/write", "caller", "order"),
+    ("db/src/database", "scripts", "submit"),
+    ("db/src/state/reads", "local_queries", "reader_pool"),
+    ("db/src/state/execution/authorizer", "permissions", "schema_changes"),
+];
+
+/// Modules of one layer that use each other, as (user, used). The other direction would be a loop.
+const SIBLINGS: &[(&str, &str)] = &[
+    ("config", "yaml"),
+    ("memory_budget", "error"),
+    ("memory_budget", "fair_share"),
+    ("memory_budget", "metrics"),
+    ("memory_release", "memory_budget"),
+    ("memory_release", "metrics"),
+    ("oidc", "state_dir"),
+    ("oidc", "http_client"),
+    ("s3", "http_client"),
+    ("trust_store", "state_dir"),
+    ("trust_store", "tls"),
+    ("cluster", "changes"),
+    ("cluster", "events"),
+    ("events", "changes"),
+    ("state", "changes"),
+    ("state", "cluster"),
+    ("readiness", "state"),
+    ("hooks", "cluster"),
+    ("module", "backup"),
+    ("hooks", "state"),
+    ("jobs", "cluster"),
+    ("jobs", "state"),
+    ("presence", "jobs"),
+    ("presence", "state"),
+    ("tls", "state_dir"),
+    ("builder", "daemon"),
+    ("api", "backup"),
+    ("extension", "api"),
+    ("module", "extension"),
+    ("daemon", "listener"),
+];
+
+#[test]
+fn no_module_uses_what_lies_above_it() {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut files = Vec::new();
+    collect(&source, &mut files);
+    assert!(files.len() > 40, "the source was found");
+    let mut wrong = Vec::new();
+    for file in files {
+        let relative = file.strip_prefix(&source).expect("it is below the source");
+        let first = relative.components().next().expect("it has a name").as_os_str();
+        let module = Path::new(first).file_stem().and_then(|stem| stem.to_str()).expect("a name in UTF-8");
+        if module == "lib" {
+            continue;
+        }
+        let layer = layer(module).unwrap_or_else(|| panic!("{module} has no layer: give it one in this test"));
+        for used in used_modules(&fs::read_to_string(&file).expect("a source file")) {
+            let Some(lower) = self::layer(&used) else { continue };
+            let is_sibling = SIBLINGS.contains(&(module, used.as_str()));
+            if used != module && (lower > layer || (lower == layer && !is_sibling)) {
+                wrong.push(format!("{}: {module} uses {used}", relative.display()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "arrows upwards or between siblings:\n{}", wrong.join("\n"));
+}
+
+/// A component receives the components that it uses. Only the metrics read all of them.
+#[test]
+fn no_component_of_a_member_uses_the_whole_node() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/cluster");
+    let mut files = Vec::new();
+    collect(&folder, &mut files);
+    files.retain(|file| {
+        let text = fs::read_to_string(file).expect("a source file");
+        let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+        code.flat_map(|line| line.split(|c: char| !c.is_alphanumeric())).any(|word| word == "Node")
+    });
+    files.sort();
+    assert_eq!(files, ["metrics.rs", "node.rs"].map(|name| folder.join(name)));
+}
+
+#[test]
+fn no_module_of_the_database_uses_one_above_it() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("db/src");
+    let mut files = Vec::new();
+    collect(&folder, &mut files);
+    let mut wrong = Vec::new();
+    for file in files {
+        let relative = file.strip_prefix(&folder).expect("it is below the folder");
+        if relative.iter().any(|part| part == "tests" || part == "tests.rs") {
+            continue;
+        }
+        let first = relative.components().next().expect("it has a name").as_os_str();
+        let module = Path::new(first).file_stem().and_then(|stem| stem.to_str()).expect("a name in UTF-8");
+        let level = level(DATABASE_MODULES, module)
+            .unwrap_or_else(|| panic!("{module} has no layer: give it one in this test"));
+        let text = fs::read_to_string(&file).expect("a source file");
+        let mut used = used_modules(&without_test_hooks(&text));
+        if relative.components().count() == 1 {
+            used.extend(names_after("super::", &text));
+        }
+        for used in used {
+            // Names that are no module are items that the whole crate may use. Only the database itself is above all
+            // modules.
+            let above = match self::level(DATABASE_MODULES, &used) {
+                Some(other) => other > level || (other == level && used != module),
+                None => used == "Database" && level < self::level(DATABASE_MODULES, "database").expect("a module"),
+            };
+            if above {
+                wrong.push(format!("{}: {module} uses {used}", relative.display()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "imports in the wrong direction:\n{}", wrong.join("\n"));
+}
+
+/// Besides `raft`, only the modules that implement openraft's storage, or read its entries, know its types.
+#[test]
+fn openraft_stays_in_its_modules() {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("db/src");
+    let mut files = Vec::new();
+    collect(&source, &mut files);
+    files.retain(|file| !names_after("openraft::", &fs::read_to_string(file).expect("a source file")).is_empty());
+    assert!(!files.is_empty(), "the source was found");
+    let modules = ["raft", "entry", "log", "state", "offline_recovery", "bench", "harness", "tests"]
+        .map(|module| source.join(module));
+    files.retain(|file| !modules.iter().any(|module| file.with_extension("").starts_with(module)));
+    assert!(files.is_empty(), "use `Consensus` instead of openraft in {files:?}");
+}
+
+#[test]
+fn no_module_of_the_api_server_uses_one_above_it() {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("apiserver/src");
+    let mut files = Vec::new();
+    collect(&source, &mut files);
+    let mut wrong = Vec::new();
+    for file in files {
+        let relative = file.strip_prefix(&source).expect("it is below the source");
+        let first = relative.components().next().expect("it has a name").as_os_str();
+        let module = Path::new(first).file_stem().and_then(|stem| stem.to_str()).expect("a name in UTF-8");
+        if module == "lib" {
+            continue;
+        }
+        let height = level(API_SERVER_MODULES, module)
+            .unwrap_or_else(|| panic!("{module} has no layer: give it one in this test"));
+        for used in used_modules(&fs::read_to_string(&file).expect("a source file")) {
+            if level(API_SERVER_MODULES, &used).is_some_and(|other| other > height) {
+                wrong.push(format!("{}: {module} uses {used}", relative.display()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "modules that use one above them:\n{}", wrong.join("\n"));
+}
+
+/// The exports of `cluster.rs` would hide an import from a higher layer, so the layers may not use them.
+#[test]
+fn no_layer_of_the_cluster_uses_one_above_it() {
+    let height = |path: &[String]| CLUSTER_LAYERS.iter().position(|layer| path.get(1).is_some_and(|it| it == layer));
+    let mut wrong = Vec::new();
+    for (module, used) in imports("src").iter().filter(|(module, _)| module.len() > 1 && module[0] == "cluster") {
+        let own = height(module).unwrap_or_else(|| panic!("{module:?} is in no layer of the cluster"));
+        let above = used
+            .iter()
+            .filter(|path| path.len() > 1 && path[0] == "cluster" && height(path).is_none_or(|other| other > own));
+        wrong.extend(above.map(|path| format!("{} uses {}", module.join("::"), path.join("::"))));
+    }
+    assert!(wrong.is_empty(), "imports in the wrong direction:\n{}", wrong.join("\n"));
+}
+
+/// In every directory, the modules can be ordered so that each uses only earlier ones.
+#[test]
+fn siblings_form_no_import_cycle() {
+    let mut directories: BTreeMap<String, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
+    for source in ["src", "db/src", "apiserver/src"] {
+        for (module, used) in imports(source) {
+            for depth in 1..module.len() {
+                let siblings = used.iter().filter_map(|path| path.strip_prefix(&module[..depth])?.first());
+                let directory = directories.entry(format!("{source}/{}", module[..depth].join("/"))).or_default();
+                directory
+                    .entry(module[depth].clone())
+                    .or_default()
+                    .extend(siblings.filter(|it| **it != module[depth]).cloned());
+            }
+        }
+    }
+    // These parents use all their modules, so a module that uses an item of the parent closes a cycle.
+    for parent in ["kind/schema", "verb/write", "verb/write/admission"] {
+        let modules = &directories[&format!("apiserver/src/{parent}")];
+        let items: Vec<_> = modules.values().flatten().filter(|used| !modules.contains_key(*used)).collect();
+        assert!(items.is_empty(), "modules of {parent} use its items {items:?}");
+    }
+    for (directory, user, used) in BACK_IMPORTS {
+        let imports = directories.get_mut(*directory).and_then(|modules| modules.get_mut(*user));
+        assert!(imports.is_some_and(|it| it.remove(*used)), "{directory}: remove {user} -> {used} from BACK_IMPORTS");
+    }
+    for (directory, mut modules) in directories {
+        while let Some(lowest) =
+            modules.keys().find(|name| modules[*name].iter().all(|used| !modules.contains_key(used))).cloned()
+        {
+            modules.remove(&lowest);
+        }
+        assert!(modules.is_empty(), "these modules of {directory} are in a cycle or use one: {modules:?}");
+    }
+}
+
+#[test]
+fn paths_are_resolved() {
+    let code = "use super::{\n    c::{D, E as F},\n    g,\n};\npub(crate) fn f() { crate::h::i(super::super::J) }";
+    let paths: Vec<String> = paths_in(code, &["a".into(), "b".into()]).iter().map(|path| path.join("::")).collect();
+    assert_eq!(paths, ["a::c::D", "a::c::E", "a::g", "h::i", "J"]);
+}
+
+#[test]
+fn uses_are_found() {
+    let text = "use crate::db::{self, Error};\nfn f() { crate::state::State::x(); }\n\
+        pub use crate::{tls, join_token::JoinToken};\n";
+    assert_eq!(used_modules(text), ["db", "state", "tls", "join_token"]);
+}
+
+/// For each module below a source directory, the paths of its own crate that it names outside of comments and tests.
+fn imports(source: &str) -> BTreeMap<Vec<String>, Vec<Vec<String>>> {
+    let (source, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(source), Vec::new());
+    collect(&source, &mut files);
+    let of_file = |file: &PathBuf| {
+        let relative = file.strip_prefix(&source).expect("it is below the source").with_extension("");
+        let module: Vec<String> = relative.iter().map(|part| part.to_string_lossy().into_owned()).collect();
+        let text = fs::read_to_string(file).expect("a source file");
+        let lines = text.lines().take_while(|line| !line.ends_with("mod tests {"));
+        let code: Vec<&str> = lines.filter(|line| !line.trim_start().starts_with("//")).collect();
+        let paths = paths_in(&code.join("\n"), &module);
+        (module, paths)
+    };
+    files.iter().map(of_file).filter(|(module, _)| !module.iter().any(|part| part == "tests")).collect()
+}
+
+/// The absolute form of each path in the code of `module` that starts with `crate` or `super`.
+fn paths_in(mut code: &str, module: &[String]) -> Vec<Vec<String>> {
+    let mut paths = Vec::new();
+    while let Some(start) = ["crate::", "super::"].iter().filter_map(|root| code.find(root)).min() {
+        code = read_path(&code[start..], module.to_vec(), &mut paths);
+    }
+    paths
+}
+
+/// Reads a path or a group of paths that continues `path`, and returns the code after it.
+fn read_path<'a>(mut code: &'a str, mut path: Vec<String>, paths: &mut Vec<Vec<String>>) -> &'a str {
+    if code.starts_with('{') {
+        while !code.starts_with('}') {
+            code = read_path(code[1..].trim_start(), path.clone(), paths).trim_start_matches(|c| c != ',' && c != '}');
+        }
+        return &code[1..];
+    }
+    let name = first_name(code);
+    code = &code[name.len()..];
+    match name.as_str() {
+        "" if code.starts_with('}') => return code,
+        "" | "self" => {}
+        "crate" => path.clear(),
+        "super" => drop(path.pop()),
+        _ => path.push(name),
+    }
+    if let Some(rest) = code.strip_prefix("::") {
+        return read_path(rest, path, paths);
+    }
+    paths.push(path);
+    code
+}
+
+/// Test builds call into the test modules, for a simulated clock or disk.
+fn without_test_hooks(text: &str) -> String {
+    text.replace("crate::tests::", "")
+}
+
+fn layer(module: &str) -> Option<usize> {
+    level(LAYERS, module)
+}
+
+fn level(order: &[&[&str]], module: &str) -> Option<usize> {
+    order.iter().position(|level| level.contains(&module))
+}
+
+fn used_modules(text: &str) -> Vec<String> {
+    names_after("crate::", text)
+}
+
+/// The names behind every `path` of a file, `use` or not, outside of comments and tests.
+fn names_after(path: &str, text: &str) -> Vec<String> {
+    let mut used = Vec::new();
+    for line in text.lines().take_while(|line| line.trim() != "#[cfg(test)]") {
+        if line.trim_start().starts_with("//") {
+            continue;
+        }
+        for rest in line.split(path).skip(1) {
+            match rest.strip_prefix('{') {
+                Some(group) => {
+                    let group = group.split_once('}').map_or(group, |(group, _)| group);
+                    used.extend(group.split(',').map(|item| first_name(item.trim())));
+                }
+                None => used.push(first_name(rest)),
+            }
+        }
+    }
+    used
+}
+
+fn first_name(path: &str) -> String {
+    path.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '_').collect()
+}
+
+fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(folder).expect("a source folder") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            collect(&path, files);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            files.push(path);
+        }
+    }
+}
