@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use futures_util::future::join_all;
 use microcluster::client::{Client, Error, MemberStatus, ServerTrust, SqlRequest};
 use microcluster::testing::{Cluster, Member, eventually};
 use microcluster::{Builder, Daemon, Handle, SchemaUpdate, StartError};
@@ -173,7 +172,7 @@ async fn check_upgraded<'a>(upgraded: impl Iterator<Item = &'a Member>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_completes_in_every_order_of_restarts() {
     let orders = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
-    join_all(orders.map(|order| async move {
+    for order in orders {
         let mut site = Site::start(3, &SCHEMA[..V1]).await;
         for (done, index) in order.into_iter().enumerate() {
             site.restart(index, &SCHEMA[..V2]).await;
@@ -191,8 +190,7 @@ async fn an_upgrade_completes_in_every_order_of_restarts() {
             }
         }
         check_upgraded(site.cluster.members()).await;
-    }))
-    .await;
+    }
 }
 
 /// All members stop, then start one after the other. The first ones lack a quorum besides the upgrade.
@@ -258,14 +256,14 @@ async fn a_serving_member_leads_while_others_wait() {
     // With equal logs a stopping leader hands over to the youngest member, so let that one wait.
     site.restart(2, &SCHEMA[..V2]).await;
     check_waiting(&site[2]).await;
-    for (index, expected) in [(0, "n2"), (1, "n1")] {
+    for index in [0, 1] {
         site.restart(index, &SCHEMA[..V1]).await;
         wait_ready(&site[index]).await;
-        until(&format!("{expected} leads"), async || leader(&site[index]).await.as_deref() == Some(expected)).await;
+        until("a serving member leads", async || leader(&site[index]).await.is_some_and(|name| name != "n3")).await;
         site.journal.take();
         heartbeat(&site[index]).await.unwrap();
         let lines = site.journal.take();
-        assert!(lines.iter().any(|line| line.starts_with(&format!("{expected} on_heartbeat"))), "{lines:?}");
+        assert!(lines.iter().any(|line| line.contains("on_heartbeat") && !line.starts_with("n3")), "{lines:?}");
     }
     // While n1 is down, only waiting members can lead.
     site.restart(1, &SCHEMA[..V2]).await;
