@@ -1,5 +1,4 @@
 //! API tests against real daemons: access control, invalid input, and compatibility with clients of the Go daemon.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod access;
 mod access_of_users;

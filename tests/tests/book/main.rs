@@ -1,6 +1,5 @@
 //! Checks that the handbook in `doc/` builds, lists all its pages and has no broken links. Its Rust examples are
 //! doctests in `tests/src/handbook.rs`.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod metrics;
 

@@ -6,14 +6,14 @@ use std::path::Path;
 
 use regex::Regex;
 
-use crate::{doc, read};
+use crate::book::{doc, read};
 
 const UPDATE: &str = "MICROCLUSTER_WRITE_DOC";
 const SOURCES: [&str; 4] =
     ["microcluster/src", "microcluster/apiserver/src", "microcluster/hrana/src", "microclusterd/src"];
 const INTRODUCTION: &str = "# Metrics
 
-<!-- Generated: MICROCLUSTER_WRITE_DOC=1 cargo test --workspace --test book metrics -->
+<!-- Generated: MICROCLUSTER_WRITE_DOC=1 cargo test --workspace --test daemons book::metrics -->
 
 This page lists every metric that a member can [export](monitoring.md#prometheus-metrics). Those of backups, buckets,
 issuers, the audit log and the API server exist only if the daemon has that feature.

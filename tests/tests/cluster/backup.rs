@@ -12,7 +12,7 @@ use microcluster_client::{Client, UserRequest};
 use serde_json::{Value, json};
 use tokio::fs::File;
 
-use crate::step_crash::steppable_cluster;
+use crate::cluster::step_crash::steppable_cluster;
 
 async fn notes(daemon: &Daemon) -> Vec<Value> {
     daemon.sql("SELECT text FROM notes ORDER BY text").await.into_iter().map(|mut row| row.remove(0)).collect()
@@ -157,10 +157,11 @@ async fn check_and_restore_agree_on_warnings_and_errors() {
 
     // A backup with valid checksums, of a state that was edited by hand.
     assert!(daemon.stop().await.success());
-    let state = Connection::open(crate::corruption::file(&daemon.dir().join("database/state"), ".db")).unwrap();
+    let state =
+        Connection::open(crate::cluster::corruption::file(&daemon.dir().join("database/state"), ".db")).unwrap();
     state.execute_batch("CREATE VIRTUAL TABLE boxes USING rtree(id, low, high)").unwrap();
     drop(state);
-    crate::corruption::forget_checksums(daemon);
+    crate::cluster::corruption::forget_checksums(daemon);
     daemon.start_again().await;
     microctl(daemon, &["backup", text(&path)]).await.done();
     for command in commands {

@@ -21,7 +21,7 @@ fn provider(cipher_suites: &[SupportedCipherSuite]) -> CryptoProvider {
 #[tokio::test]
 async fn an_installed_provider_serves_all_connections() {
     let mut command = tokio::process::Command::new(std::env::current_exe().unwrap());
-    let output = finished(command.args(["--ignored", "--exact", "crypto_provider::in_its_own_process"])).await;
+    let output = finished(command.args(["--ignored", "--exact", "cluster::crypto_provider::in_its_own_process"])).await;
     assert!(output.stdout.contains("1 passed"), "{}{}", output.stdout, output.stderr);
 }
 

@@ -1,6 +1,6 @@
 //! Fleet benchmark: thirty machines register concurrently and join after one approval; then ten are killed and removed.
 //!
-//! Run it with `cargo test --workspace --test cluster -- --ignored --nocapture thirty_machines`. `MACHINES` sets the
+//! Run it with `cargo test --workspace --test daemons -- --ignored --nocapture thirty_machines`. `MACHINES` sets the
 //! number of machines, and `PROGRAM` selects another `microclusterd` binary, such as the one in `target/release`.
 
 use std::fs;

@@ -9,8 +9,8 @@ use cluster_tests::{
 use microcluster_client::Timestamp;
 use tempfile::TempDir;
 
-use crate::bucket::server::S3Server;
-use crate::oidc::server::IssuerServer;
+use crate::cluster::bucket::server::S3Server;
+use crate::cluster::oidc::server::IssuerServer;
 
 /// The commands whose examples need a test of their own.
 const SPECIAL: [&str; 3] = ["init", "remote add", "cluster upgrade"];

@@ -1,11 +1,10 @@
 //! Tests on clusters of real daemons: writes and reads, crashes and restarts, joins and removals.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod addresses;
 mod backup;
 mod black_hole;
 mod bootstrap;
-mod bucket;
+pub(crate) mod bucket;
 mod certificate_rotation;
 mod clock_skew;
 mod console;
@@ -25,7 +24,7 @@ mod latency;
 mod leadership;
 mod member_status;
 mod memory;
-mod oidc;
+pub(crate) mod oidc;
 mod operator_errors;
 mod page_faults;
 mod partitions;

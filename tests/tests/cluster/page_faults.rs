@@ -7,7 +7,7 @@ use std::fs;
 use cluster_tests::{Daemon, TestCluster, eventually, microctl, status_says};
 use serde_json::json;
 
-use crate::corruption::{file, forget_checksums};
+use crate::cluster::corruption::{file, forget_checksums};
 
 const HEALTHY: &str = "The cluster is healthy.";
 const NAMES: [&str; 3] = ["c1", "c2", "c3"];
@@ -69,7 +69,7 @@ async fn one_sound_member_repairs_the_others_in_turn() {
     corrupt(&mut cluster.members[1], b"second\x02", b"secone\x02").await;
     forget_checksums(&cluster.members[1]);
     let database = cluster.members[0].dir().join("database");
-    crate::corruption::cp(&database, volume.path());
+    crate::cluster::corruption::cp(&database, volume.path());
     fs::remove_dir_all(&database).unwrap();
     std::os::unix::fs::symlink(volume.path(), &database).unwrap();
     cluster.members[..2].iter_mut().for_each(Daemon::spawn);

@@ -4,7 +4,7 @@
 use cluster_tests::{Daemon, TestCluster, eventually, until_held};
 use microcluster_client::{Role, TokenRequest};
 
-use crate::step_crash::{agreed_membership, retry_join};
+use crate::cluster::step_crash::{agreed_membership, retry_join};
 
 /// The timeout for joiners. Long enough to see the joiner as pending on a slow machine; the default is a minute.
 const PENDING_TIMEOUT_MS: &str = "10000";

@@ -7,7 +7,7 @@ use std::path::Path;
 use cluster_tests::{Daemon, TestCluster, eventually, until_held};
 use serde_json::json;
 
-use crate::step_crash::{agreed_membership, steppable_cluster};
+use crate::cluster::step_crash::{agreed_membership, steppable_cluster};
 
 /// A participant of a removal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

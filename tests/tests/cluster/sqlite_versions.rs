@@ -4,7 +4,7 @@ use cluster_tests::{Daemon, TestCluster, eventually};
 use microcluster_client::Verdict;
 use serde_json::json;
 
-use crate::corruption::{NEEDLE, file, flip_bit, forget_checksums, write_more};
+use crate::cluster::corruption::{NEEDLE, file, flip_bit, forget_checksums, write_more};
 
 /// A future version. The daemons report it as that of their own SQLite.
 const NEXT: &str = "9001000";

@@ -9,7 +9,7 @@ use cluster_tests::{Daemon, TestCluster, eventually, microctl, microctl_with, st
 use microcluster_client::{Error, SqlRequest};
 use serde_json::json;
 
-use crate::corruption::{copy, restore};
+use crate::cluster::corruption::{copy, restore};
 
 const HEALTHY: &str = "The cluster is healthy.";
 const COUNT: &str = "SELECT count(*) FROM t";

@@ -10,7 +10,7 @@ use cluster_tests::{Daemon, Finished, Ledger, Seed, TestCluster, eventually, fin
 use rand::RngExt;
 use tempfile::TempDir;
 
-use crate::bucket::server::S3Server;
+use crate::cluster::bucket::server::S3Server;
 
 const BUCKET: &str = "s3://backups/production";
 /// How many cases of each activity run by default.

@@ -5,7 +5,7 @@ use std::path::Path;
 use cluster_tests::{TestCluster, eventually, microctl, microctl_with};
 use microcluster::db::rusqlite::Connection;
 
-use crate::corruption::{file, forget_checksums};
+use crate::cluster::corruption::{file, forget_checksums};
 
 const VERIFY: [&str; 2] = ["cluster", "verify"];
 

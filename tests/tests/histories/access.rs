@@ -22,9 +22,9 @@ use tokio::task::JoinSet;
 use self::checker::{History, Tenure};
 use self::holders::{Holder, Kind, Site};
 use self::operations::Operation;
-use crate::clients::{Run, Session};
-use crate::test_bed::assert_whole;
-use crate::{assert_none, setting};
+use crate::histories::clients::{Run, Session};
+use crate::histories::test_bed::assert_whole;
+use crate::histories::{assert_none, setting};
 
 /// The longest pause of a client that uses a member all the time.
 const PAUSE_MAX: Duration = Duration::from_secs(3);

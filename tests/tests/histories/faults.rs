@@ -9,8 +9,8 @@ use microcluster_client::StatementKind;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use crate::setting;
-use crate::test_bed::Bed;
+use crate::histories::setting;
+use crate::histories::test_bed::Bed;
 
 /// The speed of the fastest clock, in percent. The slowest one has half of the true speed.
 pub const CLOCK_SPEED_MAX: i64 = 200;

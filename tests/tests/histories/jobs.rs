@@ -4,8 +4,8 @@ mod presence;
 
 use std::collections::HashSet;
 
-use crate::assert_none;
-use crate::test_bed::{Bed, assert_whole};
+use crate::histories::assert_none;
+use crate::histories::test_bed::{Bed, assert_whole};
 
 /// A write of the job: the random number of its run, and its step in that run.
 type Step = (u64, u64);

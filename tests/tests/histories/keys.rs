@@ -11,9 +11,9 @@ use cluster_tests::binary;
 
 use self::history::{Action, Call, History};
 use self::linearizability::{Violation, violations};
-use crate::clients::{Outcome, Span};
-use crate::test_bed::{Bed, assert_whole};
-use crate::{assert_none, kubernetes, porcupine};
+use crate::histories::clients::{Outcome, Span};
+use crate::histories::test_bed::{Bed, assert_whole};
+use crate::histories::{assert_none, kubernetes, porcupine};
 
 #[tokio::test]
 async fn interactive_transactions_and_feeds_have_one_order() {

@@ -1,4 +1,5 @@
-//! Requests to the API server, with the errors of the core API, so that [`Outcome`](crate::clients::Outcome) fits both.
+//! Requests to the API server, with the errors of the core API, so that [`Outcome`](crate::histories::clients::Outcome)
+//! fits both.
 
 use bytes::Bytes;
 use cluster_tests::eventually;
@@ -7,7 +8,7 @@ use http_body_util::BodyExt;
 use microcluster_client::{Client, Error};
 use serde_json::Value;
 
-use crate::test_bed::Bed;
+use crate::histories::test_bed::Bed;
 
 /// Starts a cluster with the API server, and returns a client for that of each member.
 pub async fn start() -> (Bed, Vec<Client>) {

@@ -9,9 +9,9 @@ use http::Method;
 use rand::RngExt;
 use serde_json::json;
 
-use crate::clients::Session;
-use crate::kubernetes::{self, version_of};
-use crate::{assert_none, test_bed};
+use crate::histories::clients::Session;
+use crate::histories::kubernetes::{self, version_of};
+use crate::histories::{assert_none, test_bed};
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
 const CANDIDATES: usize = 6;

@@ -21,7 +21,6 @@
 //!
 //! With `HISTORY_PORCUPINE=1` and Go installed, [Porcupine](https://github.com/anishathalye/porcupine) must reach the
 //! same verdicts for `sql` and `keys`.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 // The test bed.
 mod clients;

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde::Serialize;
 
-use crate::setting;
+use crate::histories::setting;
 
 /// Checks that Porcupine, with the model of this name, has the verdict that our checker has.
 pub fn agrees(model: &str, history: &impl Serialize, is_right: bool) {

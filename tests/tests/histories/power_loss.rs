@@ -1,6 +1,7 @@
 //! Power cuts: all members run on disks that forget what was not synced, and lose their power at the same moment.
 //!
-//! The clients of [`sql`](crate::sql) work all the while, and their history has the same check as under other faults.
+//! The clients of [`sql`](crate::histories::sql) work all the while, and their history has the same check as under
+//! other faults.
 //! `POWER_CUTS` says how many cuts there are at least. With `UPGRADE_FROM=FOLDER`, each cluster begins with the
 //! `microclusterd` in that folder.
 
@@ -21,9 +22,9 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use self::site::{Cuts, Site};
-use crate::sql::{Forms, Tables, Workload};
-use crate::test_bed::{Load, assert_undamaged, assert_whole};
-use crate::{assert_none, setting};
+use crate::histories::sql::{Forms, Tables, Workload};
+use crate::histories::test_bed::{Load, assert_undamaged, assert_whole};
+use crate::histories::{assert_none, setting};
 
 const LOAD: Load = Load { clients: 3, pause_max: Duration::from_millis(30) };
 const RESTORES: usize = 4;
@@ -110,5 +111,5 @@ async fn writes_that_disks_have_not_synced_are_found_lost() {
     site.cut_during("lies", async {}).await;
     site.recover().await;
     let violations = notes.violations(&Tables::read(site.cluster.any()).await);
-    assert!(violations.iter().any(crate::sql::Violation::is_lost_write), "{violations:?}");
+    assert!(violations.iter().any(crate::histories::sql::Violation::is_lost_write), "{violations:?}");
 }

@@ -12,9 +12,9 @@ use cluster_tests::{Network, TestCluster, binary, eventually};
 use self::history::{Step, Transaction};
 pub use self::observations::{Notes, Tables, Violation};
 pub use self::workload::{Forms, Workload};
-use crate::clients::{Outcome, Span};
-use crate::test_bed::{Bed, Load, assert_whole};
-use crate::{assert_none, porcupine};
+use crate::histories::clients::{Outcome, Span};
+use crate::histories::test_bed::{Bed, Load, assert_whole};
+use crate::histories::{assert_none, porcupine};
 
 #[tokio::test]
 async fn transactions_have_one_order() {

@@ -11,8 +11,8 @@ use cluster_tests::{Daemon, Network, Seed, TestCluster, address_free};
 use microcluster_client::{Address, Client};
 use rand::rngs::StdRng;
 
-use crate::clients::Run;
-use crate::setting;
+use crate::histories::clients::Run;
+use crate::histories::setting;
 
 pub const MEMBERS: usize = 3;
 /// The port of the API server on a host of the network.

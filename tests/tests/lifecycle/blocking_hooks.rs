@@ -7,7 +7,7 @@ use cluster_tests::address_free;
 use microcluster::testing::{Cluster, eventually};
 use microcluster::{App, Daemon, Hooks, MemberLocal, Result, State};
 
-use crate::journal::{EXTRA_RESPONSE_TIME, join, status_shows, token};
+use crate::lifecycle::journal::{EXTRA_RESPONSE_TIME, join, status_shows, token};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use microcluster::db::WriteTimeouts;
 use microcluster::testing::{Cluster, eventually};
 
-use crate::journal::{Journal, join, names, remove, status_shows, token, wait_for_reset};
+use crate::lifecycle::journal::{Journal, join, names, remove, status_shows, token, wait_for_reset};
 
 /// Joins `count` daemons concurrently, and checks that each pair of members has had an `on_new_member`.
 async fn join_concurrently(cluster: &mut Cluster, journal: &Journal, count: usize) {

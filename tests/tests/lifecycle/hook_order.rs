@@ -7,7 +7,7 @@ use std::time::Duration;
 use microcluster::testing::eventually;
 use microcluster_client::{DaemonConfigUpdate, Hook, InitConfig, RemovalHook};
 
-use crate::journal::{Journal, heartbeat, join, join_as, names, remove, token, wait_for_reset, wait_ready};
+use crate::lifecycle::journal::{Journal, heartbeat, join, join_as, names, remove, token, wait_for_reset, wait_ready};
 
 fn zone(zone: &str) -> InitConfig {
     [("zone", zone)].into_iter().collect()

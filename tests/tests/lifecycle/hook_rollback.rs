@@ -7,7 +7,7 @@ use microcluster::Daemon;
 use microcluster::testing::Member;
 use microcluster_client::{Client, ControlRequest, DaemonConfigUpdate, Error, ServerTrust};
 
-use crate::journal::{Fault, Journal, heartbeat, join, names, token, wait_for_reset, wait_ready};
+use crate::lifecycle::journal::{Fault, Journal, heartbeat, join, names, token, wait_for_reset, wait_ready};
 
 const FAULTS: [Fault; 2] = [Fault::Error, Fault::Panic];
 

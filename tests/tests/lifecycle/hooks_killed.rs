@@ -4,7 +4,7 @@ use microcluster::testing::eventually;
 use microcluster::{App, InitConfig};
 use microcluster_client::{Error, MemberStatus, Role};
 
-use crate::journal::Journal;
+use crate::lifecycle::journal::Journal;
 
 /// Waits until a member lists this many members, all online and none pending.
 async fn wait_complete(app: &App, count: usize) {

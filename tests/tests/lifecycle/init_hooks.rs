@@ -13,7 +13,7 @@ use microcluster::{
 use microcluster_client::{Address, Client, Empty, Name, Secret, ServerTrust};
 use microcluster_sqlx as sqlx;
 
-use crate::journal::{Journal, is_uninitialised, join, names, token};
+use crate::lifecycle::journal::{Journal, is_uninitialised, join, names, token};
 
 async fn join_route(state: State, Json((name, address, token)): Json<(Name, Address, Secret)>) -> Result<Json<bool>> {
     Ok(Json(App::new(state.state_dir()).join(name, address, token, InitConfig::default()).await.is_ok()))

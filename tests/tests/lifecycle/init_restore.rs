@@ -8,7 +8,7 @@ use microcluster::db::Consistency;
 use microcluster::testing::{Cluster, Member};
 use microcluster::{Daemon, Hooks, InitConfig, Result, State};
 
-use crate::journal::{Journal, is_uninitialised, join, microctl_at, remove, token};
+use crate::lifecycle::journal::{Journal, is_uninitialised, join, microctl_at, remove, token};
 
 const TABLE: &str = "CREATE TABLE members (name TEXT NOT NULL)";
 

@@ -5,7 +5,7 @@ use std::io::Cursor;
 use cluster_tests::address_free;
 use microcluster::testing::{Cluster, eventually};
 
-use crate::journal::{Journal, join, remove, status_shows, token, wait_for_reset};
+use crate::lifecycle::journal::{Journal, join, remove, status_shows, token, wait_for_reset};
 
 async fn rejoin(cluster: &Cluster, index: usize) {
     join(cluster.member(index), &token(cluster.member(0), cluster.member(index)).await).await.unwrap();

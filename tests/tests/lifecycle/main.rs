@@ -1,5 +1,4 @@
 //! Bootstrap, joins, removals and their hooks, as automation runs them: concurrently, repeatedly and during faults.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod blocking_hooks;
 mod commands;

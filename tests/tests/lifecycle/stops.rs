@@ -9,7 +9,7 @@ use microcluster::testing::{Cluster, Member, eventually};
 use microcluster_client::RoleWish;
 use rand::seq::SliceRandom;
 
-use crate::journal::{Journal, join, names, status_shows, token};
+use crate::lifecycle::journal::{Journal, join, names, status_shows, token};
 
 /// Without heartbeats, so that the failure detector replaces no voter.
 async fn cluster(size: usize) -> Cluster {

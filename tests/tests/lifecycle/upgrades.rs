@@ -12,7 +12,7 @@ use microcluster::client::{Client, Error, MemberStatus, ServerTrust, SqlRequest}
 use microcluster::testing::{Cluster, Member, eventually};
 use microcluster::{Builder, Daemon, Handle, SchemaUpdate, StartError};
 
-use crate::journal::{self, Journal, heartbeat, join, names, wait_for_reset, wait_ready};
+use crate::lifecycle::journal::{self, Journal, heartbeat, join, names, wait_for_reset, wait_ready};
 
 /// The schema versions of two releases. The last update of the second release counts how often it is applied.
 const V1: usize = 2;

@@ -1,10 +1,5 @@
 //! An encrypted S3 bucket that a released version wrote restores to each recorded point in time.
 
-// This test only reads from the server.
-#[allow(dead_code)]
-#[path = "../cluster/bucket/server.rs"]
-mod server;
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -13,7 +8,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use cluster_tests::{Daemon, TestCluster, address_free, finished, microctl, microctl_command};
 use serde::Deserialize;
 
-use server::S3Server;
+use crate::cluster::bucket::server::S3Server;
 
 #[derive(Deserialize)]
 struct Manifest {

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use cluster_tests::{Daemon, Finished, TestCluster, Writers, binary, eventually, microctl};
 
-use crate::manifest::{Released, ran_in_own_network};
-use crate::programs::{PREVIOUS_RELEASE, VERSION_0_1_12, released_program};
+use crate::released::manifest::{Released, ran_in_own_network};
+use crate::released::programs::{PREVIOUS_RELEASE, VERSION_0_1_12, released_program};
 
 const WRITE: [&str; 2] = ["sql", "INSERT INTO texts VALUES ('written since')"];
 const WAIT: [&str; 4] = ["cluster", "upgrade", "--wait", "50s"];

@@ -245,8 +245,11 @@ pub fn ran_in_own_network(test: &str) -> bool {
         return false;
     }
     let mut again = within(r#"exec "$0" "$@""#);
-    let output =
-        again.args(["--exact", test, "--nocapture", "--include-ignored"]).env(IN_NETWORK, "1").output().unwrap();
+    let output = again
+        .args(["--exact", &format!("released::{test}"), "--nocapture", "--include-ignored"])
+        .env(IN_NETWORK, "1")
+        .output()
+        .unwrap();
     println!("{}", String::from_utf8_lossy(&output.stdout));
     eprintln!("{}", String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains("1 passed"));

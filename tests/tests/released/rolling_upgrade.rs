@@ -9,7 +9,7 @@ use cluster_tests::{Daemon, Requests, TestCluster, Unretried, Writers, binary, m
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::programs::{PREVIOUS_RELEASE, released_program};
+use crate::released::programs::{PREVIOUS_RELEASE, released_program};
 
 /// Rows that each writer writes between two steps.
 const ROWS: u64 = 50;

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::programs::{PREVIOUS_RELEASE, released_program};
+use crate::released::programs::{PREVIOUS_RELEASE, released_program};
 
 const COUNTER: &str = "/1.0/kv/counter";
 const CLIENTS_PER_MEMBER: usize = 3;

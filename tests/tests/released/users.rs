@@ -1,9 +1,5 @@
 //! Users keep their access in a cluster with the previous release, and upgraded members check revocations.
 
-#[allow(dead_code, reason = "the tests of single sign-on use the rest")]
-#[path = "../cluster/oidc/server.rs"]
-mod issuer;
-
 use std::time::Duration;
 
 use cluster_tests::{DEADLINE, Daemon, TestCluster, binary, eventually, microctl};
@@ -12,7 +8,8 @@ use http::Method;
 use microcluster_client::{Client, Secret, SqlPermissions, SqlRequest, UserRequest};
 use serde_json::{Value, json};
 
-use crate::programs::{PREVIOUS_RELEASE, released_program};
+use crate::cluster::oidc::server as issuer;
+use crate::released::programs::{PREVIOUS_RELEASE, released_program};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]

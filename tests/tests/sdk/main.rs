@@ -1,5 +1,4 @@
 //! SDK tests on in-process clusters: an application's servers, resources, handlers and hooks.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod app;
 mod certificates;

@@ -3,7 +3,7 @@
 use cluster_tests::{eventually, microctl};
 use serde_json::json;
 
-use crate::{assert_has, cluster_of, install, restart};
+use crate::upgrade::{assert_has, cluster_of, install, restart};
 
 #[tokio::test]
 async fn after_the_set_time_the_upgrade_goes_on_and_the_dead_member_catches_up_later() {

@@ -1,5 +1,4 @@
 //! Zero-downtime upgrades of real daemons, and renewal of member certificates.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod absent_members;
 mod own_certificate;

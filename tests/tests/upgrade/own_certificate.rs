@@ -10,7 +10,7 @@ use rcgen::{CertificateParams, DnType};
 use rustix::process::Signal;
 use time::{Duration, OffsetDateTime};
 
-use crate::{assert_has, cluster_of};
+use crate::upgrade::{assert_has, cluster_of};
 
 /// Waits until the member uses another certificate than `old`, and the cluster trusts that one alone.
 async fn wait_renewed(member: &Daemon, old: &str) {

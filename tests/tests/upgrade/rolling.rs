@@ -2,7 +2,7 @@
 
 use cluster_tests::{Requests, RollingUpgrade, Seed};
 
-use crate::install;
+use crate::upgrade::install;
 
 const UPGRADE: RollingUpgrade<'_> = RollingUpgrade {
     old: &|daemon| install(daemon, 1),

@@ -5,7 +5,7 @@ use http::Method;
 use microcluster_client::{Change, Empty, Error};
 use serde_json::json;
 
-use crate::{assert_has, cluster_of, daemon_of, install, restart};
+use crate::upgrade::{assert_has, cluster_of, daemon_of, install, restart};
 
 async fn add_note(member: &Daemon, id: u64) {
     member.client().query::<Empty>(Method::PUT, &format!("/1.0/notes/{id}"), ()).await.unwrap();

@@ -15,8 +15,8 @@ use microcluster_client::{
 use serde_json::{Value, json};
 
 use super::operations::{MAPS, Operation};
-use crate::kubernetes::send;
-use crate::test_bed::Bed;
+use crate::histories::kubernetes::send;
+use crate::histories::test_bed::Bed;
 
 const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
 const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings";

@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 
 use super::holders::{Clients, Site};
 use super::operations::MAPS;
-use crate::clients::Session;
-use crate::kubernetes::send;
+use crate::histories::clients::Session;
+use crate::histories::kubernetes::send;
 
 const PAUSE_MAX: Duration = Duration::from_millis(800);
 const FINALIZER: &str = "example.org/";

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::Notes;
 use super::checker::Attempt;
 use super::holders::Holder;
-use crate::clients::Run;
+use crate::histories::clients::Run;
 
 pub const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SQL: &str = "/core/internal/sql";

@@ -10,10 +10,10 @@ use rand::RngExt;
 use serde::de::IgnoredAny;
 use tokio::task::JoinSet;
 
-use crate::assert_none;
-use crate::clients::{Outcome, Session, Span};
-use crate::faults::CLOCK_SPEED_MAX;
-use crate::test_bed::Bed;
+use crate::histories::assert_none;
+use crate::histories::clients::{Outcome, Session, Span};
+use crate::histories::faults::CLOCK_SPEED_MAX;
+use crate::histories::test_bed::Bed;
 
 const AGENTS: usize = 6;
 const PERIOD_MS: u64 = 3_000;

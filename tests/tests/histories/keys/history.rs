@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::clients::{Outcome, Span};
+use crate::histories::clients::{Outcome, Span};
 
 /// What a key holds. Versions grow with each change of any key, and no value is written twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
 
 use super::history::{Action, Call, Change, History, Item, Items};
-use crate::clients::Outcome;
+use crate::histories::clients::Outcome;
 
 /// Calls and followers are named by their positions in the history.
 #[derive(Debug, PartialEq, Eq)]
@@ -151,7 +151,7 @@ impl<'a> Timeline<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clients::Span;
+    use crate::histories::clients::Span;
 
     fn put(value: u64, expected: u64, version: Option<u64>) -> Action {
         Action::Put { key: "a".into(), value, expected, version }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::history::{Change, Item, Items};
 use super::store::{PREFIX, Store};
-use crate::kubernetes::{self, version_of};
+use crate::histories::kubernetes::{self, version_of};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/keys/configmaps";
 /// Fewer objects than there are keys.

@@ -11,8 +11,8 @@ use tokio::time::timeout;
 
 use super::history::{Action, Call, Change, History};
 use super::store::{Lines, PREFIX, Store};
-use crate::clients::{Outcome, Session};
-use crate::test_bed::{Bed, Load};
+use crate::histories::clients::{Outcome, Session};
+use crate::histories::test_bed::{Bed, Load};
 
 const KEYS: usize = 12;
 /// After this time without a change, a follower goes on at the next member.

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::site::{SPARE, Site};
 use super::supply::Step;
-use crate::test_bed::MEMBERS;
+use crate::histories::test_bed::MEMBERS;
 
 /// So many requests of a MiB have a member shorten its log.
 const BALLAST_MIB: usize = 34;

@@ -10,8 +10,8 @@ use rand::rngs::StdRng;
 
 use super::disk::Disk;
 use super::supply::{Plan, Step, Supply};
-use crate::clients::Run;
-use crate::test_bed::MEMBERS;
+use crate::histories::clients::Run;
+use crate::histories::test_bed::MEMBERS;
 
 /// The number of the spare machine's disk.
 pub const SPARE: usize = MEMBERS;

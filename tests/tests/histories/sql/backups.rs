@@ -10,7 +10,7 @@ use rusqlite::{Connection, OptionalExtension};
 use super::history::{Step, TABLES, Transaction, elements};
 use super::observations::Notes;
 use super::workload::present_lists;
-use crate::clients::{Outcome, Session};
+use crate::histories::clients::{Outcome, Session};
 
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// So many pauses lie between two backups.

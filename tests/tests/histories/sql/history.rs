@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::clients::{Outcome, Span};
+use crate::histories::clients::{Outcome, Span};
 
 /// One statement of a transaction. No element is appended twice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

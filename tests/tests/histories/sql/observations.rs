@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::history::{Lists, TABLES, Transaction, elements};
 use super::serializability;
 use super::workload::MONEY;
-use crate::clients::Outcome;
+use crate::histories::clients::Outcome;
 
 /// How many rows one request reads at the end.
 const PAGE: usize = 5_000;

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::history::{Step, TABLES, Transaction, elements};
 use super::workload::present_lists;
-use crate::clients::{Outcome, Session};
+use crate::histories::clients::{Outcome, Session};
 
 pub async fn transact(session: &mut Session) -> Transaction {
     let Session { random, run, .. } = session;

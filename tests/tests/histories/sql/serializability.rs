@@ -11,7 +11,7 @@ use petgraph::Graph;
 use petgraph::algo::kosaraju_scc;
 
 use super::history::{Lists, Step, Transaction};
-use crate::clients::Outcome;
+use crate::histories::clients::Outcome;
 
 /// What no order explains. Numbers are positions in the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,7 +136,7 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     use super::*;
-    use crate::clients::Span;
+    use crate::histories::clients::Span;
 
     fn append(list: &str, element: u64) -> Step {
         Step::Append { list: list.into(), element }

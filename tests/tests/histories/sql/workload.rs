@@ -12,8 +12,8 @@ use tokio::task::JoinSet;
 use super::history::{Step, TABLES, Transaction, elements};
 use super::observations::Notes;
 use super::{backups, sdk};
-use crate::clients::{Outcome, Run, Session, Span};
-use crate::test_bed::Load;
+use crate::histories::clients::{Outcome, Run, Session, Span};
+use crate::histories::test_bed::Load;
 
 /// New lists begin after so many elements, so that lists stay short.
 const ELEMENTS_PER_SLOT: u64 = 60;

@@ -10,7 +10,7 @@ use microcluster_client::{Error, Fingerprint, MemberStatus, RegistrationState, R
 use super::application::{Call, Peer, Peers, peers};
 use super::plan::{Action, Round};
 use super::site::{Outcome, Site};
-use crate::journal::is_uninitialised;
+use crate::lifecycle::journal::is_uninitialised;
 
 /// The members by machine.
 pub type Members = BTreeMap<usize, Member>;

@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 
 use super::checks::{self, Members};
 use super::site::Site;
-use crate::journal::names;
+use crate::lifecycle::journal::names;
 
 /// Kills all members, recovers the cluster on some of them, and removes the others. Returns the survivors.
 pub async fn run(site: &mut Site, members: &Members, random: &mut StdRng) -> Members {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::application::{Application, Observer, SCHEMA};
 use super::plan::{Action, Command, FaultKind, Round};
-use crate::journal::{EXTRA_RESPONSE_TIME, join_as};
+use crate::lifecycle::journal::{EXTRA_RESPONSE_TIME, join_as};
 
 /// How long a command may take after the faults have ended. It may wait as long for its turn.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
