@@ -365,7 +365,7 @@ impl Client {
         // The Go daemon answers some requests with an empty body.
         let body = if body.is_empty() { br#"{"metadata":{}}"# } else { body };
         let metadata = serde_json::from_slice::<Success<T>>(body).map(|success| success.metadata).or_else(|error| {
-            // An answer without content is an empty object, and serde takes only `null` for `()`. `from_str` would
+            // A response without content is an empty object, and serde takes only `null` for `()`. `from_str` would
             // compile a second parser for each type.
             if has_empty_metadata(body) { serde_json::from_slice(b"null").or(Err(error)) } else { Err(error) }
         });

@@ -1,10 +1,11 @@
 //! The Core API: routes, access control and handlers.
 //!
 //! - **Routes.** Each core route is a row in `api/route_table`, from which the OpenAPI document is generated.
-//! - **Memory.** `api/limits/memory_metering.rs` charges both bodies of every request to the budget. Code that expands data in
-//!   between takes a `MemoryReservation` first.
-//! - **Revocation.** Handlers, bodies and WebSockets all wait for the request's `Revocation` (`api/auth/revocation.rs`),
-//!   also on a member that it is forwarded to. Its writes carry a tag by which the leader cancels them.
+//! - **Memory.** `api/limits/memory_metering.rs` charges both bodies of every request to the budget. Code that expands
+//!   data in between takes a `MemoryReservation` first.
+//! - **Revocation.** Handlers, bodies and WebSockets all wait for the request's `Revocation`
+//!   (`api/auth/revocation.rs`), also on a member that it is forwarded to. Its writes carry a tag by which the leader
+//!   cancels them.
 //! - **Authorization.** The caches that admit a request can be stale. The request's scope therefore carries what it
 //!   was admitted by, and `db` confirms that on each state that the request reads or writes.
 

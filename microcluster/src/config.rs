@@ -103,9 +103,9 @@ pub(crate) struct Settings {
     /// Requests to the application and of SQL that are handled at the same time.
     pub requests_max: usize,
     pub budgets: BudgetSizes,
-    /// How long a request to the application may take until its answer begins, unless its action has a timeout.
+    /// How long a request to the application may take until its response begins, unless its action has a timeout.
     pub request_timeout: Option<Duration>,
-    /// How long a stopping daemon lets requests go on.
+    /// How long a stopping daemon lets requests continue.
     pub drain_timeout: Duration,
     /// How long a member that is asked to stop keeps serving first.
     pub shutdown_delay: Duration,

@@ -28,7 +28,7 @@ use tokio::time::timeout;
 use proxy::Connector;
 use upload::Upload;
 
-/// How long a server may be silent, before its answer and within it.
+/// How long a server may be silent, before its response and within it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many sent bytes may still be in buffers, where their progress is invisible.
 const BUFFERED_BYTES_MAX: usize = 1 << 20;

@@ -37,7 +37,7 @@ use self::serve::Server;
 use crate::api::{Api, ListenerKind};
 use crate::tasks::Tasks;
 
-/// How long the answer to a cancelled request may take to reach the client.
+/// How long the response to a cancelled request may take to reach the client.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
 /// How many connections may wait to be accepted. The kernel drops or resets further ones, and tokio's default is 128.
 const BACKLOG: i32 = 4096;

@@ -13,11 +13,11 @@ use crate::memory_budget::MemoryBudget;
 use crate::metrics::process::resident_bytes;
 use crate::tasks::blocking;
 
-/// How often the processor time of the process is measured.
+/// How often the CPU time of the process is measured.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// The processor time in an interval up to which the process counts as idle.
+/// The CPU time in an interval up to which the process counts as idle.
 const IDLE_MAX: Duration = Duration::from_millis(60);
-/// The processor time since the last time after which giving memory back is worthwhile again.
+/// The CPU time since the last time after which giving memory back is worthwhile again.
 const WORK_MIN: Duration = Duration::from_millis(100);
 /// The shortest time between two releases under load.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -67,7 +67,7 @@ async fn after_work<P: Future, G: Future>(
     }
 }
 
-/// The processor time of the process so far.
+/// The CPU time of the process so far.
 fn processor_time() -> Duration {
     let Timespec { tv_sec, tv_nsec } = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(tv_sec.cast_unsigned(), u32::try_from(tv_nsec).unwrap_or(0))
@@ -101,7 +101,7 @@ mod tests {
 
     use super::*;
 
-    /// The measurements after which memory is given back, for a process with these processor times in milliseconds.
+    /// The measurements after which memory is given back, for a process with these CPU times in milliseconds.
     async fn given_back_at(times: &[u64]) -> Vec<usize> {
         let (look, given) = (Cell::new(0), RefCell::new(Vec::new()));
         let pause = || {

@@ -84,7 +84,7 @@ impl StateDir {
         self.path.join("daemon.yaml")
     }
 
-    /// The copy of `daemon.yaml` beside the database, from which a lost `daemon.yaml` is restored.
+    /// The copy of `daemon.yaml` next to the database, from which a lost `daemon.yaml` is restored.
     pub fn daemon_config_copy(&self) -> PathBuf {
         self.database().join("daemon.yaml")
     }

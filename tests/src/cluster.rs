@@ -66,7 +66,7 @@ impl TestCluster {
         }
     }
 
-    /// The index of the leader, once all members that answer name the same one and are a majority.
+    /// The index of the leader, once all members that respond name the same one and are a majority.
     pub async fn leader(&self) -> usize {
         eventually("a leader", async || {
             let mut seen = Vec::new();
@@ -125,7 +125,7 @@ impl TestCluster {
     }
 
     /// Waits until `cluster verify` finds `count` members with the same content. Only members that
-    /// did not answer may be compared again: the first comparison rebuilds a member that differs,
+    /// did not response may be compared again: the first comparison rebuilds a member that differs,
     /// so a second one would no longer find the difference.
     ///
     /// # Panics

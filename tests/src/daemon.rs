@@ -200,7 +200,7 @@ impl Daemon {
         command
     }
 
-    /// Waits until the daemon answers that it is ready.
+    /// Waits until the daemon responses that it is ready.
     pub async fn wait_ready(&mut self) {
         let what = format!("{} starts", self.name);
         eventually(&what, async || {
@@ -233,7 +233,7 @@ impl Daemon {
     }
 
     /// Suspends the process until `Signal::CONT`. Waits until all threads are stopped, because
-    /// after SIGSTOP a thread may run on and answer until it is next scheduled.
+    /// after SIGSTOP a thread may run on and respond until it is next scheduled.
     pub async fn suspend(&self) {
         self.expect_faults();
         self.signal(Signal::STOP);
@@ -411,7 +411,7 @@ impl Daemon {
     }
 
     /// Removes a member through this daemon. Retries on every error, because the leader may change
-    /// or a member may answer late.
+    /// or a member may respond late.
     pub async fn remove(&self, name: &Name) {
         eventually(&format!("{name} is removed"), async || {
             match self.client().remove_cluster_member(name, false).await {

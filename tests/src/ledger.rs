@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Daemon;
 
-/// The rows that were written, by the answer to their writers.
+/// The rows that were written, by the response to their writers.
 #[derive(Debug, Default)]
 pub struct Ledger {
     /// Rows whose write succeeded.

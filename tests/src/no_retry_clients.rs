@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::{Daemon, eventually};
 
-/// Pause between two requests of a client, which leaves processor time to the daemons.
+/// Pause between two requests of a client, which leaves CPU time to the daemons.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// The way to the table `notes`.

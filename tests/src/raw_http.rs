@@ -66,7 +66,7 @@ pub struct Payload {
     sized: bool,
 }
 
-/// The answer to a request.
+/// The response to a request.
 #[derive(Debug)]
 pub struct Answer {
     /// The HTTP status.
@@ -135,8 +135,8 @@ impl Target {
                 }
             }
         };
-        let answered = tokio::time::timeout(DEADLINE, exchange).await;
-        answered.unwrap_or_else(|_| panic!("no answer to {request}"))
+        let responded = tokio::time::timeout(DEADLINE, exchange).await;
+        responded.unwrap_or_else(|_| panic!("no answer to {request}"))
     }
 
     async fn exchange(
@@ -262,7 +262,7 @@ impl Answer {
     /// The message of an error.
     ///
     /// # Panics
-    /// When the answer has another status, or its envelope is not as specified.
+    /// When the response has another status, or its envelope is not as specified.
     #[must_use]
     pub fn error(&self, status: u16) -> String {
         assert_eq!(self.status, status, "{self:?}");

@@ -40,7 +40,7 @@ impl RollingUpgrade<'_> {
     }
 
     /// Upgrades the members in this order, takes them back to the old version, and upgrades them again. Then the
-    /// upgrade goes on without the dead member, which comes back with the old version, and with the new one.
+    /// upgrade continues without the dead member, which comes back with the old version, and with the new one.
     pub async fn run(&self, order: &[usize]) -> Tally {
         let (mut cluster, mut dead) = self.begin(order.len()).await;
         let clients = Unretried::start(&cluster.members, self.requests);
@@ -111,8 +111,8 @@ impl Daemon {
     /// Waits until the daemon says that its cluster was upgraded without it.
     pub async fn wait_left_behind(&self) {
         eventually("the old member waits, and says why", async || {
-            let answer = self.client().ready().await.map_or_else(|e| e.to_string(), |()| "it is ready".to_owned());
-            answer.contains("the cluster was upgraded without this member").then_some(()).ok_or(answer)
+            let response = self.client().ready().await.map_or_else(|e| e.to_string(), |()| "it is ready".to_owned());
+            response.contains("the cluster was upgraded without this member").then_some(()).ok_or(response)
         })
         .await;
     }

@@ -171,7 +171,7 @@ async fn write(mut clients: Vec<Client>, first: u64, stop: Arc<AtomicBool>, prog
                     clients.rotate_left(1);
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
-                // The write was not applied, and the answer says when to retry.
+                // The write was not applied, and the response says when to retry.
                 Err(Error::Status { code: 503, retry_after, .. }) => {
                     clients.rotate_left(1);
                     tokio::time::sleep(retry_after.unwrap_or_default().max(RETRY_PAUSE)).await;

@@ -93,18 +93,18 @@ impl Client {
         let is_safe = request.method().is_safe();
         let mut first: Option<Result<RawResponse, Error>> = None;
         for (index, shared) in servers.in_turn() {
-            let answer = self.of(shared).ask(request.clone()).await;
-            let is_undone = match &answer {
+            let reply = self.of(shared).ask(request.clone()).await;
+            let is_undone = match &reply {
                 Ok(response) => response.status() == StatusCode::SERVICE_UNAVAILABLE,
                 Err(error) => is_safe || !error.outcome_unknown(),
             };
             if !is_undone {
                 servers.current.store(index, Ordering::Relaxed);
-                return answer;
+                return reply;
             }
-            // The answer of a member says more than a failed connection.
-            if first.as_ref().is_none_or(|first| first.is_err() && answer.is_ok()) {
-                first = Some(answer);
+            // The response of a member says more than a failed connection.
+            if first.as_ref().is_none_or(|first| first.is_err() && reply.is_ok()) {
+                first = Some(reply);
             }
         }
         // There is at least one member.

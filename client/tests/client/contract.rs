@@ -35,7 +35,7 @@ fn check_answer(request: &str, metadata: &Value) -> Option<Result<(), String>> {
         "POST /core/control/tokens" => same::<Secret>(metadata),
         "GET /core/internal/sql" => same::<SqlDump>(metadata),
         "POST /core/internal/sql" => same::<SqlResults>(metadata),
-        // Our answer also has the member's id.
+        // Our response also has the member's id.
         "POST /core/internal/cluster" => readable::<JoinResponse>(metadata),
         _ if *metadata == serde_json::json!({}) => same::<Empty>(metadata),
         _ => return None,
@@ -59,7 +59,7 @@ fn check_body(request: &str, body: &Value) -> Option<Result<(), String>> {
 fn recorded_exchanges_fit_the_types() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/recorded-exchanges.jsonl");
     let recorded = fs::read_to_string(path).unwrap();
-    let (mut answers, mut bodies) = (0, 0);
+    let (mut responses, mut bodies) = (0, 0);
     for line in recorded.lines() {
         let exchange: Value = serde_json::from_str(line).unwrap();
         let request = exchange["request"].as_str().unwrap();
@@ -68,7 +68,7 @@ fn recorded_exchanges_fit_the_types() {
             continue;
         }
         if let Some(checked) = check_answer(request, metadata) {
-            answers += 1;
+            responses += 1;
             checked.unwrap_or_else(|e| panic!("{request}: {metadata}: {e}"));
         }
         // A body that is not JSON is recorded as its text in an object of its own.
@@ -79,6 +79,6 @@ fn recorded_exchanges_fit_the_types() {
             checked.unwrap_or_else(|e| panic!("{request}: {}: {e}", exchange["body"]));
         }
     }
-    assert!(answers >= 40, "only {answers} answers were checked");
+    assert!(responses >= 40, "only {responses} answers were checked");
     assert!(bodies >= 10, "only {bodies} bodies were checked");
 }

@@ -105,7 +105,7 @@ fn sql_request() -> impl Strategy<Value = SqlRequest> {
     })
 }
 
-/// Failed cases are kept beside the crate. The variable `FUZZ` multiplies the number of cases.
+/// Failed cases are kept next to the crate. The variable `FUZZ` multiplies the number of cases.
 fn config() -> ProptestConfig {
     let failures = FileFailurePersistence::Direct("proptest-regressions/parsers.txt");
     let usual = ProptestConfig::default();

@@ -35,20 +35,20 @@ pub struct Seen {
 
 pub type Answer = Response<Full<Bytes>>;
 
-/// An answer with this status and body.
+/// A response with this status and body.
 pub fn answer(code: u16, body: &str) -> Answer {
     let body = Full::new(Bytes::copy_from_slice(body.as_bytes()));
     Response::builder().status(code).body(body).unwrap()
 }
 
-/// The server does not answer and keeps the connection open.
+/// The server does not respond and keeps the connection open.
 pub fn never() -> Answer {
     let mut answer = answer(200, "");
     answer.extensions_mut().insert(Silence::Wait);
     answer
 }
 
-/// The server closes the connection without an answer.
+/// The server closes the connection without a response.
 pub fn hang_up() -> Answer {
     let mut answer = answer(200, "");
     answer.extensions_mut().insert(Silence::HangUp);

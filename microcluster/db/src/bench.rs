@@ -101,8 +101,8 @@ impl State {
         let requests = bodies.into_iter().map(|body| {
             self.sequence += 1;
             let id = RequestId { origin: 1, sequence: self.sequence };
-            let (answered_below, seed, scope) = (self.sequence, self.sequence, Scope::User);
-            Request { id, answered_below, time_ms: 0, seed, only_in_term: None, scope, body }
+            let (completed_below, seed, scope) = (self.sequence, self.sequence, Scope::User);
+            Request { id, completed_below, time_ms: 0, seed, only_in_term: None, scope, body }
         });
         let command = Batch { requests: requests.collect() }.encode().map_err(io::Error::other)?;
         self.next += 1;

@@ -433,7 +433,7 @@ impl Internal<Database> {
         let inner = Arc::clone(&self.inner);
         let mark = move || {
             let is_only_damaged = inner.shared.damage.is_known() && inner.shared.corruption.borrow().is_none();
-            if is_only_damaged && let Err(error) = corruption::allow_pardon(&inner.service.dir) {
+            if is_only_damaged && let Err(error) = corruption::allow_salvage(&inner.service.dir) {
                 tracing::warn!(%error, "cannot record that the database can be salvaged");
             }
             inner.service.condemn(&reason);
@@ -451,7 +451,7 @@ impl Internal<Database> {
     }
 
     /// A live view of this database's recovery generation.
-    pub fn era(&self) -> Arc<RecoveryGeneration> {
+    pub fn generation(&self) -> Arc<RecoveryGeneration> {
         Arc::clone(&self.inner.consensus.generation)
     }
 

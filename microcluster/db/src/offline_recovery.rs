@@ -237,9 +237,9 @@ impl Draft {
         rows: impl FnOnce(&Connection) -> rusqlite::Result<()>,
     ) -> Result<RecoveryId, OfflineError> {
         let term = outline.last.map(|last| last.leader_id.term).max(outline.vote.map(|vote| vote.leader_id.term));
-        let era = term.unwrap_or(0) / ERA_TERMS + 1;
+        let generation = term.unwrap_or(0) / ERA_TERMS + 1;
         let index = outline.last.map_or(0, |last| last.index) + 1;
-        let mark = RecoveryId { term: era * ERA_TERMS, node: node_id, index, nonce: rand::random() };
+        let mark = RecoveryId { term: generation * ERA_TERMS, node: node_id, index, nonce: rand::random() };
         let log_id = LogId::from(mark);
         let membership = Membership::new(vec![voters], nodes)
             .map_err(|error| OfflineError::Corrupt { dir: self.dir.clone(), reason: error.to_string() })?;

@@ -77,9 +77,9 @@ impl Replay {
         entries.truncate(later.unwrap_or(entries.len()));
         if !entries.is_empty() {
             self.check_level()?;
-            let answers = self.applier.apply(&entries)?;
+            let responses = self.applier.apply(&entries)?;
             if self.requires_all_names {
-                answers.into_iter().try_for_each(|answer| check_names(&entries, answer))?;
+                responses.into_iter().try_for_each(|response| check_names(&entries, response))?;
             }
             // An entry of this segment may have changed the level.
             self.check_level()?;
@@ -162,7 +162,7 @@ mod tests {
             let mut replay = Replay::open(&directory.path().join("state.db"), u64::MAX).unwrap();
             replay.requires_all_names = requires_all_names;
             let (id, scope) = (RequestId { origin: 1, sequence: 1 }, Scope::User);
-            let request = Request { id, answered_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope, body };
+            let request = Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope, body };
             let command = Batch { requests: vec![request] }.encode_executed(Execution::default()).unwrap();
             let log_id = LogId::new(LeaderId { term: 1, node_id: 1 }, 1);
             replay.apply(chunk::encode(&[Entry { log_id, payload: EntryPayload::Normal(command) }]).into(), None)

@@ -101,9 +101,9 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
     loop {
         tokio::select! {
             biased;
-            Some(answered) = running.next(), if !running.is_empty() => {
-                put_reply(&mut buffer, &answered)?;
-                bytes -= answered.bytes;
+            Some(responded) = running.next(), if !running.is_empty() => {
+                put_reply(&mut buffer, &responded)?;
+                bytes -= responded.bytes;
             }
             frame = next_frame(&mut frames), if running.len() < CALLS_MAX && bytes < CALL_BYTES_MAX => {
                 let frame = frame?;
@@ -120,16 +120,16 @@ async fn converse(service: &Service, stream: PeerStream, followed: &Mutex<Option
                 } else {
                     bytes += frame.body.len();
                     let has_next = message::next_kind(frames.read_buffer()) == Some(kind::APPEND);
-                    running.push(answer(service, &caller, followed, frame, has_next));
+                    running.push(response(service, &caller, followed, frame, has_next));
                 }
             }
         }
         // Send the replies together that are ready together.
         while buffer.len() < WRITE_BYTES
-            && let Some(Some(answered)) = futures_util::FutureExt::now_or_never(running.next())
+            && let Some(Some(responded)) = futures_util::FutureExt::now_or_never(running.next())
         {
-            put_reply(&mut buffer, &answered)?;
-            bytes -= answered.bytes;
+            put_reply(&mut buffer, &responded)?;
+            bytes -= responded.bytes;
         }
         if !buffer.is_empty() {
             writer.write_all(&buffer).await?;
@@ -155,12 +155,12 @@ struct CompletedCall {
     bytes: usize,
 }
 
-fn put_reply(buffer: &mut Vec<u8>, answered: &CompletedCall) -> io::Result<()> {
-    message::put_frame(buffer, kind::REPLY, answered.number, &answered.reply).map_err(io::Error::other)
+fn put_reply(buffer: &mut Vec<u8>, responded: &CompletedCall) -> io::Result<()> {
+    message::put_frame(buffer, kind::REPLY, responded.number, &responded.reply).map_err(io::Error::other)
 }
 
 /// `has_next` says that an AppendEntries call has arrived behind this call.
-async fn answer(
+async fn response(
     service: &Service,
     caller: &Caller,
     followed: &Mutex<Option<Vote>>,

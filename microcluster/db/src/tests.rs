@@ -347,7 +347,7 @@ async fn a_closure_that_fails_or_panics_changes_nothing() {
             .await
     });
     assert!(panicked.await.unwrap_err().is_panic());
-    // A failed statement changes nothing, and the closure may go on.
+    // A failed statement changes nothing, and the closure may continue.
     db.local_transaction(|tx| {
         tx.execute("INSERT INTO t VALUES (3)", ())?;
         assert!(matches!(tx.execute("INSERT INTO t VALUES (3)", ()), Err(Error::Constraint { unique: true, .. })));

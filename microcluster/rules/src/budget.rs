@@ -26,7 +26,7 @@ impl Budget {
         self.limit - self.spent
     }
 
-    /// Takes units before the work is done. The budget stays empty after the first refusal.
+    /// Takes units before the work is done. The budget stays empty after the first rejection.
     pub(crate) fn spend(&mut self, units: u64) -> Result<(), EvaluationError> {
         if units > self.left() {
             self.spent = self.limit;

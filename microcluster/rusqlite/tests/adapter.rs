@@ -1,4 +1,5 @@
-//! What the differential tests do not cover: rusqlite's methods, finding the daemon, threads, and errors of the cluster.
+//! What the differential tests do not cover: rusqlite's methods, finding the daemon, threads, and errors of the
+//! cluster.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Barrier;

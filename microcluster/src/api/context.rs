@@ -33,11 +33,11 @@ pub(crate) struct RequestContext {
     pub revocation: Option<Revocation>,
     /// Most bytes of the body.
     pub body_max: usize,
-    /// How long another member may take to answer, if this one forwards the request.
+    /// How long another member may take to respond, if this one forwards the request.
     pub forward_timeout: Duration,
 }
 
-/// Names a request in its answer and in the log.
+/// Names a request in its response and in the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestId {
     /// Random for each listener and start of the daemon.
@@ -122,7 +122,7 @@ impl RequestId {
         value
     }
 
-    /// Writes the id as text, from the end. By hand, because each answer and each span has it.
+    /// Writes the id as text, from the end. By hand, because each response and each span has it.
     fn write(self, text: &mut [u8; RequestId::LENGTH_MAX]) -> &[u8] {
         let digit = |number: u64| b"0123456789abcdef"[(number & 15) as usize];
         let (mut at, mut number) = (text.len(), self.number);

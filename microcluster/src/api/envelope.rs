@@ -14,7 +14,7 @@ use crate::error::{Chain, Error};
 /// A result in its envelope.
 pub(crate) struct ApiResponse<T>(pub T);
 
-/// An answer without content.
+/// A response without content.
 pub(super) const EMPTY: ApiResponse<Empty> = ApiResponse(Empty {});
 
 impl<T: Serialize> IntoResponse for ApiResponse<T> {

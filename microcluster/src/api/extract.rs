@@ -155,7 +155,7 @@ fn invalid(path: &str, error: &serde_json::Error) -> Error {
     Error::bad_request(format!("invalid request body: {}", without_long_texts(&reason)))
 }
 
-/// Shortens long quoted texts, so that a key or a token in the wrong field does not get into the answer or the log.
+/// Shortens long quoted texts, so that a key or a token in the wrong field does not get into the response or the log.
 fn without_long_texts(message: &str) -> String {
     let mut short = String::with_capacity(message.len().min(1024));
     // Inside a quoted text, quotes are escaped by a backslash.

@@ -115,7 +115,7 @@ pub(crate) enum Phase {
     Joining,
     /// Member, also while it waits for an upgrade of the cluster.
     Member,
-    /// As [`Phase::Current`], and also while an upgrade fails, because the request can mend the reason.
+    /// As [`Phase::Current`], and also while an upgrade fails, because the request can repair the reason.
     Repair,
     /// Member whose database has the schema that the application needs.
     Current,
@@ -140,7 +140,7 @@ pub(crate) enum WhileStopping {
 }
 
 pub(crate) type Handler = Arc<dyn Fn(Request, State) -> Pin<Box<dyn Future<Output = Response> + Send>> + Send + Sync>;
-/// Makes the answer of an error that a request with this method has.
+/// Makes the response of an error that a request with this method has.
 pub(crate) type ErrorForm = Arc<dyn Fn(&Method, &Error) -> Response + Send + Sync>;
 type CheckFunction =
     dyn Fn(State, Caller, Head<'_>) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send>> + Send + Sync;

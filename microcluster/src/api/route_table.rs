@@ -80,7 +80,7 @@ pub(super) fn health_routes(routes: &[Route]) -> Vec<Route> {
     }
     let all =
         [Route::new(Method::GET, "/livez", health::live_show), Route::new(Method::GET, "/readyz", health::ready_check)];
-    // Untraced, because they also answer while the daemon stops, and are asked often.
+    // Untraced, because they also respond while the daemon stops, and are asked often.
     let open = |route: Route| route.on(EVERYWHERE).access(Access::Open).phase(Phase::Always).untraced().reserved();
     all.into_iter().filter(|route| taken.at(&route.path).is_err()).map(open).collect()
 }

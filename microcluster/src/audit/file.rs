@@ -28,7 +28,7 @@ impl RotatedFile {
         let file = append(&path)?;
         let metadata = file.metadata()?;
         let bytes_max = if metadata.is_file() { BYTES_MAX } else { u64::MAX };
-        // A link stays, and the older files are beside the file that it leads to.
+        // A link stays, and the older files are next to the file that it leads to.
         let path = fs::canonicalize(&path).unwrap_or(path);
         Ok(RotatedFile { bytes: metadata.len(), path, file, bytes_max })
     }

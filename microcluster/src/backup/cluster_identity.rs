@@ -44,7 +44,7 @@ impl Identity {
     }
 
     fn new(node: &Node, cluster: String) -> Identity {
-        Identity { cluster, incarnation: node.system_db.internal().era().own().unwrap_or_default().to_string() }
+        Identity { cluster, incarnation: node.system_db.internal().generation().own().unwrap_or_default().to_string() }
     }
 }
 
@@ -56,7 +56,7 @@ impl fmt::Display for Identity {
 
 /// The first Raft term of this incarnation; 0 for a cluster that was never recovered.
 pub(super) fn first_term(node: &Node) -> u64 {
-    node.system_db.internal().era().own().unwrap_or_default().term
+    node.system_db.internal().generation().own().unwrap_or_default().term
 }
 
 pub(super) fn random_id() -> String {

@@ -268,7 +268,7 @@ async fn replace_tables(
     then.push(record(backup.as_ref()));
     let mut counters: Vec<Counter> = restores.counters.iter().cloned().chain(node.feeds.counters()).collect();
     if takeover == Takeover::Users {
-        then.extend(jump_far(file.path(), counters.clone()).await?);
+        then.extend(skip_ahead(file.path(), counters.clone()).await?);
     }
     counters.extend(replaced.guards);
 
@@ -348,10 +348,14 @@ async fn keep_credentials(
 
 /// Statements that advance the counters far beyond the backup, because the clients of a lost cluster continue here and
 /// may know later numbers.
-async fn jump_far(file: PathBuf, counters: Vec<Counter>) -> Result<Vec<Statement>, RestoreError> {
+async fn skip_ahead(file: PathBuf, counters: Vec<Counter>) -> Result<Vec<Statement>, RestoreError> {
     let jumps = move || -> Result<_, ApplicationFileError> {
         let tables = Connection::open(file)?;
-        Ok(counters.iter().map(|counter| counter.internal().jump_far(&tables)).collect::<Result<Vec<_>, _>>()?.concat())
+        Ok(counters
+            .iter()
+            .map(|counter| counter.internal().skip_ahead(&tables))
+            .collect::<Result<Vec<_>, _>>()?
+            .concat())
     };
     Ok(blocking("counters", jumps).await??)
 }

@@ -134,8 +134,8 @@ impl Shipping {
                 let request = *requests.borrow_and_update();
                 self.known.send_modify(Known::start_run);
                 match self.start_run(state, node).await {
-                    Ok((shipper, books, shipped)) => {
-                        tokio::join!(shipper.ship_log(shipped, &hold), shipper.upload_full_backups(books));
+                    Ok((shipper, expectation, shipped)) => {
+                        tokio::join!(shipper.ship_log(shipped, &hold), shipper.upload_full_backups(expectation));
                         backoff.reset();
                     }
                     Err(error) => {

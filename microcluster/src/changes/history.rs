@@ -30,7 +30,7 @@ pub(super) const READERS_MAX: usize = 4;
 /// Followers of a history on one member.
 const SUBSCRIBERS_MAX: usize = 1 << 16;
 /// Pause after a read for each follower that it has woken: about twice as long as it takes to wake one. So many
-/// followers take up to a third of a processor.
+/// followers take up to a third of a CPU.
 const SUBSCRIBER_DELAY: Duration = Duration::from_micros(10);
 /// Shorter pauses are left out.
 const PAUSE_MIN: Duration = Duration::from_millis(1);

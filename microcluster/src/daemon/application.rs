@@ -40,7 +40,7 @@ pub(crate) struct Application {
     pub jobs: Vec<Job>,
     /// The checks of `/readyz`.
     pub checks: Vec<Check>,
-    /// What is measured for each answer with metrics.
+    /// What is measured for each response with metrics.
     pub measurements: Vec<Measurement>,
     /// Where `/livez` and `/readyz` are served over plain HTTP; the start parses it.
     pub health_listen: Option<String>,

@@ -37,7 +37,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 const HOOKS_MAX: u32 = 6;
 
 impl CoreShared {
-    /// Bootstraps or joins, and answers. Afterwards the daemon is a member, a joiner or uninitialised.
+    /// Bootstraps or joins, and responds. Afterwards the daemon is a member, a joiner or uninitialised.
     pub(super) async fn initialise(
         self: Arc<Self>,
         request: InitRequest,

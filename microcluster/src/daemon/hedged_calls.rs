@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
-/// How long to wait for an answer before the next member is asked.
+/// How long to wait for a response before the next member is asked.
 pub(super) const NEXT_CALL_AFTER: Duration = Duration::from_millis(250);
 
 /// Members that are asked now or later.
@@ -50,8 +50,8 @@ mod tests {
 
     use super::*;
 
-    /// Member 1 never answers; the others answer with their number.
-    fn answer(member: u32) -> BoxFuture<'static, u32> {
+    /// Member 1 never responds; the others respond with their number.
+    fn reply(member: u32) -> BoxFuture<'static, u32> {
         Box::pin(async move { if member == 1 { std::future::pending().await } else { member } })
     }
 
@@ -59,13 +59,13 @@ mod tests {
     async fn a_silent_member_does_not_hold_up_the_next_one() {
         let begun = Instant::now();
         let mut calls = HedgedCalls::new([1, 2, 3]);
-        assert_eq!(calls.next(answer).await, Some(2));
+        assert_eq!(calls.next(reply).await, Some(2));
         assert!(begun.elapsed() >= NEXT_CALL_AFTER);
-        assert_eq!(calls.next(answer).await, Some(3));
-        assert!(tokio::time::timeout(NEXT_CALL_AFTER, calls.next(answer)).await.is_err(), "member 1 may still answer");
+        assert_eq!(calls.next(reply).await, Some(3));
+        assert!(tokio::time::timeout(NEXT_CALL_AFTER, calls.next(reply)).await.is_err(), "member 1 may still answer");
         let mut calls = HedgedCalls::new([2, 3]);
-        assert_eq!(calls.next(answer).await, Some(2));
+        assert_eq!(calls.next(reply).await, Some(2));
         assert_eq!((calls.running.len(), calls.waiting.len()), (0, 1), "a member that answers is asked alone");
-        assert_eq!((calls.next(answer).await, calls.next(answer).await), (Some(3), None));
+        assert_eq!((calls.next(reply).await, calls.next(reply).await), (Some(3), None));
     }
 }

@@ -62,7 +62,7 @@ pub(super) fn load_certificate(dir: &StateDir, member: &StoredMember) -> Result<
     Err(StartError::Content { path: dir.key_pair("server").certificate, reason })
 }
 
-/// Fails if a daemon with this member's certificate answers at its recorded address. This runs before Raft starts,
+/// Fails if a daemon with this member's certificate responds at its recorded address. This runs before Raft starts,
 /// because two daemons with one id could vote twice.
 pub(super) async fn check_not_running(state: &State, member: &StoredMember) -> Result<(), StartError> {
     let (id, name) = (member.config.id, &member.config.name);

@@ -76,7 +76,7 @@ impl CoreShared {
         }
     }
 
-    /// Goes on with a join that a stop of the daemon interrupted.
+    /// Continues with a join that a stop of the daemon interrupted.
     pub(super) async fn resume_join(&self, record: JoinRecord) {
         tracing::info!(member = %record.name, id = record.id, "resuming a join");
         if let Err(e) = self.carry_on(record, Step::Reopen, None).await {
@@ -135,7 +135,7 @@ impl CoreShared {
             }
             let next = step.next(outcome);
             if next == Step::Suspended && !self.changes.is_stopping() {
-                // Only a leader can say that this node is not a member. Until one answers, the join is retried.
+                // Only a leader can say that this node is not a member. Until one responses, the join is retried.
                 tokio::time::sleep(RETRY_PAUSE).await;
                 step = step.again();
             } else {
@@ -149,7 +149,7 @@ impl CoreShared {
         }
     }
 
-    /// Writes the join record. From here on the join goes on after a restart.
+    /// Writes the join record. From here on the join continues after a restart.
     pub(super) async fn write_record(&self, record: &JoinRecord) -> Result<(), InitError> {
         let path = self.state.dir().join_record();
         let json = serde_json::to_vec(record).map_err(|e| failed("write", &path)(e.into()))?;
@@ -364,12 +364,12 @@ impl Joining<'_> {
             let mut calls = HedgedCalls::new(contacts::addresses(&self.record, &node));
             let ask = |address| contacts::post(&node, address, &path, timeout, &claim);
             while let Some((address, response)) = calls.next(ask).await {
-                // This node deletes its log after this answer, so it counts only from a member of this cluster.
+                // This node deletes its log after this response, so it counts only from a member of this cluster.
                 if response.is_ok() && node.trust_refresher.is_of_this_cluster(address).await {
                     return Ok(());
                 }
                 match response {
-                    // The token is spent or revoked, so the join cannot be undone. It goes on without the hook.
+                    // The token is spent or revoked, so the join cannot be undone. It continues without the hook.
                     Err(e) if e.code() == Some(409) => {
                         tracing::warn!(error = %Chain(&e), "a hook rejected the join too late; already a member");
                         self.record.is_agreed = true;

@@ -98,7 +98,7 @@ impl CoreShared {
         // In a task of its own, because Raft keeps the span in which it is opened, and outlives the request that opens
         // it.
         let db = self.changes.detached("database", Internal::<Database>::open(options)).await??;
-        peers.stem_from(db.internal().era());
+        peers.set_recovery_generation(db.internal().generation());
         let feeds = Feeds::new(&self.application.feeds);
         feeds.protect(&db);
         let local = Arc::new(LocalMember {

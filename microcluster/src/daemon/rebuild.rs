@@ -25,7 +25,7 @@ use crate::state::{InitError, Lifecycle, LifecycleError};
 use crate::state_dir::read_file;
 use crate::tasks::blocking;
 
-/// How long one member may take to answer. It waits for a majority without this member.
+/// How long one member may take to respond. It waits for a majority without this member.
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one member may take to show that it is up.
 const REACH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -78,11 +78,11 @@ impl CoreShared {
             && let Some(recovery) = self.last_recovery().await
         {
             // So that members of another recovery reject this one.
-            corrupt.peers.stem_from(Arc::new(RecoveryGeneration::noted(recovery)));
+            corrupt.peers.set_recovery_generation(Arc::new(RecoveryGeneration::noted(recovery)));
         }
-        let answer = self.give_up_files(&corrupt, &damage).await;
+        let reply = self.give_up_files(&corrupt, &damage).await;
         self.state.set_pending_rebuild(None);
-        let rebuilt = match answer {
+        let rebuilt = match reply {
             Ok(readmission) => self.join_again(corrupt, readmission).await,
             Err(InitError::Gone) => {
                 self.is_rebuilding.store(false, Ordering::Relaxed);
@@ -109,7 +109,7 @@ impl CoreShared {
         }
     }
 
-    /// The recovery that the lost database came from, if there is a note of it beside the database.
+    /// The recovery that the lost database came from, if there is a note of it next to the database.
     async fn last_recovery(&self) -> Option<RecoveryId> {
         let path = self.state.dir().last_recovery();
         let text = blocking("last recovery", move || read_file(&path)).await.ok()?.ok()??;
@@ -204,7 +204,7 @@ impl CorruptMember {
         while !core.changes.is_stopping() {
             self.transfer_leadership().await;
             let (mut is_unknown, mut obstacle) = (false, None);
-            // Members that are asked at the same time give the same answer.
+            // Members that are asked at the same time give the same response.
             let mut calls = HedgedCalls::new(self.others.iter().copied());
             while let Some((address, response)) = calls.next(|address| self.ask_one(address, damage)).await {
                 match response {

@@ -53,7 +53,7 @@ struct Opened {
 struct Open {
     address: Address,
     listener: Listener,
-    /// Its websockets, and requests that go on after their clients have disconnected.
+    /// Its websockets, and requests that continue after their clients have disconnected.
     requests: Tasks,
     /// `None` for a server without TLS.
     certificate: Option<Arc<ServerCertificate>>,
@@ -119,8 +119,8 @@ impl Servers {
         self.state.server_certificates().set_membership(names, Some(node.cluster_certificate.clone()));
     }
 
-    /// Opens the servers of a member like [`open_all`](Self::open_all), but goes on without those that fail. Logs their
-    /// errors once, and returns them.
+    /// Opens the servers of a member like [`open_all`](Self::open_all), but continues without those that fail. Logs
+    /// their errors once, and returns them.
     pub async fn open_each(&self, moved: &BTreeMap<Name, Address>) -> BTreeMap<Name, String> {
         self.report(self.open_all(moved).await).await
     }

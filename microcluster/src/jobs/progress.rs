@@ -14,7 +14,7 @@ use crate::db::{AsInternal, Consistency, Database, Error, NodeId, ResponseTimeou
 
 /// The route at which members ask each other.
 const ROUTE: &str = "/core/internal/jobs";
-/// How long a member may take to answer.
+/// How long a member may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a member that does not answer Raft either is waited for.
 const UNRESPONSIVE_TIMEOUT: ResponseTimeout =
@@ -66,7 +66,7 @@ impl Progress {
     }
 }
 
-/// Asks another member what it runs. Returns `None` if the member does not answer.
+/// Asks another member what it runs. Returns `None` if the member does not respond.
 pub(super) async fn ask(node: &Node, member: NodeId) -> Option<Running> {
     let status = node.system_db.status();
     let peer = status.nodes.get(&member)?;

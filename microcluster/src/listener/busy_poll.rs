@@ -36,9 +36,9 @@ pub(super) struct BusyPoll(Arc<RequestCounts>);
 struct RequestCounts {
     /// All requests so far.
     begun: AtomicU64,
-    /// Requests without an answer.
+    /// Requests without a response.
     running: AtomicUsize,
-    /// The value of `begun` at the last answer.
+    /// The value of `begun` at the last response.
     known: AtomicU64,
     /// Decides how often to poll.
     backoff: Mutex<Backoff>,
@@ -53,7 +53,7 @@ impl BusyPoll {
         self.0.running.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Notes the answer to a request.
+    /// Notes the response to a request.
     pub fn end(&self) {
         if self.0.running.fetch_sub(1, Ordering::AcqRel) == 1 && self.0.backoff.lock().is_time() {
             self.0.known.store(self.0.begun.load(Ordering::Relaxed), Ordering::Relaxed);
@@ -61,7 +61,7 @@ impl BusyPoll {
         }
     }
 
-    /// Polls after the last answer, again and again.
+    /// Polls after the last response, again and again.
     pub async fn run(self) {
         if thread::available_parallelism().is_ok_and(|processors| processors.get() == 1) {
             // The client could not run while this thread polls.

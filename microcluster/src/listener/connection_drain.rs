@@ -40,14 +40,14 @@ struct Counts {
     is_closing: AtomicBool,
 }
 
-/// One request, until its answer is sent.
+/// One request, until its response is sent.
 #[derive(Debug)]
 pub(super) struct Request(Running);
 
 /// The maximum size of a response chunk. It is small, because a chunk counts as sent as soon as hyper accepts it.
 const CHUNK: usize = 16 << 10;
 
-/// The body of an answer. The request counts as running until this is dropped.
+/// The body of a response. The request counts as running until this is dropped.
 struct Counted {
     body: Body,
     /// The unsent part of a frame.
@@ -115,7 +115,7 @@ impl Running {
         }
     }
 
-    /// Whether a request runs, or an answer waits for the client.
+    /// Whether a request runs, or a response waits for the client.
     pub fn is_busy(&self) -> bool {
         self.0.requests.load(Ordering::Acquire) > 0 || self.0.is_blocked.load(Ordering::Relaxed)
     }
@@ -133,7 +133,7 @@ impl Running {
 }
 
 impl Request {
-    /// Keeps the request counted until the answer is sent.
+    /// Keeps the request counted until the response is sent.
     pub fn answered(self, mut response: Response) -> Response {
         if self.0.0.is_closing.load(Ordering::Relaxed) {
             // An upgrade has the header already.

@@ -46,7 +46,7 @@ pub(super) struct Slot {
     /// Whether the limits of unauthenticated clients no longer apply.
     is_permanent: AtomicBool,
     pub running: Running,
-    /// Cancelled when the connection has to close to make room.
+    /// Cancelled when the connection has to close to make space.
     pub evicted: CancellationToken,
 }
 

@@ -82,8 +82,8 @@ async fn rest(stream: &mut (impl AsyncRead + Unpin)) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Sends a request and reads the answer. The connection stays open.
-async fn answered(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> String {
+/// Sends a request and reads the response. The connection stays open.
+async fn responded(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> String {
     stream.write_all(REQUEST).await.unwrap();
     let mut bytes = vec![0; 4096];
     let mut text = String::new();
@@ -114,7 +114,7 @@ async fn an_idle_connection_is_closed_but_a_busy_one_stays() {
     let (listener, path) = server.unix(Limits { head: SHORT, ..Limits::default() });
     let mut stream = UnixStream::connect(&path).await.unwrap();
     for _ in 0..20 {
-        assert!(answered(&mut stream).await.starts_with("HTTP/1.1 200"));
+        assert!(responded(&mut stream).await.starts_with("HTTP/1.1 200"));
     }
     assert_eq!(rest(&mut stream).await, "");
     listener.close(DEADLINE).await;
@@ -129,7 +129,7 @@ async fn idle_clients_of_the_control_socket_make_room_for_a_new_one() {
         idle.push(UnixStream::connect(&path).await.unwrap());
     }
     let mut stream = UnixStream::connect(&path).await.unwrap();
-    assert!(answered(&mut stream).await.starts_with("HTTP/1.1 200"));
+    assert!(responded(&mut stream).await.starts_with("HTTP/1.1 200"));
     assert_eq!(rest(&mut idle[0]).await, "", "the oldest was ended");
     drop((stream, idle));
     listener.close(DEADLINE).await;
@@ -161,7 +161,7 @@ async fn a_head_that_is_too_large_is_refused() {
         assert!(response.starts_with("HTTP/1.1 431") || response.is_empty(), "{response}");
     }
     let mut stream = UnixStream::connect(&path).await.unwrap();
-    assert!(answered(&mut stream).await.starts_with("HTTP/1.1 200"), "others are served");
+    assert!(responded(&mut stream).await.starts_with("HTTP/1.1 200"), "others are served");
     drop(stream);
     listener.close(DEADLINE).await;
 }
@@ -190,7 +190,7 @@ async fn stalled_handshakes_do_not_block_new_clients() {
         stalled.push(TcpStream::connect(address).await.unwrap());
     }
     let mut stream = server.connect(address).await;
-    assert!(answered(&mut stream).await.starts_with("HTTP/1.1 200"));
+    assert!(responded(&mut stream).await.starts_with("HTTP/1.1 200"));
     for stream in &mut stalled[..8] {
         assert_eq!(rest(stream).await, "", "the oldest handshakes were ended");
     }
@@ -207,7 +207,7 @@ async fn a_burst_of_new_connections_is_served() {
     let (listener, address) = server.tls(ListenerKind::Tls, limits).await;
     let sockets = within(join_all((0..300).map(|_| TcpStream::connect(address)))).await;
     for mut stream in join_all(sockets.into_iter().map(|tcp| server.handshake(tcp.unwrap()))).await {
-        assert!(answered(&mut stream).await.starts_with("HTTP/1.1 200"));
+        assert!(responded(&mut stream).await.starts_with("HTTP/1.1 200"));
     }
     listener.close(DEADLINE).await;
 }
@@ -221,7 +221,7 @@ async fn idle_unauthenticated_clients_make_room_for_a_new_one() {
         let mut streams = Vec::new();
         for _ in 0..3 {
             let mut stream = server.connect(address).await;
-            assert!(answered(&mut stream).await.starts_with("HTTP/1.1 200"));
+            assert!(responded(&mut stream).await.starts_with("HTTP/1.1 200"));
             streams.push(stream);
         }
         let (first, second) = streams.split_at_mut(1);
@@ -280,7 +280,7 @@ async fn the_connection_of_a_stranger_is_closed_after_its_time() {
     let limits = Limits { unauthenticated_age: SHORT, unauthenticated_head: DEADLINE * 10, ..Limits::default() };
     let (listener, address) = server.tls(ListenerKind::Tls, limits).await;
     let mut stream = server.connect(address).await;
-    assert!(answered(&mut stream).await.starts_with("HTTP/1.1 200"));
+    assert!(responded(&mut stream).await.starts_with("HTTP/1.1 200"));
     assert_eq!(rest(&mut stream).await, "");
     listener.close(DEADLINE).await;
 }

@@ -13,7 +13,7 @@ use super::{Metrics, number, seconds};
 /// Computed once, because alerts treat every change of the start time as a restart.
 static BOOT_TIME_SECONDS: LazyLock<Option<u64>> = LazyLock::new(boot_time_seconds);
 
-/// Adds what the system tells of this process. Elsewhere than on Linux that is the processor time alone.
+/// Adds what the system tells of this process. Elsewhere than on Linux that is the CPU time alone.
 pub(crate) fn measure(into: &Metrics) {
     let used = clock_gettime(ClockId::ProcessCPUTime);
     let used = std::time::Duration::new(used.tv_sec.cast_unsigned(), u32::try_from(used.tv_nsec).unwrap_or(0));

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::yaml;
 
-/// Kubernetes gives names that begin with `system:` rights of their own.
+/// Kubernetes gives names that begin with `system:` permissions of their own.
 const RESERVED_NAME: &str = "system";
 
 /// An error from reading the issuers file.

@@ -20,7 +20,7 @@ use crate::tasks::join_all;
 
 /// The route at which members ask each other.
 const ROUTE: &str = "/core/internal/presence";
-/// How long a member may take to answer.
+/// How long a member may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most names in one question.
 const QUESTION_MAX: usize = 1_000;
@@ -38,7 +38,7 @@ struct Watcher<'a> {
     group: &'a str,
     /// When to ask for each name.
     deadlines: HashMap<String, Deadline>,
-    /// Members that do not answer, since when.
+    /// Members that do not respond, since when.
     unresponsive: HashMap<NodeId, Instant>,
 }
 
@@ -131,11 +131,11 @@ impl Watcher<'_> {
                 Some((*id, client.query::<PresenceReport>(Method::POST, ROUTE, question).await))
             }
         });
-        let answers = join_all(questions).await;
+        let responses = join_all(questions).await;
         let now = Instant::now();
         let mut testimonies: Vec<PresenceReport> =
             self.state.shared::<Memory>().iter().map(|memory| memory.testify(question, now)).collect();
-        for (id, response) in answers.into_iter().flatten() {
+        for (id, response) in responses.into_iter().flatten() {
             match response {
                 Ok(testimony) => {
                     self.unresponsive.remove(&id);

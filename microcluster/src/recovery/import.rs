@@ -188,7 +188,7 @@ fn last_recovery(dir: &StateDir) -> Result<Option<RecoveryId>, ImportError> {
     mark.map_err(|e| ImportError::State { reason: format!("{} cannot be read: {e}", path.display()) })
 }
 
-/// Moves the archive aside. The start goes on without it, and a lost database is rebuilt from the other members.
+/// Moves the archive aside. The start continues without it, and a lost database is rebuilt from the other members.
 fn reject(dir: &StateDir) -> Result<(), FileError> {
     let (path, aside) = (dir.recovery_archive(), dir.rejected_archive());
     std::fs::rename(&path, &aside).map_err(failed("rename", &path))?;

@@ -44,7 +44,7 @@ impl Staging {
     pub fn put_config(&self, config: &MemberConfig) -> Result<(), FileError> {
         let path = self.0.join(CONFIG);
         let text = crate::yaml::to_string(config).map_err(|e| failed("write", &path)(std::io::Error::other(e)))?;
-        // With a copy beside the database, as every member has it.
+        // With a copy next to the database, as every member has it.
         write_file(&self.database().join(CONFIG), text.as_bytes(), MODE_PUBLIC)?;
         write_file(&path, text.as_bytes(), MODE_PUBLIC)
     }

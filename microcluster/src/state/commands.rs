@@ -29,7 +29,7 @@ pub(crate) enum Command {
         span: Span,
         answer: oneshot::Sender<Result<(), InitError>>,
     },
-    /// Leave the cluster. Answered at the beginning, because the connection of the answer is closed too.
+    /// Leave the cluster. Answered at the beginning, because the connection of the response is closed too.
     Reset {
         /// For the hooks.
         force: bool,
@@ -177,7 +177,7 @@ impl State {
     ) -> Result<(), E> {
         let (response, wait) = oneshot::channel();
         self.send(command(response)).await?;
-        // The daemon drops the answer only when it stops.
+        // The daemon drops the response only when it stops.
         wait.await.unwrap_or(Err(LifecycleError::ShuttingDown.into()))
     }
 
@@ -250,7 +250,7 @@ pub(crate) enum InitError {
     OtherCluster { address: Address },
     #[error("no member of the cluster can be reached; tried {}", .tried.join("; "))]
     Unreachable { tried: Vec<String> },
-    /// The answer of the cluster, with its HTTP status.
+    /// The response of the cluster, with its HTTP status.
     #[error("{message}")]
     Rejected { code: u16, message: String, retry_after: Option<Duration> },
     #[error("invalid response from the cluster: {reason}")]

@@ -131,11 +131,11 @@ impl Connect {
         if concurrent {
             return join_all(calls).await;
         }
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for calls in calls {
-            answers.push(calls.await);
+            responses.push(calls.await);
         }
-        answers
+        responses
     }
 
     fn client(&self, name: Name, address: Address) -> MemberClient {

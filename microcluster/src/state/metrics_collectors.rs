@@ -13,10 +13,10 @@ use crate::error::{Chain, Result};
 use crate::metrics::Metrics;
 use crate::tasks::{join_all, panic_message};
 
-/// How long the measurements may take. Less than the 10 s that Prometheus waits for an answer.
+/// How long the measurements may take. Less than the 10 s that Prometheus waits for a response.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Measures something, and adds it to metrics that are made for one answer.
+/// Measures something, and adds it to metrics that are made for one response.
 #[derive(Clone)]
 pub(crate) struct Measurement(Arc<dyn Fn(State, Metrics) -> BoxFuture<'static, Result<()>> + Send + Sync>);
 
@@ -35,7 +35,7 @@ impl Measurement {
 }
 
 impl Measurements {
-    /// Runs all measurements at the same time. The log has the errors, and the answer what was measured.
+    /// Runs all measurements at the same time. The log has the errors, and the response what was measured.
     pub async fn run(&self, state: &State, into: &Metrics) {
         let each = self.0.iter().map(|measurement| {
             // A panic does not cost the other metrics.

@@ -122,12 +122,12 @@ async fn add_admitted(cluster: &mut Cluster) {
         "schema_internal_version": own.schema_internal_version, "extensions": own.extensions,
     });
     let path = format!("/core/internal/cluster?sqlite={}", rusqlite::version_number());
-    let answer: serde_json::Value =
+    let reply: serde_json::Value =
         tls_client(cluster.member(0), None).query(Method::POST, &path, request).await.unwrap();
     let record = serde_json::json!({
-        "id": answer["member_id"], "name": "n2", "address": cluster.member(1).address(), "config": {}, "secret": secret,
-        "cluster_cert": answer["cluster_cert"], "cluster_key": answer["cluster_key"],
-        "members": answer["cluster_members"],
+        "id": reply["member_id"], "name": "n2", "address": cluster.member(1).address(), "config": {}, "secret": secret,
+        "cluster_cert": reply["cluster_cert"], "cluster_key": reply["cluster_key"],
+        "members": reply["cluster_members"],
     });
     std::fs::write(cluster.member(1).dir().join("joining.json"), record.to_string()).unwrap();
 }

@@ -107,9 +107,9 @@ async fn a_pre_init_server_presents_a_certificate_that_arrives_before_bootstrap(
     std::fs::create_dir_all(&folder).unwrap();
     std::fs::write(folder.join("early.key"), given.key.expose()).unwrap();
     std::fs::write(folder.join("early.crt"), &given.cert).unwrap();
-    let answer =
+    let response =
         eventually("the server presents the new certificate", async || name(addresses.early, &given.cert).await).await;
-    assert_eq!(answer, json!(null), "a daemon before bootstrap has a name");
+    assert_eq!(response, json!(null), "a daemon before bootstrap has a name");
     daemon.shutdown().await;
     daemon.wait().await.unwrap();
 }
@@ -229,7 +229,7 @@ async fn a_closed_server_does_not_block_changes_of_other_servers() {
     app.update_servers([(other.clone(), moved)]).await.unwrap();
     assert_eq!(name(moved, &shared).await.unwrap(), json!("n1"), "the other server has not moved");
     assert_eq!(member.state().servers()[&stuck], addresses.own);
-    // One answer names every server that cannot move.
+    // One response names every server that cannot move.
     let taken: [TcpListener; 2] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let taken: Vec<Address> =
         taken.iter().map(|held| held.local_addr().unwrap().to_string().parse().unwrap()).collect();
@@ -282,7 +282,7 @@ async fn a_server_has_its_own_drain_timeout() {
     eventually("the server is at its new address", async || name(after, &shared).await).await;
 }
 
-/// Until the bootstrap, additions to the Core API answer on the pre-init address if their server asks for that.
+/// Until the bootstrap, additions to the Core API respond on the pre-init address if their server asks for that.
 #[tokio::test]
 async fn additions_to_the_core_api_can_answer_on_the_pre_init_address() {
     let early = address_free();

@@ -149,8 +149,8 @@ proptest! {
         parts in proptest::collection::vec((blank(), statement(), blank(), select(vec![";", ";;", "; ;\n"])), 1..6),
         last in any::<bool>(),
     ) {
-        let pieces = parts.iter().map(|(before, text, behind, end)| [before, text.as_str(), behind, end].concat());
-        let text: String = pieces.collect();
+        let chunks = parts.iter().map(|(before, text, behind, end)| [before, text.as_str(), behind, end].concat());
+        let text: String = chunks.collect();
         let text = if last { text.trim_end_matches([';', ' ', '\n']) } else { &text };
         prop_assert!(compare(text)?, "SQLite cannot compile all of {:?}", text);
     }

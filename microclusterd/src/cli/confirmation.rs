@@ -20,7 +20,7 @@ pub(super) async fn confirm(what: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads the answer to a question from standard input.
+/// Reads the response to a question from standard input.
 pub(super) fn is_answered_yes() -> anyhow::Result<bool> {
     let mut response = String::new();
     activity::record(Activity::Question);

@@ -80,7 +80,7 @@ pub(super) fn one_line(error: &anyhow::Error) -> String {
     named(&text.split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
-/// What to do after an answer whose text cannot say so, because programs compare it.
+/// What to do after a response whose text cannot say so, because programs compare it.
 pub(super) fn advice(error: &Error) -> &'static str {
     match error {
         Error::Status { message, .. } if message == NOT_INITIALIZED => {

@@ -21,7 +21,7 @@ const OWN_ROUTES: [&str; 8] = [
     "/core/1.0/registrations",
 ];
 
-/// The metrics of all members that answer.
+/// The metrics of all members that respond.
 pub(super) async fn samples(client: &Client, members: &[MemberReport]) -> BTreeMap<Name, Sample> {
     let mut calls = JoinSet::new();
     for member in members.iter().filter(|member| member.member.status != MemberStatus::Unreachable) {
@@ -49,10 +49,10 @@ pub(super) struct Sample {
     sync_seconds: f64,
     processor_seconds: f64,
     pub memory: f64,
-    /// The room on the disk of the database, and its size. Both are 0 if the member does not tell.
+    /// The space on the disk of the database, and its size. Both are 0 if the member does not tell.
     pub disk_free: f64,
     pub disk_size: f64,
-    /// 1 if the disk has no room for writes of clients, 2 if it has none for log entries either.
+    /// 1 if the disk has no space for writes of clients, 2 if it has none for log entries either.
     pub disk_full: f64,
     /// 1 if the backups that the member makes by itself fail.
     pub backup_failed: f64,
@@ -71,11 +71,11 @@ pub(super) struct Sample {
 pub(super) struct Rates {
     pub entries: f64,
     pub requests: f64,
-    /// The mean time until the answer to a request begins; `None` without one.
+    /// The mean time until the response to a request begins; `None` without one.
     pub request_ms: Option<f64>,
     /// The mean time of a sync; `None` without one.
     pub sync_ms: Option<f64>,
-    /// The share of one processor.
+    /// The share of one CPU.
     pub processor: f64,
 }
 

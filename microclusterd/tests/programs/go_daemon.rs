@@ -28,7 +28,7 @@ fn rows(database: &Connection, sql: &str) -> Vec<Vec<Option<String>>> {
 }
 
 /// Answers one request, and closes the connection.
-fn answer(mut stream: UnixStream, database: &Connection, path: &str) {
+fn response(mut stream: UnixStream, database: &Connection, path: &str) {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let (mut head, mut length) = (String::new(), 0);
     while !head.ends_with("\r\n\r\n") {
@@ -39,7 +39,7 @@ fn answer(mut stream: UnixStream, database: &Connection, path: &str) {
     }
     let mut body = vec![0; length];
     reader.read_exact(&mut body).unwrap();
-    let (status, answer) = if head.starts_with(&format!("POST {path} ")) {
+    let (status, response) = if head.starts_with(&format!("POST {path} ")) {
         let request: Value = serde_json::from_slice(&body).unwrap();
         let queries = request["query"].as_str().unwrap().split(';');
         let result = |sql| json!({"type": "select", "columns": [], "rows": rows(database, sql), "rows_affected": 0});
@@ -47,10 +47,10 @@ fn answer(mut stream: UnixStream, database: &Connection, path: &str) {
     } else {
         ("404 Not Found", json!({"type": "error", "error_code": 404, "error": "Not Found", "metadata": null}))
     };
-    let answer = answer.to_string();
-    let length = answer.len();
+    let response = response.to_string();
+    let length = response.len();
     // The client hangs up early if it needs only the headers.
-    write!(stream, "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{answer}").ok();
+    write!(stream, "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{response}").ok();
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn check_dump(path: &'static str) {
     std::thread::spawn(move || {
         let database = Connection::open_in_memory().unwrap();
         database.execute_batch(TABLES).unwrap();
-        listener.incoming().for_each(|stream| answer(stream.unwrap(), &database, path));
+        listener.incoming().for_each(|stream| response(stream.unwrap(), &database, path));
     });
     let output = Command::new(env!("CARGO_BIN_EXE_microctl"))
         .args(["sql", ".dump"])

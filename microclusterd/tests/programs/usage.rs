@@ -241,7 +241,7 @@ fn closing_standard_output_is_no_error() {
     assert_eq!(output.status.code(), Some(0));
 }
 
-/// As a daemon that may open no more files: the system accepts connections for it, and nobody answers.
+/// As a daemon that may open no more files: the system accepts connections for it, and nobody responds.
 #[test]
 fn a_daemon_that_answers_nothing_is_reported() {
     let dir = tempfile::tempdir().unwrap();

@@ -125,7 +125,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("GET /nowhere", "", [404, 404, 404, 404, 404, 404]),
 ];
 
-/// What the pre-init address answers to a stranger. All other routes get 404 there.
+/// What the pre-init address responses to a stranger. All other routes get 404 there.
 const PRE_INIT: &[(&str, u16)] = &[
     ("GET /", 200),
     ("GET /core/1.0", 200),
@@ -168,11 +168,11 @@ async fn each_route_answers_each_caller_as_listed() {
             if (*caller == "joiner") != is_joiner {
                 continue;
             }
-            let answer = target.send(request, Payload::bytes(*body)).await;
-            if answer.status != *expected {
-                wrong.push(format!("{request} for {caller}: {} instead of {expected}", answer.status));
+            let response = target.send(request, Payload::bytes(*body)).await;
+            if response.status != *expected {
+                wrong.push(format!("{request} for {caller}: {} instead of {expected}", response.status));
             } else if *expected >= 400 {
-                let message = answer.error(*expected);
+                let message = response.error(*expected);
                 let path = request.split_once(' ').unwrap().1;
                 let is_unknown = *expected == 404 && !message.contains("nobody");
                 assert!(!is_unknown || message.contains(path.split('?').next().unwrap()), "{request}: {message}");
@@ -315,23 +315,23 @@ async fn a_removed_member_has_no_access() {
     removed.wait_uninitialised().await;
 }
 
-/// Every caller gets the same answers over HTTP/1.1 and HTTP/2.
+/// Every caller gets the same responses over HTTP/1.1 and HTTP/2.
 #[tokio::test]
 async fn both_versions_of_http_get_the_same_answers() {
     let cluster = TestCluster::start(1).await;
     let daemon = &cluster.members[0];
     for caller in [Caller::Socket, Caller::Member, Caller::Stranger, Caller::Nobody] {
         let target = Target::new(daemon, caller);
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for protocol in [Protocol::Http1, Protocol::Http2] {
             let target = target.clone().protocol(protocol);
             let status = target.send("GET /core/1.0", Payload::none()).await.metadata();
             let sql = target.send("POST /core/internal/sql", Payload::json(&json!({"query": "SELECT 1"}))).await;
             let expected = if matches!(caller, Caller::Socket | Caller::Member) { 200 } else { 403 };
             assert_eq!(sql.status, expected, "{caller:?} over {protocol:?}");
-            answers.push((status, sql.json()));
+            responses.push((status, sql.json()));
         }
-        assert_eq!(answers[0], answers[1], "{caller:?}");
+        assert_eq!(responses[0], responses[1], "{caller:?}");
     }
 }
 

@@ -51,7 +51,7 @@ async fn a_joining_go_daemon_is_refused_as_another_program() {
     assert_eq!(cluster.members[0].member_names().await.unwrap(), ["c1"]);
 }
 
-/// Sends all requests and compares each answer with the recorded one.
+/// Sends all requests and compares each response with the recorded one.
 async fn compare_all(exchanges: &[Exchange], world: &World, differences: &[Difference]) {
     let mut wrong = Vec::new();
     let mut seen = BTreeSet::new();
@@ -76,7 +76,7 @@ async fn compare_all(exchanges: &[Exchange], world: &World, differences: &[Diffe
     assert!(wrong.is_empty(), "{} of {} exchanges:\n{}", wrong.len(), exchanges.len(), wrong.join("\n"));
 }
 
-/// The index of the entry for an exchange, and how the answer may differ.
+/// The index of the entry for an exchange, and how the response may differ.
 fn listed(exchange: &Exchange, differences: &[Difference]) -> Option<(usize, Ours)> {
     let entries = differences.iter().enumerate();
     let mut all = entries.filter(|(_, entry)| entry.exchanges.iter().any(|pattern| exchange.is(pattern)));

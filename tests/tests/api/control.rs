@@ -120,10 +120,10 @@ async fn requests_that_need_a_member_fail_before_the_bootstrap() {
         "POST /core/internal/truststore",
         "DELETE /core/internal/truststore/c2",
     ] {
-        let answer = target.send(request, Payload::none()).await;
-        let message = answer.error(503);
+        let response = target.send(request, Payload::none()).await;
+        let message = response.error(503);
         assert_eq!(message, "Database is not yet initialized", "{request}");
-        assert!(!answer.headers.contains_key("retry-after"), "a retry cannot help: {request}");
+        assert!(!response.headers.contains_key("retry-after"), "a retry cannot help: {request}");
     }
     for arguments in [
         &["cluster", "list"][..],

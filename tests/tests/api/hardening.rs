@@ -88,7 +88,7 @@ async fn strangers_cannot_starve_members() {
     .await;
 }
 
-/// The answer has a request id. The log has that id in each line about the request, and names the caller.
+/// The response has a request id. The log has that id in each line about the request, and names the caller.
 #[tokio::test]
 async fn answers_and_log_lines_have_the_same_request_id() {
     let mut daemon = Daemon::new("c1");
@@ -110,15 +110,15 @@ async fn answers_and_log_lines_have_the_same_request_id() {
             ("GET /core/nowhere", ""),
             ("PATCH /core/1.0", ""),
         ] {
-            let answer = target.send(request, Payload::bytes(body)).await;
-            assert!(answer.status >= 400, "{request} by {caller:?}");
-            let id = answer.headers["x-request-id"].to_str().unwrap().to_owned();
+            let response = target.send(request, Payload::bytes(body)).await;
+            assert!(response.status >= 400, "{request} by {caller:?}");
+            let id = response.headers["x-request-id"].to_str().unwrap().to_owned();
             let path = request.split_once(' ').unwrap().1;
             eventually("the refusal is in the log", async || {
                 let log = daemon.log();
                 let lines: Vec<_> = log.lines().filter(|line| line.contains(&id)).map(str::to_owned).collect();
-                let refusal = lines.iter().find(|line| line.contains("request rejected"));
-                match refusal {
+                let rejection = lines.iter().find(|line| line.contains("request rejected"));
+                match rejection {
                     Some(line) if line.contains(path) && line.contains(&who) => Ok(()),
                     _ => Err(format!("{request} by {caller:?}, {id}: {lines:?}")),
                 }
@@ -162,9 +162,9 @@ async fn log_lines_name_their_request_at_each_log_level() {
     cluster.members[follower].kill();
     let name = cluster.members[follower].name().clone();
     let target = Target::new(&cluster.members[leader], Caller::Socket);
-    let answer = target.send(&format!("DELETE /core/1.0/cluster/{name}?force=1"), Payload::none()).await;
-    let id = answer.headers["x-request-id"].to_str().unwrap().to_owned();
-    let _ = answer.metadata();
+    let response = target.send(&format!("DELETE /core/1.0/cluster/{name}?force=1"), Payload::none()).await;
+    let id = response.headers["x-request-id"].to_str().unwrap().to_owned();
+    let _ = response.metadata();
     let line = logged(&cluster.members[leader], ["a removed member", &id]).await;
     assert!(line.contains(&who), "{line}");
 }
@@ -203,9 +203,9 @@ async fn logs_and_errors_contain_no_secret() {
         json!({"bootstrap": token.expose(), "name": "c2", "address": address}),
         json!({"config": token.expose(), "join_token": token.expose(), "name": "c2", "address": address}),
     ] {
-        let answer = control.send("POST /core/control", Payload::json(&body)).await;
-        assert!(answer.status >= 400, "{answer:?}");
-        said.push_str(&String::from_utf8_lossy(&answer.body));
+        let response = control.send("POST /core/control", Payload::json(&body)).await;
+        assert!(response.status >= 400, "{response:?}");
+        said.push_str(&String::from_utf8_lossy(&response.body));
     }
     second.join(&token).await.unwrap();
     secrets.key(&first.read("cluster.key"));
@@ -225,15 +225,15 @@ async fn logs_and_errors_contain_no_secret() {
     ] {
         secrets.key(pair.key.expose());
         let body = Payload::json(&serde_json::to_value(&pair).unwrap());
-        let answer = target.send("PUT /core/1.0/cluster/certificates/cluster", body).await;
-        said.push_str(&String::from_utf8_lossy(&answer.body));
+        let response = target.send("PUT /core/1.0/cluster/certificates/cluster", body).await;
+        said.push_str(&String::from_utf8_lossy(&response.body));
     }
     let _ = first.client().tokens().await.unwrap();
     let unused = first.token(&"third".parse().unwrap()).await;
     secrets.token(&unused);
     let claim = json!({"name": "third", "address": "127.0.0.1:1", "certificate": "x", "secret": secrets.last()});
-    let answer = Target::new(&first, Caller::Nobody).send("POST /core/internal/cluster", Payload::json(&claim)).await;
-    said.push_str(&String::from_utf8_lossy(&answer.body));
+    let response = Target::new(&first, Caller::Nobody).send("POST /core/internal/cluster", Payload::json(&claim)).await;
+    said.push_str(&String::from_utf8_lossy(&response.body));
     let status = first.stop().await;
     assert!(status.success());
     first.start_again().await;

@@ -23,19 +23,19 @@ async fn unknown_paths_and_methods_get_404_and_405() {
                 ("PUT /core/internal/sql", "GET, POST, HEAD, OPTIONS"),
                 ("BREW /core/1.0/cluster/c1", "GET, PATCH, DELETE, HEAD, OPTIONS"),
             ] {
-                let answer = target.send(request, Payload::none()).await;
-                let message = answer.error(405);
+                let response = target.send(request, Payload::none()).await;
+                let message = response.error(405);
                 let (method, path) = request.split_once(' ').unwrap();
                 assert!(message.contains(method) && message.contains(path), "{message}");
-                assert_eq!(answer.headers["allow"], allowed, "{request}");
+                assert_eq!(response.headers["allow"], allowed, "{request}");
             }
-            let answer = target.send("OPTIONS /core/1.0/cluster/c1", Payload::none()).await;
+            let response = target.send("OPTIONS /core/1.0/cluster/c1", Payload::none()).await;
             assert_eq!(
-                (answer.status, answer.headers["allow"].to_str().unwrap()),
+                (response.status, response.headers["allow"].to_str().unwrap()),
                 (204, "GET, PATCH, DELETE, HEAD, OPTIONS")
             );
-            let answer = target.send("HEAD /core/1.0", Payload::none()).await;
-            assert_eq!((answer.status, answer.body.len()), (200, 0));
+            let response = target.send("HEAD /core/1.0", Payload::none()).await;
+            assert_eq!((response.status, response.body.len()), (200, 0));
         }
     }
 }
@@ -73,10 +73,10 @@ async fn the_content_type_is_ignored() {
     let target = Target::new(&cluster.members[0], Caller::Socket);
     for kind in ["text/plain", "application/json; charset=utf-8", "application/x-www-form-urlencoded"] {
         let payload = Payload::json(&json!({"query": "SELECT 1"}));
-        let answer = target.send_with("POST /core/internal/sql", payload, &[("content-type", kind)]).await;
-        assert_eq!(answer.metadata()["Results"][0]["rows"], json!([[1]]), "{kind}");
-        assert_eq!(answer.headers["content-type"], "application/json");
-        assert!(answer.headers.contains_key("x-request-id"));
+        let response = target.send_with("POST /core/internal/sql", payload, &[("content-type", kind)]).await;
+        assert_eq!(response.metadata()["Results"][0]["rows"], json!([[1]]), "{kind}");
+        assert_eq!(response.headers["content-type"], "application/json");
+        assert!(response.headers.contains_key("x-request-id"));
     }
 }
 
@@ -123,13 +123,13 @@ async fn check_closed(stream: &mut (impl AsyncReadExt + AsyncWriteExt + Unpin), 
     // Fails when the daemon closes the connection first.
     let _ = stream.write_all(bytes).await;
     let _ = stream.shutdown().await;
-    let mut answer = Vec::new();
-    let read = tokio::time::timeout(cluster_tests::DEADLINE, stream.read_to_end(&mut answer)).await;
+    let mut response = Vec::new();
+    let read = tokio::time::timeout(cluster_tests::DEADLINE, stream.read_to_end(&mut response)).await;
     assert!(
         read.is_ok(),
         "the connection stays open after {:?}",
         String::from_utf8_lossy(&bytes[..bytes.len().min(60)])
     );
-    let text = String::from_utf8_lossy(&answer);
+    let text = String::from_utf8_lossy(&response);
     assert!(!text.starts_with("HTTP/1.1 2"), "{text}");
 }

@@ -108,7 +108,7 @@ async fn lose_the_answer(listener: TcpListener, daemon: &Daemon) {
         let results = daemon.client().sql(&SqlRequest::new("SELECT 1 FROM orders")).await.unwrap();
         results.into_iter().any(|result| result.rows.is_some_and(|rows| !rows.is_empty()))
     };
-    let answers = async {
+    let responses = async {
         let mut buffer = [0; 16_384];
         loop {
             let count = from_daemon.read(&mut buffer).await.unwrap();
@@ -120,7 +120,7 @@ async fn lose_the_answer(listener: TcpListener, daemon: &Daemon) {
         }
     };
     tokio::select! {
-        () = answers => {}
+        () = responses => {}
         _ = tokio::io::copy(&mut from_program, &mut to_daemon) => panic!("the program has closed the connection"),
     }
 }

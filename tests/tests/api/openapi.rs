@@ -54,7 +54,7 @@ fn requests() -> Vec<(&'static str, &'static str, Value)> {
     ]
 }
 
-/// The description must list each status, and each request and answer must have the described form.
+/// The description must list each status, and each request and response must have the described form.
 #[tokio::test]
 async fn answers_match_the_description() {
     let cluster = TestCluster::start(2).await;
@@ -91,7 +91,7 @@ async fn errors_match_the_description() {
     assert!(codes.contains(&503), "{codes:?}");
 }
 
-/// Sends a request, checks its body and the answer against the description, and returns the status.
+/// Sends a request, checks its body and the response against the description, and returns the status.
 async fn check_described(
     document: &Value,
     target: &Target,
@@ -104,12 +104,12 @@ async fn check_described(
         let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
         Schema::new(document, schema).check(&body).unwrap_or_else(|e| panic!("the body of {request}: {e}"));
     }
-    let answer = target.send(&request, payload).await;
-    let response = &operation["responses"][answer.status.to_string()];
-    assert!(response.is_object(), "{request}: {} is not described: {answer:?}", answer.status);
+    let reply = target.send(&request, payload).await;
+    let response = &operation["responses"][reply.status.to_string()];
+    assert!(response.is_object(), "{request}: {} is not described: {reply:?}", reply.status);
     let schema = Schema::new(document, &response["content"]["application/json"]["schema"]);
-    schema.check(&answer.json()).unwrap_or_else(|e| panic!("the answer to {request}: {e}; {answer:?}"));
-    answer.status
+    schema.check(&reply.json()).unwrap_or_else(|e| panic!("the answer to {request}: {e}; {reply:?}"));
+    reply.status
 }
 
 /// Any caller can read the description, also before the bootstrap.
@@ -122,9 +122,9 @@ async fn every_caller_gets_the_same_description() {
     for caller in [Caller::Socket, Caller::Member, Caller::Stranger, Caller::Nobody] {
         for protocol in [Protocol::Http1, Protocol::Http2] {
             let target = Target::new(&cluster.members[0], caller).protocol(protocol);
-            let answer = target.send(PATH, Payload::none()).await;
-            assert_eq!((answer.status, answer.json() == expected), (200, true), "{caller:?} over {protocol:?}");
-            assert_eq!(answer.headers["content-type"], "application/json");
+            let reply = target.send(PATH, Payload::none()).await;
+            assert_eq!((reply.status, reply.json() == expected), (200, true), "{caller:?} over {protocol:?}");
+            assert_eq!(reply.headers["content-type"], "application/json");
         }
     }
 }
@@ -147,13 +147,13 @@ async fn answers_of_another_form_are_found() {
         ("/metadata/version", Value::Null),
         ("/status_code", json!(-1)),
     ] {
-        let mut answer = good.clone();
-        *answer.pointer_mut(pointer).unwrap() = bad;
-        assert!(schema.check(&answer).is_err(), "a wrong {pointer} is accepted");
+        let mut reply = good.clone();
+        *reply.pointer_mut(pointer).unwrap() = bad;
+        assert!(schema.check(&reply).is_err(), "a wrong {pointer} is accepted");
     }
-    let mut answer = good.clone();
-    answer["metadata"].as_object_mut().unwrap().remove("version");
-    assert!(schema.check(&answer).is_err(), "a missing field is accepted");
+    let mut reply = good.clone();
+    reply["metadata"].as_object_mut().unwrap().remove("version");
+    assert!(schema.check(&reply).is_err(), "a missing field is accepted");
 }
 
 /// The description of the operation that serves this path.

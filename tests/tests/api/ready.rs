@@ -46,15 +46,15 @@ async fn lose_the_others(cluster: &mut TestCluster, survivor: usize, loss: Loss)
     let lost = Instant::now();
     let member = &cluster.members[survivor];
     let target = Target::new(member, Caller::Socket);
-    let answer = eventually("the member reports its lost quorum", async || {
-        let answer = target.send("GET /core/1.0/ready", Payload::none()).await;
-        if answer.status == 200 { Err("the member reports that it is ready") } else { Ok(answer) }
+    let response = eventually("the member reports its lost quorum", async || {
+        let response = target.send("GET /core/1.0/ready", Payload::none()).await;
+        if response.status == 200 { Err("the member reports that it is ready") } else { Ok(response) }
     })
     .await;
     assert!(lost.elapsed() < HEARTBEAT, "{:?} with {loss:?}", lost.elapsed());
-    let message = answer.error(503);
+    let message = response.error(503);
     assert!(message.contains("quorum"), "{message}");
-    assert!(answer.headers.contains_key("retry-after"));
+    assert!(response.headers.contains_key("retry-after"));
     assert!(!member.status().await.unwrap().ready);
     let said = microctl(member, &["waitready", "-t", "1"]).await.failed();
     assert!(said.contains("not ready after 1 s") && said.contains("quorum"), "{said}");
@@ -134,13 +134,13 @@ async fn every_operation_refuses_a_body_that_is_no_object() {
             let daemon = if path == "/core/control" { &fresh } else { &cluster.members[0] };
             let request = format!("{} {}", method.to_uppercase(), path.replace("{name}", "cluster"));
             for body in ["null", "", "[]", "[null]", "5", "\"x\"", "{", "nul"] {
-                let answer = Target::new(daemon, Caller::Socket).send(&request, Payload::bytes(body)).await;
+                let response = Target::new(daemon, Caller::Socket).send(&request, Payload::bytes(body)).await;
                 // Clients of the Go daemon send `null` for an empty map here.
                 if body == "null" && path == "/core/1.0/daemon/servers" {
-                    assert_eq!(answer.metadata(), json!({}));
+                    assert_eq!(response.metadata(), json!({}));
                     continue;
                 }
-                assert!(answer.error(400).contains("body"), "{request} with {body:?}");
+                assert!(response.error(400).contains("body"), "{request} with {body:?}");
             }
             asked += 1;
         }

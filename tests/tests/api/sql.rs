@@ -140,7 +140,7 @@ async fn statements_have_parameters_of_their_own() {
     assert_eq!(run(&target, json!({"query": "SELECT max(id) FROM t"})).await[0]["rows"], json!([[4]]));
 }
 
-/// The dump is larger than the limit for a JSON answer, and than the buffer for a client.
+/// The dump is larger than the limit for a JSON response, and than the buffer for a client.
 #[tokio::test]
 async fn a_large_dump_is_streamed() {
     let cluster = TestCluster::start(1).await;

@@ -167,11 +167,11 @@ async fn a_csv_file_goes_in_and_out() {
     // A long file is loaded in pieces, and an error names its line.
     let rows: String = (10..4_000).map(|id| format!("{id},{}\n", "x".repeat(500))).collect();
     let wrong = format!("id,name\n{}", rows.replace("\n3900,", "\n3899,"));
-    let pieces = ["sql", "--import", "-", "people", "--pieces"];
-    let said = microctl_with(daemon, &pieces, &wrong).await.failed();
+    let chunks = ["sql", "--import", "-", "people", "--pieces"];
+    let said = microctl_with(daemon, &chunks, &wrong).await.failed();
     assert!(said.contains("line 3892: UNIQUE"), "{said}");
     let from = said.rsplit("--from-line ").next().unwrap();
-    let rest = [&pieces[..], &["--from-line", from]].concat();
+    let rest = [&chunks[..], &["--from-line", from]].concat();
     microctl_with(daemon, &rest, &format!("id,name\n{rows}")).await.done();
     assert_eq!(count(daemon, "people").await, json!(4 + 3_990));
 }

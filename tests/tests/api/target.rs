@@ -24,7 +24,7 @@ async fn a_request_is_forwarded_to_the_named_member() {
     assert_eq!(second.client().daemon_config().await.unwrap().failure_domain, 8);
     assert_eq!(first.client().daemon_config().await.unwrap().failure_domain, 0);
 
-    // The answer of the other member is returned as it is, also an error.
+    // The response of the other member is returned as it is, also an error.
     let body = Payload::json(&json!({"servers": {"nowhere": {"address": "127.0.0.1:9"}}}));
     let message = socket.send("PATCH /core/1.0/daemon/config?target=c2", body).await.error(400);
     assert!(message.contains("nowhere"), "{message}");

@@ -142,8 +142,8 @@ async fn clients_of_the_go_daemon_can_revoke_tokens() {
     let first = &cluster.members[0];
     let joiner = Daemon::start("new").await;
     let token = first.token(joiner.name()).await;
-    let answer = Target::new(first, Caller::Socket).send("DELETE /core/control/tokens/new", Payload::none()).await;
-    assert_eq!(answer.metadata(), json!({}));
+    let response = Target::new(first, Caller::Socket).send("DELETE /core/control/tokens/new", Payload::none()).await;
+    assert_eq!(response.metadata(), json!({}));
     refused(&joiner, &token, 404, "revoked").await;
 }
 

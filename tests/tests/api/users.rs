@@ -66,8 +66,8 @@ async fn a_revoked_credential_ends_its_connections_on_all_members() {
         let ended = tokio::time::timeout(AT_ONCE, revoked_stream.read_to_end(&mut rest)).await;
         assert!(ended.is_ok() && rest.is_empty(), "{}: {rest:?}", member.name());
         assert!(ask(&mut kept_stream, &kept).await.starts_with("HTTP/1.1 200"), "{}", member.name());
-        let answer = Client::any([member.address()], &member.trust()).unwrap().bearer(revoked.clone());
-        assert_eq!(answer.cluster_settings().await.unwrap_err().code(), Some(401));
+        let response = Client::any([member.address()], &member.trust()).unwrap().bearer(revoked.clone());
+        assert_eq!(response.cluster_settings().await.unwrap_err().code(), Some(401));
     }
 }
 
@@ -165,7 +165,7 @@ async fn microctl_controls_a_remote_cluster() {
     assert!(token.starts_with("mcu_"), "{token}");
     let refused = remote(&["--remote", "prod", "shutdown"]).await;
     assert!(refused.code == Some(2) && refused.stderr.contains("does not work with --remote"), "{refused:?}");
-    // The user may remove itself, and gets an answer.
+    // The user may remove itself, and gets a response.
     remote(&["--remote", "prod", "users", "remove", "alice"]).await.done();
     let message = remote(&["--remote", "prod", "cluster", "list"]).await.failed();
     assert!(message.contains("no member or user"), "{message}");
@@ -193,8 +193,8 @@ async fn a_remote_cluster_can_renew_its_certificate() {
     let refused = remote(&["--remote", "prod", "cluster", "list"]).await.failed();
     assert!(refused.contains("microctl remote renew"), "{refused}");
     remote(&["remote", "renew", "prod"]).await.done();
-    let answered = remote(&["--remote", "prod", "cluster", "list"]).await.failed();
-    assert!(answered.contains("alice"), "the cluster knows her: {answered}");
+    let responded = remote(&["--remote", "prod", "cluster", "list"]).await.failed();
+    assert!(responded.contains("alice"), "the cluster knows her: {responded}");
 }
 
 #[tokio::test]
@@ -253,8 +253,8 @@ async fn signed_in(daemon: &Daemon, token: &Secret) -> TlsStream<TcpStream> {
     let tcp = TcpStream::connect(daemon.address().socket_addr()).await.unwrap();
     let name = ServerName::from(daemon.address().ip());
     let mut stream = TlsConnector::from(Arc::new(config)).connect(name, tcp).await.unwrap();
-    let answer = ask(&mut stream, token).await;
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let response = ask(&mut stream, token).await;
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     stream
 }
 
@@ -262,11 +262,11 @@ async fn ask(stream: &mut TlsStream<TcpStream>, token: &Secret) -> String {
     let request =
         format!("GET /core/1.0/settings HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {}\r\n\r\n", token.expose());
     stream.write_all(request.as_bytes()).await.unwrap();
-    let (mut answer, mut bytes) = (String::new(), [0; 4096]);
-    while !answer.ends_with("}}") {
+    let (mut response, mut bytes) = (String::new(), [0; 4096]);
+    while !response.ends_with("}}") {
         let count = tokio::time::timeout(DEADLINE, stream.read(&mut bytes)).await.unwrap().unwrap();
-        assert_ne!(count, 0, "the connection ended after {answer}");
-        answer.push_str(std::str::from_utf8(&bytes[..count]).unwrap());
+        assert_ne!(count, 0, "the connection ended after {response}");
+        response.push_str(std::str::from_utf8(&bytes[..count]).unwrap());
     }
-    answer
+    response
 }

@@ -104,7 +104,7 @@ async fn an_sqlite_file_and_its_dump_are_restored() {
     let failed = microctl_with(daemon, &["restore", "-"], dump).await.failed();
     assert!(failed.contains("truncated"), "{failed}");
     let path = folder.path().join("old.db");
-    // An application that runs has its newest rows in the log beside the file.
+    // An application that runs has its newest rows in the log next to the file.
     let old = Connection::open(&path).unwrap();
     old.execute_batch("PRAGMA journal_mode = WAL; CREATE TABLE notes(text); INSERT INTO notes VALUES ('b')").unwrap();
     microctl(daemon, &["restore", text(&path)]).await.done();
@@ -173,7 +173,7 @@ async fn check_and_restore_agree_on_warnings_and_errors() {
 #[tokio::test]
 async fn a_restore_names_its_source_and_can_be_undone() {
     let (staging, cluster) = tokio::join!(TestCluster::start(1), TestCluster::start(3));
-    // A follower, because it may apply the restore after the leader has answered.
+    // A follower, because it may apply the restore after the leader has responded.
     let (daemon, other) = (&cluster.members[cluster.follower().await], &cluster.members[cluster.leader().await]);
     staging.members[0].sql("CREATE TABLE notes (text TEXT); INSERT INTO notes VALUES ('of staging')").await;
     daemon.sql("CREATE TABLE notes (text TEXT); INSERT INTO notes VALUES ('of production')").await;
@@ -331,8 +331,8 @@ async fn a_backup_of_a_busy_cluster_is_consistent() {
         let mut backups = Vec::new();
         for _ in 0..3 {
             let (mut backup, mut bytes) = (client.backup(false).await.unwrap(), Vec::new());
-            while let Some(piece) = backup.next().await {
-                bytes.extend_from_slice(&piece.unwrap());
+            while let Some(chunk) = backup.next().await {
+                bytes.extend_from_slice(&chunk.unwrap());
             }
             backups.push(bytes);
         }

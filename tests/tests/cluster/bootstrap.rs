@@ -39,7 +39,7 @@ async fn a_bootstrap_that_is_killed_at_a_random_moment_completes_or_can_be_retri
         let mut daemon = Daemon::start("c1").await;
         let request = microcluster_client::ControlRequest::bootstrap(daemon.name().clone(), daemon.address());
         let client = daemon.client();
-        let answered = tokio::time::timeout(moment, client.control(&request)).await;
+        let responded = tokio::time::timeout(moment, client.control(&request)).await;
         daemon.kill();
         daemon.start_again().await;
         let is_member =
@@ -49,8 +49,8 @@ async fn a_bootstrap_that_is_killed_at_a_random_moment_completes_or_can_be_retri
             })
             .await;
         println!("round {round}: killed after {moment:?}, is a member: {is_member}");
-        if let Ok(answered) = answered {
-            answered.unwrap();
+        if let Ok(responded) = responded {
+            responded.unwrap();
             assert!(is_member, "round {round}: the bootstrap was acknowledged");
         }
         if !is_member {

@@ -247,7 +247,7 @@ async fn faults_of_the_server_hold_no_write_and_are_told() {
     let times = site.microctl(daemon, &["backup", "list", ADDRESS, "-f", "json"]).await.done();
     assert_eq!(serde_json::from_str::<Vec<Value>>(&times).unwrap().len(), 1, "no gap: {times}");
 
-    // The log cannot go on with another key.
+    // The log cannot continue with another key.
     daemon.kill();
     site.configure(daemon, &["--backup-key", &site.path("key"), "--backup-every", "1s", "--backup-keep", "2"]);
     daemon.start_again().await;

@@ -41,7 +41,7 @@ async fn a_new_certificate_interrupts_no_write() {
         fs::write(path("key"), pair.key.expose()).unwrap();
         let set = ["certificates", "set", CLUSTER, "--cert", &path("crt"), "--key", &path("key")];
         microctl(&cluster.members[round], &set).await.done();
-        // The command waits for all members that answer in time, so at least one round must find
+        // The command waits for all members that respond in time, so at least one round must find
         // the certificate everywhere at once.
         let mut shown = Vec::new();
         for member in &cluster.members {

@@ -72,9 +72,9 @@ impl Console {
     }
 
     async fn done(&self, method: &str, path: &str, body: Value) -> Value {
-        let answer = self.ask(method, path, &body).await;
-        assert_eq!(answer.code, 200, "{method} {path}: {}", answer.body);
-        serde_json::from_str(&answer.body).unwrap()
+        let response = self.ask(method, path, &body).await;
+        assert_eq!(response.code, 200, "{method} {path}: {}", response.body);
+        serde_json::from_str(&response.body).unwrap()
     }
 }
 
@@ -97,9 +97,9 @@ async fn send(host: &str, method: &str, path: &str, headers: Headers<'_>, body: 
     }
     let mut stream = TcpStream::connect(host).await.unwrap();
     stream.write_all(format!("{request}\r\n{body}").as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    tokio::time::timeout(DEADLINE, stream.read_to_string(&mut answer)).await.expect("an answer").unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    tokio::time::timeout(DEADLINE, stream.read_to_string(&mut response)).await.expect("an answer").unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     let code = head.split(' ').nth(1).unwrap().parse().unwrap();
     Answer { code, head: head.to_owned(), body: body.to_owned() }
 }
@@ -133,9 +133,9 @@ async fn only_the_browser_with_the_link_gets_in() {
         ("a hidden origin", &tables, &[cookie, ("origin", "null")]),
     ];
     for (what, path, headers) in refused {
-        let answer = send(host, "GET", path, headers, "").await;
-        assert_eq!(answer.code, 403, "{what}");
-        assert!(answer.body.contains("microctl console"), "{what}: {}", answer.body);
+        let response = send(host, "GET", path, headers, "").await;
+        assert_eq!(response.code, 403, "{what}");
+        assert!(response.body.contains("microctl console"), "{what}: {}", response.body);
     }
     let query = format!("{}/data/query", console.folder);
     let (json, text) = (("content-type", "application/json"), r#"{"text":"SELECT 1"}"#);
@@ -227,8 +227,8 @@ async fn the_console_goes_on_through_other_members() {
         console.shows("the event of its death", has_event).await;
         eventually("a write from the page", async || {
             let write = json!({"text": "CREATE TABLE IF NOT EXISTS t (a)", "may_write": true});
-            let answer = console.ask("POST", "query", &write).await;
-            if answer.code == 200 { Ok(()) } else { Err(answer.body) }
+            let response = console.ask("POST", "query", &write).await;
+            if response.code == 200 { Ok(()) } else { Err(response.body) }
         })
         .await;
     }

@@ -152,7 +152,7 @@ async fn refusals_say_why() {
     microctl(&fleet.first, &["cluster", "refuse", &fingerprint[..6]]).await.done();
     says(&one, "this machine was rejected").await;
     assert_eq!(microctl(&fleet.first, &["cluster", "waiting", "--format", "csv"]).await.done(), "");
-    // Another ticket keeps the key of the tickets, so the machine still gets an answer.
+    // Another ticket keeps the key of the tickets, so the machine still gets a response.
     fleet.ticket(TicketRequest::new("rack-b".parse().unwrap())).await;
     microctl(&fleet.first, &["tickets", "revoke", "rack-a"]).await.done();
     says(&one, "unknown ticket").await;
@@ -179,7 +179,7 @@ async fn a_machine_killed_at_any_step_joins() {
     }
 }
 
-/// `kill -9` of the leader when it has recorded a registration or an approval, and before it answers.
+/// `kill -9` of the leader when it has recorded a registration or an approval, and before it responds.
 #[tokio::test]
 async fn a_machine_joins_although_the_leader_is_killed() {
     let mut fleet = Fleet::start().await;

@@ -12,7 +12,7 @@ const INSERT: &str = "INSERT INTO t VALUES (1)";
 /// Less than the reserve, and more than the log needs.
 const RESERVE: &str = "40000000";
 
-/// Sets how much room the daemon finds on its disk; `None` for the true number.
+/// Sets how much space the daemon finds on its disk; `None` for the true number.
 fn set_free(daemon: &Daemon, bytes: Option<&str>) {
     daemon.expect_faults();
     let file = daemon.dir().join("database/free-bytes");

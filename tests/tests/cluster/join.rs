@@ -136,11 +136,11 @@ async fn a_second_confirmation_request_is_told_to_retry() {
     let claim = json!({"member_id": admitted["member_id"], "secret": secret});
     let confirm = || target.send("POST /core/internal/cluster/c2/confirm", Payload::json(&claim));
     // Only one of the two requests waits for the joiner, and the test cannot tell which.
-    let answer = tokio::select! {
-        answer = confirm() => answer,
-        answer = confirm() => answer,
+    let response = tokio::select! {
+        response = confirm() => response,
+        response = confirm() => response,
     };
-    assert!(answer.error(503).contains("c2") && answer.headers.contains_key("retry-after"), "{answer:?}");
+    assert!(response.error(503).contains("c2") && response.headers.contains_key("retry-after"), "{response:?}");
     leader.sql("CREATE TABLE t (a)").await;
     let _ = target.send("POST /core/internal/cluster/c2/drop", Payload::json(&claim)).await.metadata();
     assert_eq!(leader.member_names().await.unwrap(), ["c1"]);

@@ -27,7 +27,7 @@ async fn a_joiner_killed_at_a_random_moment_is_a_member_or_can_retry() {
         let first = &cluster.members[0];
         let token = first.token(joiner.name()).await;
         let moment = Duration::from_secs_f64(seed.random.random_range(0.0..1.1) * usual.as_secs_f64());
-        let answered = tokio::time::timeout(moment, joiner.join(&token)).await;
+        let responded = tokio::time::timeout(moment, joiner.join(&token)).await;
         joiner.kill();
         joiner.start_again().await;
         // After the restart a join that had begun completes by itself. A join that had not begun
@@ -43,8 +43,8 @@ async fn a_joiner_killed_at_a_random_moment_is_a_member_or_can_retry() {
             })
             .await;
         println!("round {round}: killed after {moment:?}, is a member: {is_member}");
-        if let Ok(answered) = answered {
-            answered.unwrap();
+        if let Ok(responded) = responded {
+            responded.unwrap();
             assert!(is_member, "round {round}: the join was acknowledged and then lost");
         }
         if !is_member {

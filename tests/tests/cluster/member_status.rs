@@ -3,7 +3,7 @@
 use cluster_tests::{TestCluster, eventually};
 use microcluster_client::MemberStatus;
 
-/// A machine was set up anew and bootstraps a cluster of its own at the address of a member. With a
+/// A machine was set up again and bootstraps a cluster of its own at the address of a member. With a
 /// new certificate the members do not trust it; with the old certificate it does not trust them.
 #[tokio::test]
 async fn a_foreign_daemon_at_the_address_of_a_member_is_not_trusted() {

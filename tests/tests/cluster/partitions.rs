@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use cluster_tests::{DEADLINE, Daemon, Network, TestCluster, eventually, microctl, self_signed, until};
 use microcluster_client::{Client, MemberStatus, Role};
 
-/// How much longer a list may take when a member does not answer.
+/// How much longer a list may take when a member does not respond.
 const LIST_DELAY_MAX: Duration = Duration::from_millis(1_000);
 /// What a busy machine may add.
 const SLACK: Duration = Duration::from_millis(500);
-/// How long a write or a read may take beside a silent member. One that waited for the member would take a second.
+/// How long a write or a read may take with an unresponsive member. One that waited for the member would take a second.
 const WORK_MAX: Duration = Duration::from_millis(900);
 /// How soon the others write again after the leader was cut off, and how soon the leader knows that it has no quorum.
 const RECOVERY_MAX: Duration = Duration::from_secs(4);
@@ -21,10 +21,10 @@ const ROUNDS_MAX: u32 = 3;
 const REFUSAL_MAX: Duration = Duration::from_secs(12);
 /// How soon all members see each other again when a host is back.
 const HEAL_MAX: Duration = Duration::from_secs(10);
-/// How much longer the replacement of a certificate may take. It ends when all members that answer
+/// How much longer the replacement of a certificate may take. It ends when all members that response
 /// have the certificate.
 const CERTIFICATE_DELAY_MAX: Duration = Duration::from_millis(1_000);
-/// How long a join or a removal may take beside a silent member. It waits for that member once.
+/// How long a join or a removal may take with an unresponsive member. It waits for that member once.
 const CHANGE_MAX: Duration = Duration::from_millis(2_500);
 /// How much longer a join may take when the silent member issued the token: the joiner asks that
 /// member first, the next after a second.

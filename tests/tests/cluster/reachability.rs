@@ -10,7 +10,7 @@ use microcluster_client::Address;
 use tokio::io::copy_bidirectional;
 use tokio::net::TcpStream;
 
-/// How long a refusal may take on a busy machine. Usual is less than two seconds.
+/// How long a rejection may take on a busy machine. Usual is less than two seconds.
 const REFUSED_WITHIN: Duration = Duration::from_secs(5);
 
 /// A published port: forwards connections from one address to another until the test ends.

@@ -217,7 +217,7 @@ async fn an_isolated_member_does_not_leave_the_cluster() {
     })
     .await;
     assert_eq!(member.status().await.unwrap().members, 3);
-    // First start a member that answers but has no quorum, then the last one.
+    // First start a member that responds but has no quorum, then the last one.
     for index in others {
         cluster.members[index].spawn();
     }

@@ -243,8 +243,8 @@ async fn the_socket_group_has_access_under_a_strict_umask() {
     assert_eq!((socket.permissions().mode() & 0o777, socket.gid()), (0o660, group));
 }
 
-/// Recoveries on disks with room for nothing, for the copy of the database, for the backup too, and
-/// for everything. A failed recovery must leave no files that take room from the next one.
+/// Recoveries on disks with space for nothing, for the copy of the database, for the backup too, and
+/// for everything. A failed recovery must leave no files that take space from the next one.
 #[tokio::test]
 async fn a_recovery_on_a_full_disk_leaves_no_files_behind() {
     let mut daemon = Daemon::start("c1").await;

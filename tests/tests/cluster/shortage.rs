@@ -50,7 +50,7 @@ async fn members_that_all_lack_space_restart_and_name_ways_out_that_work() {
     let (mut cluster, machines) = cluster().await;
     machines.iter().for_each(|machine| machine.set(Setting::WalBytesMax, SMALL_WAL_BYTES));
     tokio::select! {
-        answer = cluster.any().try_sql(LARGE) => assert!(answer.is_err()),
+        response = cluster.any().try_sql(LARGE) => assert!(response.is_err()),
         _ = status_says(cluster.any(), NEEDS_SPACE) => {}
     }
     for member in &mut cluster.members {

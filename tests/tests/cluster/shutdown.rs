@@ -134,9 +134,9 @@ async fn a_second_signal_ends_a_stop_that_hangs() {
     held.read_exact(&mut [0; 25]).await.unwrap();
     daemon.signal(Signal::TERM);
     eventually("the daemon stops", async || {
-        let answer = daemon.client().query_raw(http::Method::GET, "/readyz", "").await;
-        match answer {
-            Ok(answer) if answer.status() == 200 => Err("it is still ready".to_owned()),
+        let response = daemon.client().query_raw(http::Method::GET, "/readyz", "").await;
+        match response {
+            Ok(response) if response.status() == 200 => Err("it is still ready".to_owned()),
             _ => Ok(()),
         }
     })

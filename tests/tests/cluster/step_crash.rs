@@ -198,7 +198,7 @@ async fn join_and_kill(cluster: &mut TestCluster, mut step: Step, victims: &[Par
         victims.iter().for_each(|victim| cluster.members[index(victim)].kill());
         let found = on_disk(&cluster.members[joiner].dir());
         if step.by == Participant::Forwarder {
-            // If the forwarder does not answer for a while, the joiner asks another member and continues.
+            // If the forwarder does not respond for a while, the joiner asks another member and continues.
             step.on_disk = found;
         }
         assert_eq!(found, step.on_disk, "{what}");
@@ -237,7 +237,7 @@ pub(crate) async fn retry_join(daemon: &Daemon, token: &Secret, what: &str) {
 }
 
 /// The joiner asks the member that admitted it for the confirmation. That member no longer leads.
-/// It is killed while it forwards the request, or when it has the leader's answer.
+/// It is killed while it forwards the request, or when it has the leader's response.
 #[tokio::test]
 async fn a_join_survives_the_death_of_the_member_that_forwards_its_confirmation() {
     let mut cluster = steppable_cluster(3).await;

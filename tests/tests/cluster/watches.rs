@@ -104,10 +104,10 @@ async fn watch(mut clients: Vec<Client>, mut version: u64) -> Vec<Event> {
         let path = format!("{NOTES}?watch=true&resourceVersion={version}");
         let request = Request::get(path).body(Bytes::new()).unwrap();
         let mut line = Vec::new();
-        if let Ok(answer) = clients[0].forward(request).await
-            && answer.status() == 200
+        if let Ok(response) = clients[0].forward(request).await
+            && response.status() == 200
         {
-            let mut body = answer.into_body();
+            let mut body = response.into_body();
             while let Some(Ok(frame)) = body.frame().await {
                 for byte in frame.into_data().unwrap() {
                     line.push(byte);
@@ -149,10 +149,10 @@ async fn write(mut clients: Vec<Client>, writer: usize, stop: Arc<AtomicBool>, w
             }
             let is_deletion = method == Method::DELETE;
             match send(&clients[0], method, path, &body).await {
-                Some((200 | 201, answer)) => {
+                Some((200 | 201, response)) => {
                     written.fetch_add(1, Ordering::SeqCst);
                     if !is_deletion {
-                        versions.push(version_of(&answer));
+                        versions.push(version_of(&response));
                     }
                 }
                 // The outcome can be unknown, and then the object of the next request is missing.
@@ -166,14 +166,14 @@ async fn write(mut clients: Vec<Client>, writer: usize, stop: Arc<AtomicBool>, w
     versions
 }
 
-/// The status and the body of the answer, if there is one.
+/// The status and the body of the response, if there is one.
 async fn send(client: &Client, method: Method, path: &str, body: &Value) -> Option<(u16, Value)> {
     let kind = if method == Method::PATCH { "application/json-patch+json" } else { "application/json" };
     let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
     let request = Request::builder().method(method).uri(path).header("content-type", kind).body(body).unwrap();
-    let answer = client.forward(request).await.ok()?;
-    let status = answer.status().as_u16();
-    let body = answer.into_body().collect().await.ok()?.to_bytes();
+    let response = client.forward(request).await.ok()?;
+    let status = response.status().as_u16();
+    let body = response.into_body().collect().await.ok()?.to_bytes();
     Some((status, serde_json::from_slice(&body).unwrap_or_default()))
 }
 

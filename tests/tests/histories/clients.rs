@@ -1,4 +1,4 @@
-//! What the clients of all workloads have in common: their members, one clock, and the meaning of an answer.
+//! What the clients of all workloads have in common: their members, one clock, and the meaning of a response.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 use serde::Serialize;
 use tokio::task::JoinSet;
 
-/// How long a client waits after a member could not answer.
+/// How long a client waits after a member could not respond.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// When a request was sent and when it was answered, in nanoseconds since the start of the run.
@@ -21,7 +21,7 @@ pub struct Span {
     pub ended: u64,
 }
 
-/// What the answer says about a request.
+/// What the response says about a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
@@ -34,8 +34,8 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    pub fn of<T>(answer: &Result<T, Error>) -> Outcome {
-        match answer {
+    pub fn of<T>(response: &Result<T, Error>) -> Outcome {
+        match response {
             Ok(_) => Outcome::Done,
             Err(error) if error.outcome_unknown() => Outcome::Unknown,
             Err(Error::Status { code: 404 | 409, .. }) => Outcome::Denied,
@@ -44,7 +44,7 @@ impl Outcome {
         }
     }
 
-    /// Whether the answer says something about the database, so that a check can refute it.
+    /// Whether the response says something about the database, so that a check can refute it.
     pub fn is_certain(self) -> bool {
         matches!(self, Outcome::Done | Outcome::Denied)
     }
@@ -80,12 +80,12 @@ impl Run {
         self.next_number.load(Ordering::SeqCst)
     }
 
-    /// How many answers with a certain outcome the clients have.
+    /// How many responses with a certain outcome the clients have.
     pub fn answers(&self) -> u64 {
         self.answers.load(Ordering::SeqCst)
     }
 
-    /// Waits until the clients have `count` more of these answers.
+    /// Waits until the clients have `count` more of these responses.
     pub async fn advance(&self, count: u64) {
         let goal = self.answers() + count;
         eventually("the clients get answers", async || match self.answers() {
@@ -129,7 +129,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Waits for a random time up to `pause_max`, and returns whether the run goes on.
+    /// Waits for a random time up to `pause_max`, and returns whether the run continues.
     pub async fn goes_on(&mut self, pause_max: Duration) -> bool {
         if !pause_max.is_zero() {
             tokio::time::sleep(pause_max.mul_f64(self.random.random())).await;
@@ -137,7 +137,7 @@ impl Session {
         !self.run.is_over.load(Ordering::SeqCst)
     }
 
-    /// The usual member, or sometimes another one. A client stays with a member that is cut off, because old answers
+    /// The usual member, or sometimes another one. A client stays with a member that is cut off, because old responses
     /// would come from there.
     pub fn member(&mut self) -> Client {
         let index = if self.random.random_bool(0.1) { self.random.random_range(0..self.members.len()) } else { 0 };
@@ -150,16 +150,16 @@ impl Session {
         self.members[0].clone()
     }
 
-    /// Awaits a request, and counts its answer.
+    /// Awaits a request, and counts its response.
     pub async fn observe<T>(&self, request: impl Future<Output = Result<T, Error>>) -> (Span, Outcome, Option<T>) {
         let begun = self.run.now();
-        let answer = request.await;
-        let (span, outcome) = (Span { begun, ended: self.run.now() }, Outcome::of(&answer));
+        let response = request.await;
+        let (span, outcome) = (Span { begun, ended: self.run.now() }, Outcome::of(&response));
         if outcome.is_certain() {
             self.run.answers.fetch_add(1, Ordering::SeqCst);
         } else {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        (span, outcome, answer.ok())
+        (span, outcome, response.ok())
     }
 }

@@ -16,7 +16,7 @@ use crate::histories::test_bed::Bed;
 pub const CLOCK_SPEED_MAX: i64 = 200;
 /// By how many seconds a clock jumps, in either direction.
 const JUMPS_S: [i64; 4] = [5, 600, 86_400, 400 * 86_400];
-/// How many answers the clients get between two faults, at least.
+/// How many responses the clients get between two faults, at least.
 const ANSWERS_BETWEEN: u64 = 10;
 /// How many times to look for a transaction that holds the write lock. Some workloads have none.
 const HOLDER_POLLS: usize = 100;
@@ -84,8 +84,8 @@ impl Fault {
 }
 
 impl Bed {
-    /// Brings a round of faults in a random order, and more rounds until the clients have `HISTORY_ANSWERS` answers, or
-    /// until `HISTORY_FAULTS` faults are over. Then ends the run. All members run at the end.
+    /// Brings a round of faults in a random order, and more rounds until the clients have `HISTORY_ANSWERS` responses,
+    /// or until `HISTORY_FAULTS` faults are over. Then ends the run. All members run at the end.
     pub async fn disturb(&mut self) {
         let answers_min = setting("HISTORY_ANSWERS").unwrap_or_default();
         let faults_min = setting("HISTORY_FAULTS").unwrap_or_default();

@@ -33,8 +33,8 @@ async fn objects_and_watches_have_one_order() {
 fn check(product: &str, history: History) {
     let count = |outcome| history.calls.iter().filter(|call| call.outcome == outcome).count();
     let (denied, unknown) = (count(Outcome::Denied), count(Outcome::Unknown));
-    let (answers, events) = (count(Outcome::Done) + denied, history.followers.iter().map(Vec::len).sum::<usize>());
-    println!("{product}: {answers} checked answers, {denied} of them 404 or 409; {events} events; {unknown} unknown");
+    let (responses, events) = (count(Outcome::Done) + denied, history.followers.iter().map(Vec::len).sum::<usize>());
+    println!("{product}: {responses} checked answers, {denied} of them 404 or 409; {events} events; {unknown} unknown");
     assert_none(&violations(&history));
     porcupine::agrees("keys", &history.calls, true);
     finds_what_is_planted(history);

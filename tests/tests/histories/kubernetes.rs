@@ -32,18 +32,18 @@ pub async fn send(member: &Client, method: Method, path: &str, body: Option<Valu
     let (head, body) = member.forward(request.body(body).unwrap()).await?.into_parts();
     let interrupted =
         |error: hyper::Error| Error::Interrupted { server: member.server().clone(), source: error.into() };
-    let answer: Value = serde_json::from_slice(&body.collect().await.map_err(interrupted)?.to_bytes()).expect("JSON");
+    let response: Value = serde_json::from_slice(&body.collect().await.map_err(interrupted)?.to_bytes()).expect("JSON");
     if head.status.is_success() {
-        return Ok(answer);
+        return Ok(response);
     }
-    assert_eq!(answer["kind"], "Status", "{answer}");
+    assert_eq!(response["kind"], "Status", "{response}");
     // The API server says 500 for an unknown outcome, because its clients repeat a request after 503 and 504.
     let code = match head.status.as_u16() {
         500 => 504,
         504 => 503,
         code => code,
     };
-    Err(Error::Status { code, message: answer["message"].to_string(), retry_after: None })
+    Err(Error::Status { code, message: response["message"].to_string(), retry_after: None })
 }
 
 /// Replaces an object of the version `expected`, or creates it if that is 0. Returns the new version.

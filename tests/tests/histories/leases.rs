@@ -66,8 +66,8 @@ async fn campaign(mut session: Session) -> Vec<Tenure> {
             "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "leader"},
             "spec": {"holderIdentity": format!("{candidate}-{}", session.run.new_number())},
         });
-        let (span, _, answer) = session.observe(kubernetes::write(&member, LEASES, lease, version)).await;
-        written = answer;
+        let (span, _, response) = session.observe(kubernetes::write(&member, LEASES, lease, version)).await;
+        written = response;
         let tenure = Tenure { from: span.ended, until: span.begun + DURATION_NS, candidate };
         if written.is_some() && tenure.from < tenure.until {
             tenures.push(tenure);

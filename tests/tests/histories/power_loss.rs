@@ -57,7 +57,7 @@ async fn nothing_acknowledged_is_lost_in_a_power_cut() {
     }
 }
 
-/// Takes a new cluster through all scenes. Returns it with the number of checked answers.
+/// Takes a new cluster through all scenes. Returns it with the number of checked responses.
 async fn life(random: StdRng, cuts: Cuts) -> (Site, usize) {
     let mut site = Site::start(random, |daemon| {
         if let Some(folder) = std::env::var_os("UPGRADE_FROM") {

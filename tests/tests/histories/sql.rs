@@ -66,7 +66,7 @@ fn finds_what_is_planted(mut notes: Notes, tables: &Tables) {
     }
 }
 
-/// The same with the answer of a real member that is behind.
+/// The same with the response of a real member that is behind.
 #[tokio::test]
 async fn an_old_answer_that_is_taken_for_a_new_one_is_found() {
     let Some(network) = Network::new(3).await else { return };

@@ -66,13 +66,13 @@ async fn objects_of_0bbadad_are_served_as_they_were() {
     .await;
 }
 
-/// The status and the body of the answer.
+/// The status and the body of the response.
 async fn send(client: &Client, method: Method, path: &str, body: &Value) -> (u16, Value) {
     let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
     let request =
         Request::builder().method(method).uri(path).header("content-type", "application/json").body(body).unwrap();
-    let answer = client.forward(request).await.unwrap();
-    let status = answer.status().as_u16();
-    let body = answer.into_body().collect().await.unwrap().to_bytes();
+    let response = client.forward(request).await.unwrap();
+    let status = response.status().as_u16();
+    let body = response.into_body().collect().await.unwrap().to_bytes();
     (status, serde_json::from_slice(&body).unwrap_or_default())
 }

@@ -39,7 +39,7 @@ struct Manifest {
     answers: Vec<CommandAnswer>,
     /// Objects of the API server, by path.
     objects: BTreeMap<String, Value>,
-    /// Answers of products over plain HTTP.
+    /// Responses of products over plain HTTP.
     http: Vec<HttpAnswer>,
     user: User,
     account: Option<ServiceAccount>,

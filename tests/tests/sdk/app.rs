@@ -66,7 +66,7 @@ async fn a_cluster_can_be_managed_through_app() {
     eventually("the removed member has deleted the cluster's certificate", async || {
         match other.remote_client(one.address()) {
             Err(AppError::File { path, .. }) if path.ends_with("cluster.crt") => Ok(()),
-            answer => Err(format!("{answer:?}")),
+            response => Err(format!("{response:?}")),
         }
     })
     .await;

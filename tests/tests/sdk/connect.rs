@@ -8,7 +8,7 @@ use microcluster::testing::{Cluster, eventually};
 use microcluster::{Builder, Endpoint, Json, MemberClient, Notification, Resources, Result, Server, State, action};
 use microcluster_client::Error;
 
-/// Answers with the name of this member and, outside of a fan-out, with the answers of all others.
+/// Answers with the name of this member and, outside of a fan-out, with the responses of all others.
 async fn names(state: State, Notification(is_fan_out): Notification) -> Result<Json<Vec<String>>> {
     let mut names = vec![state.name().map(|name| name.to_string()).unwrap_or_default()];
     if !is_fan_out {
@@ -16,8 +16,8 @@ async fn names(state: State, Notification(is_fan_out): Notification) -> Result<J
         let asked = connect.query_all(true, Duration::from_secs(5), |member| async move {
             member.client.query::<Vec<String>>(Method::GET, "/1.0/names", ()).await
         });
-        for (name, answer) in asked.await {
-            names.extend(answer.unwrap_or_else(|e| vec![format!("{name}: {e}")]));
+        for (name, response) in asked.await {
+            names.extend(response.unwrap_or_else(|e| vec![format!("{name}: {e}")]));
         }
     }
     Ok(Json(names))
@@ -36,9 +36,9 @@ async fn a_fan_out_reaches_every_member_once() {
     };
     assert_eq!(ask(cluster.member(1).client()).await, ["n2", "n1", "n3"]);
     cluster.member_mut(2).kill();
-    let answers = ask(cluster.member(0).client()).await;
-    assert_eq!(answers[..2], ["n1", "n2"]);
-    assert!(answers[2].starts_with("n3: "), "{answers:?}");
+    let responses = ask(cluster.member(0).client()).await;
+    assert_eq!(responses[..2], ["n1", "n2"]);
+    assert!(responses[2].starts_with("n3: "), "{responses:?}");
 }
 
 /// Members are asked one after the other in the order of their names. A member that hangs costs its
@@ -54,16 +54,16 @@ async fn members_can_be_queried_in_sequence() {
         let asked = asked.clone();
         async move {
             asked.lock().unwrap().push(format!("{} begins", member.name));
-            let answer = member.client.query::<Vec<String>>(Method::GET, "/1.0/names", ()).await;
+            let response = member.client.query::<Vec<String>>(Method::GET, "/1.0/names", ()).await;
             asked.lock().unwrap().push(format!("{} ends", member.name));
-            answer
+            response
         }
     };
-    let answers = connect.query_all(false, timeout, query).await;
+    let responses = connect.query_all(false, timeout, query).await;
     assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
-    assert_eq!(answers.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["n2", "n3"]);
-    assert!(matches!(&answers[0].1, Err(Error::Timeout { after, .. }) if *after == timeout), "{:?}", answers[0].1);
-    assert_eq!(*answers[1].1.as_ref().unwrap(), ["n3"], "the query was not marked as a fan-out");
+    assert_eq!(responses.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["n2", "n3"]);
+    assert!(matches!(&responses[0].1, Err(Error::Timeout { after, .. }) if *after == timeout), "{:?}", responses[0].1);
+    assert_eq!(*responses[1].1.as_ref().unwrap(), ["n3"], "the query was not marked as a fan-out");
     let asked = asked.lock().unwrap();
     let index = |line: &str| asked.iter().position(|asked| asked == line);
     assert_eq!(index("n2 begins"), Some(0));

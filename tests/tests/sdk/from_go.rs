@@ -176,7 +176,7 @@ async fn a_server_without_an_address_is_closed_until_an_operator_opens_it() {
     cluster.member(0).app().update_servers([]).await.unwrap();
     eventually("the server is closed", async || match ask(&cluster, second).await {
         Err(_) => Ok(()),
-        Ok(answer) => Err(format!("it answers {answer}")),
+        Ok(response) => Err(format!("it answers {response}")),
     })
     .await;
     assert!(cluster.member(0).state().servers().is_empty());

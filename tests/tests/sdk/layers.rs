@@ -44,8 +44,8 @@ fn product(builder: Builder) -> Builder {
 }
 
 async fn send(client: &Client, method: Method, path: &str) -> (u16, bool) {
-    let answer = client.query_raw(method, path, "").await.expect("an answer");
-    (answer.status().as_u16(), answer.headers().contains_key("x-layered"))
+    let reply = client.query_raw(method, path, "").await.expect("an answer");
+    (reply.status().as_u16(), reply.headers().contains_key("x-layered"))
 }
 
 #[tokio::test(flavor = "multi_thread")]

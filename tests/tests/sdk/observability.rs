@@ -106,14 +106,14 @@ async fn metrics_are_those_of_the_daemon_and_of_its_product() {
     assert!(!follower.contains("follower_lag"), "{follower}");
 }
 
-/// The answer to a GET over plain HTTP.
+/// The response to a GET over plain HTTP.
 async fn get(address: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut reply = String::new();
+    stream.read_to_string(&mut reply).await.unwrap();
+    reply
 }
 
 #[tokio::test]
@@ -144,8 +144,8 @@ async fn a_load_balancer_learns_whether_a_daemon_can_take_requests() {
         builder.health_listen(&own).module(Module::new("files").check("disk", check))
     })
     .await;
-    let answer = get(&address, "/readyz").await;
-    assert!(answer.starts_with("HTTP/1.1 503") && answer.ends_with("failed    disk\nnot ready\n"), "{answer}");
+    let reply = get(&address, "/readyz").await;
+    assert!(reply.starts_with("HTTP/1.1 503") && reply.ends_with("failed    disk\nnot ready\n"), "{reply}");
     assert!(get(&address, "/readyz?exclude=disk").await.ends_with("\r\nok\n"));
     assert!(get(&address, "/livez").await.starts_with("HTTP/1.1 200"));
     assert!(get(&address, "/core/1.0").await.starts_with("HTTP/1.1 404"), "nothing else is served there");
@@ -153,8 +153,8 @@ async fn a_load_balancer_learns_whether_a_daemon_can_take_requests() {
     assert_eq!(socket.status(), 503);
     is_full.store(false, Ordering::Relaxed);
     eventually("the daemon is ready", async || {
-        let answer = get(&address, "/readyz?verbose").await;
-        if answer.starts_with("HTTP/1.1 200") && answer.contains("ok        quorum") { Ok(()) } else { Err(answer) }
+        let reply = get(&address, "/readyz?verbose").await;
+        if reply.starts_with("HTTP/1.1 200") && reply.contains("ok        quorum") { Ok(()) } else { Err(reply) }
     })
     .await;
     cluster.member_mut(0).stop().await;
@@ -177,14 +177,14 @@ async fn a_stopping_daemon_first_says_that_it_is_not_ready() {
     let handle = daemon.drain_timeout(Duration::from_secs(30)).start().await.unwrap();
     let without_member = "/readyz?verbose&exclude=member,quorum";
     eventually("the daemon has started", async || {
-        let answer = get(&address, without_member).await;
-        if answer.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(answer) }
+        let reply = get(&address, without_member).await;
+        if reply.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(reply) }
     })
     .await;
     handle.shutdown().await;
     eventually("the daemon is not ready any more", async || {
-        let answer = get(&address, without_member).await;
-        if answer.contains("failed    running\n") { Ok(()) } else { Err(answer) }
+        let reply = get(&address, without_member).await;
+        if reply.contains("failed    running\n") { Ok(()) } else { Err(reply) }
     })
     .await;
     assert!(get(&address, "/livez").await.starts_with("HTTP/1.1 200"), "it runs until it has stopped");

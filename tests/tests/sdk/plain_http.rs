@@ -42,14 +42,14 @@ fn product(builder: Builder, address: &str) -> Builder {
         .server("plain", Server::listen(address).without_tls().resources(resources))
 }
 
-/// The answer to a GET over a connection without TLS.
+/// The response to a GET over a connection without TLS.
 async fn get(address: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
 }
 
 #[tokio::test]

@@ -127,7 +127,7 @@ async fn ask(client: &Client, path: &str) -> Result<Value, microcluster_client::
     client.query(Method::GET, path, ()).await
 }
 
-async fn refusal(client: &Client, method: Method, path: &str, body: Value) -> (u16, String) {
+async fn rejection(client: &Client, method: Method, path: &str, body: Value) -> (u16, String) {
     let error = client.query::<Value>(method, path, body).await.unwrap_err();
     (code(&error), error.to_string())
 }
@@ -145,19 +145,19 @@ async fn endpoints_answer_on_every_member_in_the_envelope() {
     assert_eq!(ask(&one.client(), "/").await.unwrap(), json!(["/core/1.0", "/1.0", "/hidden"]));
 
     let client = one.client();
-    let (code, message) = refusal(&client, Method::GET, "/1.0/kv/b", Value::Null).await;
+    let (code, message) = rejection(&client, Method::GET, "/1.0/kv/b", Value::Null).await;
     assert_eq!(code, 404, "{message}");
-    let (code, message) = refusal(&client, Method::PUT, "/1.0/kv/a", json!("again")).await;
+    let (code, message) = rejection(&client, Method::PUT, "/1.0/kv/a", json!("again")).await;
     assert_eq!(code, 409, "{message}");
     for (body, expected) in [(json!(7), "string"), (Value::Null, "no body")] {
-        let (code, message) = refusal(&client, Method::PUT, "/1.0/kv/c", body).await;
+        let (code, message) = rejection(&client, Method::PUT, "/1.0/kv/c", body).await;
         assert!(code == 400 && message.contains(expected), "{code} {message}");
     }
-    let (code, message) = refusal(&client, Method::PUT, "/1.0/kv/c", json!("x".repeat(2000))).await;
+    let (code, message) = rejection(&client, Method::PUT, "/1.0/kv/c", json!("x".repeat(2000))).await;
     assert!(code == 413 && message.contains("1000"), "{code} {message}");
-    let (code, message) = refusal(&client, Method::DELETE, "/1.0/kv/c", Value::Null).await;
+    let (code, message) = rejection(&client, Method::DELETE, "/1.0/kv/c", Value::Null).await;
     assert!(code == 405 && message.contains("PUT"), "{code} {message}");
-    let (code, _) = refusal(&client, Method::GET, "/hidden/x", Value::Null).await;
+    let (code, _) = rejection(&client, Method::GET, "/hidden/x", Value::Null).await;
     assert_eq!(code, 404, "the socket serves an endpoint that is not for it");
 }
 
@@ -167,7 +167,7 @@ async fn handlers_get_values_from_path_query_and_shared_state() {
     let client = cluster.member(0).client();
     assert_eq!(ask(&client, "/1.0/sum/1/2?by=10").await.unwrap(), json!(30));
     for path in ["/1.0/sum/1/x?by=1", "/1.0/sum/1/2", "/1.0/sum/1/2?by=x"] {
-        let (code, message) = refusal(&client, Method::GET, path, Value::Null).await;
+        let (code, message) = rejection(&client, Method::GET, path, Value::Null).await;
         assert_eq!(code, 400, "{message}");
     }
     for expected in [1, 2] {
@@ -189,12 +189,12 @@ async fn strangers_can_use_only_open_endpoints() {
     for client in [&anonymous, &stranger] {
         assert_eq!(ask(client, "/1.0/sum/1/2?by=1").await.unwrap(), json!(3));
         for path in ["/1.0/kv/a", "/1.0/ui/hello", "/1.0/local", "/1.0/leader", "/1.0/name", "/hidden/x"] {
-            assert_eq!(refusal(client, Method::GET, path, Value::Null).await.0, 403, "{path}");
+            assert_eq!(rejection(client, Method::GET, path, Value::Null).await.0, 403, "{path}");
         }
     }
     assert_eq!(ask(&member.client(), "/1.0/local").await.unwrap(), json!("Socket"));
     let remote = member.app().remote_client(member.address()).unwrap();
-    let (code, message) = refusal(&remote, Method::GET, "/1.0/local", Value::Null).await;
+    let (code, message) = rejection(&remote, Method::GET, "/1.0/local", Value::Null).await;
     assert!(code == 403 && message.contains("n1"), "the product's check was not asked: {message}");
 }
 
@@ -203,20 +203,20 @@ async fn actions_run_on_the_target_or_on_the_leader() {
     let cluster = Cluster::start(3, product).await;
     for member in cluster.members() {
         for target in cluster.members() {
-            let answer = ask(&member.client().target(target.name().clone()), "/1.0/name").await.unwrap();
-            assert_eq!(answer, json!(target.name()));
+            let response = ask(&member.client().target(target.name().clone()), "/1.0/name").await.unwrap();
+            assert_eq!(response, json!(target.name()));
         }
         assert_eq!(ask(&member.client(), "/1.0/name").await.unwrap(), json!(member.name()));
-        let (leader, answer) = eventually("the leader stays the same during the request", async || {
+        let (leader, response) = eventually("the leader stays the same during the request", async || {
             let leader = cluster.leader().await;
-            let answer = ask(&member.client(), "/1.0/leader").await;
-            if cluster.leader().await == leader { Ok((leader, answer)) } else { Err("the leader has changed") }
+            let response = ask(&member.client(), "/1.0/leader").await;
+            if cluster.leader().await == leader { Ok((leader, response)) } else { Err("the leader has changed") }
         })
         .await;
-        assert_eq!(answer.unwrap(), json!(cluster.member(leader).name()));
+        assert_eq!(response.unwrap(), json!(cluster.member(leader).name()));
     }
     let nobody = cluster.member(0).client().target("n9".parse().unwrap());
-    assert_eq!(refusal(&nobody, Method::GET, "/1.0/name", Value::Null).await.0, 404);
+    assert_eq!(rejection(&nobody, Method::GET, "/1.0/name", Value::Null).await.0, 404);
 }
 
 /// A forwarded request keeps its original caller, whatever headers the caller sends.
@@ -234,9 +234,9 @@ async fn a_forwarded_request_keeps_its_caller() {
     assert_eq!(ask(&remote, "/1.0/who-there").await.unwrap(), json!("Member(\"n2\")"));
     for path in ["/1.0/who-there", "/1.0/who-there?target=n2", "/1.0/local-leader"] {
         let request = http::Request::get(path).header("microcluster-passed-on", "socket");
-        let answer = anonymous.forward(request.body(bytes::Bytes::new()).unwrap()).await.unwrap();
-        let status = answer.status().as_u16();
-        let body = http_body_util::BodyExt::collect(answer.into_body()).await.unwrap().to_bytes();
+        let response = anonymous.forward(request.body(bytes::Bytes::new()).unwrap()).await.unwrap();
+        let status = response.status().as_u16();
+        let body = http_body_util::BodyExt::collect(response.into_body()).await.unwrap().to_bytes();
         let body = String::from_utf8_lossy(&body);
         assert!(status == 403 || body.contains("Anonymous"), "{path}: {status} {body}");
     }
@@ -247,8 +247,8 @@ async fn the_body_limit_also_holds_for_axum_extractors() {
     let cluster = Cluster::start(1, product).await;
     let client = cluster.member(0).client();
     let put = async |bytes: usize| {
-        let answer = client.query_raw(Method::PUT, "/1.0/text", vec![b'x'; bytes]).await.unwrap();
-        answer.status().as_u16()
+        let response = client.query_raw(Method::PUT, "/1.0/text", vec![b'x'; bytes]).await.unwrap();
+        response.status().as_u16()
     };
     assert_eq!(put(3 << 20).await, 200, "the default limit of axum still applies");
     assert_eq!(put(6 << 20).await, 413);
@@ -258,10 +258,10 @@ async fn the_body_limit_also_holds_for_axum_extractors() {
 async fn a_handler_that_hangs_or_panics_becomes_an_error_answer() {
     let cluster = Cluster::start(1, product).await;
     let client = cluster.member(0).client();
-    let (code, message) = refusal(&client, Method::GET, "/1.0/never", Value::Null).await;
+    let (code, message) = rejection(&client, Method::GET, "/1.0/never", Value::Null).await;
     assert!(code == 504 && message.contains("50ms"), "{code} {message}");
     for method in [Method::GET, Method::POST] {
-        assert_eq!(refusal(&client, method, "/1.0/panics", Value::Null).await.0, 500);
+        assert_eq!(rejection(&client, method, "/1.0/panics", Value::Null).await.0, 500);
     }
     assert_eq!(ask(&client, "/1.0/sum/1/2?by=1").await.unwrap(), json!(3), "the daemon no longer answers");
 }
@@ -271,9 +271,9 @@ async fn a_mounted_router_answers_below_its_path() {
     let cluster = Cluster::start(1, product).await;
     let client = cluster.member(0).client();
     let body = async |path: &str| {
-        let answer = client.query_raw(Method::GET, path, "").await.unwrap();
-        let status = answer.status().as_u16();
-        let body = http_body_util::BodyExt::collect(answer.into_body()).await.unwrap().to_bytes();
+        let response = client.query_raw(Method::GET, path, "").await.unwrap();
+        let status = response.status().as_u16();
+        let body = http_body_util::BodyExt::collect(response.into_body()).await.unwrap().to_bytes();
         (status, String::from_utf8(body.to_vec()).unwrap())
     };
     assert_eq!(body("/1.0/ui/hello").await, (200, "hello".to_owned()));
@@ -304,8 +304,8 @@ async fn a_mounted_router_has_the_database_and_limits() {
     assert_eq!(put("b", 7 << 19).await, 413);
     let read = ask(&client, "/1.0/notes/a").await.unwrap();
     assert_eq!(read, json!({"key": "a", "value": format!("Socket: {} bytes", 5 << 19)}));
-    assert_eq!(refusal(&client, Method::GET, "/1.0/notes/b", Value::Null).await.0, 404);
-    assert_eq!(refusal(&client, Method::GET, "/1.0/hurried/hang/here", Value::Null).await.0, 504);
+    assert_eq!(rejection(&client, Method::GET, "/1.0/notes/b", Value::Null).await.0, 404);
+    assert_eq!(rejection(&client, Method::GET, "/1.0/hurried/hang/here", Value::Null).await.0, 504);
 
     let dir = tempfile::tempdir().unwrap();
     let builder = product(microcluster::Daemon::builder(dir.path()));
@@ -313,7 +313,7 @@ async fn a_mounted_router_has_the_database_and_limits() {
     let daemon = builder.server("notes", server).start().await.unwrap();
     let client = App::new(dir.path()).local_client();
     assert_eq!(ask(&client, "/1.0/notes/counted/now?by=7").await.unwrap(), json!(7));
-    assert_eq!(refusal(&client, Method::GET, "/1.0/notes/a", Value::Null).await.0, 503);
+    assert_eq!(rejection(&client, Method::GET, "/1.0/notes/a", Value::Null).await.0, 503);
     daemon.shutdown().await;
     daemon.wait().await.unwrap();
 }
@@ -323,7 +323,7 @@ async fn before_bootstrap_only_marked_endpoints_answer() {
     let dir = tempfile::tempdir().unwrap();
     let daemon = product(microcluster::Daemon::builder(dir.path())).start().await.unwrap();
     let client = App::new(dir.path()).local_client();
-    let (code, message) = refusal(&client, Method::GET, "/1.0/name", Value::Null).await;
+    let (code, message) = rejection(&client, Method::GET, "/1.0/name", Value::Null).await;
     assert!(code == 503 && message == "Database is not yet initialized", "{code} {message}");
     let counted: Value = client.query(Method::POST, "/1.0/count", ()).await.unwrap();
     assert_eq!(counted, json!(1));

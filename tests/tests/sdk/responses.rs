@@ -44,9 +44,9 @@ async fn get(client: &Client, path: &str) -> RawResponse {
 async fn a_stream_that_fails_does_not_look_complete() {
     let cluster = Cluster::start(1, product).await;
     let client = cluster.member(0).client();
-    let answer = get(&client, "/1.0/numbers/3/well").await;
-    assert_eq!(answer.headers()["content-type"], "text/plain");
-    assert_eq!(answer.into_body().collect().await.unwrap().to_bytes(), "1\n2\n3\n");
+    let response = get(&client, "/1.0/numbers/3/well").await;
+    assert_eq!(response.headers()["content-type"], "text/plain");
+    assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "1\n2\n3\n");
     // An error before the first bytes ends the connection instead of the body.
     match client.query_raw(Method::GET, "/1.0/numbers/3/badly", "").await {
         Ok(begun) => assert!(begun.into_body().collect().await.is_err(), "the answer looks complete"),
@@ -60,9 +60,9 @@ async fn a_missing_file_is_answered_with_404() {
     let (client, dir) = (cluster.member(0).client(), cluster.member(0).dir());
     let large: Vec<u8> = (0..1_000_000_u32).map(|number| number.to_le_bytes()[1]).collect();
     std::fs::write(dir.join("large"), &large).unwrap();
-    let answer = get(&client, "/1.0/file/large").await;
-    assert_eq!(answer.headers()["content-type"], "application/octet-stream");
-    assert_eq!(answer.into_body().collect().await.unwrap().to_bytes(), large);
+    let response = get(&client, "/1.0/file/large").await;
+    assert_eq!(response.headers()["content-type"], "application/octet-stream");
+    assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), large);
     let missing = client.query::<Value>(Method::GET, "/1.0/file/nothing", ()).await.unwrap_err();
     assert_eq!(missing.code(), Some(404), "{missing}");
 }

@@ -22,8 +22,8 @@ fn product(builder: Builder, schema: &[&'static str]) -> Builder {
 
 async fn taken(client: &Client) -> Vec<u8> {
     let (mut backup, mut bytes) = (client.backup(false).await.unwrap(), Vec::new());
-    while let Some(piece) = backup.next().await {
-        bytes.extend_from_slice(&piece.unwrap());
+    while let Some(chunk) = backup.next().await {
+        bytes.extend_from_slice(&chunk.unwrap());
     }
     bytes
 }
@@ -90,7 +90,7 @@ async fn older_tables_get_the_updates_since_then() {
     let report = loaded("CREATE TABLE hosts(name); INSERT INTO hosts VALUES ('h2')").await.unwrap();
     assert_eq!(report.schema_version, Some(1));
     assert_eq!(number(new.member(0), "SELECT count(*) FROM hosts WHERE zone = 'east'").await, 1);
-    // The tables of the API server are made anew.
+    // The tables of the API server are made again.
     assert!(
         loaded("CREATE TABLE hosts(name, zone); INSERT INTO hosts VALUES ('h2', 'west')").await.unwrap().is_upgrading
     );

@@ -31,14 +31,14 @@ impl Hooks for SlowStop {
     }
 }
 
-async fn answer() -> Json<&'static str> {
+async fn reply() -> Json<&'static str> {
     Json("done")
 }
 
 fn product(builder: Builder, hooks: SlowStop) -> Builder {
     let resources = Resources::at("1.0")
-        .endpoint(Endpoint::new("plain").get(answer).post(action(answer).allowed_before_init()))
-        .endpoint(Endpoint::new("late").get(action(answer).allowed_during_shutdown()));
+        .endpoint(Endpoint::new("plain").get(reply).post(action(reply).allowed_before_init()))
+        .endpoint(Endpoint::new("late").get(action(reply).allowed_during_shutdown()));
     builder
         .hooks(hooks)
         .drain_timeout(Duration::from_secs(30))
@@ -83,7 +83,7 @@ async fn a_stopping_leader_still_serves_forwarded_requests() {
     let hooks = SlowStop::default();
     let own = hooks.clone();
     let mut cluster = Cluster::start(2, move |builder| {
-        let leads = Endpoint::new("leads").get(action(answer).leader_only());
+        let leads = Endpoint::new("leads").get(action(reply).leader_only());
         let server = Server::core_api().serve_unix().resources(Resources::at("2.0").endpoint(leads));
         product(builder, own.clone()).server("leads", server)
     })
@@ -150,7 +150,7 @@ fn begun<T: Send + 'static>(first: T) -> impl futures_util::Stream<Item = Result
     futures_util::stream::once(async { Ok(first) }).chain(futures_util::stream::pending())
 }
 
-/// Three kinds of endless answers, and a handler that never answers. That one adds a permit for each call.
+/// Three kinds of endless responses, and a handler that never responds. That one adds a permit for each call.
 fn long(builder: Builder, drain: Duration, asked: Arc<Semaphore>) -> Builder {
     let watch = async || Response::endless("text/plain", begun(Bytes::from("first\n")));
     let events = async || Response::raw(Sse::new(begun(Event::default().data("first"))));
@@ -167,9 +167,9 @@ fn long(builder: Builder, drain: Duration, asked: Arc<Semaphore>) -> Builder {
     builder.drain_timeout(drain).server("long", Server::core_api().serve_unix().resources(resources))
 }
 
-/// The rest of an answer; an error if the answer is incomplete.
-async fn rest(answer: microcluster_client::RawResponse) -> std::result::Result<Bytes, ()> {
-    answer.into_body().collect().await.map(|body| body.to_bytes()).map_err(drop)
+/// The rest of a response; an error if the response is incomplete.
+async fn rest(reply: microcluster_client::RawResponse) -> std::result::Result<Bytes, ()> {
+    reply.into_body().collect().await.map(|body| body.to_bytes()).map_err(drop)
 }
 
 #[tokio::test]
@@ -185,8 +185,8 @@ async fn endless_answers_end_cleanly_when_the_daemon_stops() {
     }
     let begun = Instant::now();
     let ends = async {
-        for answer in open {
-            let body = rest(answer).await.expect("an endless answer ends without an error");
+        for reply in open {
+            let body = rest(reply).await.expect("an endless answer ends without an error");
             assert!(String::from_utf8_lossy(&body).contains("first"), "{body:?}");
         }
     };
@@ -215,11 +215,11 @@ async fn a_stop_interrupts_long_answers_after_the_drain_timeout() {
     cluster.member_mut(0).stop().await;
     let took = begun.elapsed();
     assert!(took >= drain && took < drain * 2, "the stop takes {took:?}");
-    for answer in files {
-        assert!(rest(answer).await.is_err(), "an interrupted answer looks complete");
+    for reply in files {
+        assert!(rest(reply).await.is_err(), "an interrupted answer looks complete");
     }
-    for answer in asked {
-        let refused = answer.await.unwrap().unwrap_err();
+    for reply in asked {
+        let refused = reply.await.unwrap().unwrap_err();
         assert!(matches!(refused.code(), Some(503 | 504)), "the connection ended without an answer: {refused:?}");
     }
 }

@@ -60,9 +60,10 @@ async fn a_member_that_is_cut_off_refuses_nothing_for_good() {
         (&socket, Method::GET, "/core/1.0/cluster/n9"),
         (&socket, Method::GET, "/1.0/user?target=n9"),
     ];
-    let answers = join_all(requests.map(async |(client, method, path)| (path, ask(client, method, path).await))).await;
-    for (path, answer) in answers {
-        assert_eq!(answer, Err(503), "{path}");
+    let responses =
+        join_all(requests.map(async |(client, method, path)| (path, ask(client, method, path).await))).await;
+    for (path, response) in responses {
+        assert_eq!(response, Err(503), "{path}");
     }
     assert_eq!(ask(&bob, Method::GET, "/1.0/open").await, Ok("Anonymous".into()));
 
@@ -70,7 +71,7 @@ async fn a_member_that_is_cut_off_refuses_nothing_for_good() {
     let member = cluster.member(follower);
     eventually("the member knows the user", async || match ask(&bob, Method::GET, "/1.0/user").await {
         Err(code) if code != 503 => panic!("the member refuses a user with {code}"),
-        answer => answer,
+        response => response,
     })
     .await;
     member.client().query::<Empty>(Method::DELETE, "/core/1.0/users/bob", ()).await.unwrap();
@@ -90,7 +91,7 @@ async fn a_member_that_starts_knows_users_who_came_meanwhile() {
     let bob = Client::any([cluster.member(away).address()], &trust).unwrap().bearer(token);
     eventually("the member answers", async || match bob.query::<String>(Method::GET, "/1.0/user", ()).await {
         Err(e) if e.code().is_some_and(|code| code != 503) => panic!("the member refuses a user: {e}"),
-        answer => answer,
+        response => response,
     })
     .await;
 }

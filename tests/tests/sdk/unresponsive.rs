@@ -8,7 +8,7 @@ use microcluster::testing::{Cluster, Member, eventually};
 use microcluster::{App, AppError, Hooks, MemberLocal, Name, Result, State};
 use microcluster_client::{Address, DaemonConfigUpdate, MemberStatus, NOT_INITIALIZED, Secret};
 
-/// How much longer an operation may take beside a silent member. One that waited for the member
+/// How much longer an operation may take with an unresponsive member. One that waited for the member
 /// would take a second more.
 const DELAY_MAX: Duration = Duration::from_millis(900);
 /// How soon a join must go on when a member falls silent during a hook. The hook itself may take a minute.
@@ -98,7 +98,7 @@ async fn a_join_continues_when_a_member_falls_silent_during_a_hook() {
     assert!(took <= NOTICED_MAX, "the join takes {took:?}");
 }
 
-/// Compares the times of the same operations with all members and beside a silent one.
+/// Compares the times of the same operations with all members and with an unresponsive one.
 #[tokio::test]
 async fn no_operation_waits_for_a_silent_member() {
     let mut cluster = Cluster::start(3, |builder| builder.schema(["CREATE TABLE t (a)"])).await;

@@ -32,16 +32,16 @@ async fn echo(upgrade: WebSocketUpgrade) -> Response {
 }
 
 /// A first piece, and then nothing more.
-fn pieces() -> impl stream::Stream<Item = Result<Bytes, Infallible>> + Send + 'static {
+fn chunks() -> impl stream::Stream<Item = Result<Bytes, Infallible>> + Send + 'static {
     stream::iter([Ok(Bytes::from("first"))]).chain(stream::pending())
 }
 
 async fn download() -> Response {
-    Response::stream("text/plain", pieces())
+    Response::stream("text/plain", chunks())
 }
 
 async fn watch() -> Response {
-    Response::endless("text/plain", pieces())
+    Response::endless("text/plain", chunks())
 }
 
 fn product(builder: Builder) -> Builder {

@@ -47,7 +47,7 @@ async fn all_members_renew_under_load_while_one_is_down() {
     let with_old = Client::tls(other.address(), Some(&old), &other.trust()).unwrap();
     eventually("the old certificate is refused", async || match with_old.cluster_members().await {
         Err(error) if error.code() == Some(403) => Ok(()),
-        answer => Err(format!("{answer:?}")),
+        response => Err(format!("{response:?}")),
     })
     .await;
     // This member knows none of the present certificates.

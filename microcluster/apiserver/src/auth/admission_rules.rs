@@ -145,7 +145,7 @@ pub(crate) struct Admission {
     pub remarks: Arc<Mutex<Remarks>>,
 }
 
-/// What webhooks and policies say about a request, whether it succeeds or not. Also in the extensions of the answer.
+/// What webhooks and policies say about a request, whether it succeeds or not. Also in the extensions of the response.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Remarks {
     /// For the client.

@@ -29,14 +29,14 @@ const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 /// The longest id that a client can give, in bytes.
 const ID_MAX: usize = 64;
-/// Longer answers are left out of the log.
+/// Longer responses are left out of the log.
 const RESPONSE_MAX: usize = 3 << 20;
 /// The query parameters of the Kubernetes API. Others are not logged, because a client may have put a token there.
 const PARAMETERS: &str = "allowWatchBookmarks command container continue dryRun fieldManager fieldSelector \
     fieldValidation follow force gracePeriodSeconds includeObject labelSelector limit orphanDependents ports pretty \
     previous propagationPolicy resourceVersion resourceVersionMatch sendInitialEvents timeout timeoutSeconds watch";
 
-/// In the extensions of an answer: the roles do not allow the request.
+/// In the extensions of a response: the roles do not allow the request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NotAllowed;
 
@@ -112,7 +112,7 @@ impl Audited {
         self.event.request_object = parsed.map(|object| self.cut(object));
     }
 
-    /// Writes the line of the answer. That of a watch comes when the watch ends, and another one now.
+    /// Writes the line of the response. That of a watch comes when the watch ends, and another one now.
     pub async fn end(mut self, response: Response) -> Response {
         let (mut parts, mut body) = response.into_parts();
         parts.extensions.insert(OwnAuditLine);
@@ -132,7 +132,7 @@ impl Audited {
         self.event.response_status = Some(json!({"metadata": {}, "code": parts.status.as_u16()}));
         let is_small = body.size_hint().exact().is_some_and(|bytes| bytes <= RESPONSE_MAX as u64);
         if is_small && self.needs_response(parts.status) {
-            // The whole answer is in memory already.
+            // The whole response is in memory already.
             let bytes = to_bytes(body, RESPONSE_MAX).await.unwrap_or_default();
             self.add_response(&parts.headers, parts.status, &bytes);
             body = bytes.into();
@@ -151,7 +151,7 @@ impl Audited {
         Response::from_parts(parts, body)
     }
 
-    /// Only the answer names a new object, and says why a request has failed.
+    /// Only the response names a new object, and says why a request has failed.
     fn needs_response(&self, status: StatusCode) -> bool {
         self.event.level == Level::RequestResponse || self.event.verb == "create" || !status.is_success()
     }

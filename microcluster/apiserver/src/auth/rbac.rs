@@ -87,7 +87,7 @@ impl Rbac {
         *self.known.lock() = None;
     }
 
-    /// Whether the answers can change although the roles do not.
+    /// Whether the responses can change although the roles do not.
     pub fn has_own(&self) -> bool {
         self.own.is_some()
     }
@@ -141,7 +141,7 @@ impl Rbac {
             || node_authorizer::is_needed_by_node(&database, user, action).await?)
     }
 
-    /// The answer of the application, unless it leaves that to the roles. Members need no permission.
+    /// The response of the application, unless it leaves that to the roles. Members need no permission.
     async fn ask_application(&self, state: &State, user: &Requester, action: &Action) -> Result<Option<bool>> {
         let Some(own) = self.own.as_ref().filter(|_| !user.is_member()) else { return Ok(None) };
         Ok(match own.ask(action.question(user, state)).await? {
@@ -151,7 +151,7 @@ impl Rbac {
         })
     }
 
-    /// The roles and bindings, with all writes that this member has answered.
+    /// The roles and bindings, with all writes that this member has responded.
     pub async fn roles(&self, database: &Database) -> Result<Arc<Roles>> {
         let (consistency, checked_at) = (Consistency::AtLeast(database.seen_index()), Instant::now());
         let version: Option<(i64, i64)> = database.query_row(consistency, VERSION, (), |row| row.try_into()).await?;

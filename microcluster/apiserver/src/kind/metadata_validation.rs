@@ -48,7 +48,7 @@ pub(crate) fn normalize(object: &mut Value) -> Result<Vec<String>> {
         Some(_) => return Err(ApiError::bad_request("metadata must be an object")),
     }
     let fields = metadata(object);
-    // An empty list of managers begins their record anew.
+    // An empty list of managers begins their record again.
     fields.retain(|name, value| !is_empty(value) || (name == "managedFields" && value.is_array()));
     // A label or an annotation without a value in YAML is an empty string.
     let entries = fields.values_mut().filter_map(Value::as_object_mut).flat_map(Map::values_mut);

@@ -121,7 +121,7 @@ impl Schema {
         self.complete(object, Nulls::Drop);
     }
 
-    /// The same. `false` if there was no room for all defaults.
+    /// The same. `false` if there was no space for all defaults.
     pub(crate) fn complete(&self, object: &mut Value, nulls: Nulls) -> bool {
         let mut space = defaults::SizeBudget::new();
         defaults::apply(&self.root, object, nulls, &mut space);

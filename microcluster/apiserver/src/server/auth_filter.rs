@@ -227,7 +227,7 @@ impl AuthFilter {
             return self.handle(state, user, action, path, parts, body).await;
         }
         let is_watch = action.verb == "watch";
-        // Other reads answer from one snapshot and finish.
+        // Other reads respond from one snapshot and finish.
         let can_last = own_action.is_some() || is_watch || !parts.method.is_safe();
         // Missing if no listener of the daemon has received this request.
         let revocation = Revocation::from_request_parts(&mut parts, &()).await.ok();
@@ -415,7 +415,7 @@ async fn owner_of_token(
     Ok(owner.map(|owner| (owner.user, owner.audiences)))
 }
 
-/// The answer to a request that is rejected, in the form that the clients of its server know.
+/// The response to a request that is rejected, in the form that the clients of its server know.
 fn reject(failure: ApiError, parts: &Parts) -> Response {
     match parts.extensions.get::<NonResourceAction>() {
         Some(NonResourceAction { is_elsewhere: true, .. }) => microcluster::Error::from(failure).into_response(),

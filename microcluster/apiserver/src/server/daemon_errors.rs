@@ -8,7 +8,7 @@ use crate::wire::api_error::ApiError;
 use crate::wire::request::Encoding;
 use crate::wire::response::respond;
 
-/// The answer to a request that the daemon has rejected or cut off.
+/// The response to a request that the daemon has rejected or cut off.
 pub(crate) fn answer(method: &Method, error: &Error) -> Response {
     let message = error.message();
     let failure = match error.status() {

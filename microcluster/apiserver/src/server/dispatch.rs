@@ -263,7 +263,7 @@ impl Request<'_> {
         let objects = self.service.registry.computed(&served.kind.resource);
         let store = objects.into_iter().fold(store, |store, objects| store.with_computed(objects, self.state));
         // Reading an object is what clients do most, and its future is small. Larger ones are on the heap, so that each
-        // request does not copy the room for them.
+        // request does not copy the space for them.
         let admitter = if write.is_some() { self.admitter().await? } else { None };
         let (features, queues) = (self.service.features, write.map(|_| self.service.write_queues.clone()));
         let target =

@@ -19,7 +19,7 @@ const CLIENT_MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// A watch that is to become a websocket.
 pub(crate) struct Socket {
     upgrade: Upgrade,
-    /// The protocol that the client offers. It expects the same in the answer.
+    /// The protocol that the client offers. It expects the same in the response.
     protocol: Option<HeaderValue>,
 }
 
@@ -51,7 +51,7 @@ impl Socket {
         Some(Socket { upgrade, protocol: parts.headers.get(SEC_WEBSOCKET_PROTOCOL).cloned() })
     }
 
-    /// Sends the events of the watch. A rejection stays an ordinary answer.
+    /// Sends the events of the watch. A rejection stays an ordinary response.
     pub fn send(self, watch: Response) -> Response {
         if watch.status() != StatusCode::OK {
             return watch;

@@ -17,7 +17,7 @@ use crate::wire::object::timestamp;
 
 /// How often watches ask the members.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Timeout for one member's answer.
+/// Timeout for one member's response.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A certificate is valid since a day before it was made, because clocks differ.
 const VALID_BEFORE: Duration = Duration::from_secs(24 * 3600);
@@ -37,8 +37,8 @@ pub(crate) fn source() -> AnySource {
 impl Source<Value> for Members {
     async fn list(&self, state: &State) -> Result<Vec<Value>> {
         let members = state.members().await?;
-        let answering = members.iter().filter(|member| member.member.status != MemberStatus::Unreachable);
-        let told = join_all(answering.map(|member| version(state, &member.member.name))).await;
+        let responding = members.iter().filter(|member| member.member.status != MemberStatus::Unreachable);
+        let told = join_all(responding.map(|member| version(state, &member.member.name))).await;
         let versions = {
             let mut versions = self.versions.lock();
             versions.retain(|name, _| members.iter().any(|member| member.member.name == *name));

@@ -75,7 +75,7 @@ pub(crate) fn resources(kinds: &Catalog, group: &str, version: &str) -> Option<V
     (!resources.is_empty()).then_some(list)
 }
 
-/// Groups with all their resources in one answer. `is_core` chooses between `/api` and `/apis`.
+/// Groups with all their resources in one response. `is_core` chooses between `/api` and `/apis`.
 pub(crate) fn aggregated(kinds: &Catalog, is_core: bool, meta: &str) -> Value {
     let names = if is_core { kinds.groups().filter(|name| name.is_empty()).collect() } else { all_groups(kinds) };
     let items = names.into_iter().map(|group| {
@@ -155,7 +155,7 @@ fn resource(kind: &Kind) -> Value {
     entry
 }
 
-/// Changes when objects are stored in another version. Tools compare it, and write all objects anew.
+/// Changes when objects are stored in another version. Tools compare it, and write all objects again.
 fn storage_hash(kind: &Kind) -> String {
     let stored = format!("{}/{}/{}", kind.group, kind.storage, kind.names.kind);
     STANDARD.encode(&Sha256::digest(stored)[..8])
@@ -195,7 +195,7 @@ fn aggregated_review(review: &ReviewKind) -> Value {
     })
 }
 
-/// The questions about rights that clients can ask in a group.
+/// The questions about permissions that clients can ask in a group.
 fn reviews(kinds: &Catalog, group: &str, version: &str) -> impl Iterator<Item = &'static ReviewKind> {
     kinds.reviews.iter().copied().filter(move |review| review.group == group && version == "v1")
 }

@@ -97,7 +97,7 @@ pub(crate) async fn list(
     let is_compressed = takes_gzip(headers);
     listing.chunks = ChunkEncoder::new(is_compressed);
     let chunks = futures_util::stream::try_unfold((listing, Some(page)), |(mut listing, page)| {
-        // The stream goes on after the request has its answer.
+        // The stream continues after the request has its response.
         offload::spare(async move {
             let Some(page) = page else { return Ok::<_, ApiError>(None) };
             offload::announce(page.bytes()).await;
@@ -168,12 +168,12 @@ impl Listing {
         Ok(page)
     }
 
-    /// Whether the answer ends with the page.
+    /// Whether the response ends with the page.
     fn is_last(&self, page: &Page) -> bool {
         !page.has_more || self.limit.is_some_and(|limit| page.objects.len() >= limit)
     }
 
-    /// The next page of the same answer.
+    /// The next page of the same response.
     async fn after(&mut self, page: &Page) -> Result<Option<Page>> {
         if self.is_last(page) {
             return Ok(None);

@@ -14,7 +14,7 @@ use crate::wire::api_error::Result;
 use crate::wire::json_diff::{transfer, without_nulls};
 use crate::wire::object::{api_version, as_map, map, text, use_integers};
 
-/// Room for the text of an object at first.
+/// Space for the text of an object at first.
 const BODY_BYTES: usize = 2 << 10;
 
 /// A kind in one of its served versions. Cheap to clone.
@@ -73,7 +73,7 @@ impl Served {
         if rest.contains(".0") && [".0,", ".0}", ".0]"].iter().any(|end| rest.contains(end)) {
             return None;
         }
-        // With room for the end of the line.
+        // With space for the end of the line.
         let mut text = Vec::with_capacity(body.len() + 24);
         [&beginning, &version.to_string(), rest]
             .into_iter()
@@ -254,13 +254,13 @@ impl Served {
         Some(format!("{} {kind} is deprecated{}", self.api_version(), advice.unwrap_or_default()))
     }
 
-    /// The answer to the deletion of a collection, without its objects.
+    /// The response to the deletion of a collection, without its objects.
     pub fn all_deleted(&self) -> Value {
         let details = json!({"group": self.kind.group, "kind": self.kind.names.plural});
         json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "details": details})
     }
 
-    /// The answer to a deletion that is done.
+    /// The response to a deletion that is done.
     pub fn deleted(&self, name: &str, uid: &str) -> Value {
         let mut details = self.kind.subject(name).to_details();
         details.insert("uid".into(), uid.into());

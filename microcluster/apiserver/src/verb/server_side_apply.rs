@@ -69,7 +69,7 @@ impl Conflicts {
 
 /// Records which fields an update has set and removed. `old` is missing for a new object.
 ///
-/// Clients may send the record of an object back, change it, or begin it anew with `[{}]`.
+/// Clients may send the record of an object back, change it, or begin it again with `[{}]`.
 pub(crate) fn record(served: &Served, writer: Writer<'_>, old: Option<&Value>, new: &mut Value) {
     let sent = object::metadata(new).remove("managedFields");
     let present = old.and_then(|old| old.pointer("/metadata/managedFields"));

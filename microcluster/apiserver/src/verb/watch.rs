@@ -38,7 +38,7 @@ const BATCH_BYTES: u64 = 64 << 10;
 const BYSTANDER_PAUSE: Duration = Duration::from_micros(600);
 const BYSTANDER_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// The state of a watch between two chunks of its answer.
+/// The state of a watch between two chunks of its response.
 struct Watching {
     store: Store,
     history: ObjectHistory,
@@ -135,7 +135,7 @@ impl Watching {
             if let Phase::Over = self.phase {
                 return None;
             }
-            // An error after the head of the answer is an event, and ends the watch.
+            // An error after the head of the response is an event, and ends the watch.
             let text = self.read().await.unwrap_or_else(|failure| {
                 self.phase = Phase::Over;
                 self.encode("ERROR", failure.to_status().to_string().as_bytes())

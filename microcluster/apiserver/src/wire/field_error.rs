@@ -1,6 +1,6 @@
 //! Per-field validation errors, as listed in an error response.
 
-/// The most errors of one object that an answer has. Nobody reads more, and each has a text of its own.
+/// The most errors of one object that a response has. Nobody reads more, and each has a text of its own.
 pub(crate) const ERRORS_MAX: usize = 100;
 
 /// The reason why a field was rejected, as Kubernetes reports it in `details.causes[].reason`.

@@ -23,7 +23,7 @@ pub(crate) struct Subject {
     scope: &'static str,
 }
 
-/// Counts the requests, and how long their answers took.
+/// Counts the requests, and how long their responses took.
 #[derive(Debug, Default)]
 pub(crate) struct Requests(Mutex<HashMap<(Subject, u16), (Counter, Histogram)>>);
 
@@ -56,7 +56,7 @@ impl Subject {
 }
 
 impl Requests {
-    /// Notes an answer whose headers are ready.
+    /// Notes a response whose headers are ready.
     pub fn note(&self, metrics: &Metrics, subject: Subject, status: StatusCode, begun: Instant) {
         let key = (subject, status.as_u16());
         let mut known = self.0.lock();

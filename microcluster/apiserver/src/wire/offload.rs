@@ -33,7 +33,7 @@ pub(crate) async fn announce(bytes: usize) {
     }
 }
 
-/// A runtime of one thread has no other one that could go on.
+/// A runtime of one thread has no other one that could continue.
 fn has_other_threads() -> bool {
     Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
 }

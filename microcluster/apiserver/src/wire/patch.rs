@@ -13,7 +13,7 @@ pub(crate) const OPERATIONS_MAX: usize = 10_000;
 /// The largest sum of what the `copy` operations of a patch add, in bytes of JSON. Without a limit a short patch could
 /// double a value again and again.
 const COPIED_MAX: usize = 3 << 20;
-/// The most work of all operations of a patch: values that they look at, and list elements that make room for others.
+/// The most work of all operations of a patch: values that they look at, and list elements that make space for others.
 const WORK_MAX: usize = 10_000_000;
 /// So many list elements move in the time in which the server looks at one value.
 const MOVED_TOGETHER: usize = 16;

@@ -50,7 +50,7 @@ pub(crate) enum MessageError {
     Wire(#[from] WireError),
 }
 
-/// The type of a body or an answer.
+/// The type of a body or a response.
 fn find(api_version: &str, kind: &str) -> Option<&'static Type> {
     match (api_version, kind) {
         // Clients send the options with the apiVersion of any group.

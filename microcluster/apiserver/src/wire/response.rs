@@ -15,15 +15,15 @@ use crate::wire::api_error::{ApiError, Result};
 use crate::wire::protobuf::{MEDIA_TYPE, encode};
 use crate::wire::request::Encoding;
 
-/// Smaller answers are not compressed.
+/// Smaller responses are not compressed.
 const COMPRESSED_MIN: usize = 128 << 10;
-/// The largest number of warnings in an answer, because clients limit their headers.
+/// The largest number of warnings in a response, because clients limit their headers.
 const WARNINGS_MAX: usize = 32;
 const WARNING_CHARACTERS_MAX: usize = 256;
 /// The usual number of headers, including those that the daemon and hyper add.
 const HEADERS: usize = 8;
 
-/// An answer that succeeded.
+/// A response that succeeded.
 pub(crate) struct ApiResponse {
     pub status: StatusCode,
     pub content: Content,
@@ -42,7 +42,7 @@ pub(crate) enum Content {
     Compressed(&'static str, Bytes),
     /// JSON that is made while it is sent, compressed if the flag says so.
     Stream(Body, bool),
-    /// An answer that only lacks the warnings.
+    /// A response that only lacks the warnings.
     Response(Response),
 }
 
@@ -77,10 +77,10 @@ impl ApiResponse {
     }
 }
 
-/// The HTTP answer. `headers` are those of the request.
-pub(crate) fn respond(answer: Result<ApiResponse>, encoding: Encoding, headers: &HeaderMap) -> Response {
-    let ApiResponse { status, content, warnings } = match answer {
-        Ok(answer) => answer,
+/// The HTTP response. `headers` are those of the request.
+pub(crate) fn respond(reply: Result<ApiResponse>, encoding: Encoding, headers: &HeaderMap) -> Response {
+    let ApiResponse { status, content, warnings } = match reply {
+        Ok(reply) => reply,
         Err(failure) => return reject(&failure, encoding),
     };
     let (content_type, body) = match (content, encoding) {

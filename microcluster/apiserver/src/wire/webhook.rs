@@ -75,7 +75,7 @@ impl Endpoint {
         certificates(&self.bundle).is_ok()
     }
 
-    /// Posts a review, and returns the answer.
+    /// Posts a review, and returns the response.
     pub async fn call(&self, review: &Value, timeout: Duration) -> Result<Value, CallError> {
         let url = self.url.as_ref().map_err(|error| CallError::Failed(format!("clientConfig.{error}")))?;
         let _call = self.calls.try_take(current_user()).ok_or(CallError::Busy)?;

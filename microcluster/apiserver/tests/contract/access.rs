@@ -124,9 +124,9 @@ async fn string_data_must_be_a_map_of_strings() {
     for wrong in [json!("password"), json!(["a"]), json!({"a": 1})] {
         site.admin.expect_failure("POST", secrets, secret(&wrong), (400, "stringData")).await;
         site.admin.expect_failure("PUT", &format!("{secrets}/s"), secret(&wrong), (400, "stringData")).await;
-        let (status, answer) =
+        let (status, response) =
             patch(&site.admin, &format!("{secrets}/s"), "application/merge-patch+json", secret(&wrong)).await;
-        assert!([400, 422].contains(&status), "{answer}");
+        assert!([400, 422].contains(&status), "{response}");
     }
 }
 

@@ -21,7 +21,7 @@ async fn greeting(user: Requester) -> Json<String> {
     Json(format!("hello {}", user.name))
 }
 
-/// An answer without an end.
+/// A response without an end.
 async fn follow() -> microcluster::Response {
     let lines = stream::iter([Ok::<_, std::io::Error>(Bytes::from_static(b"begun"))]).chain(stream::pending());
     microcluster::Response::endless("text/plain", lines)
@@ -95,27 +95,27 @@ async fn roles_decide_about_the_resources_of_a_product_on_all_its_servers() {
             (&bob, "GET", "/reports/ui/name", 403),
             (&user("x"), "GET", "/reports/today", 401),
         ] {
-            let (found, answer) = user.call(method, path, Value::Null).await;
-            assert_eq!(found, status, "{server} {method} {path}: {answer}");
+            let (found, reply) = user.call(method, path, Value::Null).await;
+            assert_eq!(found, status, "{server} {method} {path}: {reply}");
             let name = if is_api { "Status" } else { "error" };
             if status == 200 {
-                assert!(answer.to_string().contains("hello ann"), "{server} {path}: {answer}");
+                assert!(reply.to_string().contains("hello ann"), "{server} {path}: {reply}");
             } else if path == "/reports/today" {
-                assert!(answer["kind"] == name || answer["type"] == name, "{server}: {answer}");
+                assert!(reply["kind"] == name || reply["type"] == name, "{server}: {reply}");
             }
         }
     }
     let ann = [api_address, core, other].map(|server| Api::with_token(member, server, "badge-ann"));
     let mut open = Vec::new();
     for ann in &ann {
-        let mut answer = ann.follow("/reports/follow").await;
-        assert!(matches!(answer.frame().await, Some(Ok(_))));
-        open.push(answer);
+        let mut reply = ann.follow("/reports/follow").await;
+        assert!(matches!(reply.frame().await, Some(Ok(_))));
+        open.push(reply);
     }
     assert_eq!(admin.call("DELETE", &format!("{roles}/clusterrolebindings/reports"), Value::Null).await.0, 200);
-    for answer in open {
+    for reply in open {
         // An endless response is closed cleanly, as after the revocation of a credential.
-        assert!(tokio::time::timeout(Duration::from_secs(60), answer.collect()).await.expect("it is closed").is_ok());
+        assert!(tokio::time::timeout(Duration::from_secs(60), reply.collect()).await.expect("it is closed").is_ok());
     }
     let (_, paths) = admin.call("GET", "/", Value::Null).await;
     for path in ["/apis/rbac.authorization.k8s.io/v1", "/reports/today", "/reports/ui", "/readyz/quorum"] {
@@ -135,10 +135,10 @@ async fn roles_decide_where_a_forwarded_request_is_answered() {
     for member in cluster.members() {
         let address = member.state().address().expect("an address");
         for (badge, status) in [("badge-ann", 200), ("badge-bob", 403), ("x", 401)] {
-            let (found, answer) =
+            let (found, reply) =
                 Api::with_token(member, address, badge).call("GET", "/reports/leader", Value::Null).await;
-            assert_eq!(found, status, "{address} {badge}: {answer}");
-            assert!(status != 200 || answer["metadata"] == "hello ann", "{answer}");
+            assert_eq!(found, status, "{address} {badge}: {reply}");
+            assert!(status != 200 || reply["metadata"] == "hello ann", "{reply}");
         }
     }
 }

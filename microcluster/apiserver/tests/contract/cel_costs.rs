@@ -3,7 +3,7 @@
 use microcluster_apiserver::Schema;
 use serde_json::{Value, json};
 
-fn refusal(schema: &Value) -> String {
+fn rejection(schema: &Value) -> String {
     Schema::parse(schema).err().map(|errors| errors[0].message.clone()).unwrap_or_default()
 }
 
@@ -19,19 +19,21 @@ fn rules_see_the_declared_length_of_a_name() {
         })
     };
     let mut complete = object(json!({"name": name, "generateName": name}));
-    assert_eq!(refusal(&complete), "");
+    assert_eq!(rejection(&complete), "");
     complete["x-kubernetes-embedded-resource"] = true.into();
-    assert_eq!(refusal(&json!({"type": "object", "properties": {"template": complete}})), "");
-    assert!(refusal(&object(json!({"name": name}))).contains("rule cost exceeds budget by factor of more than 100x"));
+    assert_eq!(rejection(&json!({"type": "object", "properties": {"template": complete}})), "");
+    assert!(rejection(&object(json!({"name": name}))).contains("rule cost exceeds budget by factor of more than 100x"));
 }
 
 #[test]
 fn a_refusal_names_the_factor() {
-    let refusal = |rules: Value| {
-        refusal(&json!({"type": "object", "properties": {"s": {"type": "string", "x-kubernetes-validations": rules}}}))
+    let rejection = |rules: Value| {
+        rejection(
+            &json!({"type": "object", "properties": {"s": {"type": "string", "x-kubernetes-validations": rules}}}),
+        )
     };
     let message = json!([{"rule": "true", "messageExpression": format!("self.find('{}')", "a".repeat(200))}]);
-    assert!(refusal(message).contains("estimated messageExpression cost exceeds budget by factor of 1.6x"));
+    assert!(rejection(message).contains("estimated messageExpression cost exceeds budget by factor of 1.6x"));
     let rules = (100..115).map(|length| json!({"rule": format!("self.matches('{}')", "a".repeat(length))}));
-    assert!(refusal(rules.collect()).contains("entire OpenAPIv3 schema exceeds budget by factor of 1.280312x"));
+    assert!(rejection(rules.collect()).contains("entire OpenAPIv3 schema exceeds budget by factor of 1.280312x"));
 }

@@ -79,8 +79,8 @@ async fn small_things_are_as_in_kubernetes() {
     // Labels and annotations of a namespace can change with its status.
     let patch = json!({"metadata": {"annotations": {"a": "b"}}, "status": {"phase": "Active"}}).to_string();
     let path = "/api/v1/namespaces/a/status";
-    let (status, _, answer) = api.exchange("PATCH", path, ["application/merge-patch+json", JSON], patch).await;
-    let namespace: Value = serde_json::from_slice(&answer).expect("a namespace");
+    let (status, _, response) = api.exchange("PATCH", path, ["application/merge-patch+json", JSON], patch).await;
+    let namespace: Value = serde_json::from_slice(&response).expect("a namespace");
     assert_eq!((status, &namespace["metadata"]["annotations"]["a"]), (200, &json!("b")));
 
     assert_eq!(api.call("POST", "/api/v1/namespaces/kube-public/configmaps", map("m")).await.0, 201);
@@ -96,9 +96,9 @@ async fn small_things_are_as_in_kubernetes() {
     }
 
     let yaml = [JSON, "application/yaml"];
-    let (status, content_type, answer) = api.exchange("GET", &format!("{MAPS}/none"), yaml, "").await;
+    let (status, content_type, response) = api.exchange("GET", &format!("{MAPS}/none"), yaml, "").await;
     assert_eq!((status, content_type.as_str()), (404, "application/yaml"));
-    assert!(answer.windows(16).any(|text| text == b"reason: NotFound"), "{answer:?}");
+    assert!(response.windows(16).any(|text| text == b"reason: NotFound"), "{response:?}");
 
     let table = [JSON, "application/json;as=Table;g=meta.k8s.io;v=v1"];
     let review = json!({"spec": {"resourceAttributes": {"verb": "get", "resource": "secrets"}}}).to_string();
@@ -106,9 +106,9 @@ async fn small_things_are_as_in_kubernetes() {
     assert_eq!(api.exchange("POST", reviews, table, review).await.0, 406);
 
     let metadata = [JSON, "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"];
-    let (status, content_type, answer) = api.exchange("GET", MAPS, metadata, "").await;
+    let (status, content_type, response) = api.exchange("GET", MAPS, metadata, "").await;
     assert_eq!((status, content_type.as_str()), (200, "application/vnd.kubernetes.protobuf"));
-    assert!(answer.windows(25).any(|text| text == b"PartialObjectMetadataList"), "{answer:?}");
+    assert!(response.windows(25).any(|text| text == b"PartialObjectMetadataList"), "{response:?}");
 }
 
 /// The versions of a kind can have other defaults.

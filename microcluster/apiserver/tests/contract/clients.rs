@@ -129,7 +129,7 @@ async fn a_watch_can_be_a_websocket() {
         other => panic!("{other:?}"),
     };
     assert_eq!((&event["type"], &event["object"]["metadata"]["name"]), (&json!("ADDED"), &json!("m")));
-    // Everything else is an ordinary answer.
+    // Everything else is an ordinary response.
     let refused = api.client().websocket("/apis/none.example/v1/things?watch=true").await;
     assert!(refused.is_err_and(|error| error.to_string().contains("404")));
 }

@@ -33,7 +33,7 @@ impl Values {
     }
 }
 
-/// The part of an answer that has to be the same.
+/// The part of a response that has to be the same.
 pub fn plain(value: &Value, has_fields: bool, inside: &str) -> Value {
     let map = match value {
         Value::Array(list) => return list.iter().map(|item| plain(item, has_fields, inside)).collect(),
@@ -112,9 +112,9 @@ fn hide_ages(table: &mut Map<String, Value>) {
 }
 
 /// The values at some paths, whose parts are separated by `|`.
-pub fn pick(answer: &Value, paths: &[Value]) -> Value {
+pub fn pick(response: &Value, paths: &[Value]) -> Value {
     let picked = paths.iter().filter_map(Value::as_str).map(|path| {
-        let found = path.split('|').try_fold(answer, |value, key| match value {
+        let found = path.split('|').try_fold(response, |value, key| match value {
             Value::Array(list) => list.get(key.parse::<usize>().ok()?),
             value => value.get(key),
         });

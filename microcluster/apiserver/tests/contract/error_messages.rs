@@ -29,8 +29,8 @@ async fn messages_have_the_words_that_programs_look_for() {
     let (_cluster, api) = start(Limits::default()).await;
     let send = async |method: &str, path: &str, content_type: &str, body: &Value| {
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        let (status, _, answer) = api.exchange(method, path, [content_type, JSON], body).await;
-        (status, serde_json::from_slice::<Value>(&answer).unwrap_or_default())
+        let (status, _, response) = api.exchange(method, path, [content_type, JSON], body).await;
+        (status, serde_json::from_slice::<Value>(&response).unwrap_or_default())
     };
     let mut ending = map("kept", "1");
     ending["metadata"]["finalizers"] = json!(["a.example/wait"]);
@@ -135,10 +135,10 @@ async fn messages_have_the_words_that_programs_look_for() {
             reader: "client-go",
         },
     ] {
-        let (status, answer) = send(method, path, content_type, &body).await;
+        let (status, response) = send(method, path, content_type, &body).await;
         // The error of a watch is an event.
-        let message = answer["message"].as_str().or(answer["object"]["message"].as_str()).unwrap_or_default();
-        assert!(message.contains(words), "{reader} looks for {words:?}: {status} {answer}");
+        let message = response["message"].as_str().or(response["object"]["message"].as_str()).unwrap_or_default();
+        assert!(message.contains(words), "{reader} looks for {words:?}: {status} {response}");
     }
 }
 
@@ -149,13 +149,13 @@ async fn errors_of_custom_resources_and_crds_have_the_wording_of_kubernetes() {
     let mut wrong = Vec::new();
     for line in include_str!("messages.jsonl").lines() {
         let case: Value = serde_json::from_str(line).expect("a recorded request");
-        let (status, answer) = api.call("POST", case["path"].as_str().expect("a path"), case["body"].clone()).await;
-        let causes = answer["details"]["causes"].as_array().cloned().unwrap_or_default();
+        let (status, response) = api.call("POST", case["path"].as_str().expect("a path"), case["body"].clone()).await;
+        let causes = response["details"]["causes"].as_array().cloned().unwrap_or_default();
         let is_found = |message: &Value| causes.iter().any(|cause| cause["message"] == *message);
         let has_causes = case["causes"].as_array().expect("a list").iter().all(is_found);
-        let has_message = case.get("message").is_none_or(|message| *message == answer["message"]);
+        let has_message = case.get("message").is_none_or(|message| *message == response["message"]);
         if case["status"] != status || !has_causes || !has_message {
-            wrong.push(format!("{}: wanted {}, got {}", case["case"], case["causes"], answer["message"]));
+            wrong.push(format!("{}: wanted {}, got {}", case["case"], case["causes"], response["message"]));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -201,9 +201,9 @@ async fn refusals_by_a_schema_have_the_words_that_tests_look_for() {
             r#"strict decoding error: unknown field "a", duplicate field "data""#,
         ),
     ] {
-        let (_, _, answer) = api.exchange(method, path, [content_type, JSON], body).await;
-        let answer: Value = serde_json::from_slice(&answer).expect("an answer");
-        assert!(answer["message"].as_str().is_some_and(|message| message.contains(words)), "{words}: {answer}");
+        let (_, _, response) = api.exchange(method, path, [content_type, JSON], body).await;
+        let response: Value = serde_json::from_slice(&response).expect("an answer");
+        assert!(response["message"].as_str().is_some_and(|message| message.contains(words)), "{words}: {response}");
     }
 }
 

@@ -23,8 +23,8 @@ async fn create(api: &Api, namespace: &str, name: &str, owners: &[(&str, &str)])
 }
 
 async fn delete(api: &Api, name: &str, policy: &str) {
-    let (status, answer) = api.call("DELETE", &format!("{MAPS}/{name}"), json!({"propagationPolicy": policy})).await;
-    assert_eq!(status, 200, "{answer}");
+    let (status, response) = api.call("DELETE", &format!("{MAPS}/{name}"), json!({"propagationPolicy": policy})).await;
+    assert_eq!(status, 200, "{response}");
 }
 
 /// Waits until these objects are left.

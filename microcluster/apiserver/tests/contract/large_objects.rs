@@ -32,11 +32,11 @@ async fn a_definition_has_three_megabytes_and_an_object_one() {
     let events = watch["answer"].as_array().expect("events");
     assert_eq!(events.iter().map(|event| length(&event["object"])).collect::<Vec<_>>(), [Some(1 << 20); 4]);
 
-    // The answer has no objects, so that the server need not keep them all.
+    // The response has no objects, so that the server need not keep them all.
     let deleted = call(&api, "DELETE", NOTES, Value::Null).await;
-    let answer = &deleted["answer"];
+    let response = &deleted["answer"];
     assert_eq!(
-        (&deleted["status"], &answer["kind"], &answer["status"]),
+        (&deleted["status"], &response["kind"], &response["status"]),
         (&json!(200), &json!("Status"), &json!("Success"))
     );
     let list = call(&api, "GET", NOTES, Value::Null).await;

@@ -59,7 +59,7 @@ use compare::{Values, differences};
 use send::Api;
 
 /// Objects that are gone. They were recorded without a garbage collector, which is another program there, so they wait
-/// for one in the recorded answers.
+/// for one in the recorded responses.
 const COLLECTED: [&str; 2] = ["d3", "d4"];
 
 /// Sends the requests of a topic in their order.
@@ -68,7 +68,7 @@ async fn check(topic: &str, requests: &str) {
     assert!(wrong.is_empty(), "{topic}: {} answers are wrong:\n{}", wrong.len(), wrong.join("\n"));
 }
 
-/// The cases of a topic whose answers differ from the recorded ones.
+/// The cases of a topic whose responses differ from the recorded ones.
 async fn differing(topic: &str, requests: &str) -> Vec<String> {
     let address = address_free();
     // `steps` was recorded from the whole kube-apiserver 1.34.3, with the admission plugins of envtest.
@@ -82,12 +82,12 @@ async fn differing(topic: &str, requests: &str) -> Vec<String> {
         if topic == "delete" {
             expect_collected(&api, &mut request).await;
         }
-        let answer = api.run(&request, &mut saved).await;
+        let response = api.run(&request, &mut saved).await;
         if request["setup"] == true {
             continue;
         }
         let case = request["case"].as_str().expect("a name");
-        let found = differences(&request["want"], &answer, &mut values, "");
+        let found = differences(&request["want"], &response, &mut values, "");
         if !found.is_empty() {
             wrong.push(format!("{case}:\n    {}", found.join("\n    ")));
         }
@@ -95,10 +95,10 @@ async fn differing(topic: &str, requests: &str) -> Vec<String> {
     wrong
 }
 
-/// Takes the objects that are gone out of the recorded answer, and waits until they are.
+/// Takes the objects that are gone out of the recorded response, and waits until they are.
 async fn expect_collected(api: &Api, request: &mut Value) {
     let case = request["case"].as_str().unwrap_or_default().to_owned();
-    let answer = &mut request["want"]["answer"];
+    let response = &mut request["want"]["answer"];
     match case.as_str() {
         "all with a label" => {
             for name in COLLECTED {
@@ -109,12 +109,12 @@ async fn expect_collected(api: &Api, request: &mut Value) {
                 })
                 .await;
             }
-            let items = answer["items"].as_array_mut().expect("a list");
+            let items = response["items"].as_array_mut().expect("a list");
             items.retain(|item| COLLECTED.iter().all(|name| item["metadata"]["name"] != *name));
         }
         "the others stay" => {
             let field = |index: usize| format!("items|{index}|metadata|name");
-            *answer = json!({field(0): "d5", field(1): "d7", field(2): null, field(3): null});
+            *response = json!({field(0): "d5", field(1): "d7", field(2): null, field(3): null});
         }
         _ => {}
     }

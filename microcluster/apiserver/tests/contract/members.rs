@@ -46,12 +46,12 @@ async fn a_list_has_the_writes_of_all_members() {
     assert_eq!(call(&apis[0], "POST", DEFINITIONS, definition("notes", "Note")).await["status"], 201);
     for api in &apis {
         eventually("the member serves the kind", async || match call(api, "GET", NOTES, Value::Null).await {
-            answer if answer["status"] == 200 => Ok(()),
-            answer => Err(answer.to_string()),
+            response if response["status"] == 200 => Ok(()),
+            response => Err(response.to_string()),
         })
         .await;
     }
-    // More than one read has, so the answer is a stream.
+    // More than one read has, so the response is a stream.
     const COUNT: usize = 1200;
     for start in (0..COUNT).step_by(100) {
         let writes = (start..start + 100).map(|number| {
@@ -60,7 +60,7 @@ async fn a_list_has_the_writes_of_all_members() {
             });
             call(&apis[number % apis.len()], "POST", NOTES, note)
         });
-        assert!(join_all(writes).await.iter().all(|answer| answer["status"] == 201));
+        assert!(join_all(writes).await.iter().all(|response| response["status"] == 201));
     }
     for api in &apis {
         let list = call(api, "GET", NOTES, Value::Null).await;

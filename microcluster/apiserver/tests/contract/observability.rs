@@ -15,8 +15,8 @@ async fn dashboards_find_their_metrics() {
     call(&api, "GET", DEFINITIONS, Value::Null).await;
     call(&api, "GET", "/apis/invented.example/v1/things", Value::Null).await;
     let client = cluster.member(0).client();
-    let answer = client.query_raw(Method::GET, "/core/1.0/metrics", Bytes::new()).await.expect("an answer");
-    let body = answer.into_parts().1.collect().await.expect("a whole answer").to_bytes();
+    let response = client.query_raw(Method::GET, "/core/1.0/metrics", Bytes::new()).await.expect("an answer");
+    let body = response.into_parts().1.collect().await.expect("a whole answer").to_bytes();
     let text = String::from_utf8_lossy(&body);
     for expected in [
         r#"apiserver_request_total{code="200",group="apiextensions.k8s.io",resource="customresourcedefinitions","#,

@@ -16,12 +16,12 @@ use crate::watches::start;
 const MAPS: &str = "/api/v1/namespaces/a/configmaps";
 
 /// A small machine has one thread for all requests. A rule of this product blocks its thread until another client has
-/// an answer.
+/// a response.
 #[test]
 fn others_are_served_beside_a_large_request() {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
     runtime.block_on(async {
-        let (begun, (answered, wait)) = (Arc::new(Notify::new()), channel());
+        let (begun, (responded, wait)) = (Arc::new(Notify::new()), channel());
         let (begins, wait) = (begun.clone(), Arc::new(Mutex::new(wait)));
         let address = address_free();
         let cluster = Cluster::start(1, move |builder| {
@@ -47,7 +47,7 @@ fn others_are_served_beside_a_large_request() {
         let other = async {
             begun.notified().await;
             assert_eq!(api.call("GET", MAPS, Value::Null).await.0, 200);
-            answered.send(()).expect("the rule waits");
+            responded.send(()).expect("the rule waits");
         };
         let ((status, _), ()) = tokio::join!(api.call("POST", MAPS, map), other);
         assert_eq!(status, 201);

@@ -21,7 +21,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::compare::{pick, plain};
 
-/// Answers of earlier requests, by their labels.
+/// Responses of earlier requests, by their labels.
 pub type Saved = HashMap<String, Value>;
 
 /// The API server of one member.
@@ -83,9 +83,9 @@ impl Api {
 
     /// Sends a request that fails, and checks its status and a part of its message.
     pub async fn expect_failure(&self, method: &str, path: &str, body: Value, (status, words): (u16, &str)) {
-        let (actual, answer) = self.call(method, path, body).await;
-        let has_words = answer["message"].as_str().is_some_and(|message| message.contains(words));
-        assert!(actual == status && has_words, "{method} {path}: not {status} with {words:?}: {actual} {answer}");
+        let (actual, reply) = self.call(method, path, body).await;
+        let has_words = reply["message"].as_str().is_some_and(|message| message.contains(words));
+        assert!(actual == status && has_words, "{method} {path}: not {status} with {words:?}: {actual} {reply}");
     }
 
     /// The client behind it.
@@ -93,14 +93,14 @@ impl Api {
         &self.0
     }
 
-    /// Sends an object, and returns the status and the answer.
+    /// Sends an object, and returns the status and the response.
     pub async fn call(&self, method: &str, path: &str, body: Value) -> (u16, Value) {
         let (body, json) = (if body.is_null() { String::new() } else { body.to_string() }, "application/json");
-        let (status, _, answer) = self.exchange(method, path, [json; 2], body).await;
-        (status, serde_json::from_slice(&answer).unwrap_or_default())
+        let (status, _, reply) = self.exchange(method, path, [json; 2], body).await;
+        (status, serde_json::from_slice(&reply).unwrap_or_default())
     }
 
-    /// Sends bytes of one type and asks for another, and returns the status, the type and the bytes of the answer.
+    /// Sends bytes of one type and asks for another, and returns the status, the type and the bytes of the response.
     pub async fn exchange(
         &self,
         method: &str,
@@ -110,58 +110,58 @@ impl Api {
     ) -> (u16, String, Bytes) {
         let request = Request::builder().method(method).uri(path);
         let request = request.header("Content-Type", content_type).header("Accept", accept);
-        let answer = self.0.forward(request.body(body.into()).expect("a request")).await.expect("an answer");
-        let content_type = answer.headers()["content-type"].to_str().expect("a type").to_owned();
-        let status = answer.status().as_u16();
-        (status, content_type, answer.into_body().collect().await.expect("a whole answer").to_bytes())
+        let reply = self.0.forward(request.body(body.into()).expect("a request")).await.expect("an answer");
+        let content_type = reply.headers()["content-type"].to_str().expect("a type").to_owned();
+        let status = reply.status().as_u16();
+        (status, content_type, reply.into_body().collect().await.expect("a whole answer").to_bytes())
     }
 
-    /// The status and the headers of the answer.
+    /// The status and the headers of the response.
     pub async fn headers(&self, method: &str, path: &str) -> (u16, HeaderMap) {
         let request = Request::builder().method(method).uri(path).body(Bytes::new()).expect("a request");
-        let answer = self.0.forward(request).await.expect("an answer");
-        (answer.status().as_u16(), answer.headers().clone())
+        let reply = self.0.forward(request).await.expect("an answer");
+        (reply.status().as_u16(), reply.headers().clone())
     }
 
-    /// Sends a request that succeeds, and returns the warnings in the answer.
+    /// Sends a request that succeeds, and returns the warnings in the response.
     pub async fn warnings(&self, method: &str, path: &str, content_type: &str, body: String) -> Vec<String> {
         let request = Request::builder().method(method).uri(path).header("Content-Type", content_type);
-        let answer = self.0.forward(request.body(body.into()).expect("a request")).await.expect("an answer");
-        assert!(answer.status().is_success(), "{}", answer.status());
-        let warnings = answer.headers().get_all("warning").iter();
+        let reply = self.0.forward(request.body(body.into()).expect("a request")).await.expect("an answer");
+        assert!(reply.status().is_success(), "{}", reply.status());
+        let warnings = reply.headers().get_all("warning").iter();
         warnings.map(|warning| warning.to_str().expect("a text").to_owned()).collect()
     }
 
-    /// The answer to a GET, while it comes.
+    /// The response to a GET, while it comes.
     pub async fn follow(&self, path: &str) -> impl Body<Data = Bytes> + Unpin + use<> {
         let request = Request::get(path).body(Bytes::new()).expect("a request");
         self.0.forward(request).await.expect("an answer").into_body()
     }
 
-    /// Sends the request, again if it has to wait for a status, and returns what is compared of the answer.
+    /// Sends the request, again if it has to wait for a status, and returns what is compared of the response.
     pub async fn run(&self, request: &Value, saved: &mut Saved) -> Value {
         let deadline = Instant::now() + Duration::from_secs(60);
-        let (status, warnings, answer) = loop {
-            let (status, warnings, answer) = self.send(request, saved).await;
+        let (status, warnings, reply) = loop {
+            let (status, warnings, reply) = self.send(request, saved).await;
             if request["until"].as_u64().is_none_or(|until| until == u64::from(status.as_u16())) {
-                break (status, warnings, answer);
+                break (status, warnings, reply);
             }
-            assert!(Instant::now() < deadline, "{}: still {status}: {answer:?}", request["path"]);
+            assert!(Instant::now() < deadline, "{}: still {status}: {reply:?}", request["path"]);
             tokio::time::sleep(Duration::from_millis(20)).await;
         };
-        if let (Some(label), true, Some(answer)) = (request["save"].as_str(), status.is_success(), &answer) {
-            saved.insert(label.into(), answer.clone());
+        if let (Some(label), true, Some(reply)) = (request["save"].as_str(), status.is_success(), &reply) {
+            saved.insert(label.into(), reply.clone());
         }
         if request["only"] == json!(["status"]) {
             return json!({"status": status.as_u16()});
         }
         let has_fields = request["fields"] == true;
-        let answer = answer.map(|answer| plain(&answer, has_fields, ""));
-        let answer = match request["only"].as_array() {
-            Some(paths) => answer.map(|answer| pick(&answer, paths)),
-            None => answer,
+        let reply = reply.map(|reply| plain(&reply, has_fields, ""));
+        let reply = match request["only"].as_array() {
+            Some(paths) => reply.map(|reply| pick(&reply, paths)),
+            None => reply,
         };
-        json!({"status": status.as_u16(), "warnings": warnings, "answer": answer})
+        json!({"status": status.as_u16(), "warnings": warnings, "answer": reply})
     }
 
     async fn send(&self, request: &Value, saved: &Saved) -> (StatusCode, usize, Option<Value>) {
@@ -185,9 +185,9 @@ impl Api {
                 if request["asis"] == true { text } else { fill(&text, saved) }
             }
         };
-        let answer = self.0.forward(built.body(Bytes::from(body)).expect("a request")).await.expect("an answer");
-        let (status, warnings) = (answer.status(), answer.headers().get_all("warning").iter().count());
-        let body = answer.into_body().collect().await.expect("a whole answer").to_bytes();
+        let reply = self.0.forward(built.body(Bytes::from(body)).expect("a request")).await.expect("an answer");
+        let (status, warnings) = (reply.status(), reply.headers().get_all("warning").iter().count());
+        let body = reply.into_body().collect().await.expect("a whole answer").to_bytes();
         let is_watch = text("path").contains("watch=") && !text("path").contains("watch=false");
         let parsed = if is_watch && status.is_success() {
             let lines = body.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
@@ -239,7 +239,7 @@ impl HalfSent {
     }
 }
 
-/// Fills in `{{label.path}}` from an earlier answer, and repeats the text in `{{text*N}}`.
+/// Fills in `{{label.path}}` from an earlier response, and repeats the text in `{{text*N}}`.
 fn fill(text: &str, saved: &Saved) -> String {
     let (mut filled, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once("{{") {
@@ -261,7 +261,7 @@ fn fill(text: &str, saved: &Saved) -> String {
 
 fn value(path: &str, saved: &Saved) -> String {
     let (label, pointer) = path.split_once('.').expect("a label and a path");
-    let value = saved.get(label).and_then(|answer| answer.pointer(&format!("/{}", pointer.replace('.', "/"))));
+    let value = saved.get(label).and_then(|reply| reply.pointer(&format!("/{}", pointer.replace('.', "/"))));
     let value = value.unwrap_or_else(|| panic!("{path} was not answered"));
     value.as_str().map_or_else(|| value.to_string(), Into::into)
 }

@@ -26,7 +26,7 @@ async fn a_service_account_signs_in_with_its_token() {
     let account = async || {
         eventually("the namespace has an account", async || match api.call("GET", ACCOUNT, Value::Null).await {
             (200, account) => Ok(account["metadata"]["uid"].clone()),
-            (status, answer) => Err(format!("{status}: {answer}")),
+            (status, response) => Err(format!("{status}: {response}")),
         })
         .await
     };

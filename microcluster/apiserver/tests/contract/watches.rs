@@ -29,18 +29,18 @@ fn path(plural: &str) -> String {
 async fn create(api: &Api, plural: &str, name: &str) -> u64 {
     let kind = if plural == "notes" { "Note" } else { "Page" };
     let object = json!({"apiVersion": "notes.example/v1", "kind": kind, "metadata": {"name": name}});
-    let answer = call(api, "POST", &path(plural), object).await;
-    assert_eq!(answer["status"], 201, "{answer}");
+    let response = call(api, "POST", &path(plural), object).await;
+    assert_eq!(response["status"], 201, "{response}");
     // Here the number of a version is the version itself.
-    let version = answer["answer"]["metadata"]["resourceVersion"].as_str().expect("a version");
+    let version = response["answer"]["metadata"]["resourceVersion"].as_str().expect("a version");
     version.trim_start_matches("version ").parse().expect("a number")
 }
 
 /// The types of the events of a short watch, with the names of their objects or the reason of an error.
 async fn watch(api: &Api, plural: &str, after: u64) -> Vec<String> {
     let path = format!("{}?watch=true&timeoutSeconds=1&resourceVersion={after}", path(plural));
-    let answer = call(api, "GET", &path, Value::Null).await;
-    let events = answer["answer"].as_array().expect("events");
+    let response = call(api, "GET", &path, Value::Null).await;
+    let events = response["answer"].as_array().expect("events");
     let shown = events.iter().map(|event| {
         let object = &event["object"];
         let about = object["metadata"]["name"].as_str().or(object["reason"].as_str()).expect("a name or a reason");

@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
 /// Gets the path and the request of a review. Gives the response without its uid; a text for a body of nonsense, or
-/// null for no answer ever.
+/// null for no response ever.
 type Respond = fn(&str, &Value) -> Value;
 
 pub struct WebhookServer {
@@ -48,7 +48,7 @@ impl WebhookServer {
         let (requests, mut tasks) = (Arc::<Mutex<Vec<(String, Value)>>>::default(), JoinSet::new());
         let gate = Arc::<RwLock<()>>::default();
         let (log, own_gate) = (requests.clone(), gate.clone());
-        let service = service_fn(move |request| answer(request, respond, log.clone(), own_gate.clone()));
+        let service = service_fn(move |request| reply(request, respond, log.clone(), own_gate.clone()));
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
@@ -81,7 +81,7 @@ impl WebhookServer {
     }
 }
 
-async fn answer(
+async fn reply(
     request: Request<Incoming>,
     respond: Respond,
     log: Arc<Mutex<Vec<(String, Value)>>>,

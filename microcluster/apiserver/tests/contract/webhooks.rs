@@ -193,7 +193,7 @@ async fn a_webhook_that_hangs_blocks_no_other_kind() {
         api.create("/api/v1/namespaces/a/secrets", json!({"metadata": {"name": "s"}})).await
     };
     tokio::select! {
-        answer = api.call("POST", MAPS, map("m", "a")) => panic!("the request has not waited: {answer:?}"),
+        reply = api.call("POST", MAPS, map("m", "a")) => panic!("the request has not waited: {reply:?}"),
         _ = other => {}
     }
 }

@@ -25,8 +25,8 @@ pub async fn start() -> (Cluster, Api) {
 }
 
 pub async fn patch(api: &Api, path: &str, content_type: &str, patch: Value) -> (u16, Value) {
-    let (status, _, answer) = api.exchange("PATCH", path, [content_type, JSON], patch.to_string()).await;
-    (status, serde_json::from_slice(&answer).expect("an answer"))
+    let (status, _, response) = api.exchange("PATCH", path, [content_type, JSON], patch.to_string()).await;
+    (status, serde_json::from_slice(&response).expect("an answer"))
 }
 
 fn named(name: &str, spec: Value) -> Value {
@@ -42,9 +42,9 @@ pub fn deployment() -> Value {
     named("web", json!({"selector": {"matchLabels": {"app": "web"}}, "template": template}))
 }
 
-/// The status of an answer, and the first field that it refuses.
-pub fn refusal((status, answer): (u16, Value)) -> (u16, String) {
-    (status, answer["details"]["causes"][0]["field"].as_str().unwrap_or_default().into())
+/// The status of a response, and the first field that it refuses.
+pub fn refusal((status, response): (u16, Value)) -> (u16, String) {
+    (status, response["details"]["causes"][0]["field"].as_str().unwrap_or_default().into())
 }
 
 /// `defaults.jsonl` has objects of the common kinds, and what Kubernetes 1.34 makes of them. The generation of the
@@ -166,8 +166,8 @@ async fn wrong_workloads_are_refused_with_their_fields() {
         (container("resources", json!({"limits": {"memory": "1 GB"}})), format!("{first}.resources.limits.memory")),
         (container("volumeMounts", json!([{"name": "v", "mountPath": "/v"}])), format!("{first}.volumeMounts[0].name")),
     ] {
-        let answer = patch(&api, &format!("{DEPLOYMENTS}/web"), STRATEGIC, json!({"spec": spec})).await;
-        assert_eq!(refusal(answer), (422, field));
+        let response = patch(&api, &format!("{DEPLOYMENTS}/web"), STRATEGIC, json!({"spec": spec})).await;
+        assert_eq!(refusal(response), (422, field));
     }
 }
 
@@ -294,6 +294,9 @@ async fn kinds_without_an_effect_are_stored_with_a_warning() {
     assert_eq!(refusal(api.call("POST", DEFINITIONS, definition.clone()).await), (422, "metadata.name".into()));
     let (_plain_cluster, plain) = crate::watches::start(microcluster_apiserver::Limits::default()).await;
     assert_eq!(plain.call("POST", DEFINITIONS, definition).await.0, 201);
-    let (status, _, answer) = plain.exchange("GET", PODS, [JSON; 2], "").await;
-    assert!(status == 404 && String::from_utf8_lossy(&answer).contains("--kinds kubernetes"), "{status} {answer:?}");
+    let (status, _, response) = plain.exchange("GET", PODS, [JSON; 2], "").await;
+    assert!(
+        status == 404 && String::from_utf8_lossy(&response).contains("--kinds kubernetes"),
+        "{status} {response:?}"
+    );
 }

@@ -10,17 +10,17 @@ use crate::raft::ResponseTimeout;
 use crate::raft::network::message::{Call, Reply};
 use crate::support::internal_handle::{AsInternal, Internal};
 
-/// The difference between another clock and this member's, from one answer.
+/// The difference between another clock and this member's, from one response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockOffset {
     /// How many milliseconds the other clock is ahead; negative if it is behind.
     pub ahead_ms: i64,
-    /// How many milliseconds this may be wrong, because the call and the answer may have taken different times.
+    /// How many milliseconds this may be wrong, because the call and the response may have taken different times.
     pub error_ms: i64,
 }
 
 impl ClockOffset {
-    /// `other_ms` came in an answer that has just arrived, `way` after the call.
+    /// `other_ms` came in a response that has just arrived, `way` after the call.
     pub fn new(now_ms: i64, other_ms: i64, way: Duration) -> ClockOffset {
         let half = i64::try_from(way.as_millis() / 2).unwrap_or(i64::MAX);
         let asked_between = now_ms.saturating_sub(half);
@@ -62,14 +62,14 @@ impl Internal<Database> {
         self.inner.shared.clock.correct(ahead_ms)
     }
 
-    /// Compares the clock of another member. `None` if it does not answer, and in a cluster with members that do not
+    /// Compares the clock of another member. `None` if it does not respond, and in a cluster with members that do not
     /// know the call.
-    pub async fn clock_offset(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Option<ClockOffset> {
+    pub async fn clock_offset(&self, id: NodeId, address: &str, time_limit: ResponseTimeout) -> Option<ClockOffset> {
         if id == self.inner.service.node_id {
             return Some(ClockOffset::default());
         }
         let sent_at = Instant::now();
-        match self.inner.consensus.peers.ask(id, address, Call::Clock, patience).await {
+        match self.inner.consensus.peers.ask(id, address, Call::Clock, time_limit).await {
             Ok(Reply::Clock(other_ms)) => Some(ClockOffset::new(now_ms(), other_ms, sent_at.elapsed())),
             _ => None,
         }

@@ -44,7 +44,7 @@ impl Internal<Database> {
             "learners": status.learners,
             "is_joint": status.is_joint,
             "nodes": nodes.collect::<BTreeMap<_, _>>(),
-            "recovery": self.era().own().map(|recovery| recovery.to_string()),
+            "recovery": self.generation().own().map(|recovery| recovery.to_string()),
             "damage": corruption,
             "timings": format!("{:?}", self.inner.timings),
         })

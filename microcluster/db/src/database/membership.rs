@@ -94,7 +94,7 @@ impl Internal<Database> {
     }
 
     /// Sets whether this member leaves the lead to other voters if possible.
-    pub fn stand_back(&self, stands_back: bool) {
-        self.inner.consensus.stand_back(stands_back);
+    pub fn avoid_leadership(&self, avoids_leadership: bool) {
+        self.inner.consensus.avoid_leadership(avoids_leadership);
     }
 }

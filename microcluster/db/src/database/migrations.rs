@@ -226,7 +226,7 @@ impl Database {
 /// Applies and checks migrations.
 impl Internal<Database> {
     /// Whether the cluster's own tables have at least this version, such as [`Level::FLOOR`], on this replica.
-    /// Then all members know the calls and log entries that came with it. Cheap: the answer is kept once it is true,
+    /// Then all members know the calls and log entries that came with it. Cheap: the response is kept once it is true,
     /// and until then takes a read of a few rows.
     ///
     /// Code that applies log entries uses [`level`](crate::internal::level) instead, because the kept version may
@@ -314,8 +314,8 @@ fn pending(connection: &Connection, lists: &[(u64, Vec<SchemaUpdate>)]) -> rusql
     Ok(all.filter(|(_, is_applied)| !is_applied).map(|(update, _)| update.clone()).collect())
 }
 
-/// The updates as one script. It runs with the cluster's rights, because an application's update is as trusted as the
-/// daemon.
+/// The updates as one script. It runs with the cluster's permissions, because an application's update is as trusted as
+/// the daemon.
 fn script(upgrade: &Upgrade<'_>, updates: &[&str]) -> String {
     let mut script = guard(upgrade);
     script.extend(updates.iter().flat_map(|update| [*update, UPDATE_END]));

@@ -43,11 +43,11 @@ impl Internal<Database> {
     ///
     /// # Errors
     /// If the member does not respond, or a different server does.
-    pub async fn is_there(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Result<Pong, PingError> {
+    pub async fn ping(&self, id: NodeId, address: &str, time_limit: ResponseTimeout) -> Result<Pong, PingError> {
         if id == self.inner.service.node_id {
             return Ok(Pong { node_id: id, applied_index: *self.inner.shared.applied.borrow() });
         }
-        let error = match self.inner.consensus.peers.ask(id, address, Call::Ping, patience).await {
+        let error = match self.inner.consensus.peers.ask(id, address, Call::Ping, time_limit).await {
             Ok(Reply::Pong(pong)) => return Ok(pong),
             Ok(_) => {
                 let detail = format!("the member at {address} sent an unexpected response");
@@ -70,22 +70,22 @@ impl Internal<Database> {
     }
 
     /// Whether another member could lead, and its [lag](Database::lag). `None` if it does not say.
-    pub async fn lag_of(&self, id: NodeId, address: &str, patience: ResponseTimeout) -> Option<(bool, Option<Lag>)> {
+    pub async fn lag_of(&self, id: NodeId, address: &str, time_limit: ResponseTimeout) -> Option<(bool, Option<Lag>)> {
         if id == self.inner.service.node_id {
             return None;
         }
-        match self.inner.consensus.peers.ask(id, address, Call::Speed, patience).await {
+        match self.inner.consensus.peers.ask(id, address, Call::Speed, time_limit).await {
             Ok(Reply::Speed(report, speed)) => Some((report.is_fit, speed.lag)),
             _ => None,
         }
     }
 
     /// Keeps pinging a member, and returns when it stops responding.
-    pub async fn gone(&self, id: NodeId, address: &str, patience: ResponseTimeout) {
+    pub async fn gone(&self, id: NodeId, address: &str, time_limit: ResponseTimeout) {
         if id == self.inner.service.node_id {
             return std::future::pending().await;
         }
-        self.inner.consensus.peers.gone(id, address, patience).await;
+        self.inner.consensus.peers.gone(id, address, time_limit).await;
     }
 
     /// Whether a call to a member has been waiting for a response for at least `limit`.

@@ -39,7 +39,7 @@ impl Database {
     /// Returns a log index that covers every write and read that this member has served. A later read with
     /// [`Consistency::AtLeast`] and this index, on any member, sees a state that is at least as recent.
     pub fn seen_index(&self) -> u64 {
-        self.inner.forwarder.answered_index().max(*self.inner.shared.applied.borrow())
+        self.inner.forwarder.completed_index().max(*self.inner.shared.applied.borrow())
     }
 
     pub(crate) async fn reach(&self, consistency: Consistency) -> Result<(), Error> {

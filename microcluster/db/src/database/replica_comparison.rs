@@ -199,7 +199,7 @@ impl Database {
 
     /// A count that changes while a member applies the log up to `index`, or hashes its state.
     async fn progress_towards(&self, id: NodeId, peer: &Peer, index: u64) -> u64 {
-        let applied = self.internal().is_there(id, &peer.address, PATIENCE).await.map_or(0, |pong| pong.applied_index);
+        let applied = self.internal().ping(id, &peer.address, PATIENCE).await.map_or(0, |pong| pong.applied_index);
         let steps = match id == self.inner.service.node_id {
             true => self.internal().steps().list(),
             false => steps_of(&self.inner.consensus.peers, id, &peer.address).await,

@@ -22,7 +22,7 @@ use crate::support::internal_handle::Internal;
 use crate::support::progress::Step;
 use crate::support::tasks::{TaskLost, blocking, join_all};
 
-/// How long the outcome of a restore is looked for when its answer is lost.
+/// How long the outcome of a restore is looked for when its response is lost.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(120);
 const OUTCOME_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -176,7 +176,7 @@ impl Internal<Database> {
                 return Err(error.into());
             }
         };
-        // The answer comes from the leader, and the caller looks for the replaced state on this member.
+        // The response comes from the leader, and the caller looks for the replaced state on this member.
         if let Err(error) = self.applied(index, tokio::time::Instant::now() + OUTCOME_TIMEOUT).await {
             tracing::warn!(%error, "the restore is committed, but this member has not applied it yet");
         }

@@ -116,7 +116,7 @@ pub struct RequestId {
 pub(crate) struct Request {
     pub id: RequestId,
     /// All requests of this origin below this sequence have been answered, so members may drop their outcomes.
-    pub answered_below: u64,
+    pub completed_below: u64,
     /// The present time for `CURRENT_TIMESTAMP`, `date('now')` and similar functions, in milliseconds since 1970.
     pub time_ms: i64,
     /// Seeds `random()` and `randomblob()`, unless the body is [`Seeded`].
@@ -294,7 +294,7 @@ impl From<Failure> for Error {
                 Error::TooLarge { what: "the result", size: size as usize, limit: limit as usize }
             }
             Failure::TooManySteps { limit } => Error::TooManySteps { limit },
-            // No caller waits for this answer, because the origin has given up the request.
+            // No caller waits for this response, because the origin has given up the request.
             Failure::Stale => Error::Conflict { attempts: 1 },
             Failure::AccessChanged => Error::Busy { detail: "the caller's permissions keep changing" },
             Failure::Conflict => Error::Conflict { attempts: 1 },

@@ -50,7 +50,7 @@ impl AsInternal for Counter {}
 impl Internal<Counter> {
     /// Statements after which the counter is far ahead of all numbers that were given, also of those that are not in
     /// this database any more. None if its table is missing or empty.
-    pub fn jump_far(&self, tables: &Connection) -> rusqlite::Result<Vec<Statement>> {
+    pub fn skip_ahead(&self, tables: &Connection) -> rusqlite::Result<Vec<Statement>> {
         let newest = match tables.query_row(&self.newest, [], |row| row.get::<_, Option<i64>>(0)) {
             Ok(newest) => newest,
             Err(rusqlite::Error::QueryReturnedNoRows | rusqlite::Error::SqlInputError { .. }) => None,

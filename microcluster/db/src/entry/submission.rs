@@ -25,13 +25,14 @@ impl Submission {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) enum Retired {}
 
-/// Why a request was not sequenced, or got no answer. Only after [`SubmitError::Lost`], the request may be in the log.
+/// Why a request was not sequenced, or got no response. Only after [`SubmitError::Lost`], the request may be in the
+/// log.
 #[derive(Debug, Clone, PartialEq, thiserror::Error, Serialize, Deserialize)]
 pub enum SubmitError {
     /// Another member leads.
     #[error("this member is not the leader")]
     NotLeader { leader: Option<(NodeId, Peer)> },
-    /// A majority of the voters does not answer.
+    /// A majority of the voters does not respond.
     #[error("the leader cannot reach a majority of the voters")]
     NoQuorum,
     /// The transaction's lease has expired.

@@ -32,7 +32,7 @@ pub(super) const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(2),
 
 /// A request to the writer thread.
 pub(super) enum Request {
-    /// Makes the change with this ticket durable, and then answers.
+    /// Makes the change with this ticket durable, and then responds.
     Change(Change, u64, Done),
     /// Ends the thread after all earlier requests.
     Close,
@@ -240,7 +240,7 @@ impl Writer {
                 Err(reason) => Err(LogError::Stopped(Arc::clone(reason))),
             });
         }
-        // After the answers, so that no caller waits for the removal.
+        // After the responses, so that no caller waits for the removal.
         let Ok(obsolete) = result else { return };
         self.obsolete.extend(obsolete);
         if !self.obsolete.is_empty() {

@@ -2,8 +2,8 @@
 //!
 //! Each voter probes the other voters, and a learner probes the leader. The response to a voter's probe is a
 //! [`LinkReport`], so a voter also learns who cannot connect to it, and the leader learns who would make a good leader.
-//! The probes measure the round-trip times for [`Timeouts`](super::adaptive_timeouts::Timeouts), and keep open the connections
-//! that an election needs.
+//! The probes measure the round-trip times for [`Timeouts`](super::adaptive_timeouts::Timeouts), and keep open the
+//! connections that an election needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -82,7 +82,7 @@ impl Consensus {
         LinkReport {
             unreachable: self.connectivity.unreachable(),
             quorum_round_trip: quorum_round_trip.filter(|_| status.voters.contains(&self.node_id)),
-            is_fit: is_sound && !self.elections.stands_back(),
+            is_fit: is_sound && !self.elections.avoids_leadership(),
             term: status.term,
             leader: status.leader,
         }
@@ -110,14 +110,14 @@ impl Consensus {
 
     /// Probes one peer, and returns its response time if it is reachable.
     pub(super) async fn probe(&self, id: NodeId, address: &str) -> Option<Duration> {
-        let (started, patience) = (Instant::now(), self.timings.election.1);
+        let (started, time_limit) = (Instant::now(), self.timings.election.1);
         let call = self.peers.call(id, address, Call::Speed);
-        let reply = tokio::time::timeout(self.peers.extend(id, patience), call).await;
+        let reply = tokio::time::timeout(self.peers.extend(id, time_limit), call).await;
         let probed = match reply {
             Ok(Ok(Reply::Speed(report, speed))) => Some(Probed::Reachable(Some((report, speed)))),
             Ok(Ok(_)) => Some(Probed::Reachable(None)),
             // The peer responds to other calls, behind which the probe is queued.
-            Err(_) | Ok(Err(CallError::Full { .. })) if !self.peers.is_unresponsive(id, address, patience) => None,
+            Err(_) | Ok(Err(CallError::Full { .. })) if !self.peers.is_unresponsive(id, address, time_limit) => None,
             _ => Some(Probed::Unreachable),
         };
         let is_reachable = {

@@ -67,7 +67,7 @@ pub(crate) struct Elections {
     /// How much later the lease of another voter may end: that voter may have got one heartbeat more.
     margin: Duration,
     /// Whether this member waits for an upgrade, and leaves the lead to other members if possible.
-    stands_back: AtomicBool,
+    avoids_leadership: AtomicBool,
     vote: Mutex<OwnVote>,
     pub floor: VersionFloor,
 }
@@ -80,7 +80,7 @@ impl Elections {
         let (vote, since) = (Role::of(&raft).vote, Instant::now());
         let vote = Mutex::new(OwnVote { vote, since, candidacy: None, grants: 0, vote_time_max: Duration::ZERO });
         let (pre_vote_timeout, margin) = (timings.election.0, timings.heartbeat / 2);
-        let stands_back = AtomicBool::new(false);
+        let avoids_leadership = AtomicBool::new(false);
         Elections {
             node_id,
             raft,
@@ -92,19 +92,19 @@ impl Elections {
             pre_vote_timeout,
             vote_lease: timings.election.1,
             margin,
-            stands_back,
+            avoids_leadership,
             vote,
             floor,
         }
     }
 
     /// Sets whether this member leaves the lead to other members if possible.
-    pub fn stand_back(&self, stands_back: bool) {
-        self.stands_back.store(stands_back, Ordering::Relaxed);
+    pub fn avoid_leadership(&self, avoids_leadership: bool) {
+        self.avoids_leadership.store(avoids_leadership, Ordering::Relaxed);
     }
 
-    pub fn stands_back(&self) -> bool {
-        self.stands_back.load(Ordering::Relaxed) || self.shared.has_shortage() || self.shared.damage.is_known()
+    pub fn avoids_leadership(&self) -> bool {
+        self.avoids_leadership.load(Ordering::Relaxed) || self.shared.has_shortage() || self.shared.damage.is_known()
     }
 
     /// Starts an election whenever there is no leader, until Raft shuts down.
@@ -143,7 +143,7 @@ impl Elections {
         let Some((position, last)) = position.zip(self.leadership.contact.last()).filter(|_| follows) else { return };
         let first_turn = last + self.timeouts.leader_lease() + self.margin;
         // Connectivity does not count here: a member that has just restarted looks poorly connected for a second.
-        let turn = first_turn + self.timeouts.election_turn() * position + self.delay_if(self.stands_back());
+        let turn = first_turn + self.timeouts.election_turn() * position + self.delay_if(self.avoids_leadership());
         tokio::select! {
             biased;
             // Another member is a candidate.
@@ -255,8 +255,8 @@ impl Elections {
         let others = membership.nodes().filter(|(id, _)| **id != self.node_id && possible.contains(id));
         let mut responses: FuturesUnordered<_> = others
             .map(|(&id, peer)| {
-                let (patience, address) = (self.peers.extend(id, self.pre_vote_timeout), peer.address.clone());
-                async move { (id, timeout(patience, self.peers.call(id, &address, Call::PreVote(last))).await) }
+                let (time_limit, address) = (self.peers.extend(id, self.pre_vote_timeout), peer.address.clone());
+                async move { (id, timeout(time_limit, self.peers.call(id, &address, Call::PreVote(last))).await) }
             })
             .collect();
         let is_majority = |of: &BTreeSet<NodeId>| is_majority(membership.get_joint_config(), of);
@@ -282,7 +282,7 @@ impl Elections {
             let due = pause.map_or_else(
                 || self.lease_ends(),
                 |pause| {
-                    let is_poor = self.stands_back()
+                    let is_poor = self.avoids_leadership()
                         || self.leadership.is_poorly_connected.load(Ordering::Relaxed)
                         || Role::of(&self.raft).state == ServerState::Learner;
                     let ended = self.lease_ends() + self.min_wait() + self.delay_if(is_poor);

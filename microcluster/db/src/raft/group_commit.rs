@@ -49,7 +49,7 @@ impl GroupCommit {
         self.expected > 1
     }
 
-    /// The last batch was answered. `expected` requests should come: those waiting, and one for each answer.
+    /// The last batch was answered. `expected` requests should come: those waiting, and one for each response.
     pub fn done(&mut self, expected: usize, at: Instant) {
         (self.expected, self.done) = (expected, at);
     }

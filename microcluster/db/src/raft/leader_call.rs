@@ -17,7 +17,7 @@ pub trait LeaderCall {
     type Leader;
     /// What the caller gets, be it a result or an error that no other attempt would change.
     type Response;
-    /// Why an attempt brought no answer.
+    /// Why an attempt brought no response.
     type Error;
 
     /// Pause between two attempts. News of the leadership end it.
@@ -49,7 +49,7 @@ pub trait LeaderCall {
 /// How an attempt ended.
 #[allow(missing_docs)]
 pub enum Attempt<T, E> {
-    /// The leader has answered.
+    /// The leader has responded.
     Answered(T),
     /// The leader has not done it.
     NotDone(E),
@@ -57,7 +57,7 @@ pub enum Attempt<T, E> {
     MaybeDone { error: E, deadline: Instant },
 }
 
-/// Why no leader has answered.
+/// Why no leader has responded.
 #[allow(missing_docs)]
 pub enum NoResponse<E> {
     /// The time was over. `error` is of the last attempt; `None` if no leader was known.
@@ -66,7 +66,7 @@ pub enum NoResponse<E> {
     ShutDown { maybe_done: bool },
 }
 
-/// Makes the call at one leader after the other, until one has answered or the deadline has passed.
+/// Makes the call at one leader after the other, until one has responded or the deadline has passed.
 pub async fn call_leader<C: LeaderCall>(
     mut call: C,
     mut status: watch::Receiver<Status>,

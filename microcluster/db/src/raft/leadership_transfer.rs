@@ -154,8 +154,8 @@ impl Consensus {
             let mut followers = now.replication.iter().flatten();
             followers.any(|(id, matched)| voters.contains(id) && matched.map(|log_id| log_id.index) >= last)
         });
-        let patience = voters.iter().map(|id| self.peers.extend(*id, self.timings.election.1)).max();
-        matches!(timeout(patience.unwrap_or_default(), has_log).await, Ok(Ok(_)))
+        let time_limit = voters.iter().map(|id| self.peers.extend(*id, self.timings.election.1)).max();
+        matches!(timeout(time_limit.unwrap_or_default(), has_log).await, Ok(Ok(_)))
     }
 
     /// The response times of the voters that respond before they would start an election of their own.

@@ -273,8 +273,8 @@ impl Consensus {
     }
 
     /// Sets whether this member prefers other voters to become the leader.
-    pub fn stand_back(&self, stands_back: bool) {
-        self.elections.stand_back(stands_back);
+    pub fn avoid_leadership(&self, avoids_leadership: bool) {
+        self.elections.avoid_leadership(avoids_leadership);
     }
 
     /// The names of the running members that have a lower version floor.

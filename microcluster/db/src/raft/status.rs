@@ -74,7 +74,7 @@ impl Status {
 
     /// The status in openraft's metrics, with two corrections:
     ///
-    /// - A member has no quorum after `quorum_timeout` without an answer from a majority or a message from its leader.
+    /// - A member has no quorum after `quorum_timeout` without a response from a majority or a message from its leader.
     ///   A learner's openraft names the same leader for ever.
     /// - A later leader that has sent a message leads, even if Raft's task does not know it yet because it waits for
     ///   the disk.
@@ -142,7 +142,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The shortest time between two checks.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
-/// When to check the quorum again. Its loss causes no notification, but cannot come before the last answer or the
+/// When to check the quorum again. Its loss causes no notification, but cannot come before the last response or the
 /// leader's last message is older than `quorum_timeout`.
 fn next_check(
     status: &Status,
@@ -178,7 +178,7 @@ pub(crate) async fn watch_metrics(
             (now, after)
         };
         let stopped = now.is_shut_down();
-        // A new leader takes writes from the first answer of a majority, which only `metrics` shows.
+        // A new leader takes writes from the first response of a majority, which only `metrics` shows.
         let awaits_quorum = now.is_leader() && !now.has_quorum;
         status.send_if_modified(|before| {
             let tell = (before.state, before.term, before.leader, before.has_quorum)

@@ -56,8 +56,8 @@ impl VersionFloor {
         let ask = |(&id, peer): (&NodeId, &Peer)| {
             let Peer { name, address } = peer.clone();
             async move {
-                let patience = peers.extend(id, RESPONSE_TIMEOUT);
-                (id, name, timeout(patience, peers.call(id, &address, Call::VersionFloor)).await)
+                let time_limit = peers.extend(id, RESPONSE_TIMEOUT);
+                (id, name, timeout(time_limit, peers.call(id, &address, Call::VersionFloor)).await)
             }
         };
         let calls: Vec<_> = membership.nodes().filter(|(id, _)| *id != node_id).map(ask).collect();

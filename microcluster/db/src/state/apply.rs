@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use openraft::EntryPayload;
 use rusqlite::Connection;
 
-use super::execution::determinism::mend_checks;
+use super::execution::determinism::repair_checks;
 use super::execution::executor::Executor;
 use super::execution::replay::Rules;
 use super::execution::written_tables::Written;
@@ -184,21 +184,21 @@ impl Applier {
     }
 
     fn try_apply(&mut self, entries: &[Entry]) -> Result<Vec<CompletedWrite>, ApplyError> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         let mut rest = entries;
         if let Some(committed) = self.commit_pending(entries.first())? {
-            (answers, rest) = (committed, &entries[1..]);
+            (responses, rest) = (committed, &entries[1..]);
         }
         if !rest.is_empty() {
-            answers.extend(without_depth_limit(|| self.run_entries(rest))?);
+            responses.extend(without_depth_limit(|| self.run_entries(rest))?);
         }
         debug_assert!(!self.executor.is_in_transaction(), "no outcome is reported before its commit");
         debug_assert!(
             entries.last().is_none_or(|last| self.position.last_applied == Some(last.log_id)),
             "the state is at the last of the applied entries"
         );
-        debug_assert!(answers.is_sorted_by_key(|(_, index, _)| *index), "outcomes are in the order of the log");
-        Ok(answers)
+        debug_assert!(responses.is_sorted_by_key(|(_, index, _)| *index), "outcomes are in the order of the log");
+        Ok(responses)
     }
 
     fn run_entries(&mut self, entries: &[Entry]) -> Result<Vec<CompletedWrite>, ApplyError> {
@@ -207,7 +207,7 @@ impl Applier {
         if self.deferred_keys != DeferredKeys::AtCommit && !decoded.iter().any(|decoded| decoded.start().is_isolated())
         {
             match catch_panic(|| self.apply_together(&decoded)) {
-                Ok(Some(answers)) => return Ok(answers),
+                Ok(Some(responses)) => return Ok(responses),
                 // The second run has all savepoints, so there is no third.
                 Ok(None) if self.savepoints.needs_rerun() => {
                     self.roll_back()?;
@@ -223,7 +223,7 @@ impl Applier {
                 }
             }
         }
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for decoded in &decoded {
             let mut place = decoded.start();
             // After a crash in between, the entry is applied again, and the sessions know which of its requests were
@@ -233,19 +233,19 @@ impl Applier {
                     self.reopen()?;
                 }
                 let outcome = self.apply_alone(request, place)?;
-                answers.push(place.pass(request, outcome));
+                responses.push(place.pass(request, outcome));
                 if self.needs_reopening {
                     self.reopen()?;
                 }
             }
             self.advance(decoded.entry)?;
         }
-        Ok(answers)
+        Ok(responses)
     }
 
     /// Applies all entries in one transaction. `None` if a request needs a transaction of its own.
     fn apply_together(&mut self, decoded: &[Decoded<'_>]) -> Result<Option<Vec<CompletedWrite>>, ApplyError> {
-        let mut answers = Vec::with_capacity(decoded.len());
+        let mut responses = Vec::with_capacity(decoded.len());
         self.savepoints.begin_transaction();
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
         for decoded in decoded {
@@ -255,11 +255,11 @@ impl Applier {
                 if !self.may_continue()? {
                     return Ok(None);
                 }
-                answers.push(place.pass(request, outcome));
+                responses.push(place.pass(request, outcome));
             }
         }
         debug_assert!(
-            answers.len() == decoded.iter().map(|decoded| decoded.requests.len()).sum::<usize>(),
+            responses.len() == decoded.iter().map(|decoded| decoded.requests.len()).sum::<usize>(),
             "each request has one outcome"
         );
         self.sessions.save(&self.executor)?;
@@ -267,7 +267,7 @@ impl Applier {
         write_position(&self.executor, &self.position, &position)?;
         self.executor.commit()?;
         self.position = position;
-        Ok(Some(answers))
+        Ok(Some(responses))
     }
 
     /// Whether the last request has the outcome that it would have in a transaction of its own, and another may follow.
@@ -374,7 +374,7 @@ impl Applier {
             self.deferred_keys = DeferredKeys::of(self.executor.engine())?;
             // An upgrade of the cluster changes the schema, too.
             self.needs_reopening = !self.executor.set_rules(Rules::of(self.executor.engine())?)?;
-            if self.needs_reopening && mend_checks(self.executor.engine())? {
+            if self.needs_reopening && repair_checks(self.executor.engine())? {
                 self.executor.make_all_reload_schema()?;
             }
         }

@@ -27,7 +27,7 @@ use openraft::EntryPayload;
 use rusqlite::{Connection, OptionalExtension};
 
 use super::apply::{Applier, ApplyError, is_sound, read_position};
-use super::execution::executor::{cut, is_of_machine};
+use super::execution::executor::{cut, is_local_fault};
 use super::operation::attempt;
 use super::outcomes::deduplication::Deduplication;
 use super::reads::reader_pool::open_read_only;
@@ -103,7 +103,7 @@ pub(crate) fn apply(
     }
     match attempt(|| make_state(applier, present, file, entry, &request, restore_parameters)) {
         // All members have the same file, so this is the same on each.
-        Err(ApplyError::Sqlite(error)) if !is_of_machine(&error) => {
+        Err(ApplyError::Sqlite(error)) if !is_local_fault(&error) => {
             if is_corruption(&error) && !is_sound(&state_file::connect(file)?)? {
                 return Err(ApplyError::LacksFile { index: entry.log_id.index });
             }

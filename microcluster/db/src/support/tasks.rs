@@ -60,7 +60,7 @@ impl Tasks {
         Tasks(Arc::new(Group { purpose, tracker: TaskTracker::new(), stop, abort }))
     }
 
-    /// Starts a task. If it panics, the panic is logged and the other tasks go on.
+    /// Starts a task. If it panics, the panic is logged and the other tasks continue.
     pub fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
         drop(self.run(name, Box::pin(future)));
     }

@@ -87,9 +87,9 @@ fn a_named_successor_takes_over_unless_it_is_unfit() {
     virtual_time::run(async || {
         let (cluster, links) = with_far_member(3, 3, 120).await;
         let leader = cluster.db(cluster.leader().await);
-        cluster.db(3).internal().stand_back(true);
+        cluster.db(3).internal().avoid_leadership(true);
         assert_eq!(leader.internal().check_successor(3).await, Err(Unfit::Impaired));
-        cluster.db(3).internal().stand_back(false);
+        cluster.db(3).internal().avoid_leadership(false);
         links.block(Blocked::Connections([(3, 1), (3, 2)].into()));
         until("it has no majority", async || leader.internal().check_successor(3).await == Err(Unfit::NoMajority))
             .await;

@@ -185,7 +185,7 @@ fn insertion(sequence: u64, value: Value) -> Submission {
     let statement = Statement { sql: "INSERT INTO t VALUES (?1)".to_owned(), parameters: vec![value] };
     let request = Request {
         id: RequestId { origin: 7, sequence },
-        answered_below: 1,
+        completed_below: 1,
         time_ms: 0,
         seed: 0,
         only_in_term: None,
@@ -289,7 +289,7 @@ fn a_large_write_on_a_slow_network_delays_nothing_else() {
             let (db, other) = (cluster.db(id), cluster.db((leader + 1) % 3 + 1));
             let text = "x".repeat(3 << 19);
             let large = db.execute("INSERT INTO t VALUES (?1)", [text]);
-            // A question for the leader gets an answer meanwhile.
+            // A question for the leader gets a response meanwhile.
             let (written, read) = tokio::join!(
                 large,
                 other.query_row(Consistency::Linearizable, "SELECT 1", (), |row| row.get::<_, i64>(0))

@@ -10,8 +10,8 @@ use crate::support::errors::chain;
 use crate::tests::virtual_time;
 use crate::{Consistency, Error, PingError, Verdict};
 
-/// The answer of a call that ends with the request timeout of these tests. Leaves time for a pause of the machine.
-async fn answered<T>(call: impl Future<Output = T>) -> T {
+/// The response of a call that ends with the request timeout of these tests. Leaves time for a pause of the machine.
+async fn responded<T>(call: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(6 + 14), call).await.expect("an answer in time")
 }
 
@@ -42,7 +42,7 @@ fn another_node_at_an_address_is_told_from_no_node() {
         let mut cluster = Cluster::new(3).await;
         let db = cluster.db(1);
         let timeout = crate::ResponseTimeout { silence: Duration::from_secs(5), least: Duration::from_secs(5) };
-        let ping = async |id, at| db.internal().is_there(id, &harness::address(at), timeout).await;
+        let ping = async |id, at| db.internal().ping(id, &harness::address(at), timeout).await;
         assert_eq!(ping(2, 2).await.unwrap().node_id, 2);
         let error = ping(9, 2).await.unwrap_err();
         assert!(
@@ -138,11 +138,11 @@ fn without_a_quorum_writes_fail_and_local_reads_go_on() {
         cluster.isolate(leader);
         let db = cluster.db(leader);
         // The leader reports the lost quorum after a moment.
-        let error = answered(db.execute("INSERT INTO t VALUES (2)", ())).await.unwrap_err();
+        let error = responded(db.execute("INSERT INTO t VALUES (2)", ())).await.unwrap_err();
         assert!(matches!(error, Error::OutcomeUnknown { .. } | Error::NoQuorum { .. }), "{error:?}");
-        let error = answered(db.execute("INSERT INTO t VALUES (3)", ())).await.unwrap_err();
+        let error = responded(db.execute("INSERT INTO t VALUES (3)", ())).await.unwrap_err();
         assert!(matches!(error, Error::NoQuorum { .. }), "{error:?}");
-        let error = answered(db.linearize()).await.unwrap_err();
+        let error = responded(db.linearize()).await.unwrap_err();
         assert!(matches!(error, Error::NoQuorum { .. }), "{error:?}");
         let rows = cluster
             .db(leader)
@@ -158,10 +158,10 @@ fn without_a_quorum_writes_fail_and_local_reads_go_on() {
         let db = cluster.db(cluster.leader().await);
         (1..=3).for_each(|id| cluster.isolate(id));
         let (write, read, transaction, verification) = tokio::join!(
-            answered(db.execute("INSERT INTO t VALUES (5)", ())),
-            answered(db.linearize()),
-            answered(db.local_transaction(|tx| tx.execute("INSERT INTO t VALUES (6)", ()))),
-            answered(db.verify()),
+            responded(db.execute("INSERT INTO t VALUES (5)", ())),
+            responded(db.linearize()),
+            responded(db.local_transaction(|tx| tx.execute("INSERT INTO t VALUES (6)", ()))),
+            responded(db.verify()),
         );
         let errors =
             [write.map(drop), read.map(drop), transaction.map(drop), verification.map(drop)].map(Result::unwrap_err);

@@ -143,7 +143,7 @@ fn heartbeats_renew_the_quorum_while_a_large_entry_is_in_flight() {
     });
 }
 
-/// The sequencer asks Raft's own loop where its term begins. The answer has to include all earlier proposals.
+/// The sequencer asks Raft's own loop where its term begins. The response has to include all earlier proposals.
 #[test]
 fn with_raft_state_runs_behind_earlier_writes() {
     virtual_time::run(async || {

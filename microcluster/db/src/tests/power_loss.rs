@@ -219,8 +219,8 @@ impl Round {
                 }
                 18 => {
                     self.purge(open, tally).await?;
-                    // Segments are removed after the answer. The next change waits for that, so that a seed always does
-                    // the same.
+                    // Segments are removed after the response. The next change waits for that, so that a seed always
+                    // does the same.
                     self.append(open).await?;
                 }
                 _ if self.rng.random_bool(0.5) => {

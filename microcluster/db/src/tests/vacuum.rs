@@ -64,7 +64,7 @@ async fn a_member_without_room_takes_deletions_alone() {
     until("the member takes writes again", || async { db.execute("UPDATE t SET a = 4", ()).await.is_ok() }).await;
 }
 
-/// The others go on, and the member catches up.
+/// The others continue, and the member catches up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_follower_without_any_room_waits() {

@@ -8,7 +8,7 @@ use crate::sql::Verb;
 use crate::state::DiskSpace;
 
 /// Whether the request may use the reserve: it is the cluster's own, such as the removal of a member, or it only
-/// deletes, and the log has room for that.
+/// deletes, and the log has space for that.
 pub(super) fn may_use_reserve(scope: Scope, body: &Body, space: DiskSpace) -> bool {
     let only_deletes = || match body.sql() {
         Body::Mark | Body::Rejected(_) => true,

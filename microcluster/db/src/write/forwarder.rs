@@ -109,7 +109,7 @@ impl Forwarder {
         if let Some(reason) = self.shared.disk.lost_file().filter(|_| scope == Scope::User) {
             return Err(Error::Damaged { message: reason });
         }
-        // Whether the log has room is for the leader to say.
+        // Whether the log has space is for the leader to say.
         if !self.shared.space.borrow().accepts_writes() && !may_use_reserve(scope, body, DiskSpace::Reserve) {
             return Err(Error::NoRoom { message: NO_SPACE.to_owned() });
         }
@@ -197,13 +197,13 @@ impl Forwarder {
         let mut locking = Locking { call, patience };
         let (_, reply) = self.ask_leader(&mut locking, Instant::now() + self.timeout).await?;
         let LockReply::Committed(committed) = reply else { return Err(forward_to_leader::wrong_reply()) };
-        self.numbers.note_answered(committed.index);
+        self.numbers.note_completed(committed.index);
         Ok((committed.outcomes, matches!(locking.call, LockCall::Flush(_)).then_some(committed.index)))
     }
 
-    /// The highest log index of a request that this member has answered.
-    pub fn answered_index(&self) -> u64 {
-        self.numbers.answered_index()
+    /// The highest log index of a request that this member has responded.
+    pub fn completed_index(&self) -> u64 {
+        self.numbers.completed_index()
     }
 
     /// The log index that a linearizable read must have seen, confirmed by a quorum after this call began.
@@ -211,7 +211,7 @@ impl Forwarder {
         loop {
             self.compared().await?;
             let index = self.ask_leader(&mut ReadingIndex, Instant::now() + self.timeout).await?;
-            // The answer may come from a leader whose log has not been compared yet.
+            // The response may come from a leader whose log has not been compared yet.
             if self.is_compared() {
                 return Ok(index);
             }

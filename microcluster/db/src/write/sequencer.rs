@@ -60,18 +60,18 @@ impl Sequencer {
 
     /// Queues a plain write and waits until this member has applied it.
     pub async fn submit(&self, submission: Submission, terms: Terms) -> Result<WriteResponse, SubmitError> {
-        let (answer, response) = ResponseSender::channel();
-        self.enqueue(submission, terms, answer);
+        let (reply, response) = ResponseSender::channel();
+        self.enqueue(submission, terms, reply);
         response.await.unwrap_or(Err(SubmitError::Lost))
     }
 
-    /// Queues a plain write, or rejects it through `answer`.
-    pub(super) fn enqueue(&self, submission: Submission, terms: Terms, answer: ResponseSender) {
+    /// Queues a plain write, or rejects it through `reply`.
+    pub(super) fn enqueue(&self, submission: Submission, terms: Terms, reply: ResponseSender) {
         match self.admit(&submission.request) {
-            Ok(permit) => self.queue.push_write(Write::new(submission, terms, answer, permit), || {
+            Ok(permit) => self.queue.push_write(Write::new(submission, terms, reply, permit), || {
                 (self.consensus.term(), self.shared.clock.now_ms())
             }),
-            Err(error) => answer.send(Err(error)),
+            Err(error) => reply.send(Err(error)),
         }
     }
 

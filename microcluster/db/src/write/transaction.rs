@@ -290,11 +290,11 @@ impl Transactions {
     /// Waits until this member has applied the writes that it has acknowledged: a follower learns of a commit a moment
     /// after the response. After a timeout, this waits again only once another entry has been applied.
     async fn see_own_writes(&self) {
-        let answered = self.forwarder.answered_index();
+        let responded = self.forwarder.completed_index();
         let applied = *self.shared.applied.borrow();
         let is_stuck = applied == self.stuck_at.load(Ordering::Relaxed);
         if !is_stuck
-            && !self.has_applied(answered, self.forwarder.extend(OWN_WRITES_TIMEOUT)).await
+            && !self.has_applied(responded, self.forwarder.extend(OWN_WRITES_TIMEOUT)).await
             && *self.shared.applied.borrow() == applied
         {
             self.stuck_at.store(applied, Ordering::Relaxed);

@@ -46,7 +46,7 @@ impl Checker<'_> {
         if functions::is_for_admission(name) && !is_for_admission {
             return Err(expression.error(format!("'{name}' is only available in admission rules")));
         }
-        resolve(expression, (name, receiver.is_some()), nodes, if is_for_admission { no_overload } else { refusal })
+        resolve(expression, (name, receiver.is_some()), nodes, if is_for_admission { no_overload } else { rejection })
     }
 }
 
@@ -55,7 +55,7 @@ fn resolve(
     expression: &Expression,
     (name, method): (&str, bool),
     arguments: Vec<Node>,
-    refusal: fn(&str, bool, &[Type]) -> String,
+    rejection: fn(&str, bool, &[Type]) -> String,
 ) -> Result<Node, CompileError> {
     let types: Vec<_> = arguments.iter().map(|argument| argument.result.clone()).collect();
     let fitting = functions::named(name, method)
@@ -63,7 +63,7 @@ fn resolve(
         .collect::<Vec<_>>();
     let results = fitting.iter().map(|(_, result)| Some(result.clone()));
     let Some(result) = results.reduce(|one, other| one?.join(&other?)) else {
-        return Err(expression.error(refusal(name, method, &types)));
+        return Err(expression.error(rejection(name, method, &types)));
     };
     let mut result = result.unwrap_or(Type::any());
     if let Some(size) = result_size(name, &arguments) {
@@ -81,7 +81,7 @@ fn resolve(
     if early { run_early(expression, name, node) } else { Ok(node) }
 }
 
-fn refusal(name: &str, method: bool, types: &[Type]) -> String {
+fn rejection(name: &str, method: bool, types: &[Type]) -> String {
     if functions::named(name, method).next().is_none() {
         return format!("unknown {} '{name}'", if method { "method" } else { "function" });
     }
@@ -98,7 +98,7 @@ fn refusal(name: &str, method: bool, types: &[Type]) -> String {
 /// The same in the words of Kubernetes, which programs look for in the status of a policy.
 fn no_overload(name: &str, method: bool, types: &[Type]) -> String {
     if functions::named(name, method).next().is_none() {
-        return refusal(name, method, types);
+        return rejection(name, method, types);
     }
     let is_operator = types.len() == 2 && !name.starts_with(char::is_alphabetic);
     let name = if is_operator { format!("_{name}_") } else { name.to_owned() };

@@ -33,7 +33,7 @@ pub(super) const ADMISSION: &[Row] = &[
     }),
     ("(dyn).allowed() -> bool", Fixed, |a| a.bool(0).map(Value::Bool)),
     ("(dyn).reason() -> string", Fixed, |a| a.bool(0).map(|_| Value::text(""))),
-    // A caller that cannot answer ends the run itself.
+    // A caller that cannot respond ends the run itself.
     ("(dyn).errored() -> bool", Fixed, |a| a.bool(0).map(|_| Value::Bool(false))),
     ("(dyn).error() -> string", Fixed, |a| a.bool(0).map(|_| Value::text(""))),
 ];

@@ -84,7 +84,7 @@ fn takes_any_text() {
 
 #[test]
 fn takes_any_order_of_tokens() {
-    check(2000, prop::collection::vec(prop::sample::select(&PIECES[..]), 0..16), |pieces| run(&pieces.concat()));
+    check(2000, prop::collection::vec(prop::sample::select(&PIECES[..]), 0..16), |chunks| run(&chunks.concat()));
 }
 
 #[test]

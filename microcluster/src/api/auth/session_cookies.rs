@@ -10,7 +10,7 @@ const SESSION_COOKIE: &str = "__Host-microcluster";
 /// Browsers drop a cookie that has more than 4,096 bytes with its name.
 pub(crate) const COOKIE_BYTES_MAX: usize = 4000;
 
-/// The answer with a cookie, which the browser keeps for that time.
+/// The response with a cookie, which the browser keeps for that time.
 pub(crate) fn with_cookie(mut response: Response, secret: &str, seconds: u64) -> Response {
     let cookie = format!("{SESSION_COOKIE}={secret}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Strict");
     // The characters of a secret or a token, and these attributes are always valid in a header.

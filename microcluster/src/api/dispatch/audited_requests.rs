@@ -38,7 +38,7 @@ pub(crate) struct Audited {
 #[derive(Debug, Serialize)]
 struct Line {
     time: Timestamp,
-    /// The id that the answer has in `x-request-id`.
+    /// The id that the response has in `x-request-id`.
     request: String,
     /// The member that the client has asked.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -25,7 +25,7 @@ impl Meter {
         Meter { metrics: metrics.clone(), route: route.to_owned(), known: Mutex::default() }
     }
 
-    /// Notes an answer whose headers are ready.
+    /// Notes a response whose headers are ready.
     pub fn note(&self, method: &Method, status: StatusCode, begun: Instant) {
         let (method, code) = (name(method), status.as_u16());
         let mut known = self.known.lock();

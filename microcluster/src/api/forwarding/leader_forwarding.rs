@@ -45,9 +45,9 @@ const ACTION_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 const CALLER_WITH_TOKEN_BYTES_MAX: usize = 24 << 10;
 /// Most retries after a leader was lost while it had the request.
 const UNKNOWN_MAX: u32 = 2;
-/// How long a former leader may take to answer that it does not lead.
+/// How long a former leader may take to response that it does not lead.
 const GRACE: Duration = Duration::from_secs(1);
-/// When a former leader that does not answer counts as lost.
+/// When a former leader that does not respond counts as lost.
 const LOST: db::ResponseTimeout =
     db::ResponseTimeout { silence: Duration::from_millis(300), least: Duration::from_millis(100) };
 /// How often a removal is sent again after a leader has given it back, and the pause before each time.
@@ -58,7 +58,7 @@ const REMOVAL_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) enum Outcome {
     /// This member has to run the request.
     Here(Request),
-    /// Another member has answered.
+    /// Another member has responded.
     Answered(Response),
 }
 
@@ -95,7 +95,7 @@ pub(crate) async fn follow_leader(node: &Node, mut request: Request) -> Result<O
     to_any_leader(node, request).await
 }
 
-/// Forwards the request to the first leader that answers.
+/// Forwards the request to the first leader that responds.
 async fn to_any_leader(node: &Node, request: Request) -> Result<Outcome, Error> {
     let removes_this = removed_by(request.method(), request.uri()).is_some_and(|name| name == node.name);
     let maybe_begun = request.extensions().get::<MaybeBegun>().is_some();
@@ -265,14 +265,14 @@ impl Forwarded<'_> {
         };
         node.reached("passing on");
         let sent = async {
-            let answer = send(&client, request, timeout).await;
+            let reply = send(&client, request, timeout).await;
             node.reached("passed on");
-            answer
+            reply
         };
-        // The lost leader may have used up the time, so the wait for the next one begins anew.
+        // The lost leader may have used up the time, so the wait for the next one begins again.
         let maybe_done = |error| Attempt::MaybeDone { error, deadline: Instant::now() + LEADER_WAIT };
         tokio::select! {
-            answer = sent => match answer {
+            reply = sent => match reply {
                 Ok(response) => Attempt::Answered(response),
                 Err(e) if e.outcome_unknown() => maybe_done(e.into()),
                 Err(e) => Attempt::NotDone(e.into()),
@@ -302,7 +302,7 @@ async fn wait_until(node: &Node, deadline: Instant, condition: impl Fn(&Status) 
     tokio::time::timeout_at(deadline, wait).await.ok()?.ok()
 }
 
-/// Forwards a request to another member and returns its answer.
+/// Forwards a request to another member and returns its response.
 pub(crate) async fn pass_on(client: &Client, request: Request) -> Result<Response, Error> {
     let (head, body, timeout) = buffered(request).await?;
     Ok(send(client, http::Request::from_parts(head, body), timeout).await?)
@@ -313,7 +313,7 @@ async fn buffered(request: Request) -> Result<(Parts, Bytes, Duration), Error> {
     let (mut head, body) = request.into_parts();
     let context = RequestContext::of(&head.extensions)?;
     let (body, timeout) = (body_limits::read(context, body).await?, context.forward_timeout);
-    // The client sets the length anew.
+    // The client sets the length again.
     head.headers.remove(CONTENT_LENGTH);
     Ok((head, body, timeout))
 }
@@ -325,8 +325,8 @@ async fn send(
 ) -> Result<Response, microcluster_client::Error> {
     keep_end_to_end(request.headers_mut());
     mark(&mut request);
-    let answer = client.timeout(timeout).forward(request).await?;
-    let mut response = answer.map(Body::new);
+    let reply = client.timeout(timeout).forward(request).await?;
+    let mut response = reply.map(Body::new);
     keep_end_to_end(response.headers_mut());
     Ok(response)
 }

@@ -180,7 +180,7 @@ where
             tracing::debug!(error = %e, "proxied connection closed unexpectedly");
         }
     });
-    // All headers stay, also those of the upgrade. Only the host and the mark of a forwarded request are set anew.
+    // All headers stay, also those of the upgrade. Only the host and the mark of a forwarded request are set again.
     let host = HeaderValue::from_str(&address.to_string()).map_err(|e| Error::internal("no host").caused_by(e))?;
     request.headers_mut().insert(HOST, host);
     leader_forwarding::mark(&mut request);
@@ -190,9 +190,9 @@ where
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Ok(response.map(Body::new));
     }
-    let mut answer = StatusCode::SWITCHING_PROTOCOLS.into_response();
-    answer.headers_mut().clone_from(response.headers());
-    answer.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("Upgrade"));
+    let mut reply = StatusCode::SWITCHING_PROTOCOLS.into_response();
+    reply.headers_mut().clone_from(response.headers());
+    reply.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("Upgrade"));
     let theirs = hyper::upgrade::on(response);
     let is_websocket = request_protocol.is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"));
     let owner = tasks.clone();
@@ -219,7 +219,7 @@ where
             closing.end(end).await;
         }
     });
-    Ok(answer)
+    Ok(reply)
 }
 
 #[cfg(test)]
@@ -270,7 +270,7 @@ mod tests {
         near
     }
 
-    /// The answer to a client whose request goes through the proxy to a server, which sends every byte back.
+    /// The response to a client whose request goes through the proxy to a server, which sends every byte back.
     async fn through_the_proxy(server_status: StatusCode) -> (hyper::Response<Incoming>, Tasks) {
         let tasks = Tasks::new("test");
         let own = tasks.clone();
@@ -280,8 +280,8 @@ mod tests {
             async move {
                 let address = "127.0.0.1:9".parse().unwrap();
                 let (request, removal) = (request.map(Body::new), Box::pin(std::future::pending()));
-                let answer = upgrade(end, address, request, &tasks, StreamOwner::default(), removal).await;
-                Ok(answer.unwrap_or_else(IntoResponse::into_response))
+                let reply = upgrade(end, address, request, &tasks, StreamOwner::default(), removal).await;
+                Ok(reply.unwrap_or_else(IntoResponse::into_response))
             }
         });
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(near)).await.unwrap();

@@ -24,7 +24,7 @@ use crate::state::State;
 /// How many chunks of an upload may wait for the restore.
 pub(super) const CHUNKS_MAX: usize = 4;
 
-/// GET `/core/1.0/backup`: the answer is the file. With `local=1` it has what this member has, also without a quorum.
+/// GET `/core/1.0/backup`: the response is the file. With `local=1` it has what this member has, also without a quorum.
 pub async fn backup_take(
     state: State,
     flags: Flags,
@@ -45,7 +45,7 @@ pub async fn backup_take(
             Err(e) => tracing::warn!(error = %Chain(&e), "backup transfer was interrupted"),
         }
     });
-    // An error closes the connection before the end of the answer, so that the client sees that it is incomplete.
+    // An error closes the connection before the end of the response, so that the client sees that it is incomplete.
     let mut response = Response::new(Body::from_stream(chunks));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/gzip"));
     if let Ok(name) = name.parse() {

@@ -144,7 +144,7 @@ pub async fn upgrade_continue(state: State, Body(request): Body<UpgradeRequest>)
     upgrade_show(state).await
 }
 
-/// POST `/core/internal/cluster`: a joiner asks for admission with its token. In the query: `answering` if it answers
+/// POST `/core/internal/cluster`: a joiner asks for admission with its token. In the query: `answering` if it responds
 /// at its address already, `clock` for its time, `sqlite` for its version of SQLite, `backoff` if it retries a 429.
 pub async fn joiner_admit(
     state: State,
@@ -227,7 +227,7 @@ pub async fn member_reset(
         let message = format!("{member_name} will not reset its cluster state: {reason}");
         return Err(Error::new(StatusCode::PRECONDITION_FAILED, message));
     }
-    // Recorded on disk before the answer, so that the next start finishes the reset after a crash.
+    // Recorded on disk before the response, so that the next start finishes the reset after a crash.
     let (dir, delete_data) = (state.dir().clone(), flags.has("delete-data"));
     blocking("reset marker", move || if delete_data { dir.mark_reset() } else { dir.mark_reset_keeping_database() })
         .await?

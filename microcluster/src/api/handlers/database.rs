@@ -51,7 +51,7 @@ pub async fn transport_open(state: State, mut request: Request) -> Result<Respon
     Ok((StatusCode::SWITCHING_PROTOCOLS, [(CONNECTION, "Upgrade"), (UPGRADE, PROTOCOL)]).into_response())
 }
 
-/// PATCH `/core/internal/database`: a member was upgraded. The answer is empty, without an envelope.
+/// PATCH `/core/internal/database`: a member was upgraded. The response is empty, without an envelope.
 pub async fn upgrade_notice(state: State) -> Result<Response> {
     state.node()?.upgrades.wake();
     Ok(StatusCode::OK.into_response())

@@ -17,8 +17,8 @@ use crate::jobs::{Progress, Running};
 use crate::presence::{Memory, PresenceQuery, PresenceReport};
 use crate::state::State;
 
-/// POST `/core/internal/heartbeat`: with `begin_round`, the leader runs a heartbeat round before the answer. Otherwise
-/// a hint to read the member table again.
+/// POST `/core/internal/heartbeat`: with `begin_round`, the leader runs a heartbeat round before the response.
+/// Otherwise a hint to read the member table again.
 pub async fn heartbeat_run(state: State, notification: Notification, request: Request) -> Result<Response> {
     let (head, body) = request.into_parts();
     let Body(info) = Body::<HeartbeatInfo>::from_request(Request::from_parts(head.clone(), body), &state).await?;

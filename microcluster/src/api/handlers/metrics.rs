@@ -24,7 +24,7 @@ impl State {
     /// # Errors
     /// Fails if a metric cannot be encoded.
     pub async fn metrics_text(&self) -> Result<String, Error> {
-        // For this answer alone, so that values that are gone do not stay. The metrics of the state count on.
+        // For this response alone, so that values that are gone do not stay. The metrics of the state count on.
         let (core, application) = (Metrics::default(), Metrics::default());
         metrics::process::measure(&core);
         crate::memory_budget::measure(&self.budgets().memory, &core);

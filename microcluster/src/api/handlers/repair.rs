@@ -12,8 +12,8 @@ use crate::error::{Error, Result};
 use crate::state::{InitError, Lifecycle, OnRejection, State};
 use crate::tasks::blocking;
 
-/// POST `/core/control/reset`: this daemon forgets its cluster, without asking the other members. It answers before the
-/// reset is done.
+/// POST `/core/control/reset`: this daemon forgets its cluster, without asking the other members. It responds before
+/// the reset is done.
 pub async fn daemon_reset(state: State, Body(request): Body<ResetRequest>) -> Result<ApiResponse<Empty>> {
     let node = match state.lifecycle() {
         Lifecycle::Uninitialised => return Ok(EMPTY),

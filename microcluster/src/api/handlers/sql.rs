@@ -72,7 +72,7 @@ pub async fn statements_run(
     Body(asked): Body<SqlCall, true>,
 ) -> Result<Response> {
     let SqlCall { query, parameters, consistency, statements, piece } = asked;
-    let (answered, written) = match (query, statements) {
+    let (responded, written) = match (query, statements) {
         (Some(query), None) if !piece => {
             let (parameters, consistency) = (parameters.unwrap_or_default(), consistency.unwrap_or_default());
             let request = Script { query, parameters, consistency };
@@ -88,15 +88,15 @@ pub async fn statements_run(
             return Err(Error::bad_request("the body must have either a query or a list of one or more statements"));
         }
     };
-    respond(&answered, &written, &flags)
+    respond(&responded, &written, &flags)
 }
 
-fn respond(answered: &[QueryResult], written: &[bool], flags: &Flags) -> Result<Response> {
+fn respond(responded: &[QueryResult], written: &[bool], flags: &Flags) -> Result<Response> {
     let writes = |index: usize| written.get(index).is_some_and(|is| *is);
-    let sizes = sizes(answered);
+    let sizes = sizes(responded);
     let bytes = sizes.rows + sizes.json;
-    let _memory = (bytes > UNRESERVED_BYTES).then(|| reserve(answered, written, bytes)).transpose()?;
-    Ok(json_response(StatusCode::OK, results(answered, sizes.json, flags.has("tagged"), writes)))
+    let _memory = (bytes > UNRESERVED_BYTES).then(|| reserve(responded, written, bytes)).transpose()?;
+    Ok(json_response(StatusCode::OK, results(responded, sizes.json, flags.has("tagged"), writes)))
 }
 
 /// Reserves `bytes` for encoding the results. `written` tells which statements have changed the rows that they return.
@@ -172,8 +172,8 @@ fn part(statement: SqlStatement) -> Result<Statement> {
     Ok(Statement { sql: statement.query, parameters: values(statement.parameters.unwrap_or_default())? })
 }
 
-/// GET `/core/internal/sql`: the database as SQL, or with `schema=1` only its schema. With `stream=1` the answer is the
-/// text itself, of any length, and `product=1` leaves out the cluster's own tables.
+/// GET `/core/internal/sql`: the database as SQL, or with `schema=1` only its schema. With `stream=1` the response is
+/// the text itself, of any length, and `product=1` leaves out the cluster's own tables.
 pub async fn database_dump(state: State, CallerDatabase(database): CallerDatabase, flags: Flags) -> Result<Response> {
     let application_only = flags.has("product");
     let restores = state.shared::<Restores>().filter(|_| application_only);
@@ -183,7 +183,7 @@ pub async fn database_dump(state: State, CallerDatabase(database): CallerDatabas
         return dump(&database, contents.schema_only).await;
     }
     let chunks = database.internal().dump_stream(contents).await?;
-    // An error closes the connection before the end of the answer, so that the client sees that it is incomplete.
+    // An error closes the connection before the end of the response, so that the client sees that it is incomplete.
     let chunks = stream::unfold(chunks, |mut chunks| async { chunks.recv().await.map(|chunk| (chunk, chunks)) });
     Ok(([(CONTENT_TYPE, "application/sql")], axum::body::Body::from_stream(chunks)).into_response())
 }

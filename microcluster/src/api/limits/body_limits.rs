@@ -114,7 +114,7 @@ async fn collect(mut body: Body) -> Result<Bytes, axum::Error> {
     Ok(all.await?.to_bytes())
 }
 
-/// The answer to a body over its bound.
+/// The response to a body over its bound.
 pub(crate) fn too_large(max: usize) -> Error {
     Error::too_large(format!("the request body is larger than {max} bytes"))
 }
@@ -127,7 +127,7 @@ pub(crate) async fn drain_rejected(request: &mut Request, is_known: bool) {
 }
 
 impl Unread {
-    /// Throws the rest of the body away before an answer with this status is sent.
+    /// Throws the rest of the body away before a response with this status is sent.
     pub async fn drain(self, status: StatusCode, bytes_max: usize) {
         // A body that came too slowly has had its time.
         if status != StatusCode::REQUEST_TIMEOUT
@@ -138,7 +138,7 @@ impl Unread {
         }
     }
 
-    /// `None` when the handler read everything, or still reads: its answer may be a stream made of the body.
+    /// `None` when the handler read everything, or still reads: its response may be a stream made of the body.
     fn take(self) -> Option<Body> {
         self.0?.try_recv().ok().filter(|body| !body.is_end_stream())
     }
@@ -153,7 +153,7 @@ async fn drain(body: &mut Body, bytes_max: usize) {
             left = less;
         }
     };
-    // After the timeout the answer is sent anyway.
+    // After the timeout the response is sent anyway.
     let _ = tokio::time::timeout(timeout, read).await;
 }
 
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     fn request(body: &'static str) -> Request {
-        Request::new(Body::from_stream(futures_util::stream::iter(
+        Request::new(Body::from_stream(stream::iter(
             body.split(' ').map(|part| Ok::<_, std::io::Error>(Bytes::from(part))),
         )))
     }

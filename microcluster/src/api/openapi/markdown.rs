@@ -52,11 +52,11 @@ fn describe(out: &mut String, path: &str, method: &str, operation: &Value) {
         let _ = writeln!(out, "- Body: {}", type_text(&content(body)));
     }
     let success = &operation["responses"]["200"];
-    let answer = match content(success)["allOf"][1]["properties"].get("metadata") {
+    let reply = match content(success)["allOf"][1]["properties"].get("metadata") {
         Some(metadata) => type_text(metadata),
         None => success["description"].as_str().unwrap_or_default().to_owned(),
     };
-    let _ = writeln!(out, "- Response: {answer}\n");
+    let _ = writeln!(out, "- Response: {reply}\n");
     let _ = writeln!(out, "| status | cause |\n|---|---|");
     for (code, response) in object(&operation["responses"]).filter(|(code, _)| *code != "200") {
         let _ = writeln!(out, "| {code} | {} |", response["description"].as_str().unwrap_or_default());

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 const REQUESTS: &str = "/new/requests";
 const RESPONSES: &str = "/new/answers";
 
-/// Two generators, because requests and answers differ in the fields that may be missing.
+/// Two generators, because requests and responses differ in the fields that may be missing.
 pub(super) struct Schemas {
     pub requests: SchemaGenerator,
     pub answers: SchemaGenerator,
@@ -32,7 +32,7 @@ impl Schemas {
 
     /// Adds the schemas to `all`, the schemas of the document, and makes the references in `paths` lead there.
     pub fn add_to(mut self, all: &mut Value, paths: &mut Value) {
-        // Answers come first: where a type has two forms, that of the answer keeps the name.
+        // Answers come first: where a type has two forms, that of the response keeps the name.
         for (place, generator) in [(RESPONSES, &mut self.answers), (REQUESTS, &mut self.requests)] {
             let names = add_schemas(all, place, generator.take_definitions(true));
             rename(paths, place, &names);

@@ -172,12 +172,12 @@ impl Route {
         self.describe(|operation| operation.parameters.push(Parameter { name, description, is_flag: true }))
     }
 
-    /// The answer of a handler that makes its own response.
+    /// The response of a handler that makes its own response.
     pub(super) fn answers(self, success: Success) -> Route {
         self.describe(|operation| operation.success = success)
     }
 
-    /// The media type and the JSON type of another answer, which a parameter selects.
+    /// The media type and the JSON type of another response, which a parameter selects.
     pub(super) fn or_answers(self, media_type: &'static str, json_type: &'static str) -> Route {
         self.describe(|operation| operation.other_success = Some((media_type, json_type)))
     }

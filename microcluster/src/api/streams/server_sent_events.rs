@@ -26,7 +26,7 @@ pub(crate) trait ServerSent: Send + Sync + 'static {
     fn event(&self) -> Bytes;
 }
 
-/// The number after which an answer begins; `after` is from the query. The header counts more: a browser repeats the
+/// The number after which a response begins; `after` is from the query. The header counts more: a browser repeats the
 /// address, and adds the last number that it has seen.
 pub(crate) fn begins_after(headers: &HeaderMap, after: Option<u64>) -> Result<Option<i64>> {
     let Some(number) = headers.get(LAST_EVENT_ID) else {
@@ -40,7 +40,7 @@ pub(crate) fn begins_after(headers: &HeaderMap, after: Option<u64>) -> Result<Op
 /// A response that streams until the client or the daemon closes it.
 pub(crate) fn stream_events<T: ServerSent>(follower: Follower<T>) -> Response {
     let begin = follower.number();
-    // The number comes first, so that a client that loses the connection before the first change goes on from here.
+    // The number comes first, so that a client that loses the connection before the first change continues from here.
     let first = Bytes::from(format!("id: {begin}\n\n"));
     let changes = stream::unfold(follower, |mut follower| async move { Some((next(&mut follower).await?, follower)) });
     let events = stream::iter([first]).chain(changes).map(Ok::<Bytes, FollowError>);

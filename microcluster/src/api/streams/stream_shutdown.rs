@@ -18,7 +18,7 @@ use crate::api::rare_headers;
 /// The content type of server-sent events, which never end by themselves.
 const EVENTS: &[u8] = b"text/event-stream";
 
-/// Marks an answer as endless, also for a member that forwards it.
+/// Marks a response as endless, also for a member that forwards it.
 pub(crate) const ENDLESS: HeaderName = HeaderName::from_static("microcluster-endless");
 
 struct Ended {

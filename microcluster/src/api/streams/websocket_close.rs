@@ -127,7 +127,7 @@ impl fmt::Debug for StreamOwner {
 }
 
 impl Closing {
-    /// Sends a close frame, unless the handler has sent one, and waits briefly for the answer of the client. Does
+    /// Sends a close frame, unless the handler has sent one, and waits briefly for the response of the client. Does
     /// nothing if a task of the handler still uses the websocket.
     pub async fn end(self, end: End) {
         let Ok(Ok(returned)) = tokio::time::timeout(RESPONSE_TIMEOUT, self.0).await else { return };

@@ -87,7 +87,7 @@ impl Coverage {
 
     /// Removes the ambiguous times from the ranges.
     fn without(mut self, steps: &ClockSteps, fulls: &[Full]) -> Coverage {
-        let piece = |from_ms: i64, until_ms: i64| {
+        let chunk = |from_ms: i64, until_ms: i64| {
             let full_backups = fulls.iter().filter(|full| (from_ms..=until_ms).contains(&full.made_at_ms)).count();
             let (from, until) = (timestamp(from_ms), timestamp(until_ms));
             (from_ms <= until_ms).then_some(Restorable { from, until, full_backups })
@@ -95,7 +95,7 @@ impl Coverage {
         for (last_ms, next_ms) in steps.ambiguous.iter().map(seconds_around) {
             let split = |range: Restorable| match (milliseconds(range.from), milliseconds(range.until)) {
                 (from_ms, until_ms) if until_ms <= last_ms || from_ms >= next_ms => [Some(range), None],
-                (from_ms, until_ms) => [piece(from_ms, last_ms), piece(next_ms, until_ms)],
+                (from_ms, until_ms) => [chunk(from_ms, last_ms), chunk(next_ms, until_ms)],
             };
             self.ranges = self.ranges.into_iter().flat_map(split).flatten().collect();
         }

@@ -22,12 +22,12 @@ const AHEAD_MAX_MS: i64 = 3_600_000;
 impl Shipper<'_> {
     /// Makes the full backups of the run until it ends. A running upload finishes first, so that a bucket that is
     /// slower than the writes still receives full backups.
-    pub(super) async fn upload_full_backups(&self, mut books: Expectation) {
+    pub(super) async fn upload_full_backups(&self, mut expectation: Expectation) {
         let (mut backoff, mut requests) = (BACKOFF, self.shipping.requests.subscribe());
         loop {
             let (level, request) = (self.level().await.ok(), *requests.borrow_and_update());
-            let made = self.make_due(&mut books).await;
-            self.save(&mut books).await;
+            let made = self.make_due(&mut expectation).await;
+            self.save(&mut expectation).await;
             self.shipping.note(Work::Full, request, made.as_ref().err());
             let wait = made.as_ref().ok().copied();
             tokio::select! {
@@ -36,7 +36,7 @@ impl Shipper<'_> {
                 () = sleep_unless_requested(backoff.next_delay(), &mut requests), if wait.is_none() => {}
                 () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {}
                 () = self.other_level(level), if wait.is_some() => {}
-                () = self.tampered(&books), if wait.is_some() => {}
+                () = self.tampered(&expectation), if wait.is_some() => {}
             }
             if wait.is_some() {
                 backoff.reset();
@@ -46,13 +46,13 @@ impl Shipper<'_> {
 
     /// Makes a full backup if the run has no recent one of the current level, or if the log after it has a gap.
     /// Returns how long to wait.
-    async fn make_due(&self, books: &mut Expectation) -> Result<Duration, ShipError> {
+    async fn make_due(&self, expectation: &mut Expectation) -> Result<Duration, ShipError> {
         let (db, schedule) = (&self.node.system_db, &self.shipping.schedule);
-        let Some(fulls) = self.own_fulls(books).await? else { return Ok(Duration::ZERO) };
-        self.check_fulls(books, &fulls);
+        let Some(fulls) = self.own_fulls(expectation).await? else { return Ok(Duration::ZERO) };
+        self.check_fulls(expectation, &fulls);
         let (old, kept) = fulls.split_at(expired(&fulls, schedule, db.internal().now_ms()));
-        books.ledger.fulls = kept.iter().map(|full| full.object.name.clone()).collect();
-        self.save(books).await;
+        expectation.ledger.fulls = kept.iter().map(|full| full.object.name.clone()).collect();
+        self.save(expectation).await;
         // Also before a backup, because the bucket may be full. That backup matters more than a failed deletion.
         let deleted = self.apply_retention(old, kept).await;
         let level = self.level().await?;
@@ -62,16 +62,16 @@ impl Shipper<'_> {
         }
         let age_ms = newest.filter(|full| full.level == level).map(|full| db.internal().now_ms() - full.made_at_ms);
         let age = age_ms.filter(|age| *age > -AHEAD_MAX_MS).map(|age| Duration::from_millis(age.max(0).unsigned_abs()));
-        let gap_since = self.check_log(books, kept).await?;
+        let gap_since = self.check_log(expectation, kept).await?;
         let left = age.and_then(|age| schedule.interval.checked_sub(age)).filter(|left| !left.is_zero());
         if let (Some(left), None) = (left, gap_since) {
             return deleted.map(|()| left.min(AUDIT_INTERVAL));
         }
         // The listings above can take a while, and the backup starts by rewriting the owner record.
-        if !books.accepts(self.shipping.bucket.owner().await?.as_ref()) {
+        if !expectation.accepts(self.shipping.bucket.owner().await?.as_ref()) {
             return Ok(RETRY_DELAY);
         }
-        self.make(books).await?;
+        self.make(expectation).await?;
         if let Some(since) = gap_since {
             tracing::warn!(%since, "the bucket has lost a log segment; a full backup has ended the gap");
             let gap = |until| BackupGap::new(since, until);
@@ -81,10 +81,10 @@ impl Shipper<'_> {
         Ok(RETRY_DELAY)
     }
 
-    async fn make(&self, books: &mut Expectation) -> Result<(), ShipError> {
+    async fn make(&self, expectation: &mut Expectation) -> Result<(), ShipError> {
         let bucket = &self.shipping.bucket;
         // The record must be at least as young as the backups, or a lifecycle rule would expire it first.
-        bucket.renew_owner(&books.owner).await?;
+        bucket.renew_owner(&expectation.owner).await?;
         check_source(self.node).await.map_err(ShipError::Take)?;
         let taken = take(self.state, self.node, false).await.map_err(|error| match error {
             CreateError::NoQuorum(error) => ShipError::Database(error),
@@ -98,7 +98,7 @@ impl Shipper<'_> {
         let (uploaded, _) = tokio::join!(bucket.upload(&name, bytes, chunks), written);
         uploaded?;
         tracing::info!(object = bucket.s3.address.url(&name), "made a backup");
-        books.ledger.fulls.push(name);
+        expectation.ledger.fulls.push(name);
         self.note_full((made_at.unix_seconds() + 1) * 1000);
         self.node.events.record(EventKind::Backup, &made_at.to_string()).await;
         Ok(())

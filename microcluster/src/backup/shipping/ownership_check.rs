@@ -53,27 +53,27 @@ impl Shipping {
 impl Shipper<'_> {
     /// Lists the full backups after checking that this leader is the only writer. Ends the run and returns `None` if
     /// it is not.
-    pub(super) async fn own_fulls(&self, books: &mut Expectation) -> Result<Option<Vec<Full>>, ShipError> {
+    pub(super) async fn own_fulls(&self, expectation: &mut Expectation) -> Result<Option<Vec<Full>>, ShipError> {
         let bucket = &self.shipping.bucket;
         let mut stored = bucket.owner().await?;
         if stored.is_none() {
             tracing::warn!(%bucket, "the owner record has expired or was deleted; writing it again");
-            bucket.create_owner(&books.owner).await?;
+            bucket.create_owner(&expectation.owner).await?;
             stored = bucket.owner().await?;
         }
         let stored = stored.unwrap_or_default();
         let fulls = bucket.fulls().await?;
         let newest = fulls.last().and_then(|full| full.run).unwrap_or(self.run).max(self.run);
-        if books.accepts(Some(&stored)) && newest == self.run {
+        if expectation.accepts(Some(&stored)) && newest == self.run {
             return Ok(Some(fulls));
         }
 
         // A successor of this leader would look the same, but the cluster would know it.
         self.node.system_db.linearize().await?;
-        let current = Ledger::load(self.node, bucket, &books.identity).await?;
+        let current = Ledger::load(self.node, bucket, &expectation.identity).await?;
         let is_known_writer = current.knows_writer(stored.writer.as_ref());
-        if !stored.is(&books.identity) || (stored.claim != books.owner.claim && !is_known_writer) {
-            self.report_foreign_writer(books, "another cluster has taken over the prefix".to_owned()).await;
+        if !stored.is(&expectation.identity) || (stored.claim != expectation.owner.claim && !is_known_writer) {
+            self.report_foreign_writer(expectation, "another cluster has taken over the prefix".to_owned()).await;
         } else if !is_known_writer || !current.knows_run(newest) {
             let since = fulls.iter().find(|full| full.run > Some(self.run)).map(|full| timestamp(full.made_at_ms));
             let since = since.map_or_else(|| "of the last minute".to_owned(), |since| format!("since {since}"));
@@ -81,30 +81,30 @@ impl Shipper<'_> {
                 "a copy of this cluster has written to the prefix, so points in time {since} may have its data; stop \
                  the copy, or give it another prefix"
             );
-            self.report_foreign_writer(books, message).await;
+            self.report_foreign_writer(expectation, message).await;
             // This leader still has its quorum, so it is the original. The new claim makes the copy stop.
             let first_run = newest.number.saturating_add(1);
-            bucket.replace_owner(&Owner { claim: Some(random_id()), first_run, ..books.owner.clone() }).await?;
+            bucket.replace_owner(&Owner { claim: Some(random_id()), first_run, ..expectation.owner.clone() }).await?;
         }
         self.ended.cancel();
         Ok(None)
     }
 
     /// Returns once the owner record or the list of full backups differs from what this leader expects.
-    pub(super) async fn tampered(&self, books: &Expectation) {
+    pub(super) async fn tampered(&self, expectation: &Expectation) {
         let bucket = &self.shipping.bucket;
         let mut requests = self.shipping.requests.subscribe();
         for check in 1_u32.. {
             sleep_unless_requested(self.shipping.check_interval(), &mut requests).await;
             // The log reports an outage.
-            if bucket.owner().await.is_ok_and(|owner| !books.accepts(owner.as_ref())) {
+            if bucket.owner().await.is_ok_and(|owner| !expectation.accepts(owner.as_ref())) {
                 return;
             }
             if check % CHECKS_PER_LISTING == 0
                 && let Ok(fulls) = bucket.fulls().await
             {
                 let names: Vec<&String> = fulls.iter().map(|full| &full.object.name).collect();
-                if !names.ends_with(&books.ledger.fulls.iter().collect::<Vec<_>>()) {
+                if !names.ends_with(&expectation.ledger.fulls.iter().collect::<Vec<_>>()) {
                     return;
                 }
             }
@@ -112,9 +112,9 @@ impl Shipper<'_> {
     }
 
     /// Reports full backups that have disappeared before retention would delete them.
-    pub(super) fn check_fulls(&self, books: &mut Expectation, listed: &[Full]) {
+    pub(super) fn check_fulls(&self, expectation: &mut Expectation, listed: &[Full]) {
         let is_listed = |name: &String| listed.iter().any(|full| full.object.name == *name);
-        let absent = books.ledger.fulls.iter().filter(|name| !is_listed(name));
+        let absent = expectation.ledger.fulls.iter().filter(|name| !is_listed(name));
         let mut all = listed.to_vec();
         all.extend(absent.filter_map(|name| Full::parse(Object { name: name.clone(), bytes: 0 })));
         all.sort_by_key(|full| (full.run, full.index, full.made_at_ms));
@@ -128,25 +128,25 @@ impl Shipper<'_> {
                 format!("{} full backups from {first} to {last} are", lost.len())
             }
         };
-        self.report_loss(books, &what);
+        self.report_loss(expectation, &what);
     }
 
     /// Lists the log, reports newly missing segments, and updates the recoverable ranges. Lists only the log after the
     /// newest full backup unless the full backups have changed. Returns the start of a gap after that backup.
     pub(super) async fn check_log(
         &self,
-        books: &mut Expectation,
+        expectation: &mut Expectation,
         kept: &[Full],
     ) -> Result<Option<Timestamp>, ShipError> {
         let names: Vec<String> = kept.iter().map(|full| full.object.name.clone()).collect();
-        let is_complete = books.scanned.as_ref() != Some(&names);
+        let is_complete = expectation.scanned.as_ref() != Some(&names);
         let fulls = if is_complete { kept } else { &kept[kept.len().saturating_sub(1)..] };
         let Coverage { ranges, holes, is_clock_behind } = self.shipping.bucket.coverage(fulls).await?;
-        if let Some((_, since)) = holes.iter().find(|(index, _)| !books.ledger.holes.contains(index)) {
-            self.report_loss(books, &format!("a log segment after {since} is"));
+        if let Some((_, since)) = holes.iter().find(|(index, _)| !expectation.ledger.holes.contains(index)) {
+            self.report_loss(expectation, &format!("a log segment after {since} is"));
         }
-        books.ledger.holes.retain(|index| !is_complete && !holes.contains_key(index));
-        books.ledger.holes.extend(holes.keys());
+        expectation.ledger.holes.retain(|index| !is_complete && !holes.contains_key(index));
+        expectation.ledger.holes.extend(holes.keys());
         let newest = kept.last().filter(|full| full.run == Some(self.run));
         let gap = newest.and_then(|newest| holes.range(newest.index + 1..).next()).map(|(_, since)| *since);
         if is_complete {
@@ -156,29 +156,29 @@ impl Shipper<'_> {
                 known.shared.ranges = ranges.collect();
                 known.is_last_range_growing = newest.is_some() && gap.is_none() && !is_clock_behind;
             });
-            books.scanned = Some(names);
+            expectation.scanned = Some(names);
         }
         Ok(gap)
     }
 
     /// Commits the ledger if it has changed.
-    pub(super) async fn save(&self, books: &mut Expectation) {
-        self.shipping.show_incidents(&books.ledger);
-        if books.ledger != books.saved && books.ledger.save(self.node, &self.shipping.bucket).await {
-            books.saved = books.ledger.clone();
+    pub(super) async fn save(&self, expectation: &mut Expectation) {
+        self.shipping.show_incidents(&expectation.ledger);
+        if expectation.ledger != expectation.saved && expectation.ledger.save(self.node, &self.shipping.bucket).await {
+            expectation.saved = expectation.ledger.clone();
         }
     }
 
-    fn report_loss(&self, books: &mut Expectation, what: &str) {
+    fn report_loss(&self, expectation: &mut Expectation, what: &str) {
         let message = format!("{what} missing; check the lifecycle rules of the bucket, and who may delete from it");
         tracing::error!(bucket = %self.shipping.bucket, detail = message, "backups have disappeared from S3");
-        books.ledger.loss = Some(BackupIncident::new(self.now(), message));
+        expectation.ledger.loss = Some(BackupIncident::new(self.now(), message));
     }
 
-    async fn report_foreign_writer(&self, books: &mut Expectation, message: String) {
+    async fn report_foreign_writer(&self, expectation: &mut Expectation, message: String) {
         tracing::error!(bucket = %self.shipping.bucket, detail = message, "another writer has used the S3 prefix");
-        books.ledger.foreign_writer = Some(BackupIncident::new(self.now(), message));
-        self.save(books).await;
+        expectation.ledger.foreign_writer = Some(BackupIncident::new(self.now(), message));
+        self.save(expectation).await;
     }
 
     fn now(&self) -> Timestamp {

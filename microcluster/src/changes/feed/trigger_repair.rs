@@ -93,7 +93,7 @@ pub(super) fn plan(
     text.push(guard(index.connection, &names, &known).map_err(|e| refused(&names.changes, e.into()))?);
     text.append(&mut steps);
     let changes = identifier(&names.changes);
-    // A row without a time is no change. It keeps the number, and followers from before it are told to read anew.
+    // A row without a time is no change. It keeps the number, and followers from before it are told to read again.
     text.push(if notes_found.is_some() && is_new_to_feed {
         format!("INSERT INTO {changes} (number) SELECT ifnull(max(number), 0) + 1 FROM {changes}")
     } else {

@@ -17,14 +17,14 @@ use crate::db::{Consistency, Database, Level, ResponseTimeout};
 use crate::error::Error;
 use crate::tasks::join_all;
 
-/// Timeouts for a member that stops answering while it runs a hook.
+/// Timeouts for a member that stops responding while it runs a hook.
 const HOOK_TIMEOUT: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_secs(1), least: Duration::from_millis(250) };
 /// The time that a member gets to close all its connections.
 const SECOND_PING_DELAY: Duration = Duration::from_millis(500);
 /// Timeout of a request for the status of a member.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long an answer may take in addition to the hook.
+/// How long a response may take in addition to the hook.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to wait for a member that is starting, and the pause between two checks.
@@ -64,7 +64,7 @@ pub(crate) enum HookError {
     Unavailable { hook: &'static str, reason: &'static str },
     #[error("there is no hook {hook}; the hooks are {}", Hook::NAMES.join(", "))]
     Unknown { hook: String },
-    /// The answer of another member, with its HTTP status.
+    /// The response of another member, with its HTTP status.
     #[error("on {member}: {message}")]
     Elsewhere { member: Name, code: Option<u16>, message: String },
 }
@@ -75,7 +75,7 @@ impl HookError {
         HookError::Unavailable { hook: "pre_remove", reason: "is waiting for an upgrade" };
 }
 
-/// The answer to a joiner that asks for its confirmation.
+/// The response to a joiner that asks for its confirmation.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Confirmation {
     /// The hook that failed. The joiner has to undo its join.
@@ -83,7 +83,7 @@ pub(crate) struct Confirmation {
     pub refused: Option<HookRejection>,
 }
 
-/// The failure of a hook in an answer.
+/// The failure of a hook in a response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct HookRejection {
     pub code: u16,
@@ -102,7 +102,7 @@ pub(crate) struct Departed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HookCall {
     Ran,
-    /// The member is down, or has stopped answering.
+    /// The member is down, or has stopped responding.
     Skipped,
 }
 

@@ -52,7 +52,7 @@ struct PeerClients {
     /// By the member that the server has to be, if that is known.
     clients: HashMap<(Option<Name>, Address), Client>,
     /// The recovery that this member's database stems from.
-    era: Arc<RecoveryGeneration>,
+    generation: Arc<RecoveryGeneration>,
 }
 
 /// The server at the address of a member does not have that member's certificate.
@@ -74,8 +74,13 @@ impl Peers {
         let config = client_config_with_verifier(Some(identity), verifier(&trust, None))?;
         let name =
             ServerName::try_from(MEMBER_SERVER_NAME).map_err(|_| TlsError::Name { name: MEMBER_SERVER_NAME.into() })?;
-        let shared =
-            PeerClients { identity: identity.clone(), name, config, clients: HashMap::new(), era: Arc::default() };
+        let shared = PeerClients {
+            identity: identity.clone(),
+            name,
+            config,
+            clients: HashMap::new(),
+            generation: Arc::default(),
+        };
         Ok(Peers { shared: Arc::new(Mutex::new(shared)), trust, locations: Arc::default() })
     }
 
@@ -89,13 +94,13 @@ impl Peers {
     }
 
     /// Sets the recovery that this member's database stems from, for all further requests.
-    pub fn stem_from(&self, era: Arc<RecoveryGeneration>) {
-        self.shared.lock().era = era;
+    pub fn set_recovery_generation(&self, generation: Arc<RecoveryGeneration>) {
+        self.shared.lock().generation = generation;
     }
 
     /// The recovery that this member's database stems from, if known.
     pub fn recovery(&self) -> Option<RecoveryId> {
-        self.shared.lock().era.own()
+        self.shared.lock().generation.own()
     }
 
     /// Sets the header [`Peers::RECOVERY`] of a request to another member.
@@ -128,9 +133,9 @@ impl Peers {
     pub fn client_at(&self, member: Option<&Name>, address: Address) -> Client {
         let (client, recovery) = {
             let mut shared = self.shared.lock();
-            let PeerClients { name, config, clients, era, .. } = &mut *shared;
+            let PeerClients { name, config, clients, generation, .. } = &mut *shared;
             let new = || Client::tls_with_name(address, name.clone(), self.accepting(config, member));
-            (clients.entry((member.cloned(), address)).or_insert_with(new).clone(), era.own())
+            (clients.entry((member.cloned(), address)).or_insert_with(new).clone(), generation.own())
         };
         marked(client, recovery)
     }
@@ -297,14 +302,14 @@ async fn upgrade(tls: TlsStream<TcpStream>, address: &str) -> io::Result<PeerStr
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(tls)).await.map_err(io::Error::other)?;
     let mut connection = Box::pin(connection.with_upgrades());
-    let mut answer = Box::pin(sender.send_request(request));
-    // The connection may end with the upgrade before the answer is polled. The answer is ready then.
+    let mut reply = Box::pin(sender.send_request(request));
+    // The connection may end with the upgrade before the response is polled. The response is ready then.
     let (response, is_done) = tokio::select! {
         biased;
-        response = &mut answer => (response, false),
+        response = &mut reply => (response, false),
         ended = &mut connection => {
             ended.map_err(io::Error::other)?;
-            (answer.await, true)
+            (reply.await, true)
         }
     };
     let response = response.map_err(io::Error::other)?;

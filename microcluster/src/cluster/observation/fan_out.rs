@@ -11,7 +11,7 @@ use crate::db::{AsInternal, Consistency, NodeId, ResponseTimeout};
 use crate::error::Chain;
 use crate::tasks::join_all;
 
-/// Timeouts of a ping when the next step depends on the answer.
+/// Timeouts of a ping when the next step depends on the response.
 pub const ALIVE: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(250) };
 /// Timeouts for telling a member what it finds in the log soon anyway.
@@ -64,25 +64,21 @@ impl LocalMember {
 
     /// Whether a member answers a new ping.
     pub async fn responds(&self, row: &MemberRow) -> bool {
-        self.system_db
-            .internal()
-            .is_there(row.id, &row.identity.address.to_string(), self.lengthened(ALIVE))
-            .await
-            .is_ok()
+        self.system_db.internal().ping(row.id, &row.identity.address.to_string(), self.lengthened(ALIVE)).await.is_ok()
     }
 
-    /// Runs `work`, which needs another member. Returns `None` as soon as that member stops answering.
+    /// Runs `work`, which needs another member. Returns `None` as soon as that member stops responding.
     pub async fn while_responsive<T>(
         &self,
         row: &MemberRow,
-        patience: ResponseTimeout,
+        time_limit: ResponseTimeout,
         work: impl Future<Output = T>,
     ) -> Option<T> {
         let address = row.identity.address.to_string();
         tokio::select! {
             biased;
             done = work => Some(done),
-            () = self.system_db.internal().gone(row.id, &address, self.lengthened(patience)) => None,
+            () = self.system_db.internal().gone(row.id, &address, self.lengthened(time_limit)) => None,
         }
     }
 }

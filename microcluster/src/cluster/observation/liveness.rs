@@ -90,9 +90,9 @@ impl Liveness {
     }
 
     /// Records how far the members are that have answered a heartbeat.
-    pub fn record_progress(&self, last: u64, answers: &BTreeMap<NodeId, Progress>) {
+    pub fn record_progress(&self, last: u64, responses: &BTreeMap<NodeId, Progress>) {
         let (term, before) = (self.system_db.status().term, self.stalled());
-        self.stalled.lock().note(term, last, answers, Instant::now());
+        self.stalled.lock().note(term, last, responses, Instant::now());
         let now = self.stalled();
         if now != before {
             tracing::warn!(members = ?now, "the set of members with stalled disks has changed");
@@ -100,7 +100,7 @@ impl Liveness {
         }
     }
 
-    /// Members that answer, and store nothing.
+    /// Members that respond, and store nothing.
     pub fn stalled(&self) -> BTreeSet<NodeId> {
         self.stalled.lock().members(self.system_db.status().term)
     }
@@ -154,7 +154,7 @@ impl Liveness {
         }
     }
 
-    /// Whether a member answers now. There is no new ping if the member is known to be silent, so that the steps of a
+    /// Whether a member responds now. There is no new ping if the member is known to be silent, so that the steps of a
     /// change do not each wait for it.
     pub async fn is_alive(&self, row: &MemberRow) -> bool {
         let (address, silence) = (row.identity.address.to_string(), self.local.lengthened(ALIVE).silence);

@@ -24,7 +24,7 @@ pub(crate) struct TrustRefresher {
     local: Arc<LocalMember>,
     system_db: Database,
     liveness: Arc<Liveness>,
-    /// Members that are trusted although this replica may not have their rows yet: from the last run, from the answer
+    /// Members that are trusted although this replica may not have their rows yet: from the last run, from the response
     /// to a joiner, and from other members.
     learned: Mutex<Arc<TrustSet>>,
     /// Wakes `refresh_trust_store` after a client has shown an unknown certificate.
@@ -58,7 +58,7 @@ impl TrustRefresher {
     /// Trusts the members in the local replica's table, and those in `learned`. Returns whether that is a change.
     pub async fn refresh(&self) -> Result<bool, db::Error> {
         let rows = self.system_db.read(Consistency::Local, members::all).await?;
-        // A replica without this member's own row is older than the list in the answer to the joiner. With that old
+        // A replica without this member's own row is older than the list in the response to the joiner. With that old
         // table this member would reject the members that send it the log.
         if !rows.iter().any(|row| row.id == self.local.id) {
             return Ok(false);

@@ -31,7 +31,7 @@ use crate::tls::{Certificate, CertificateCell, FormerPairs, KeyPair, KeyPairErro
 /// The name of the cluster's own certificate.
 pub(crate) const CLUSTER: &str = "cluster";
 
-/// Timeout for telling another member to install a new certificate. Without an answer it follows the log.
+/// Timeout for telling another member to install a new certificate. Without a response it follows the log.
 const TELL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Installs and renews the cluster-wide certificates and this member's own.
@@ -157,7 +157,7 @@ impl Certificates {
         self.authority.lock().clone()
     }
 
-    /// Replaces a certificate on all members. When this returns, the members that answered in time have installed it;
+    /// Replaces a certificate on all members. When this returns, the members that responded in time have installed it;
     /// the others do so as soon as they have the log entry.
     pub async fn set(&self, name: &str, shared: &SharedPair) -> Result<(), InstallError> {
         let row = CertificateRow::new(name, shared);
@@ -220,7 +220,7 @@ impl Certificates {
         all
     }
 
-    /// The certificates of additional servers, for the answer to a joiner.
+    /// The certificates of additional servers, for the response to a joiner.
     pub(super) async fn additional(&self) -> Result<BTreeMap<String, client::KeyPair>, db::Error> {
         let rows = self.system_db.read(Consistency::Local, all).await?;
         let additional = rows.into_iter().filter(|row| row.name != CLUSTER);

@@ -111,7 +111,7 @@ impl Events {
         }
     }
 
-    /// Notes the last leader as silent if it does not answer, so that the events say why another member leads. The
+    /// Notes the last leader as silent if it does not respond, so that the events say why another member leads. The
     /// heartbeats would miss a leader that is back within seconds.
     async fn record_unreachable_leader(&self) -> Result<(), db::Error> {
         let sql = format!("SELECT member FROM {TABLE} WHERE kind = 'leader' ORDER BY number DESC LIMIT 1");
@@ -120,7 +120,7 @@ impl Events {
             self.system_db.status().nodes.into_iter().find(|(_, peer)| Some(&*peer.name) == name.as_deref());
         if let Some((id, peer)) = last_leader
             && let Err(PingError::Silent { .. }) =
-                self.system_db.internal().is_there(id, &peer.address, LAST_LEADER_TIMEOUT).await
+                self.system_db.internal().ping(id, &peer.address, LAST_LEADER_TIMEOUT).await
         {
             let sql = "INSERT OR IGNORE INTO core_cluster_silent
                        SELECT name FROM core_cluster_members WHERE name = ?1 AND role <> 'leaving'";

@@ -101,7 +101,7 @@ impl HealthProbe {
         let address = row.identity.address.to_string();
         let ping = async || {
             let sent_at = Instant::now();
-            self.system_db.internal().is_there(row.id, &address, PING).await.map(|_| sent_at.elapsed())
+            self.system_db.internal().ping(row.id, &address, PING).await.map(|_| sent_at.elapsed())
         };
         match ping().await {
             Ok(first) => ProbeResult::succeeded(ping().await.map_or(first, |second| second.min(first))),

@@ -31,7 +31,7 @@ pub(crate) struct JoinRecord {
     pub secret: Secret,
     pub cluster_cert: String,
     pub cluster_key: Secret,
-    /// The members to ask for the confirmation. The first one is the member that answered last.
+    /// The members to ask for the confirmation. The first one is the member that responded last.
     pub members: Vec<MemberLocal>,
     /// This is a member with corrupt files that joins again. Its application's hooks do not run.
     #[serde(default)]

@@ -117,7 +117,7 @@ impl MembershipChanges {
         let role = assigned.get(&row.id).copied().unwrap_or(FullRole::Spare);
         if role == FullRole::Voter {
             let mut wanted = role_assignment::voters(&assigned);
-            // The reconciler adds other voters, after it has checked whether they answer.
+            // The reconciler adds other voters, after it has checked whether they respond.
             wanted.retain(|id| *id == row.id || raft.voters.contains(id));
             let next =
                 if is_voter { raft.voters } else { role_assignment::next_voters(&raft.voters, &wanted, &members) };

@@ -56,7 +56,7 @@ pub(crate) fn jump_ahead(db: &Connection) -> rusqlite::Result<()> {
     if schema::has_table(db, "core_cluster_counters")? {
         let noted = db.prepare(SELECT)?.query_map((), |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
         for counter in noted.iter().filter_map(|text| serde_json::from_str::<Counter>(text).ok()) {
-            for Statement { sql, parameters } in counter.internal().jump_far(db)? {
+            for Statement { sql, parameters } in counter.internal().skip_ahead(db)? {
                 db.execute(&sql, rusqlite::params_from_iter(parameters))?;
             }
         }

@@ -45,7 +45,7 @@ use token_hashing::hash;
 /// Last parts of the paths below `/core/1.0/users`, which cannot be names of users.
 const RESERVED: [&str; 2] = ["accept", "session"];
 const ADMINS: &str = "admins";
-/// Timeout for telling another member of a change. Without an answer it follows the log.
+/// Timeout for telling another member of a change. Without a response it follows the log.
 const TELL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a client with an unknown credential waits for the newest state.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -197,7 +197,7 @@ impl Users {
         Ok(user)
     }
 
-    /// Gives a browser access for an hour, with the rights of a bearer token. Returns the secret of its cookie.
+    /// Gives a browser access for an hour, with the permissions of a bearer token. Returns the secret of its cookie.
     pub async fn create_session(&self, token: &Credential) -> Result<(Secret, SignedIn), UserError> {
         let secret = join_token::new_secret();
         let now = self.local.now();
@@ -261,7 +261,7 @@ impl Users {
         self.refresh().await
     }
 
-    /// Has all members use the changed users. Members that do not answer in time follow the log.
+    /// Has all members use the changed users. Members that do not respond in time follow the log.
     async fn notify_members(&self) {
         let tell = |client: Client| async move { client.query(Method::POST, "/core/internal/users", ()).await };
         let (followed, ()) =

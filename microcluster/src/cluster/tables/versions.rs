@@ -32,7 +32,7 @@ impl Versions {
     }
 }
 
-/// The status of a member that answers. `highest` has the newest versions of any member.
+/// The status of a member that responds. `highest` has the newest versions of any member.
 pub fn shown(row: &Level, highest: &Level, cluster: &Level) -> MemberStatus {
     if row.delays(highest, cluster) {
         MemberStatus::NeedsUpgrade

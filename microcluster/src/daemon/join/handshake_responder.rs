@@ -22,26 +22,27 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause after a failed accept: the process is out of files, so an immediate retry would fail, too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Does some work, and meanwhile presents the certificate `server_pair` to every client that connects. Serves nothing else.
+/// Does some work, and meanwhile presents the certificate `server_pair` to every client that connects. Serves nothing
+/// else.
 pub(super) async fn answering<T>(
     tcp: &TcpListener,
     server_pair: &KeyPair,
     work: impl Future<Output = T>,
 ) -> Result<T, rustls::Error> {
     let acceptor = TlsAcceptor::from(Arc::new(server_config(CertificateCell::new(server_pair.clone()))?));
-    let mut answers = FuturesUnordered::new();
+    let mut responses = FuturesUnordered::new();
     let mut work = pin!(work);
     loop {
         tokio::select! {
             done = &mut work => return Ok(done),
-            Some(()) = answers.next() => {}
-            accepted = tcp.accept(), if answers.len() < HANDSHAKES_MAX => answers.push(answer(&acceptor, accepted)),
+            Some(()) = responses.next() => {}
+            accepted = tcp.accept(), if responses.len() < HANDSHAKES_MAX => responses.push(response(&acceptor, accepted)),
         }
     }
 }
 
 /// Only completes the handshake: the client has seen the certificate then.
-async fn answer(acceptor: &TlsAcceptor, accepted: io::Result<(TcpStream, SocketAddr)>) {
+async fn response(acceptor: &TlsAcceptor, accepted: io::Result<(TcpStream, SocketAddr)>) {
     let (stream, peer) = match accepted {
         Ok(accepted) => accepted,
         Err(e) => {
@@ -49,8 +50,8 @@ async fn answer(acceptor: &TlsAcceptor, accepted: io::Result<(TcpStream, SocketA
             return tokio::time::sleep(ACCEPT_PAUSE).await;
         }
     };
-    let answered = async { acceptor.accept(stream).await?.shutdown().await };
-    match tokio::time::timeout(HANDSHAKE_TIMEOUT, answered).await {
+    let responded = async { acceptor.accept(stream).await?.shutdown().await };
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, responded).await {
         Ok(Ok(())) => tracing::debug!(%peer, "accepted a connection on this joiner's address"),
         Ok(Err(e)) => tracing::debug!(%peer, error = %e, "a TLS handshake failed"),
         Err(_) => tracing::debug!(%peer, "a TLS handshake timed out"),

@@ -20,7 +20,7 @@ use crate::error::Chain;
 use crate::join_token::JoinToken;
 use crate::state::InitError;
 
-/// How long one member may take to answer. It may have to wait for a leader.
+/// How long one member may take to respond. It may have to wait for a leader.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long one member may take to show that it is up. Connecting and the request take three round trips.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(1));
 /// The status with which the cluster asks a joiner to wait for its turn.
 const QUEUED: u16 = 429;
-/// `answering` tells the leader that this joiner answers at its address, so that the leader can try to connect there.
+/// `answering` tells the leader that this joiner responds at its address, so that the leader can try to connect there.
 /// `backoff` tells it that this joiner understands [`QUEUED`].
 const PATH: &str = "/core/internal/cluster?answering=1&backoff=1";
 
@@ -83,7 +83,7 @@ pub(super) async fn request_admission(
     }
 }
 
-/// Tries each member once. If an answer takes long, the next member is tried at the same time, because admission is
+/// Tries each member once. If a response takes long, the next member is tried at the same time, because admission is
 /// idempotent.
 async fn request_once(
     token: &JoinToken,
@@ -112,7 +112,7 @@ async fn request_once(
         }
         tokio::select! {
             biased;
-            Some((address, answer)) = tried.next() => match answer {
+            Some((address, reply)) = tried.next() => match reply {
                 Ok(response) => return checked(response),
                 Err(e) => {
                     if e.code() == Some(QUEUED) {
@@ -199,7 +199,7 @@ impl Failures {
     }
 }
 
-/// Rejects an answer that cannot be used. The certificate in it may differ from the one in the token, because the
+/// Rejects a response that cannot be used. The certificate in it may differ from the one in the token, because the
 /// cluster can replace its certificate.
 fn checked(response: JoinResponse) -> Result<JoinResponse, InitError> {
     if response.member_id == 0 {

@@ -17,15 +17,15 @@ use crate::error::Chain;
 use crate::state::machine_name;
 use crate::tls::{KeyPair, TICKET_SERVER_NAME};
 
-/// How long the resolver and one member may take to answer.
+/// How long the resolver and one member may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The host name of a machine whose own one cannot be that of a member.
 const NAME_UNKNOWN: &str = "machine";
 
-/// Why no member has answered.
+/// Why no member has responded.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RequestError {
-    /// The answer of the cluster.
+    /// The response of the cluster.
     #[error("{message}")]
     Rejected { message: String },
     #[error(
@@ -49,7 +49,7 @@ pub(super) struct Requests {
     run: u64,
     /// The open connections.
     clients: HashMap<Address, Client>,
-    /// The member that answered last, and the others that it has named.
+    /// The member that responded last, and the others that it has named.
     known: Vec<Address>,
 }
 
@@ -61,7 +61,7 @@ impl Default for Requests {
 }
 
 impl Requests {
-    /// Asks one member after the other, until one answers.
+    /// Asks one member after the other, until one responses.
     pub async fn ask(
         &mut self,
         ticket: &Ticket,

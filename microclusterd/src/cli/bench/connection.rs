@@ -9,26 +9,26 @@ use anyhow::{Context as _, bail};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
-/// The most headers of an answer. The daemon sends four.
+/// The most headers of a response. The daemon sends four.
 const HEADERS_MAX: usize = 32;
-/// How long an answer is polled for.
+/// How long a response is polled for.
 const POLL_MAX: Duration = Duration::from_micros(200);
 
 /// An open connection to a control socket.
 pub(super) struct Connection {
     stream: UnixStream,
-    /// Whether to poll for an answer before sleeping.
+    /// Whether to poll for a response before sleeping.
     busy_poll: bool,
-    /// The request, then the received bytes of its answer.
+    /// The request, then the received bytes of its response.
     buffer: Vec<u8>,
 }
 
-/// The status of an answer, and its place in the buffer.
+/// The status of a response, and its place in the buffer.
 struct Head {
     status: u16,
     /// The first byte of the body.
     body: usize,
-    /// The byte after the answer.
+    /// The byte after the response.
     end: usize,
 }
 
@@ -39,8 +39,8 @@ impl Connection {
         Ok(Connection { stream, busy_poll, buffer: Vec::new() })
     }
 
-    /// Sends a request with this body. The inner result is the daemon's answer; the outer error means that no
-    /// answer arrived.
+    /// Sends a request with this body. The inner result is the daemon's response; the outer error means that no
+    /// response arrived.
     pub async fn post(&mut self, path: &str, body: &[u8]) -> anyhow::Result<Result<(), String>> {
         self.buffer.clear();
         write!(
@@ -69,7 +69,7 @@ impl Connection {
         while self.busy_poll && started.elapsed() < POLL_MAX {
             match self.stream.try_read_buf(&mut self.buffer) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    // The daemons may use the processor first.
+                    // The daemons may use the CPU first.
                     thread::yield_now();
                     tokio::task::yield_now().await;
                 }

@@ -14,7 +14,7 @@ pub(super) struct Report {
     pub clients: u16,
     pub seconds: u16,
     pub size: u32,
-    /// Whether the load polled for answers before it slept.
+    /// Whether the load polled for responses before it slept.
     pub busy_poll: bool,
     pub workloads: Vec<Stats>,
     /// 4 KiB appends with fdatasync, one after the other, without a database.

@@ -25,7 +25,7 @@ pub(super) enum Credential {
     /// The key of the member in this state directory.
     Member(PathBuf),
     /// The tokens of an admin that the console makes for itself. Users in the group of the control socket have all
-    /// rights, but cannot read the member's key.
+    /// permissions, but cannot read the member's key.
     Temporary { user: Name, token: Mutex<Option<Secret>> },
 }
 
@@ -62,7 +62,7 @@ impl Credential {
         proof.client(|identity| Ok(Client::tls(address, identity, cluster)?)).map(Some)
     }
 
-    /// Keeps a temporary credential valid; never returns. `client` gives a client of a member that answers.
+    /// Keeps a temporary credential valid; never returns. `client` gives a client of a member that responds.
     pub async fn renew(&self, client: impl Fn() -> Client) {
         let Credential::Temporary { user, token } = self else { return std::future::pending().await };
         loop {

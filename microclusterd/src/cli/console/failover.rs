@@ -44,7 +44,7 @@ impl Contact {
         Contact { current: watch::Sender::new(first.clone()), first, members: Mutex::default(), credential }
     }
 
-    /// A client of the member that has answered last.
+    /// A client of the member that has responded last.
     pub fn client(&self) -> Client {
         self.current.borrow().clone()
     }
@@ -54,7 +54,7 @@ impl Contact {
         self.current.subscribe()
     }
 
-    /// Asks the present member. If it does not serve, goes on with a member that does better.
+    /// Asks the present member. If it does not serve, continues with a member that does better.
     pub async fn look(&self) -> Result<View, Error> {
         let mut view = View::of(&self.client()).await;
         let ability = view.as_ref().ok().map(View::ability);
@@ -96,22 +96,22 @@ impl Contact {
         self.credential.give_up(&self.client().timeout(RESPONSE_TIMEOUT)).await
     }
 
-    /// The first member to answer that serves, or else the best one that answers.
+    /// The first member to response that serves, or else the best one that responds.
     async fn best_member(&self) -> Option<(Client, View)> {
         let others: Vec<_> = self.members.lock().iter().flat_map(|member| self.credential.client(member)).collect();
         let mut looks = JoinSet::new();
         for client in others.into_iter().chain([self.first.clone()]) {
             looks.spawn(async move { View::of(&client).await.map(|view| (client, view)) });
         }
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         while let Some(look) = looks.join_next().await {
             match look {
                 Ok(Ok((client, view))) if view.ability() == Ability::Serves => return Some((client, view)),
-                Ok(Ok(response)) => answers.push(response),
+                Ok(Ok(response)) => responses.push(response),
                 Ok(Err(_)) | Err(_) => {}
             }
         }
-        answers.into_iter().max_by_key(|(_, view)| view.ability())
+        responses.into_iter().max_by_key(|(_, view)| view.ability())
     }
 
     /// A client of the present member with the newest token, from now on for all requests.

@@ -84,7 +84,7 @@ struct Member {
     is_online: bool,
     labels: BTreeMap<String, String>,
     leads: bool,
-    /// The log entries that it has yet to apply; none if it does not answer.
+    /// The log entries that it has yet to apply; none if it does not respond.
     lag: Option<f64>,
     processor: Option<f64>,
     memory: Option<f64>,

@@ -55,7 +55,7 @@ impl Cluster {
         index.context("the leader is not a member of the demo cluster")
     }
 
-    /// Starts a member and waits until its control socket answers.
+    /// Starts a member and waits until its control socket responds.
     pub async fn start(&mut self, index: usize) -> anyhow::Result<()> {
         self.spawn(index)?;
         let member = &self.members[index];

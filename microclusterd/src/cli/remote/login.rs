@@ -145,7 +145,7 @@ async fn with_browser(
         // The link is on the screen anyway.
         drop(open::that_detached(&link));
     }
-    let (sender, mut answers) = mpsc::channel(1);
+    let (sender, mut responses) = mpsc::channel(1);
     let come_back = async move |Query(response): Query<HashMap<String, String>>| {
         if response.get("state") != Some(&state) {
             return (StatusCode::BAD_REQUEST, "This page belongs to another sign-in. Use the newest link.");
@@ -159,7 +159,7 @@ async fn with_browser(
             served?;
             None
         }
-        response = answers.recv() => response,
+        response = responses.recv() => response,
     };
     let mut response = response.unwrap_or_default();
     let Some(code) = response.remove("code") else {

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// Where the daemon takes SQL, since its version 3.1 and before.
 const SQL_PATHS: [&str; 2] = ["/core/control/sql", "/core/internal/sql"];
-/// The rows of all tables come in one answer, because only the queries of one request see the same state.
+/// The rows of all tables come in one response, because only the queries of one request see the same state.
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
 /// For each object of the schema its type, name and definition, the names of its columns, and an expression for a row.
@@ -18,7 +18,7 @@ const SCHEMA: &str = r#"SELECT o.type, o.name, o.sql,
 /// The last numbers of AUTOINCREMENT. The rows of the other tables come first, because they change these numbers.
 const SEQUENCES: [&str; 3] = ["sqlite_sequence", "name,seq", "quote(name) || ',' || quote(seq)"];
 
-/// Whether a Go daemon answers. Each answer of the other daemons has an id.
+/// Whether a Go daemon answers. Each response of the other daemons has an id.
 pub(super) async fn is_go_daemon(client: &Client) -> Result<bool, Error> {
     let response = client.query_raw(Method::GET, "/core/1.0", "").await?;
     Ok(!response.headers().contains_key("x-request-id"))

@@ -54,7 +54,7 @@ async fn read_and_run(client: &Client, session: &mut Session) -> anyhow::Result<
         let _ = editor.load_history(history);
     }
     tell("End a statement with a semicolon. .help lists the commands, Ctrl-D exits.");
-    // Without an answer, the first statement shows the error.
+    // Without a response, the first statement shows the error.
     let name = client.timeout(NAME_TIMEOUT).daemon_report().await.ok().and_then(|report| report.cluster_name);
     let mut has_timer = false;
     loop {

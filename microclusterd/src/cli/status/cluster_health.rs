@@ -6,7 +6,7 @@ use super::evidence::Survey;
 use super::problems::Problem;
 use crate::cli::quorum_advice::{LOCAL_READS, RECOVERY};
 
-/// Most problems of an answer, which has ten lines at most.
+/// Most problems of a response, which has ten lines at most.
 const PROBLEMS_MAX: usize = 7;
 
 /// The state of the cluster in one sentence.
@@ -37,7 +37,7 @@ pub(super) fn ways_out(problems: &[Problem]) -> &'static [&'static str] {
     }
 }
 
-/// The answer for a member, in ten lines at most.
+/// The response for a member, in ten lines at most.
 pub(in crate::cli) fn verdict(survey: &Survey, problems: &[Problem]) -> String {
     let Survey { report, members, .. } = survey;
     let status = &report.status;
@@ -76,22 +76,22 @@ mod tests {
     use super::*;
     use crate::cli::status::problems;
 
-    /// What c1 answers as the leader with a quorum, while the three voters have these statuses.
-    fn answer(statuses: [&str; 3]) -> String {
+    /// What c1 responds as the leader with a quorum, while the three voters have these statuses.
+    fn response(statuses: [&str; 3]) -> String {
         let survey = Survey::example("c1", &statuses);
         verdict(&survey, &problems::of(&survey, Timestamp::now()))
     }
 
     #[test]
     fn members_are_online_during_an_upgrade() {
-        assert!(answer(["UPGRADING", "NEEDS UPGRADE", "UNREACHABLE"]).contains("3 members, 2 online"));
+        assert!(response(["UPGRADING", "NEEDS UPGRADE", "UNREACHABLE"]).contains("3 members, 2 online"));
     }
 
     #[test]
     fn a_leader_that_reaches_no_majority_advises_no_removal() {
-        let answer = answer(["ONLINE", "UNREACHABLE", "UNREACHABLE"]);
-        assert!(answer.starts_with("The cluster has no quorum") && !answer.contains("remove"), "{answer}");
-        assert!(answer.ends_with("; no leader.\n"), "{answer}");
+        let response = response(["ONLINE", "UNREACHABLE", "UNREACHABLE"]);
+        assert!(response.starts_with("The cluster has no quorum") && !response.contains("remove"), "{response}");
+        assert!(response.ends_with("; no leader.\n"), "{response}");
     }
 
     #[test]
@@ -99,8 +99,8 @@ mod tests {
         let survey = Survey::example("c1", &["ONLINE"]);
         let fails = |number: usize| Problem::Job { name: format!("job{number}"), reason: "first\nsecond".to_owned() };
         for (count, lines) in [(0, 2), (7, 9), (8, 10), (50, 10)] {
-            let answer = verdict(&survey, &(0..count).map(fails).collect::<Vec<_>>());
-            assert_eq!(answer.lines().count(), lines, "{answer}");
+            let response = verdict(&survey, &(0..count).map(fails).collect::<Vec<_>>());
+            assert_eq!(response.lines().count(), lines, "{response}");
         }
     }
 }

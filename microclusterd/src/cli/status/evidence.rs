@@ -129,7 +129,7 @@ async fn ending(client: &Client, samples: &BTreeMap<Name, Sample>) -> Vec<Name> 
     users.into_iter().filter(ends).map(|user| user.name).collect()
 }
 
-/// Whether this member waits for an upgrade, and so do all others that answer.
+/// Whether this member waits for an upgrade, and so do all others that respond.
 async fn none_serves(client: &Client, report: &DaemonReport) -> bool {
     if report.upgrade.is_none() || !report.status.quorum {
         return false;

@@ -6,13 +6,13 @@ use super::exchange::Found;
 pub(super) struct Difference {
     /// Patterns of the exchanges: `case`, `case: request` or `case: request#recorded status`.
     pub exchanges: &'static [&'static str],
-    /// How the answers differ.
+    /// How the responses differ.
     pub ours: Ours,
     /// Why they differ.
     pub reason: &'static str,
 }
 
-/// How an answer differs from the recorded one.
+/// How a response differs from the recorded one.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Ours {
     /// This status instead of the recorded one.

@@ -32,7 +32,7 @@ pub(super) struct Exchange {
     response: Value,
 }
 
-/// How our answer differs from the recorded one.
+/// How our response differs from the recorded one.
 #[derive(Debug)]
 pub(super) enum Found {
     /// The status differs.
@@ -84,25 +84,25 @@ impl Exchange {
         }
     }
 
-    /// Sends the request and compares the answer.
+    /// Sends the request and compares the response.
     pub async fn difference(&self, world: &World) -> Option<Found> {
-        let answer = self.send(world).await;
-        if answer.status != self.status {
-            let error = serde_json::from_slice::<Value>(&answer.body)
+        let reply = self.send(world).await;
+        if reply.status != self.status {
+            let error = serde_json::from_slice::<Value>(&reply.body)
                 .map_or_else(|_| String::new(), |json| json["error"].as_str().unwrap_or_default().to_owned());
-            return Some(Found::Status { ours: answer.status, recorded: self.status, error });
+            return Some(Found::Status { ours: reply.status, recorded: self.status, error });
         }
         if self.status != 200 {
-            assert!(!answer.error(self.status).is_empty());
+            assert!(!reply.error(self.status).is_empty());
             return None;
         }
         if self.response == json!("") {
-            return (!answer.body.is_empty()).then(|| Found::Content(format!("{:?}", answer.body)));
+            return (!reply.body.is_empty()).then(|| Found::Content(format!("{:?}", reply.body)));
         }
         let recorded = self.with_our_addresses(world, self.response["metadata"].clone());
         // Requests between members were recorded while the cluster grew, so their values depend on the moment.
         let with_values = self.case != "member-to-member";
-        shape::difference("metadata", &answer.metadata(), &recorded, with_values).map(Found::Content)
+        shape::difference("metadata", &reply.metadata(), &recorded, with_values).map(Found::Content)
     }
 
     async fn send(&self, world: &World) -> Answer {

@@ -6,7 +6,7 @@ use serde_json::Value;
 /// Fields whose values depend on the program or the moment. Only their types are compared.
 const VARYING: &[&str] = &["version", "extensions", "schema_internal_version", "schema_external_version"];
 
-/// The first difference between an answer and the recorded one.
+/// The first difference between a response and the recorded one.
 pub(super) fn difference(path: &str, ours: &Value, recorded: &Value, with_values: bool) -> Option<String> {
     match (ours, recorded) {
         (Value::Object(ours), Value::Object(recorded)) => {

@@ -53,7 +53,7 @@ impl IssuerServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let issuer = Arc::new(Mutex::new(Issuer { url, key: rand::random(), token_seconds: 300, ..Issuer::default() }));
-        let app = Router::new().fallback(answer).with_state(Arc::clone(&issuer));
+        let app = Router::new().fallback(reply).with_state(Arc::clone(&issuer));
         let mut serving = JoinSet::new();
         serving.spawn(async { serve(listener, app).await.unwrap() });
         IssuerServer { issuer, _serving: serving }
@@ -107,7 +107,7 @@ impl Issuer {
     }
 }
 
-async fn answer(State(issuer): State<Arc<Mutex<Issuer>>>, uri: Uri, body: String) -> Response {
+async fn reply(State(issuer): State<Arc<Mutex<Issuer>>>, uri: Uri, body: String) -> Response {
     let Query::<Parameters>(fields) =
         Query::try_from_uri(&format!("/?{}", uri.query().unwrap_or(&body)).parse().unwrap()).unwrap();
     let mut issuer = issuer.lock().unwrap();

@@ -61,7 +61,7 @@ impl Agents {
 }
 
 /// Whether a whole period without a beat can have passed between the first beat and `absent_at`. A beat counts at some
-/// moment between its request and its answer.
+/// moment between its request and its response.
 fn has_silence(beats: &[Span], absent_at: u64) -> bool {
     let next_beats = beats[1..].iter().map(|beat| beat.ended).chain([u64::MAX]);
     beats.iter().zip(next_beats).any(|(beat, next_at)| beat.begun + SILENCE_MIN_NS <= next_at.min(absent_at))
@@ -78,7 +78,7 @@ async fn beat(mut session: Session) -> Beats {
         } else {
             member = session.next_member();
         }
-        // A name whose first beat has no answer may be present or not.
+        // A name whose first beat has no response may be present or not.
         if !beats.contains_key(&format!("a{name}")) || session.random.random_bool(0.02) {
             name = session.run.new_number();
         }

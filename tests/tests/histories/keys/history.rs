@@ -15,8 +15,8 @@ pub struct Item {
 
 pub type Items = BTreeMap<String, Item>;
 
-/// A request, with what its answer has. A write happens only if the key has the version `expected`; a key that does not
-/// exist has the version 0.
+/// A request, with what its response has. A write happens only if the key has the version `expected`; a key that does
+/// not exist has the version 0.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Action {

@@ -1,8 +1,8 @@
-//! Checks the answers about keys against the order of their versions, and that order against the time.
+//! Checks the responses about keys against the order of their versions, and that order against the time.
 //!
-//! The followers tell which changes there were. A write has its place in that order by its version. Each other answer
-//! gets the earliest version at which it is true, but none before an answer that had come before its request. The
-//! earliest choice leaves the most room for later requests, so an order exists only if this one is right.
+//! The followers tell which changes there were. A write has its place in that order by its version. Each other response
+//! gets the earliest version at which it is true, but none before a response that had come before its request. The
+//! earliest choice leaves the most space for later requests, so an order exists only if this one is right.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet};
@@ -15,11 +15,11 @@ use crate::histories::clients::Outcome;
 pub enum Violation {
     /// At this version, the follower has skipped, repeated or altered a change.
     Follower { follower: usize, version: u64 },
-    /// No request explains the change, or its condition was false, or its answer said that it was not done.
+    /// No request explains the change, or its condition was false, or its response said that it was not done.
     Strange(Change),
     /// The write was acknowledged, and is not among the changes.
     Lost(usize),
-    /// The answer was not true at any moment after the answers before its request.
+    /// The response was not true at any moment after the responses before its request.
     Stale(usize),
 }
 
@@ -36,7 +36,7 @@ pub fn violations(History { calls, followers }: &History) -> Vec<Violation> {
 
     let mut by_begin: Vec<usize> = (0..calls.len()).collect();
     by_begin.sort_by_key(|index| calls[*index].span.begun);
-    // The newest version that an answer has shown, and the versions of the requests that are under way.
+    // The newest version that a response has shown, and the versions of the requests that are under way.
     let (mut shown, mut under_way) = (0, BinaryHeap::new());
     for index in by_begin {
         let Call { span, outcome, action } = &calls[index];
@@ -91,7 +91,7 @@ fn attribute<'a>(
     for change in changes {
         let before = version_of(timeline.at(&change.key, change.version - 1));
         let writer = writers.get(&(change.key.as_str(), before, change.value)).filter(|writer| {
-            !matches!(calls[**writer].action, Action::Put { version: Some(answered), .. } if answered != change.version)
+            !matches!(calls[**writer].action, Action::Put { version: Some(responded), .. } if responded != change.version)
         });
         match writer {
             Some(writer) if change.value.is_none_or(|value| values.insert(value)) => {

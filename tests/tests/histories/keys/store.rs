@@ -20,11 +20,11 @@ pub trait Store: 'static {
     fn delete(member: &Client, key: &str, expected: u64) -> impl Future<Output = Result<(), Error>> + Send;
     /// The request for the changes after a version.
     fn follow(version: u64) -> Request<Bytes>;
-    /// The change in a line of the answer to that request, if the line has one.
+    /// The change in a line of the response to that request, if the line has one.
     fn change(line: &str) -> Option<Change>;
 }
 
-/// The lines of an answer that goes on.
+/// The lines of a response that continues.
 pub struct Lines {
     body: Incoming,
     received: Vec<u8>,
@@ -32,9 +32,9 @@ pub struct Lines {
 
 impl Lines {
     pub async fn open(member: &Client, request: Request<Bytes>) -> Option<Lines> {
-        let answer = member.forward(request).await.ok()?;
-        assert!(!answer.status().is_client_error(), "a member refuses a follower with {}", answer.status());
-        answer.status().is_success().then(|| Lines { body: answer.into_body(), received: Vec::new() })
+        let response = member.forward(request).await.ok()?;
+        assert!(!response.status().is_client_error(), "a member refuses a follower with {}", response.status());
+        response.status().is_success().then(|| Lines { body: response.into_body(), received: Vec::new() })
     }
 
     /// The next complete lines; `None` when the connection has ended.

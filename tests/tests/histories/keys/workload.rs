@@ -89,7 +89,7 @@ impl Worker {
         .await
     }
 
-    /// Returns the version of the key, if a member answers.
+    /// Returns the version of the key, if a member responds.
     async fn get<S: Store>(&mut self, key: &str) -> Option<u64> {
         let member = self.session.member();
         let (span, outcome, item) = self.session.observe(S::get(&member, key)).await;

@@ -131,7 +131,7 @@ fn name_cached(parent: INodeNo) -> Duration {
     if parent.0 == ROOT { Duration::ZERO } else { CACHED }
 }
 
-fn answer(result: Result<(), Errno>, reply: ReplyEmpty) {
+fn response(result: Result<(), Errno>, reply: ReplyEmpty) {
     match result {
         Ok(()) => reply.ok(),
         Err(errno) => reply.error(errno),
@@ -207,7 +207,7 @@ impl Filesystem for Driver {
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        answer(self.step(Step::Rare).and_then(|mut state| state.tree.remove(parent.0, name)), reply);
+        response(self.step(Step::Rare).and_then(|mut state| state.tree.remove(parent.0, name)), reply);
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -220,7 +220,7 @@ impl Filesystem for Driver {
         _: Option<Owner>, reply: ReplyEmpty,
     ) {
         let (from, to) = ((parent.0, name), (new_parent.0, new_name));
-        answer(self.step(Step::Rare).and_then(|mut state| state.tree.rename(from, to)), reply);
+        response(self.step(Step::Rare).and_then(|mut state| state.tree.rename(from, to)), reply);
     }
 
     fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
@@ -262,11 +262,11 @@ impl Filesystem for Driver {
             }
             Ok(())
         });
-        answer(synced, reply);
+        response(synced, reply);
     }
 
     fn fsyncdir(&self, _: &Request, node: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        answer(self.step(Step::Rare).map(|mut state| state.tree.sync_directory(node.0)), reply);
+        response(self.step(Step::Rare).map(|mut state| state.tree.sync_directory(node.0)), reply);
     }
 
     /// The offset of a name is its hash, so that removals between two calls move no other name.

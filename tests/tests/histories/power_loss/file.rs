@@ -28,7 +28,7 @@ impl File {
 
     pub fn read(&self, offset: usize, count: usize) -> Vec<u8> {
         let mut bytes = vec![0; count.min(self.length().saturating_sub(offset))];
-        for Piece { page, in_page, in_bytes } in pieces(offset, bytes.len()) {
+        for Piece { page, in_page, in_bytes } in chunks(offset, bytes.len()) {
             if let Some(page) = self.present.pages.get(&page) {
                 bytes[in_bytes].copy_from_slice(&page[in_page]);
             }
@@ -37,7 +37,7 @@ impl File {
     }
 
     pub fn write(&mut self, offset: usize, bytes: &[u8]) {
-        for Piece { page, in_page, in_bytes } in pieces(offset, bytes.len()) {
+        for Piece { page, in_page, in_bytes } in chunks(offset, bytes.len()) {
             self.dirty.insert(page);
             let page = self.present.pages.entry(page).or_insert_with(|| Arc::new([0; PAGE_BYTES]));
             Arc::make_mut(page)[in_page].copy_from_slice(&bytes[in_bytes]);
@@ -89,7 +89,7 @@ struct Piece {
     in_bytes: std::ops::Range<usize>,
 }
 
-fn pieces(offset: usize, count: usize) -> impl Iterator<Item = Piece> {
+fn chunks(offset: usize, count: usize) -> impl Iterator<Item = Piece> {
     (offset / PAGE_BYTES..(offset + count).div_ceil(PAGE_BYTES)).map(move |page| {
         let page_start = page * PAGE_BYTES;
         let (start, end) = (page_start.max(offset), (page_start + PAGE_BYTES).min(offset + count));

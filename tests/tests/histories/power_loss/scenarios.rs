@@ -41,7 +41,7 @@ impl Site {
         self.recover().await;
     }
 
-    /// One disk has no room for a while, and the power fails before or after its member has noticed.
+    /// One disk has no space for a while, and the power fails before or after its member has noticed.
     pub async fn full_disk(&mut self) {
         let member = self.any_member();
         self.disks[member].set_full(true);
@@ -152,13 +152,13 @@ impl Site {
         let dump = format!("BEGIN; CREATE TABLE restored (number); INSERT INTO restored VALUES ({number}); COMMIT;");
         let client = self.daemon(member).client();
         self.plan(disk, Step::Rare, 0..30);
-        let answer = self.cut_during("restore", client.restore(std::io::Cursor::new(dump), false)).await;
+        let response = self.cut_during("restore", client.restore(std::io::Cursor::new(dump), false)).await;
         self.recover().await;
         // After a restore, the members make the tables of the API server again, and answer 503 until then.
         let read = async || self.cluster.any().try_sql("SELECT number FROM restored").await;
         let rows = eventually("the member serves", read).await;
-        let may_be_undone = !matches!(answer, Some(Ok(_)));
-        assert!(rows == [[json!(number)]] || may_be_undone && rows == [[json!(0)]], "{rows:?} after {answer:?}");
+        let may_be_undone = !matches!(response, Some(Ok(_)));
+        assert!(rows == [[json!(number)]] || may_be_undone && rows == [[json!(0)]], "{rows:?} after {response:?}");
         self.cluster.all_same(MEMBERS).await;
     }
 
@@ -200,8 +200,8 @@ async fn write_ballast(member: &Client) {
         Bytes::from(format!(r#"{{"query": "UPDATE counter SET n = n WHERE ?1 = ''", "parameters": ["{text}"]}}"#));
     for _ in 0..BALLAST_MIB {
         eventually("the member takes a large write", async || {
-            let answer = member.query_raw(Method::POST, "/core/internal/sql", body.clone()).await;
-            let status = answer.map_err(|error: Error| error.to_string())?.status();
+            let response = member.query_raw(Method::POST, "/core/internal/sql", body.clone()).await;
+            let status = response.map_err(|error: Error| error.to_string())?.status();
             status.is_success().then_some(()).ok_or_else(|| status.to_string())
         })
         .await;

@@ -38,8 +38,8 @@ pub async fn take(mut session: Session) -> Notes {
 
 async fn download(member: &Client) -> Result<Vec<u8>, Error> {
     let (mut stream, mut archive) = (member.backup(false).await?, Vec::new());
-    while let Some(piece) = stream.next().await {
-        archive.extend_from_slice(&piece?);
+    while let Some(chunk) = stream.next().await {
+        archive.extend_from_slice(&chunk?);
     }
     Ok(archive)
 }

@@ -45,7 +45,7 @@ pub enum Violation {
     Count(u64),
     /// The counter does not fit the number of increments.
     Counter,
-    /// The owner of the name does not fit the answers.
+    /// The owner of the name does not fit the responses.
     Name(u64),
 }
 
@@ -119,7 +119,7 @@ impl Notes {
         violations
     }
 
-    /// The answers that the check could have refuted. Transfers are not among them, because only the sums show them.
+    /// The responses that the check could have refuted. Transfers are not among them, because only the sums show them.
     pub fn answers(&self) -> usize {
         let outcomes = self.history.iter().map(|transaction| transaction.outcome);
         let outcomes = outcomes.chain(self.claims.iter().map(|(.., outcome)| *outcome));

@@ -1,8 +1,8 @@
-//! Looks for one order of all transactions that explains every answer.
+//! Looks for one order of all transactions that explains every response.
 //!
 //! Transactions append to lists and read them. As no element is appended twice, what a transaction has read tells which
 //! others came before and after it, and the lists at the end tell the order of the appends. Where these orders and the
-//! order in time contradict each other, transactions form a circle. Kingsbury and Alvaro describe this way in "Elle:
+//! order in time contradict each other, transactions form a cycle. Kingsbury and Alvaro describe this way in "Elle:
 //! Inferring Isolation Anomalies from Experimental Observations" (2020).
 
 use std::collections::{HashMap, HashSet};
@@ -95,22 +95,22 @@ pub fn violations(history: &[Transaction], last: &Lists) -> Vec<Violation> {
         }
     }
 
-    // The order in time, with a node for each answer: one edge from each to the next, not one for each pair.
+    // The order in time, with a node for each response: one edge from each to the next, not one for each pair.
     let mut ended: Vec<_> = (0..history.len()).filter(|index| history[*index].outcome == Outcome::Done).collect();
     ended.sort_by_key(|index| history[*index].span.ended);
-    let mut answers = Vec::with_capacity(ended.len());
+    let mut responses = Vec::with_capacity(ended.len());
     for index in &ended {
-        let answer = order.add_node(());
-        order.add_edge(nodes[*index], answer, ());
-        if let Some(earlier) = answers.last() {
-            order.add_edge(*earlier, answer, ());
+        let response = order.add_node(());
+        order.add_edge(nodes[*index], response, ());
+        if let Some(earlier) = responses.last() {
+            order.add_edge(*earlier, response, ());
         }
-        answers.push(answer);
+        responses.push(response);
     }
     for (index, transaction) in history.iter().enumerate().filter(|(_, one)| !one.may_be_old) {
         let before = ended.partition_point(|other| history[*other].span.ended < transaction.span.begun);
         if was_done[index] && before > 0 {
-            order.add_edge(answers[before - 1], nodes[index], ());
+            order.add_edge(responses[before - 1], nodes[index], ());
         }
     }
     for component in kosaraju_scc(&order) {
@@ -247,7 +247,7 @@ mod tests {
         for _ in 0..50 {
             let (mut history, last) = serial(&mut random, 60);
             assert_eq!(violations(&history, &last), []);
-            // An answer from long ago.
+            // A response from long ago.
             let late = done(10_000, 10_001, [read("a", &[])]);
             history.push(late);
             assert_eq!(violations(&history, &last).is_empty(), last.get("a").is_none_or(Vec::is_empty));

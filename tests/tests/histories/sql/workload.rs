@@ -179,7 +179,7 @@ impl Worker {
     }
 }
 
-/// The one number of an answer.
+/// The one number of a response.
 fn number(results: &[SqlResult]) -> u64 {
     results[0].rows.as_ref().expect("a row")[0][0].as_u64().expect("a number")
 }

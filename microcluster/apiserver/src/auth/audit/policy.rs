@@ -15,7 +15,7 @@ pub(super) enum Level {
     Metadata,
     /// Also the body of the request.
     Request,
-    /// Also the answer.
+    /// Also the response.
     RequestResponse,
 }
 
@@ -23,10 +23,10 @@ pub(super) enum Level {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stage {
     RequestReceived,
-    /// The answer to a watch has begun.
+    /// The response to a watch has begun.
     ResponseStarted,
     ResponseComplete,
-    /// Kubernetes has it; here a handler that panics ends with an answer.
+    /// Kubernetes has it; here a handler that panics ends with a response.
     Panic,
 }
 

@@ -13,7 +13,7 @@ use crate::wire::request::ResourcePath;
 const AUTHORIZATION: &str = "authorization.k8s.io";
 const AUTHENTICATION: &str = "authentication.k8s.io";
 
-/// A question about rights.
+/// A question about permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Review {
     /// May I do this?
@@ -70,7 +70,7 @@ impl Review {
     }
 }
 
-/// The object of the client with the answer in its status. `owner` has the token that a question is about, with the
+/// The object of the client with the response in its status. `owner` has the token that a question is about, with the
 /// audiences that the token is for.
 pub(crate) async fn complete_review(
     rbac: &Rbac,

@@ -10,7 +10,7 @@ use super::{Action, Rbac, Rule};
 use crate::auth::requester::Requester;
 use crate::wire::api_error::{ApiError, Result, Subject};
 
-/// Checks a new or changed role or binding: the user needs all its rights, or the verb `escalate` on the role, or
+/// Checks a new or changed role or binding: the user needs all its permissions, or the verb `escalate` on the role, or
 /// `bind` for a binding. `kind` is the plural name with the group, and `old` the object before the change.
 pub(crate) async fn check_grant(
     rbac: &Rbac,
@@ -56,7 +56,7 @@ pub(crate) async fn check_grant(
     }
     match roles.missing(user, &rules, namespace) {
         None => Ok(()),
-        // Flux finds out by this answer that it has to apply the role first.
+        // Flux finds out by this response that it has to apply the role first.
         Some(_) if is_role_missing => {
             Err(ApiError::not_found(Subject { group: GROUP.into(), kind: resource, name: name.unwrap_or_default() }))
         }

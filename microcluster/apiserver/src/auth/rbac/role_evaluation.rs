@@ -68,7 +68,7 @@ struct Role {
     rules: Option<Vec<Rule>>,
 }
 
-/// Gives the rights of a role to subjects.
+/// Gives the permissions of a role to subjects.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Binding {

@@ -74,8 +74,8 @@ impl ConversionWebhook {
         let mut review = json!({"apiVersion": format!("apiextensions.k8s.io/{version}"), "kind": "ConversionReview"});
         review["request"] = json!({"uid": uid, "desiredAPIVersion": to});
         review["request"]["objects"] = objects.into();
-        let answer = self.endpoint.call(&review, TIMEOUT).await?;
-        let response = &answer["response"];
+        let reply = self.endpoint.call(&review, TIMEOUT).await?;
+        let response = &reply["response"];
         if !response.is_object() || (version == "v1" && response["uid"] != uid) {
             return wrong("response.uid does not match the request".into());
         }

@@ -37,7 +37,7 @@ impl SizeBudget {
     }
 }
 
-/// Sets the defaults, as long as there is room for them.
+/// Sets the defaults, as long as there is space for them.
 pub(super) fn apply(node: &Node, value: &mut Value, nulls: Nulls, space: &mut SizeBudget) {
     if space.is_full() {
         return;

@@ -20,9 +20,9 @@ use crate::wire::request::Path;
 /// The definitions of a member by name, each with its digest.
 pub(crate) const PATH: &str = "/apiserver/1.0/kinds";
 const PATH_OF_DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-/// Timeout for one member's answer.
+/// Timeout for one member's response.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The largest answer, in bytes. A definition has at most the 3 MiB of a request.
+/// The largest response, in bytes. A definition has at most the 3 MiB of a request.
 const RESPONSE_MAX: usize = 16 << 20;
 /// How often a replacement is tried again after the definition has changed meanwhile.
 const ATTEMPTS_MAX: usize = 5;
@@ -73,14 +73,14 @@ fn check_names(definition: &Value) -> Result<Vec<String>> {
     Err(ApiError::unavailable(format!("the kind {} cannot be used: {message}", name(definition))))
 }
 
-/// The other members that do not have the same definition, or do not answer.
+/// The other members that do not have the same definition, or do not respond.
 async fn members_without(state: &State, own: &Own) -> Result<Vec<String>> {
     let ask = |member: microcluster::MemberClient| async move {
         member.client.query::<BTreeMap<String, String>>(Method::GET, PATH, ()).await
     };
-    let answers = state.connect()?.query_all(true, MEMBER_TIMEOUT, ask).await;
+    let responses = state.connect()?.query_all(true, MEMBER_TIMEOUT, ask).await;
     let has_it = |digests: &BTreeMap<String, String>| digests.get(name(&own.definition)) == Some(&own.digest);
-    let lacking = answers.into_iter().filter(|(_, response)| !response.as_ref().is_ok_and(has_it));
+    let lacking = responses.into_iter().filter(|(_, response)| !response.as_ref().is_ok_and(has_it));
     Ok(lacking.map(|(member, _)| member.to_string()).collect())
 }
 

@@ -99,7 +99,7 @@ impl Collector {
             let verdict = match self.judge(&target, dependent, owners).await {
                 Ok(verdict) => verdict,
                 Err(failure) => {
-                    // The others go on.
+                    // The others continue.
                     failed = Some(failure);
                     continue;
                 }
@@ -177,7 +177,7 @@ impl Collector {
     /// Deletes a dependent that has finalizers or gets one. `false` if it has changed meanwhile.
     async fn delete(&self, target: &Target, found: &Found, object: Value, in_foreground: bool) -> Result<bool> {
         if in_foreground && self.store.has_waiting_dependent(text(&object, "/metadata/uid")).await? {
-            // Owners in a circle would wait for each other.
+            // Owners in a cycle would wait for each other.
             if let Some(object) = without_blocks(object) {
                 self.store.replace_all(vec![(found.clone(), target.served.to_body(&object, None)?)]).await?;
                 return Ok(false);

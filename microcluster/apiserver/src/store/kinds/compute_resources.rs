@@ -183,7 +183,7 @@ pub(super) fn pod_amounts(spec: &Value, list: &str) -> Amounts {
 
 fn own_amounts(owner: &Value, list: &str) -> Amounts {
     let mut amounts = amounts(&owner["resources"][list]);
-    // A negative amount would make room for other containers.
+    // A negative amount would make space for other containers.
     amounts.retain(|_, amount| *amount >= 0);
     amounts
 }

@@ -33,7 +33,7 @@ pub(crate) use watches::ComputedChanges;
 use watches::Following;
 pub(crate) use write::Writer;
 
-/// The largest history of a kind, because it is in memory. A watch that is further behind begins anew.
+/// The largest history of a kind, because it is in memory. A watch that is further behind begins again.
 const HISTORY_BYTES_MAX: u64 = 16 << 20;
 
 /// The objects of one kind, as this member has listed them last.
@@ -120,7 +120,7 @@ impl Computed {
         Ok(page)
     }
 
-    /// Lists the objects anew. Requests that come while a list runs share the next one.
+    /// Lists the objects again. Requests that come while a list runs share the next one.
     async fn refresh(&self, state: &State) -> Result<()> {
         let asked_at = Instant::now();
         let mut listed = self.listed.lock().await;
@@ -162,7 +162,7 @@ impl Computed {
             false => drop(metadata.insert("namespace".into(), namespace.as_str().into())),
         }
         if !metadata.contains_key("uid") {
-            // The same on all members, and another one after the object was created anew.
+            // The same on all members, and another one after the object was created again.
             let digest = Sha256::digest(format!("{}/{namespace}/{name}/{created}", self.source.resource));
             let number = digest.iter().take(16).fold(0, |number, byte| number << 8 | u128::from(*byte));
             metadata.insert("uid".into(), uid_of(number).into());

@@ -31,7 +31,7 @@ impl Changes {
         Ok(Changes::Stored(Box::new(changes)))
     }
 
-    /// The next change. `None` if the client has to watch anew from its last version. Dropping the future loses
+    /// The next change. `None` if the client has to watch again from its last version. Dropping the future loses
     /// nothing.
     pub async fn next(&mut self) -> Option<Result<Arc<ObjectEvent>>> {
         match self {

@@ -19,7 +19,7 @@ use crate::wire::request::{Document, FieldValidation, WriteParameters};
 use crate::wire::response::{ApiResponse, Written};
 use crate::{Cause, FieldError};
 
-/// The largest number of conflicts that an answer names.
+/// The largest number of conflicts that a response names.
 const CONFLICTS_MAX: usize = 100;
 
 /// Applies a configuration. If the object changes meanwhile, the configuration is applied again.

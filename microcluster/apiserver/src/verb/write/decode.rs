@@ -13,7 +13,7 @@ use crate::wire::object::{api_version, name, text};
 use crate::wire::request::FieldValidation;
 use crate::{Cause, FieldError};
 
-/// Patches do not make an object larger that has more bytes than this. A write of the database has room for twice as
+/// Patches do not make an object larger that has more bytes than this. A write of the database has space for twice as
 /// many, so such an object can always be changed and deleted.
 const PATCHED_BYTES_MAX: usize = 8 << 20;
 

@@ -22,11 +22,11 @@ use crate::wire::object::{finalizers, is_deleting, map, parse_time, text, timest
 use crate::wire::request::{DeleteOptions, ListParameters};
 use crate::wire::response::{ApiResponse, Content};
 
-/// The most bytes of the objects in the answer to the deletion of a collection. Beyond that, the answer is only that it
-/// is done, which is as good for clients.
+/// The most bytes of the objects in the response to the deletion of a collection. Beyond that, the response is only
+/// that it is done, which is as good for clients.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// The kinds whose deletion Kubernetes answers with the object, and not with a `Status`.
+/// The kinds whose deletion Kubernetes responds with the object, and not with a `Status`.
 const RETURNED: [&str; 16] = [
     "csidrivers.storage.k8s.io",
     "csinodes.storage.k8s.io",
@@ -75,7 +75,7 @@ pub(crate) async fn delete(target: &Target, name: &str, options: &DeleteOptions)
     Err(ApiError::modified(target.subject(name)))
 }
 
-/// Deletes all objects that the selectors accept, and answers with the list of them, unless that is long.
+/// Deletes all objects that the selectors accept, and responds with the list of them, unless that is long.
 pub(crate) async fn delete_collection(
     target: &Target,
     list: &ListParameters,
@@ -124,7 +124,7 @@ pub(crate) async fn delete_all(target: &Target) -> Result<()> {
     let options = DeleteOptions { is_background: true, ..DeleteOptions::default() };
     loop {
         let page = target.page(&Selector::default(), after, None).await?;
-        // The other pages go on.
+        // The other pages continue.
         failed = delete_page(target, &page, &options).await.err().or(failed);
         after = page.objects.last().map(Stored::key);
         if !page.has_more {

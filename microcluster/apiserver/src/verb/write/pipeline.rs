@@ -214,7 +214,7 @@ impl Pipeline<'_> {
             return Ok(());
         }
         let subject = served.kind.content(name(object));
-        // The answer to a creation names the kind that the client has sent.
+        // The response to a creation names the kind that the client has sent.
         let kind = if self.current.is_none() { text(object, "/kind").into() } else { subject.kind };
         Err(ApiError::invalid(Subject { kind, ..subject }, errors))
     }

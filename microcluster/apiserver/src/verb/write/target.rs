@@ -107,7 +107,7 @@ impl Target {
         }
     }
 
-    /// The answer for an object that was stored as `body`. It shows what a conversion webhook has made of the object.
+    /// The response for an object that was stored as `body`. It shows what a conversion webhook has made of the object.
     pub(super) async fn written(&self, mut object: Value, body: String, version: u64) -> Written {
         crate::wire::object::metadata(&mut object).insert("resourceVersion".into(), version.to_string().into());
         if !self.served.needs_webhook(&body) {
@@ -132,8 +132,8 @@ impl Target {
         Place { resource: &self.served.kind.resource, namespace: &self.namespace, name }
     }
 
-    /// The answer to a change, with the object as the application shows it from now on, if the application answers for
-    /// it.
+    /// The response to a change, with the object as the application shows it from now on, if the application answers
+    /// for it.
     pub async fn shown(&self, response: ApiResponse) -> Result<ApiResponse> {
         let (Content::Value(object) | Content::Written(Written { object, .. })) = &response.content else {
             return Ok(response);
@@ -166,8 +166,8 @@ impl Target {
         self.served.kind.subject(name)
     }
 
-    /// Runs the application's rules, and the check that nobody gives away more rights than they have. The rules can
-    /// change the new object. Without a new object it is a deletion.
+    /// Runs the application's rules, and the check that nobody gives away more permissions than they have. The rules
+    /// can change the new object. Without a new object it is a deletion.
     pub(super) async fn run_rules(
         &self,
         old: Option<&Value>,

@@ -86,6 +86,6 @@ pub(super) fn write_double(field: u32, number: f64, bytes: &mut Vec<u8>) {
 fn push(number: u64, bytes: &mut Vec<u8>) {
     // Where a pointer has 32 bits, negative numbers do not fit. Few fields have any, such as priorities.
     let number = usize::try_from(number).unwrap_or(usize::MAX);
-    // It fails only if there is no room, and a vector grows.
+    // It fails only if there is no space, and a vector grows.
     let _ = encode_length_delimiter(number, bytes);
 }

@@ -6,7 +6,7 @@ use microcluster::axum::http::header::ACCEPT;
 use crate::wire::api_error::{ApiError, Result};
 use crate::wire::protobuf::MEDIA_TYPE;
 
-/// The encoding and the form of an answer.
+/// The encoding and the form of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Accept {
     pub encoding: Encoding,
@@ -44,7 +44,7 @@ const POSSIBLE: &str = "application/json, application/yaml";
 impl Accept {
     pub const JSON: Accept = Accept { encoding: Encoding::Json, form: Form::Object };
 
-    /// The first type in the header that the server can answer with. Only some kinds have protobuf.
+    /// The first type in the header that the server can respond with. Only some kinds have protobuf.
     pub fn parse(headers: &HeaderMap, has_protobuf: bool) -> Result<Accept> {
         let header = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
         if header.trim().is_empty() {

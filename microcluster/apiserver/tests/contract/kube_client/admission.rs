@@ -66,10 +66,10 @@ async fn rules_complete_and_refuse_changes() {
         message(hosts.patch("h1", &dry, &moon).await),
         message(hosts.replace("h1", &post, &Host { spec: host("h1", "moon").spec, ..created.clone() }).await),
     ];
-    for refusal in refusals {
+    for rejection in refusals {
         assert!(
-            refusal.starts_with("422") && refusal.contains("spec.zone: there are no hosts on the moon"),
-            "{refusal}"
+            rejection.starts_with("422") && rejection.contains("spec.zone: there are no hosts on the moon"),
+            "{rejection}"
         );
     }
     let label = merge(json!({"metadata": {"labels": {"forbidden": "x"}}}));
@@ -116,8 +116,8 @@ async fn an_action_is_a_path_below_the_object() {
         let request = Request::post(path).header("content-type", "application/json");
         client.request::<Value>(request.body(body.to_string().into_bytes()).expect("a request")).await
     };
-    let answer = post("h1", json!({"seconds": 5})).await.expect("an answer");
-    assert_eq!(answer, json!({"zone": "east", "seconds": 5, "by": "system:admin"}));
+    let response = post("h1", json!({"seconds": 5})).await.expect("an answer");
+    assert_eq!(response, json!({"zone": "east", "seconds": 5, "by": "system:admin"}));
     for (name, body, code) in [("h1", json!({}), 422), ("h2", json!({"seconds": 5}), 404)] {
         let refused = post(name, body).await.expect_err("a refusal");
         assert!(matches!(&refused, kube::Error::Api(status) if status.code == code), "{refused}");

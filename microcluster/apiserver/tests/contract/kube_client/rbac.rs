@@ -21,7 +21,7 @@ pub const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1";
 pub struct Users(pub Client);
 
 impl Users {
-    /// The status of the answer, and the answer. `user` is a name, or several with the groups after it.
+    /// The status of the response, and the response. `user` is a name, or several with the groups after it.
     pub async fn ask(&self, user: &str, method: &str, path: &str, body: &Value) -> (u16, Value) {
         let mut names = user.split(' ');
         let method = Method::from_bytes(method.as_bytes()).expect("a method");
@@ -36,9 +36,9 @@ impl Users {
         let media_type = if is_patch { "application/merge-patch+json" } else { "application/json" };
         let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
         let request = request.header("Content-Type", media_type).body(Body::from(body)).expect("a request");
-        let answer = self.0.send(request).await.expect("an answer");
-        let status = answer.status().as_u16();
-        let body = answer.into_body().collect_bytes().await.expect("a whole answer");
+        let response = self.0.send(request).await.expect("an answer");
+        let status = response.status().as_u16();
+        let body = response.into_body().collect_bytes().await.expect("a whole answer");
         (status, serde_json::from_slice(&body).unwrap_or_default())
     }
 
@@ -80,8 +80,8 @@ async fn users(cluster: &Cluster) -> Users {
         (format!("{ROLES}/namespaces/a/rolebindings"), binding("RoleBinding", "e", "ClusterRole/edit", "User/ed")),
         (format!("{ROLES}/namespaces/a/rolebindings"), binding("RoleBinding", "a", "ClusterRole/admin", "User/ada")),
     ] {
-        let (status, answer) = users.create("", &path, object).await;
-        assert_eq!(status, 201, "{answer}");
+        let (status, response) = users.create("", &path, object).await;
+        assert_eq!(status, 201, "{response}");
     }
     users
 }
@@ -153,8 +153,8 @@ async fn nobody_gives_away_more_rights_than_they_have() {
         ("ada", &bindings, missing, 404),
         ("ann admins", &bindings, everything, 201),
     ] {
-        let (status, answer) = users.create(user, path, object).await;
-        assert_eq!(status, expected, "{user} {answer}");
+        let (status, response) = users.create(user, path, object).await;
+        assert_eq!(status, expected, "{user} {response}");
     }
     // A role with certain labels can belong to another one, so its labels count too.
     let change =
@@ -167,13 +167,13 @@ async fn nobody_gives_away_more_rights_than_they_have() {
     }
     let label = json!({"metadata": {"labels": {"for": "lea"}}});
     for (role, expected) in [("hosts:read", 403), ("change", 200)] {
-        let (status, answer) = users.ask("lea", "PATCH", &format!("{ROLES}/clusterroles/{role}"), &label).await;
-        assert_eq!(status, expected, "{role} {answer}");
+        let (status, response) = users.ask("lea", "PATCH", &format!("{ROLES}/clusterroles/{role}"), &label).await;
+        assert_eq!(status, expected, "{role} {response}");
     }
     // A binding keeps its role for ever, because its subjects were chosen for that one.
     let other = json!({"roleRef": {"name": "view"}});
-    let (status, answer) = users.ask("", "PATCH", &format!("{bindings}/more"), &other).await;
-    assert_eq!((status, answer["reason"].as_str()), (422, Some("Invalid")), "{answer}");
+    let (status, response) = users.ask("", "PATCH", &format!("{bindings}/more"), &other).await;
+    assert_eq!((status, response["reason"].as_str()), (422, Some("Invalid")), "{response}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -185,9 +185,10 @@ async fn users_can_ask_what_they_may_do() {
         let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
         let users = &users;
         async move {
-            let (status, answer) = users.create(user, path, json!({"spec": {"resourceAttributes": attributes}})).await;
-            assert_eq!(status, 201, "{answer}");
-            answer["status"]["allowed"] == true
+            let (status, response) =
+                users.create(user, path, json!({"spec": {"resourceAttributes": attributes}})).await;
+            assert_eq!(status, 201, "{response}");
+            response["status"]["allowed"] == true
         }
     };
     assert!(can_i("ed", "delete", "a").await && !can_i("ed", "delete", "b").await);
@@ -195,26 +196,26 @@ async fn users_can_ask_what_they_may_do() {
 
     let rules = json!({"spec": {"namespace": "a"}});
     let path = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
-    let (_, answer) = users.create("olga", path, rules).await;
-    let rules = answer["status"]["resourceRules"].as_array().expect("rules");
-    assert!(rules.iter().any(|rule| rule["resourceNames"] == json!(["h1"])), "{answer}");
+    let (_, response) = users.create("olga", path, rules).await;
+    let rules = response["status"]["resourceRules"].as_array().expect("rules");
+    assert!(rules.iter().any(|rule| rule["resourceNames"] == json!(["h1"])), "{response}");
 
     let path = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
-    let (_, answer) = users.create("system:serviceaccount:shop:till", path, json!({})).await;
+    let (_, response) = users.create("system:serviceaccount:shop:till", path, json!({})).await;
     let groups = ["system:serviceaccounts", "system:serviceaccounts:shop", "system:authenticated"];
     let expected = json!({"username": "system:serviceaccount:shop:till", "groups": groups});
-    assert_eq!(answer["status"]["userInfo"], expected);
+    assert_eq!(response["status"]["userInfo"], expected);
 
     let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
     let spec = json!({"user": "mia", "nonResourceAttributes": {"path": "/metrics", "verb": "get"}});
-    let (_, answer) = users.create("", path, json!({"spec": spec})).await;
-    assert_eq!(answer["status"]["allowed"], true);
+    let (_, response) = users.create("", path, json!({"spec": spec})).await;
+    assert_eq!(response["status"]["allowed"], true);
     let (status, _) = users.create("", path, json!({"spec": {"user": "mia"}})).await;
     assert_eq!(status, 400);
 
     let path = "/apis/authentication.k8s.io/v1/tokenreviews";
-    let (_, answer) = users.create("", path, json!({"spec": {"token": "mcu_unknown"}})).await;
-    assert_eq!(answer["status"]["authenticated"], false);
+    let (_, response) = users.create("", path, json!({"spec": {"token": "mcu_unknown"}})).await;
+    assert_eq!(response["status"]["authenticated"], false);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -224,21 +225,21 @@ async fn a_watch_ends_with_the_right_to_it() {
     let state = cluster.member(0).state();
     let path = "/apis/fleet.example/v1/hosts?watch=true&allowWatchBookmarks=true";
     let request = Request::builder().uri(path).header("Impersonate-User", "rex").header("Impersonate-Group", "readers");
-    let answer = state.kube().send(request.body(Body::empty()).expect("a request")).await.expect("an answer");
-    assert_eq!(answer.status(), 200);
-    let mut pieces = pin!(answer.into_body().into_data_stream());
+    let response = state.kube().send(request.body(Body::empty()).expect("a request")).await.expect("an answer");
+    assert_eq!(response.status(), 200);
+    let mut chunks = pin!(response.into_body().into_data_stream());
     // Another change leaves the watch alone.
     let hosts: Api<Host> = Api::namespaced(state.kube(), "a");
     hosts.create(&Default::default(), &super::host::host("h1", "east")).await.expect("a host");
-    let first = pieces.next().await.expect("an event").expect("no error");
+    let first = chunks.next().await.expect("an event").expect("no error");
     let event: WatchEvent<Host> = serde_json::from_slice(&first).expect("an event");
     assert!(matches!(event, WatchEvent::Added(_)));
 
     let (status, _) = users.ask("", "DELETE", &format!("{ROLES}/clusterrolebindings/r"), &Value::Null).await;
     assert_eq!(status, 200);
-    let rest = async { while pieces.next().await.is_some() {} };
+    let rest = async { while chunks.next().await.is_some() {} };
     tokio::time::timeout(Duration::from_secs(60), rest).await.expect("the watch ends");
-    // Others go on.
+    // Others continue.
     let own = pin!(hosts.watch(&WatchParams::default(), "0").await.expect("a watch"));
     assert!(matches!(own.into_future().await.0, Some(Ok(WatchEvent::Added(_)))));
     assert_eq!(hosts.list(&ListParams::default()).await.expect("a list").items.len(), 1);

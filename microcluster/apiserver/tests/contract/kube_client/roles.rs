@@ -21,8 +21,8 @@ const LEVELS: [&str; 3] = ["view", "edit", "admin"];
 
 impl Users {
     async fn add(&self, path: &str, object: Value) {
-        let (status, answer) = self.create("", path, object).await;
-        assert_eq!(status, 201, "{answer}");
+        let (status, response) = self.create("", path, object).await;
+        assert_eq!(status, 201, "{response}");
     }
 
     /// Binds a cluster role to a user, in a namespace or in the whole cluster.
@@ -48,9 +48,9 @@ impl Users {
 
     async fn review(&self, user: &str, attributes: Value) -> bool {
         let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
-        let (status, answer) = self.create(user, path, json!({"spec": {"resourceAttributes": attributes}})).await;
-        assert_eq!(status, 201, "{answer}");
-        answer["status"]["allowed"] == true
+        let (status, response) = self.create(user, path, json!({"spec": {"resourceAttributes": attributes}})).await;
+        assert_eq!(status, 201, "{response}");
+        response["status"]["allowed"] == true
     }
 
     /// Tries a verb with a real request that changes nothing. Asks for a review where no request has that verb.
@@ -89,8 +89,8 @@ impl Users {
     }
 
     async fn patch_role(&self, name: &str, patch: Value) {
-        let (status, answer) = self.ask("", "PATCH", &format!("{ROLES}/clusterroles/{name}"), &patch).await;
-        assert_eq!(status, 200, "{answer}");
+        let (status, response) = self.ask("", "PATCH", &format!("{ROLES}/clusterroles/{name}"), &patch).await;
+        assert_eq!(status, 200, "{response}");
     }
 
     /// Waits until the stored rules of a role mention a string, or no longer do.
@@ -142,9 +142,9 @@ async fn view_edit_and_admin_allow_what_they_allow_in_kubernetes() {
                 for (user, expected) in users.iter().zip(statuses) {
                     let object =
                         binding("RoleBinding", &format!("by-{user}-{role}"), &format!("ClusterRole/{role}"), "User/x");
-                    let (status, answer) =
+                    let (status, response) =
                         server.create(user, &format!("{ROLES}/namespaces/team/rolebindings"), object).await;
-                    assert_eq!(status.to_string(), *expected, "{user} binds {role}: {answer}");
+                    assert_eq!(status.to_string(), *expected, "{user} binds {role}: {response}");
                 }
             }
             [scope, group, resource, columns @ ..] => {

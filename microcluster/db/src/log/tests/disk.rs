@@ -203,7 +203,7 @@ impl Disk {
         self.lock().syncs_held = true;
     }
 
-    /// Lets the syncs that are held go on.
+    /// Lets the syncs that are held continue.
     pub(crate) fn release_syncs(&self) {
         self.lock().syncs_held = false;
         self.0.changed.notify_all();

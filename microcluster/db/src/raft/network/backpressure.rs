@@ -59,12 +59,12 @@ impl From<RaftError<TypeConfig>> for BacklogError {
 }
 
 impl Backlog {
-    /// Holds entries back for half a `heartbeat`, because a leader of 0.1.10 needs an answer within a whole one.
+    /// Holds entries back for half a `heartbeat`, because a leader of 0.1.10 needs a response within a whole one.
     pub fn new(heartbeat: Duration) -> Backlog {
         Backlog { hold: heartbeat / 2, state: Mutex::default() }
     }
 
-    /// Gives the entries to Raft as soon as there is room.
+    /// Gives the entries to Raft as soon as there is space.
     pub async fn append(
         &self,
         raft: &Raft,

@@ -23,7 +23,7 @@ pub(crate) enum CallError {
     Full { address: String },
 }
 
-/// What answers at a peer's address.
+/// What responds at a peer's address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AtAddress {
     /// No member that this one can talk to.
@@ -36,7 +36,7 @@ pub(crate) enum AtAddress {
     OtherRecovery,
 }
 
-/// A member with another id answers.
+/// A member with another id responds.
 #[derive(Debug, thiserror::Error)]
 #[error("node {found} answers there, not node {wanted}")]
 pub(super) struct OtherNode {
@@ -50,7 +50,7 @@ pub(super) struct OtherNode {
 pub(super) struct OtherRecovery(pub String);
 
 impl AtAddress {
-    /// Reads the answer from the error of the connection.
+    /// Reads the response from the error of the connection.
     pub(super) fn of(error: &io::Error) -> AtAddress {
         match error.get_ref() {
             Some(inner) if inner.is::<NotTrusted>() => AtAddress::Untrusted,

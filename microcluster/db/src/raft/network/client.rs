@@ -134,7 +134,7 @@ impl Peers {
         }
     }
 
-    /// Pings the peer, and returns when it no longer answers.
+    /// Pings the peer, and returns when it no longer responds.
     pub async fn gone(&self, id: NodeId, address: &str, timeout: ResponseTimeout) {
         loop {
             match self.ask(id, address, Call::Ping, timeout).await {

@@ -37,7 +37,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The silence after which a check pings the peer.
 const PING_AFTER: Duration = Duration::from_millis(500);
-/// How long a large call may make no progress while the peer answers on the other connection.
+/// How long a large call may make no progress while the peer responds on the other connection.
 const STALL_MAX: Duration = Duration::from_secs(30);
 /// How long the connection for large calls stays open without any.
 const IDLE_MAX: Duration = Duration::from_secs(10);
@@ -65,7 +65,7 @@ struct Sent {
     at: Option<Instant>,
 }
 
-/// How many requests of this member's clients were answered since the last batch was sent, and when the last answer
+/// How many requests of this member's clients were answered since the last batch was sent, and when the last response
 /// came.
 type Responses = Arc<Mutex<Option<(usize, Instant)>>>;
 
@@ -137,9 +137,9 @@ impl Connection {
         let in_flight: InFlight = Arc::new(Mutex::new(Some(HashMap::new())));
         // A task reads the replies meanwhile: if both sides only wrote, they would wait for each other.
         let mut stalled = std::pin::pin!(self.detect_stall(&in_flight, progress));
-        let answers = Responses::default();
+        let responses = Responses::default();
         let (silence, link) = (Arc::clone(&self.silence), Arc::clone(&self.link));
-        let reading = read_replies(frames, Arc::clone(&in_flight), Arc::clone(&answers), silence, link);
+        let reading = read_replies(frames, Arc::clone(&in_flight), Arc::clone(&responses), silence, link);
         let mut reading = AbortOnDropHandle::new(tokio::spawn(reading));
         let mut number = 0;
         let mut buffer = Vec::new();
@@ -166,14 +166,14 @@ impl Connection {
                 note_progress(progress);
             }
             let is_write = matches!(first.call, Call::Write(..));
-            // Returns whether the buffer has room for another call.
+            // Returns whether the buffer has space for another call.
             let mut add = |call| {
                 enqueue(&mut buffer, &mut number, call, &in_flight);
                 buffer.len() < WRITE_BYTES
             };
             let mut has_room = add(first);
             if is_write && has_room {
-                if let Some((count, at)) = answers.lock().take() {
+                if let Some((count, at)) = responses.lock().take() {
                     group_commit.done(if count <= GROUP_MAX { count } else { 0 }, at);
                 }
                 has_room = gather_writes(&mut group_commit, calls, &mut add).await;
@@ -205,7 +205,7 @@ impl Connection {
     }
 
     /// Returns the reason when the peer has an open call and nothing has moved for too long, because a broken network
-    /// may report no error. Pings the peer, which answers also while it takes long over a call.
+    /// may report no error. Pings the peer, which responds also while it takes long over a call.
     async fn detect_stall(&self, in_flight: &InFlight, progress: &Mutex<Instant>) -> Arc<str> {
         // Kept, because a call without a receiver is not sent.
         let mut _ping = None;
@@ -225,7 +225,7 @@ impl Connection {
                 }
             }
             let is_over = if self.is_bulk {
-                // The end of a large call can take long, and the peer cannot answer before. The pings take the other
+                // The end of a large call can take long, and the peer cannot respond before. The pings take the other
                 // connection.
                 quiet > STALL_MAX || quiet > IDLE_TIMEOUT && self.silence.is_unresponsive(IDLE_TIMEOUT, Instant::now())
             } else {
@@ -239,7 +239,7 @@ impl Connection {
 }
 
 /// Adds the writes that are expected after a first one. A call of another kind ends the wait. Returns the last result
-/// of `add`, which says whether there is room for more.
+/// of `add`, which says whether there is space for more.
 async fn gather_writes(
     group_commit: &mut GroupCommit,
     calls: &mut mpsc::Receiver<Pending>,
@@ -307,7 +307,7 @@ fn is_waiting(in_flight: &InFlight) -> bool {
 async fn read_replies(
     mut frames: Frames,
     in_flight: InFlight,
-    answers: Responses,
+    responses: Responses,
     silence: Arc<PeerTimeout>,
     link: Arc<Link>,
 ) -> Arc<str> {
@@ -324,8 +324,8 @@ async fn read_replies(
         };
         let waiting = in_flight.lock().as_mut().and_then(|waiting| waiting.remove(&frame.number));
         if matches!(reply, Reply::Submit(_)) {
-            let mut answers = answers.lock();
-            *answers = Some((answers.map_or(0, |(count, _)| count) + 1, Instant::now()));
+            let mut responses = responses.lock();
+            *responses = Some((responses.map_or(0, |(count, _)| count) + 1, Instant::now()));
         }
         if let Reply::Append(response) = &reply {
             link.note_append(response);

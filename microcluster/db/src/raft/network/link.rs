@@ -38,7 +38,7 @@ impl Link {
         self.0.lock().samples.iter().min().copied()
     }
 
-    /// Records the response to a call that the peer answers without delay. Calls that overlap with the last sample are
+    /// Records the response to a call that the peer responds without delay. Calls that overlap with the last sample are
     /// ignored, because one pause delays them all.
     pub fn note_round_trip(&self, sent_at: Instant, now: Instant) {
         let mut state = self.0.lock();

@@ -22,7 +22,7 @@ use crate::support::progress::Progress;
 
 /// The version of this protocol, sent in the first frame of each connection.
 pub(crate) const VERSION: u16 = 2;
-/// The largest frame: a log entry of the largest size, and some room.
+/// The largest frame: a log entry of the largest size, and some space.
 const FRAME_BYTES_MAX: usize = 40 << 20;
 /// Kind and call number.
 const HEADER_BYTES: usize = 9;
@@ -40,7 +40,7 @@ pub(crate) struct Hello {
     pub recovery: Option<RecoveryId>,
 }
 
-/// The answer to [`Hello`].
+/// The response to [`Hello`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Welcome {
     Accepted { version: u16 },
@@ -162,7 +162,7 @@ pub(crate) struct StateStart {
     pub checksum: u32,
 }
 
-/// The answer to [`Call::Ping`].
+/// The response to [`Call::Ping`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pong {
     /// Its Raft node id.
@@ -185,7 +185,7 @@ pub(crate) struct LinkReport {
     pub leader: Option<NodeId>,
 }
 
-/// The answer to a [`Call`].
+/// The response to a [`Call`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Reply {
     Append(AppendResponse),
@@ -219,7 +219,7 @@ pub(crate) enum Reply {
     VersionFloor(u64),
 }
 
-/// The answer to [`Call::Append`].
+/// The response to [`Call::Append`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AppendResponse {
     Success,

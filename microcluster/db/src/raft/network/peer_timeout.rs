@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// After a timeout, skip the minimum wait for this member for this long: one operation makes several calls.
 const SKIP_WAIT: Duration = Duration::from_secs(1);
 
-/// How long to wait for a member that does not answer.
+/// How long to wait for a member that does not respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResponseTimeout {
     /// Counted from the first call since the member's last message, whichever task made that call.

@@ -15,7 +15,7 @@ pub(crate) fn frames() -> LengthDelimitedCodec {
     message::frames()
 }
 
-/// The answer that accepts a connection.
+/// The response that accepts a connection.
 pub(crate) fn welcome() -> Vec<u8> {
     let mut buffer = Vec::new();
     message::put_frame(&mut buffer, kind::HELLO, 0, &Welcome::Accepted { version: VERSION }).unwrap();
@@ -30,8 +30,8 @@ pub(crate) fn reply(frame: &Bytes, reply: &Reply) -> Vec<u8> {
     buffer
 }
 
-/// A connection to a member that replies to each frame with `answer`, if that returns a reply.
-pub(crate) fn member(mut answer: impl FnMut(&Bytes) -> Option<Reply> + Send + 'static) -> PeerStream {
+/// A connection to a member that replies to each frame with `response`, if that returns a reply.
+pub(crate) fn member(mut response: impl FnMut(&Bytes) -> Option<Reply> + Send + 'static) -> PeerStream {
     let (ours, theirs) = tokio::io::duplex(1 << 20);
     tokio::spawn(async move {
         let (reader, mut writer) = tokio::io::split(theirs);
@@ -40,7 +40,7 @@ pub(crate) fn member(mut answer: impl FnMut(&Bytes) -> Option<Reply> + Send + 's
         writer.write_all(&welcome()).await.unwrap();
         while let Some(Ok(frame)) = frames.next().await {
             let frame = frame.freeze();
-            let Some(said) = answer(&frame) else { continue };
+            let Some(said) = response(&frame) else { continue };
             if writer.write_all(&reply(&frame, &said)).await.is_err() {
                 return;
             }

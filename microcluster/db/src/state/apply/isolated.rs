@@ -11,7 +11,7 @@ use rusqlite::Connection;
 
 use super::{Applier, ApplyError, Place, RESET, rolled_back};
 use crate::entry::{CompletedWrite, Entry, Failure, Outcome, Request, is_corruption};
-use crate::state::execution::executor::{cut, is_of_machine};
+use crate::state::execution::executor::{cut, is_local_fault};
 use crate::state::execution::schema_copy::SchemaCopy;
 use crate::state::operation;
 use crate::support::errors::chain;
@@ -134,7 +134,7 @@ impl Applier {
                 }
                 source.to_string()
             }
-            ApplyError::Sqlite(error) if !is_of_machine(error) => error.to_string(),
+            ApplyError::Sqlite(error) if !is_local_fault(error) => error.to_string(),
             _ => return Err(error),
         };
         tracing::warn!(error = %chain(&error), "a request failed with an unexpected error; it has no effect");
@@ -174,7 +174,7 @@ pub(crate) fn is_sound(connection: &Connection) -> rusqlite::Result<bool> {
 
 /// Runs a part of the work, and turns a panic into an error.
 pub(super) fn catch_panic<T>(work: impl FnOnce() -> Result<T, ApplyError>) -> Result<T, ApplyError> {
-    // The caller opens the file anew after an error, so it uses nothing that the panic has left half changed.
+    // The caller opens the file again after an error, so it uses nothing that the panic has left half changed.
     catch_unwind(AssertUnwindSafe(work))
         .unwrap_or_else(|panic| Err(ApplyError::Panicked { message: message_of(&*panic).to_owned() }))
 }

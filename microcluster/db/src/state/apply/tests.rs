@@ -21,7 +21,7 @@ fn entry(index: u64, sql: &str) -> Entry {
 fn entry_of(index: u64, scope: Scope, body: Body) -> Entry {
     let request = Request {
         id: RequestId { origin: 1, sequence: index },
-        answered_below: 1,
+        completed_below: 1,
         time_ms: 0,
         seed: index,
         only_in_term: None,
@@ -81,9 +81,9 @@ fn waiting_entries_share_a_transaction_even_if_some_fail() {
     // Every second value exists already.
     let entries: Vec<Entry> =
         (2..=101).map(|index| entry(index, &format!("INSERT INTO t VALUES ({})", index / 2))).collect();
-    let answers = applier.apply(&entries).unwrap();
-    let failed = answers.iter().filter(|(_, _, outcome)| matches!(outcome, Outcome::Failed(_))).count();
-    assert_eq!((answers.len(), failed, commits.load(Ordering::Relaxed)), (100, 50, 1));
+    let responses = applier.apply(&entries).unwrap();
+    let failed = responses.iter().filter(|(_, _, outcome)| matches!(outcome, Outcome::Failed(_))).count();
+    assert_eq!((responses.len(), failed, commits.load(Ordering::Relaxed)), (100, 50, 1));
 }
 
 /// Entries from before the change keep their outcomes, including the exact messages, because outcomes are part of
@@ -164,8 +164,8 @@ fn cuts_long_names_in_messages() {
     let dir = tempfile::tempdir().unwrap();
     let mut applier = Applier::open(&dir.path().join("state.db")).unwrap();
     let sql = format!("CREATE TABLE core_{}(a)", "é".repeat(6 << 20));
-    let answers = applier.apply(&[entry(1, &sql), entry(2, &sql), entry(3, &sql)]).unwrap();
-    for (_, _, outcome) in answers {
+    let responses = applier.apply(&[entry(1, &sql), entry(2, &sql), entry(3, &sql)]).unwrap();
+    for (_, _, outcome) in responses {
         let Outcome::Failed(Failure::Refused { message }) = outcome else { panic!("it is not refused") };
         assert!(message.contains("core_é") && message.len() <= 2_048, "{} bytes", message.len());
     }

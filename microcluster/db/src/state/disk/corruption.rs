@@ -58,7 +58,7 @@ pub(crate) fn condemn(dir: &Path, node_id: NodeId, reason: &str) -> io::Result<(
 }
 
 /// Lets [`pardon`] undo the condemnation that follows, which syncs `dir`.
-pub(crate) fn allow_pardon(dir: &Path) -> io::Result<()> {
+pub(crate) fn allow_salvage(dir: &Path) -> io::Result<()> {
     fs::write(dir.join(PARDONABLE), "")
 }
 

@@ -18,13 +18,13 @@ const LOGS_BYTES: u64 = 32 << 20;
 const LOGS_ENOUGH_BYTES: u64 = 40 << 20;
 /// With less, the member takes no log entries at all: Raft would hang at the first one without space.
 pub(crate) const LAST_BYTES: u64 = 16 << 20;
-/// How much room a member has.
+/// How much space a member has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)]
 pub enum DiskSpace {
-    /// No room for log entries.
+    /// No space for log entries.
     None,
-    /// Room for removals of members, and for statements that delete rows.
+    /// Space for removals of members, and for statements that delete rows.
     Reserve,
     /// The state file has free pages for new rows, but the disk has only the space for short logs.
     FreePages,
@@ -62,7 +62,7 @@ pub(crate) fn free_bytes(dir: &Path) -> io::Result<u64> {
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
-/// Tests set the free bytes in the file `free-bytes` beside the folder of the state.
+/// Tests set the free bytes in the file `free-bytes` next to the folder of the state.
 #[cfg(any(test, feature = "test-util"))]
 fn simulated(dir: &Path) -> Option<u64> {
     std::fs::read_to_string(dir.with_file_name("free-bytes")).ok()?.trim().parse().ok()

@@ -44,7 +44,7 @@ use request_state::RequestState;
 
 pub(crate) use closure::{Analysis, ConnectionState};
 pub(crate) use effects::Effects;
-pub(crate) use error_classification::{cut, is_of_machine};
+pub(crate) use error_classification::{cut, is_local_fault};
 pub(crate) use footprint::{Footprint, KnownTables};
 pub(crate) use rebuilds::rebuild_marker;
 pub(crate) use reserved_names::rejected_key;
@@ -59,7 +59,7 @@ pub(crate) struct Executor {
     guard: Guard,
     environment: Arc<Environment>,
     work: Arc<Work>,
-    /// The rights of a closure's statements.
+    /// The permissions of a closure's statements.
     scope: Cell<Scope>,
     /// The permissions of a restricted client whose SQL is running.
     permissions: RefCell<Option<Arc<Permissions>>>,
@@ -198,8 +198,8 @@ impl Executor {
         [&self.nonce, sql].concat()
     }
 
-    /// The text of a statement in the statement cache. It depends on the rights, because SQLite asks the authorizer
-    /// only when it compiles a statement.
+    /// The text of a statement in the statement cache. It depends on the permissions, because SQLite asks the
+    /// authorizer only when it compiles a statement.
     fn keyed<'a>(&self, sql: &'a str, scope: Scope) -> Cow<'a, str> {
         let sql = self.by_rules(sql);
         if let Some(permissions) = &*self.permissions.borrow() {

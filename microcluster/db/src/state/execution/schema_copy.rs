@@ -41,7 +41,7 @@ impl SchemaCopy {
         let id = RequestId { origin: 0, sequence: 0 };
         let body = Body::Parts { parts, is_piece: false };
         let body = Body::Client(Box::new(ClientWrite { permissions, key: None, body }));
-        self.run(&Request { id, answered_below: 0, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body })
+        self.run(&Request { id, completed_below: 0, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body })
     }
 
     /// The connection, to read the schema.

@@ -39,7 +39,7 @@ const FORGET: &str = "DELETE FROM microcluster_sessions WHERE origin = ?1";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct OriginOutcomes {
-    answered_below: u64,
+    completed_below: u64,
     last_request_ms: i64,
     /// The log index of the last request.
     last_request_index: u64,
@@ -72,11 +72,11 @@ impl Deduplication {
     /// The outcome of an earlier attempt, if there was one.
     pub fn earlier_outcome(&self, id: RequestId) -> Option<Outcome> {
         let session = self.sessions.get(&id.origin)?;
-        if id.sequence < session.answered_below {
+        if id.sequence < session.completed_below {
             return Some(Outcome::Failed(Failure::Stale));
         }
         let is_number_used =
-            NumberedWrite::of(id).is_some_and(|write| write.answered_below() == session.answered_below);
+            NumberedWrite::of(id).is_some_and(|write| write.completed_below() == session.completed_below);
         session.outcomes.get(&id.sequence).cloned().or_else(|| {
             let rejection = || Failure::Refused { message: NUMBER_USED.to_owned() };
             is_number_used.then(|| Outcome::Failed(rejection()))
@@ -98,9 +98,9 @@ impl Deduplication {
         session.last_request_ms = session.last_request_ms.max(request.time_ms);
         session.last_request_index = index;
         session.outcomes.insert(request.id.sequence, kept(outcome));
-        if request.answered_below > session.answered_below {
-            session.answered_below = request.answered_below;
-            session.outcomes = session.outcomes.split_off(&request.answered_below);
+        if request.completed_below > session.completed_below {
+            session.completed_below = request.completed_below;
+            session.outcomes = session.outcomes.split_off(&request.completed_below);
         }
         self.changed.insert(request.id.origin);
     }
@@ -151,11 +151,11 @@ mod tests {
     use super::*;
     use crate::entry::{Body, Scope};
 
-    fn request(origin: u64, sequence: u64, answered_below: u64, time_ms: i64) -> Request {
+    fn request(origin: u64, sequence: u64, completed_below: u64, time_ms: i64) -> Request {
         let id = RequestId { origin, sequence };
         Request {
             id,
-            answered_below,
+            completed_below,
             time_ms,
             seed: 0,
             only_in_term: None,

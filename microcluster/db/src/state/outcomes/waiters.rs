@@ -61,12 +61,12 @@ impl Waiters {
     }
 
     /// Sends the outcomes of applied requests to their callers on this member.
-    pub fn answer(&self, answered: Vec<CompletedWrite>) {
+    pub fn answer(&self, responded: Vec<CompletedWrite>) {
         let mut waiters = self.0.lock();
         if waiters.is_empty() {
             return;
         }
-        for (id, index, outcome) in answered {
+        for (id, index, outcome) in responded {
             let position = waiters.iter().position(|(awaited, _)| *awaited == id);
             if let Some((_, waiter)) = position.and_then(|position| waiters.remove(position)) {
                 waiter.send(Ok(WriteResponse { index, outcome }));

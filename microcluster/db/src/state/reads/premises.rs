@@ -7,7 +7,7 @@ use rusqlite::params_from_iter;
 
 use super::reader_pool::Reader;
 use crate::entry::{Error, Premise, Statement};
-use crate::state::execution::executor::{Executor, is_of_machine};
+use crate::state::execution::executor::{Executor, is_local_fault};
 
 /// The index of the last entry that may have changed the cluster's own tables, such as its users. It rises before the
 /// change is visible to any read, and may therefore name an entry that is never committed. Clones share one value.
@@ -31,7 +31,7 @@ impl Executor {
             let Statement { sql, parameters } = &premise.query;
             match self.engine_query_row(sql, params_from_iter(parameters), |row| row.get(0)) {
                 Ok(true) => {}
-                Err(error) if is_of_machine(&error) || !self.is_in_transaction() => return Err(error),
+                Err(error) if is_local_fault(&error) || !self.is_in_transaction() => return Err(error),
                 // An invalid query must not fail other writes. Its caller repeats it, and gets the error then.
                 Ok(false) | Err(_) => return Ok(false),
             }

@@ -8,7 +8,7 @@ use rusqlite::{Connection, OpenFlags};
 
 use crate::entry::is_corruption;
 use crate::state::execution::determinism::install_for_schema;
-use crate::state::execution::executor::is_of_machine;
+use crate::state::execution::executor::is_local_fault;
 use crate::state::operation::{self, vfs};
 
 const STEPS_PER_CHECK: i32 = 10_000;
@@ -75,7 +75,7 @@ pub(super) fn tables(connection: &Connection) -> rusqlite::Result<Vec<Table>> {
 pub(super) fn outcome<T>(result: rusqlite::Result<T>) -> rusqlite::Result<Result<T, String>> {
     match result {
         Ok(value) => Ok(Ok(value)),
-        Err(error) if is_of_machine(&error) || is_corruption(&error) => Err(error),
+        Err(error) if is_local_fault(&error) || is_corruption(&error) => Err(error),
         // The statement is ours, so quoting it would not help.
         Err(rusqlite::Error::SqlInputError { msg, .. }) => Ok(Err(msg)),
         Err(error) => Ok(Err(error.to_string())),

@@ -16,7 +16,7 @@ use crate::sql::identifier;
 use crate::state::Rules;
 use crate::state::dump::{columns, rowid_name};
 use crate::state::execution::determinism::allow_list::TABLE_MODULES;
-use crate::state::execution::determinism::mend_checks;
+use crate::state::execution::determinism::repair_checks;
 use crate::state::execution::executor::rejected_key;
 use crate::state::state_file::set_journal_mode;
 use crate::state::versions::feature_level::{Level, level};
@@ -146,7 +146,7 @@ fn has_largest_rowid(connection: &Connection, table: &str) -> rusqlite::Result<b
 /// could be renamed otherwise.
 fn normalise_definitions(connection: &Connection) -> rusqlite::Result<()> {
     let transaction = connection.unchecked_transaction()?;
-    mend_checks(&transaction)?;
+    repair_checks(&transaction)?;
     // Renaming any column makes SQLite fix the quotes in the whole schema. With a writable schema, it skips the
     // definitions that it cannot resolve. Views and triggers may keep their double quotes.
     let others = "SELECT rowid, sql FROM sqlite_schema WHERE type IN ('view', 'trigger')";

@@ -12,7 +12,7 @@ use crate::support::fuzz::{almost, cases};
 
 fn entry(index: u64, scope: Scope, body: Body) -> Entry {
     let id = RequestId { origin: 1, sequence: index };
-    let request = Request { id, answered_below: 1, time_ms: 5, seed: 7, only_in_term: None, scope, body };
+    let request = Request { id, completed_below: 1, time_ms: 5, seed: 7, only_in_term: None, scope, body };
     let command = Batch { requests: vec![request] }.encode().unwrap();
     Entry { log_id: LogId::new(LeaderId { term: 1, node_id: 1 }, index), payload: EntryPayload::Normal(command) }
 }
@@ -52,8 +52,8 @@ fn a_restore_can_be_interrupted_after_each_step() {
             1 => take_over(&file, &present).unwrap(),
             _ => drop(apply(&mut applier, &present, &file, &entry).unwrap()),
         }
-        let (answered, replaces) = apply(&mut applier, &present, &file, &entry).unwrap();
-        assert!(replaces && matches!(answered[..], [(_, 2, Outcome::Done(_))]), "{answered:?}");
+        let (responded, replaces) = apply(&mut applier, &present, &file, &entry).unwrap();
+        assert!(replaces && matches!(responded[..], [(_, 2, Outcome::Done(_))]), "{responded:?}");
         assert_eq!(position_in(&file).unwrap(), Some(entry.log_id));
         results.push(content(&file));
     }
@@ -74,9 +74,9 @@ fn a_failed_restore_has_the_same_outcome_when_it_is_applied_again() {
     std::fs::copy(&present, &lost).unwrap();
     let mut again = Applier::open(&lost).unwrap();
     for (applier, path) in [(&mut applier, &present), (&mut again, &lost)] {
-        let (answered, replaces) = apply(applier, path, &file, &entry).unwrap();
-        let is_rejected = matches!(&answered[..], [(_, 2, Outcome::Failed(Failure::Constraint { .. }))]);
-        assert!(is_rejected && !replaces, "{answered:?}");
+        let (responded, replaces) = apply(applier, path, &file, &entry).unwrap();
+        let is_rejected = matches!(&responded[..], [(_, 2, Outcome::Failed(Failure::Constraint { .. }))]);
+        assert!(is_rejected && !replaces, "{responded:?}");
         assert_eq!((content(path), applier.position().last_applied), (old.clone(), Some(entry.log_id)));
     }
 }

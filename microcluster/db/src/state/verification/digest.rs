@@ -16,7 +16,7 @@ use super::scrub;
 use crate::sql::identifier;
 use crate::state::disk::corruption::means_corruption;
 use crate::state::dump::columns;
-use crate::state::execution::executor::is_of_machine;
+use crate::state::execution::executor::is_local_fault;
 use crate::state::operation::without_depth_limit;
 use crate::state::state_machine::PinnedSnapshot;
 use crate::state::wal::limit::Holder;
@@ -141,7 +141,7 @@ fn digest(connection: &Connection, step: &Step) -> rusqlite::Result<String> {
 fn feed_table(connection: &Connection, table: &str, hash: &mut Sha256, step: &Step) -> rusqlite::Result<()> {
     let before = hash.clone();
     match feed_rows(connection, table, "*", hash, step) {
-        Err(error) if !is_of_machine(&error) && !means_corruption(&error) => {
+        Err(error) if !is_local_fault(&error) && !means_corruption(&error) => {
             *hash = before;
             let stored = columns(connection, table)?.into_iter().filter(|column| !column.is_virtual);
             let names: Vec<String> = stored.map(|column| identifier(&column.name)).collect();

@@ -9,7 +9,7 @@ use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
 use crate::entry::is_corruption;
-use crate::state::execution::executor::{cut, is_of_machine};
+use crate::state::execution::executor::{cut, is_local_fault};
 use crate::state::operation::{self, attempt, without_depth_limit};
 
 /// Starts the report on B-trees and free pages.
@@ -116,7 +116,7 @@ impl Findings {
         // SQLite reports a failed read as a finding, so an operation or an attempt has to notice the fault.
         let ran = if operation::is_watched() { check() } else { attempt(check) };
         match operation::check_running().and(ran) {
-            Err(error) if is_of_machine(&error) => Err(error),
+            Err(error) if is_local_fault(&error) => Err(error),
             ran => Ok(ran.err()),
         }
     }

@@ -255,11 +255,11 @@ impl WalLimit {
 
     /// Holds writes back until the WAL is truncated, and returns whether it is. Stops slow reads for `reason`, if any.
     fn reset(&mut self, connection: &Connection, path: &Path, reason: Option<Stopped>) -> Result<bool, WriterError> {
-        let patience = if Instant::now() >= self.next_attempt { WRITES_HELD_MAX } else { Duration::ZERO };
-        let mut deadline = Instant::now() + patience;
+        let time_limit = if Instant::now() >= self.next_attempt { WRITES_HELD_MAX } else { Duration::ZERO };
+        let mut deadline = Instant::now() + time_limit;
         let is_reset = loop {
             if self.checkpointer.is_running() {
-                deadline = Instant::now() + patience;
+                deadline = Instant::now() + time_limit;
             } else {
                 match truncate(connection, path) {
                     Ok(false) => {}
@@ -277,7 +277,7 @@ impl WalLimit {
             }
             self.shared.readers.unpin_all();
         };
-        if !matches!(is_reset, Ok(true)) && !patience.is_zero() {
+        if !matches!(is_reset, Ok(true)) && !time_limit.is_zero() {
             self.next_attempt = Instant::now() + ATTEMPT_INTERVAL;
         }
         is_reset

@@ -220,14 +220,14 @@ impl WriterThread {
                 continue;
             }
             done += group.len();
-            let answered = {
+            let responded = {
                 let _entered = self.shared.gate.enter_as_writer();
                 self.shared.readers.pause_view();
                 listing.operation.enter(|| self.applier.apply(group))?
             };
             self.start_digest(last);
             self.publish(last.log_id.index, self.applier.take_written());
-            self.shared.waiters.answer(answered);
+            self.shared.waiters.answer(responded);
             self.follow_new_connection()?;
             self.checkpointer.after_commit(self.applier.connection(), &self.path)?;
             if self.wal_limit.is_due(&self.path) {
@@ -288,7 +288,7 @@ impl WriterThread {
         self.applier.discard_pending()?;
         let index = entry.log_id.index;
         let file = restore::needed_file(&self.dir, entry)?;
-        let (answered, replaces) = restore::apply(&mut self.applier, &self.path, &file, entry)?;
+        let (responded, replaces) = restore::apply(&mut self.applier, &self.path, &file, entry)?;
         self.reached("restore applied");
         if replaces {
             self.replace(&file, index)?;
@@ -297,7 +297,7 @@ impl WriterThread {
         } else {
             self.publish(index, self.applier.take_written());
         }
-        self.shared.waiters.answer(answered);
+        self.shared.waiters.answer(responded);
         Ok(())
     }
 

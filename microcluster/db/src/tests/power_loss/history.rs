@@ -140,9 +140,9 @@ impl History {
         let sequence = self.requests.len() as u64 + 1;
         let id = RequestId { origin: 1 + sequence % 2, sequence };
         // Older requests are rejected as stale, which has no effect either.
-        let answered_below = sequence.saturating_sub(30);
+        let completed_below = sequence.saturating_sub(30);
         let (time_ms, seed) = (1_000, sequence);
-        let request = Request { id, answered_below, time_ms, seed, only_in_term: None, scope: Scope::User, body };
+        let request = Request { id, completed_below, time_ms, seed, only_in_term: None, scope: Scope::User, body };
         self.requests.push(request.clone());
         request
     }

@@ -90,7 +90,7 @@ fn install() {
 }
 
 fn inner(file: *mut ffi::sqlite3_file) -> *mut ffi::sqlite3_file {
-    // SAFETY: `szOsFile` has room for both files.
+    // SAFETY: `szOsFile` has space for both files.
     unsafe { file.cast::<u8>().add(size_of::<File>()) }.cast()
 }
 

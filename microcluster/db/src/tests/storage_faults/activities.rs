@@ -14,7 +14,7 @@ use crate::tests::restore::{restore_parameters, taken};
 
 const LEADER: NodeId = 1;
 const FOLLOWER: NodeId = 2;
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIME_LIMIT: Duration = Duration::from_secs(5);
 /// Longer than the pause between two attempts to reset the write-ahead log.
 const CHECKPOINT_TIME: Duration = Duration::from_millis(1_500);
 
@@ -90,7 +90,7 @@ impl Activity {
             (Activity::Checkpoint, Prepared::Views(views)) => {
                 // Passes half of the WAL's limit.
                 let large = "INSERT INTO other VALUES (zeroblob(300000))";
-                drop(timeout(PATIENCE, site.cluster.db(LEADER).execute(large, ())).await);
+                drop(timeout(TIME_LIMIT, site.cluster.db(LEADER).execute(large, ())).await);
                 sleep(CHECKPOINT_TIME).await;
                 drop(views);
                 sleep(CHECKPOINT_TIME).await;
@@ -103,9 +103,9 @@ impl Activity {
                 site.cluster.heal();
                 let goal = *site.cluster.db(LEADER).applied_index_watch().borrow();
                 let mut applied = site.cluster.db(FOLLOWER).applied_index_watch();
-                drop(timeout(PATIENCE, applied.wait_for(|applied| *applied >= goal)).await);
+                drop(timeout(TIME_LIMIT, applied.wait_for(|applied| *applied >= goal)).await);
             }
-            (Activity::Vacuum, _) => drop(timeout(PATIENCE, site.cluster.db(subject).internal().shrink()).await),
+            (Activity::Vacuum, _) => drop(timeout(TIME_LIMIT, site.cluster.db(subject).internal().shrink()).await),
             (Activity::Backup | Activity::StreamedBackup, _) => {
                 let file = tempfile::NamedTempFile::new().unwrap();
                 if let Ok((copy, ())) = site.cluster.db(subject).internal().copy(|_| Ok(())).await
@@ -119,10 +119,10 @@ impl Activity {
             (Activity::Restore, Prepared::File(file)) => {
                 let db = site.cluster.db(subject);
                 let restored =
-                    timeout(PATIENCE, db.internal().restore(file, restore_parameters(Vec::new()), |_| ())).await;
+                    timeout(TIME_LIMIT, db.internal().restore(file, restore_parameters(Vec::new()), |_| ())).await;
                 let count = "SELECT count(*) FROM other";
                 let count = db.query_row(crate::Consistency::Linearizable, count, (), |row| row.get::<_, i64>(0));
-                if let (Ok(Ok(_)), Ok(Ok(count))) = (restored, timeout(PATIENCE, count).await) {
+                if let (Ok(Ok(_)), Ok(Ok(count))) = (restored, timeout(TIME_LIMIT, count).await) {
                     assert_eq!(count, Some(0), "the restore has reported success");
                 }
             }

@@ -1,5 +1,5 @@
 //! Runs a call here if this member leads, and otherwise forwards it to the leader. Sends it again if the leader changes
-//! or its answer is lost.
+//! or its response is lost.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -218,7 +218,7 @@ impl<A: LeaderRequest> Retrying<'_, A> {
     }
 }
 
-/// Why an attempt got no answer.
+/// Why an attempt got no response.
 enum Failed {
     /// The leader has not acted on the call.
     NotDone(Error),

@@ -150,7 +150,7 @@ impl PendingWrite {
     pub fn finish(self, response: Result<Option<WriteResponse>, Error>) {
         let PendingWrite { write, ticket, unsettled, done } = self;
         if let Ok(Some(response)) = &response {
-            ticket.numbers.note_answered(response.index);
+            ticket.numbers.note_completed(response.index);
         }
         drop((ticket, unsettled));
         drop(done.send(response.and_then(|response| Sent::of(write, response))));

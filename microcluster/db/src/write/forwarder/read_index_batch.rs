@@ -74,7 +74,7 @@ async fn run(peers: &Peers, follower: impl Fn() -> Option<Follower>, mut waiting
                     let leader_changed = question.leader != leader;
                     next.push(question);
                     if leader_changed {
-                        // The former leader may never answer.
+                        // The former leader may never respond.
                         break Err(broken(&address, "another leader is asked"));
                     }
                 }
@@ -104,7 +104,7 @@ mod tests {
     use crate::raft::network::testing;
     use crate::raft::{PeerConnector, PeerStream};
 
-    /// Leaders that answer with the number of earlier calls. The leader at port 1 does not answer.
+    /// Leaders that respond with the number of earlier calls. The leader at port 1 does not respond.
     #[derive(Default)]
     struct Leaders(Arc<AtomicUsize>);
 
@@ -136,10 +136,10 @@ mod tests {
         let (read_index_batch, asked, task) = read_index_batch();
         tokio::spawn(task);
         let peer = at(2);
-        let answers = join_all((0..200).map(|_| read_index_batch.ask(2, &peer))).await;
-        assert!(answers.iter().all(|response| matches!(response, Ok(Ok(_)))), "{answers:?}");
+        let responses = join_all((0..200).map(|_| read_index_batch.ask(2, &peer))).await;
+        assert!(responses.iter().all(|response| matches!(response, Ok(Ok(_)))), "{responses:?}");
         assert!(asked.load(Ordering::SeqCst) <= 2, "200 reads asked {asked:?} times");
-        // An earlier answer does not count for a later read.
+        // An earlier response does not count for a later read.
         let next = read_index_batch.ask(2, &peer).await.unwrap().unwrap();
         assert_eq!(next as usize + 1, asked.load(Ordering::SeqCst));
     }

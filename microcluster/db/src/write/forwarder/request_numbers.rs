@@ -13,7 +13,7 @@ pub(super) struct RequestNumbers {
     pub origin: u64,
     last: AtomicU64,
     in_flight: Mutex<BTreeSet<u64>>,
-    /// The highest log index of a request that this member has answered.
+    /// The highest log index of a request that this member has responded.
     answered: AtomicU64,
 }
 
@@ -42,15 +42,15 @@ impl RequestNumbers {
         self.last.store(sequence, Ordering::Relaxed);
         in_flight.insert(sequence);
         let (Recorded { scope, time_ms, seed, body }, id) = (writes, RequestId { origin: self.origin, sequence });
-        let request = Request { id, answered_below: oldest, time_ms, seed, only_in_term: None, scope, body };
+        let request = Request { id, completed_below: oldest, time_ms, seed, only_in_term: None, scope, body };
         Ok((Ticket { numbers: Arc::clone(self), sequence }, request))
     }
 
-    pub fn note_answered(&self, index: u64) {
+    pub fn note_completed(&self, index: u64) {
         self.answered.fetch_max(index, Ordering::AcqRel);
     }
 
-    pub fn answered_index(&self) -> u64 {
+    pub fn completed_index(&self) -> u64 {
         self.answered.load(Ordering::Acquire)
     }
 

@@ -246,7 +246,7 @@ impl Queue {
     /// flight, so a write that yields for long would block all others of its member.
     pub fn return_overtaken(&self, served: impl Iterator<Item = RequestId>) {
         let mut state = self.state.lock();
-        // A sample is enough, because the window has room to spare.
+        // A sample is enough, because the window has space to spare.
         for later in served.filter(|id| id.sequence.is_multiple_of(OVERTAKEN_MAX / 16)) {
             state.fail_writes(|write| {
                 let id = write.submission.request.id;

@@ -206,7 +206,7 @@ impl Run {
         }
         let is_independent = self.is_independent(analysis, &statement.parameters)?;
         let stream = match self.environment.1 {
-            // Its entry has no room for stream numbers.
+            // Its entry has no space for stream numbers.
             Seed::Predictable(_) => index,
             Seed::Secret(_) => self.attempts.replace(self.attempts.get() + 1),
         };

@@ -88,10 +88,10 @@ impl Transactions {
     }
 
     async fn use_lock(&self, lock: &Lock, group: &Arc<Group>, share: &mut CatchUpShare) {
-        let (granted_at, patience) = (Instant::now(), self.forwarder.extend(CATCH_UP_TIMEOUT) + lock.shares.catch_up);
-        let is_current = self.forwarder.is_compared() && self.has_applied(lock.grant.index, patience).await;
+        let (granted_at, time_limit) = (Instant::now(), self.forwarder.extend(CATCH_UP_TIMEOUT) + lock.shares.catch_up);
+        let is_current = self.forwarder.is_compared() && self.has_applied(lock.grant.index, time_limit).await;
         // A wait takes longer than its limit only if the process was paused. The leader has then taken the lock back.
-        share.charge(granted_at, granted_at.elapsed().min(patience).saturating_sub(lock.shares.catch_up));
+        share.charge(granted_at, granted_at.elapsed().min(time_limit).saturating_sub(lock.shares.catch_up));
         if !is_current {
             return self.forwarder.release(lock).await;
         }

@@ -42,7 +42,7 @@ pub(super) async fn with_member_id(node: &Node, mut request: Request) -> Result<
     Ok(request)
 }
 
-/// Whether the request removes the other one of two members by force. If that one leads and does not answer, this
+/// Whether the request removes the other one of two members by force. If that one leads and does not respond, this
 /// member handles the request. The other one cannot have done it alone.
 pub(super) fn is_for_survivor(node: &Node, request: &Request) -> bool {
     let (query, nodes) = (request.uri().query().unwrap_or_default(), node.system_db.status().nodes);

@@ -55,7 +55,7 @@ pub(super) fn text_size(text: &str) -> usize {
     r#"{"text":""},"#.len() + text.len() + if has_escapes { text.bytes().map(escape).sum() } else { 0 }
 }
 
-/// The whole answer, including the envelope. `writes` tells by index whether a statement wrote the rows that it
+/// The whole response, including the envelope. `writes` tells by index whether a statement wrote the rows that it
 /// returns. `is_tagged` marks the strings that look like another type.
 pub(super) fn results(
     results: &[QueryResult],
@@ -155,8 +155,8 @@ mod tests {
 
     use super::*;
 
-    fn written(answers: &[QueryResult]) -> Envelope<SqlResults> {
-        serde_json::from_slice(&results(answers, 0, false, |_| false)).unwrap()
+    fn written(responses: &[QueryResult]) -> Envelope<SqlResults> {
+        serde_json::from_slice(&results(responses, 0, false, |_| false)).unwrap()
     }
 
     #[test]
@@ -171,7 +171,7 @@ mod tests {
             ],
         ];
         let columns = vec!["a\"".to_owned(), "b".into(), "c".into(), "d".into()];
-        let answers = [
+        let responses = [
             QueryResult::Rows { columns: columns.clone(), rows },
             QueryResult::Changed { rows_affected: 3 },
             QueryResult::Rows { columns: vec!["x".into()], rows: vec![] },
@@ -187,7 +187,7 @@ mod tests {
             SqlResult::exec(3),
             SqlResult::select(vec!["x".into()], vec![]),
         ];
-        assert_eq!(written(&answers), Envelope::success(SqlResults { results: Some(expected) }));
+        assert_eq!(written(&responses), Envelope::success(SqlResults { results: Some(expected) }));
     }
 
     #[test]
@@ -199,8 +199,8 @@ mod tests {
     fn the_estimated_size_is_an_upper_bound_that_is_close() {
         let long = [Value::Text("\"\u{1}é".repeat(1000)), Value::Blob(vec![0; 1000])];
         let short = [Value::Integer(i64::MIN), Value::Real(-f64::MIN_POSITIVE), Value::Text("Inf".into())];
-        let answers = [QueryResult::Rows { columns: vec!["a".into()], rows: vec![long.into(), short.into()] }];
-        let (written, estimated) = (results(&answers, 0, true, |_| false).len(), sizes(&answers).json);
+        let responses = [QueryResult::Rows { columns: vec!["a".into()], rows: vec![long.into(), short.into()] }];
+        let (written, estimated) = (results(&responses, 0, true, |_| false).len(), sizes(&responses).json);
         assert!((written..written + 200).contains(&estimated), "{estimated} for {written}");
     }
 }

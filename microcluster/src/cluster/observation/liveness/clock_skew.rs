@@ -52,7 +52,7 @@ fn medians(offsets: &BTreeMap<NodeId, ClockOffset>) -> Option<[i64; 2]> {
 }
 
 /// How many milliseconds the time of the cluster is ahead of this member's clock. `None` if too few of the voters
-/// answer, or if half of the clocks differ from the other half.
+/// respond, or if half of the clocks differ from the other half.
 fn cluster_ahead_ms(offsets: &BTreeMap<NodeId, ClockOffset>, voters: usize) -> Option<i64> {
     let [low, high] = medians(offsets).filter(|_| 2 * offsets.len() > voters)?;
     if high.saturating_sub(low) > DIFFERENCE_MAX {
@@ -96,15 +96,15 @@ impl Liveness {
     pub async fn clock_differences(
         &self,
         rows: &[MemberRow],
-        patience: ResponseTimeout,
+        time_limit: ResponseTimeout,
     ) -> BTreeMap<NodeId, ClockDifference> {
-        differences(&self.clock_offsets(rows, patience).await)
+        differences(&self.clock_offsets(rows, time_limit).await)
     }
 
     /// Logs once when the clock of a member is wrong, and once when it is right again. Ignores members that do not
-    /// answer.
-    pub async fn compare_clocks(&self, rows: &[MemberRow], patience: ResponseTimeout) {
-        let offsets = self.clock_offsets(rows, patience).await;
+    /// respond.
+    pub async fn compare_clocks(&self, rows: &[MemberRow], time_limit: ResponseTimeout) {
+        let offsets = self.clock_offsets(rows, time_limit).await;
         let differing = differences(&offsets);
         let mut known = self.wrong_clocks.lock();
         for row in rows.iter().filter(|row| offsets.contains_key(&row.id)) {
@@ -121,9 +121,9 @@ impl Liveness {
         }
     }
 
-    async fn clock_offsets(&self, rows: &[MemberRow], patience: ResponseTimeout) -> BTreeMap<NodeId, ClockOffset> {
+    async fn clock_offsets(&self, rows: &[MemberRow], time_limit: ResponseTimeout) -> BTreeMap<NodeId, ClockOffset> {
         let offset = async |row: &MemberRow| {
-            self.system_db.internal().clock_offset(row.id, &row.identity.address.to_string(), patience).await
+            self.system_db.internal().clock_offset(row.id, &row.identity.address.to_string(), time_limit).await
         };
         fan_out::each(rows, offset).await
     }

@@ -20,7 +20,7 @@ pub struct FailureDetector {
     unresponsive: HashMap<NodeId, MissedHeartbeats>,
 }
 
-/// Heartbeats without an answer.
+/// Heartbeats without a response.
 #[derive(Debug)]
 struct MissedHeartbeats {
     since: Instant,
@@ -35,7 +35,7 @@ impl MissedHeartbeats {
 }
 
 impl FailureDetector {
-    /// Records one round: the members that were asked, and those that answered. Returns whether the set of unreachable
+    /// Records one round: the members that were asked, and those that responded. Returns whether the set of unreachable
     /// members has changed.
     pub fn note(&mut self, term: u64, pinged: &[NodeId], alive: &[NodeId], now: Instant) -> bool {
         let before = self.unreachable(self.term);

@@ -35,17 +35,17 @@ impl Liveness {
         self.lagging.lock().clear();
     }
 
-    /// Pings all members at the same time and records the answers in one statement. Returns the roles in the last round
-    /// and now.
+    /// Pings all members at the same time and records the responses in one statement. Returns the roles in the last
+    /// round and now.
     pub async fn heartbeat(&self, is_periodic: bool) -> Result<RoleChanges, db::Error> {
         let rows = self.system_db.read(Consistency::Local, members::all).await?;
         let (stored, last) = (self.system_db.internal().stored(), self.system_db.status().last_log_index);
-        let patience = self.local.lengthened(ALIVE);
+        let time_limit = self.local.lengthened(ALIVE);
         let applied_index = async |row: &MemberRow| {
             Some(
                 self.system_db
                     .internal()
-                    .is_there(row.id, &row.identity.address.to_string(), patience)
+                    .ping(row.id, &row.identity.address.to_string(), time_limit)
                     .await
                     .ok()?
                     .applied_index,
@@ -56,11 +56,11 @@ impl Liveness {
         self.record_pings(&rows.iter().map(|row| row.id).collect::<Vec<_>>(), &alive);
         let progress =
             |(id, stored): (&NodeId, &u64)| Some((*id, Progress { stored: *stored, applied: *applied.get(id)? }));
-        let answering: Vec<MemberRow> = rows.iter().filter(|row| alive.contains(&row.id)).cloned().collect();
+        let responding: Vec<MemberRow> = rows.iter().filter(|row| alive.contains(&row.id)).cloned().collect();
         let lag = async |row: &MemberRow| {
             self.system_db.internal().lag_of(row.id, &row.identity.address.to_string(), ALIVE).await
         };
-        let lags = fan_out::each(&answering, lag).await;
+        let lags = fan_out::each(&responding, lag).await;
         *self.lagging.lock() = lags.iter().filter_map(|(id, (_, lag))| lag.map(|_| *id)).collect();
         // A member also stores nothing while it applies a long write or receives a snapshot.
         let is_suspect = |id| matches!(lags.get(id), None | Some((false, _) | (_, Some(Lag::Stalled(_)))));
@@ -68,7 +68,7 @@ impl Liveness {
         self.record_progress(last, &suspects.filter_map(progress).collect());
         self.store_unreachable(&rows, &alive).await?;
         self.store_stalled(&rows).await?;
-        self.compare_clocks(&answering, ALIVE).await;
+        self.compare_clocks(&responding, ALIVE).await;
         // Without disk space for the log, the write would block Raft.
         let has_space = *self.system_db.internal().space().borrow() > DiskSpace::None;
         if has_space && !alive.is_empty() {
@@ -109,7 +109,7 @@ impl Liveness {
         if changes.is_empty() { Ok(()) } else { self.system_db.batch(changes).await.map(drop) }
     }
 
-    /// Notes which members answer but store nothing, as far as that is new. A trigger makes events of it.
+    /// Notes which members respond but store nothing, as far as that is new. A trigger makes events of it.
     async fn store_stalled(&self, rows: &[MemberRow]) -> Result<(), db::Error> {
         let (noted, stalled) = (self.stored_stalled().await?, self.stalled());
         let stalled = rows.iter().filter(|row| stalled.contains(&row.id)).map(|row| row.identity.name.to_string());
@@ -122,7 +122,7 @@ impl Liveness {
         if changes.is_empty() { Ok(()) } else { self.system_db.batch(changes).await.map(drop) }
     }
 
-    /// The names of the members that answer but store nothing, as the leader has noted them.
+    /// The names of the members that respond but store nothing, as the leader has noted them.
     pub(super) async fn stored_stalled(&self) -> Result<BTreeSet<String>, db::Error> {
         if !self.system_db.internal().has_version(Level::FLOOR) {
             return Ok(BTreeSet::new());

@@ -18,7 +18,7 @@ const PROBE: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_millis(900), least: Duration::from_millis(500) };
 
 impl Liveness {
-    /// The members with their live status, by name. The rows are linearizable if a majority answers in time. Otherwise
+    /// The members with their live status, by name. The rows are linearizable if a majority responds in time. Otherwise
     /// they come from the local replica, because operators need the list most during an outage.
     pub async fn members(&self) -> Result<Vec<MemberReport>, db::Error> {
         self.members_among(|_| true).await
@@ -63,7 +63,7 @@ impl Liveness {
         Ok(self.members_among(|row| row.identity.name == *name).await?.pop())
     }
 
-    /// Waits until this replica has all committed entries, if a majority answers in time.
+    /// Waits until this replica has all committed entries, if a majority responds in time.
     async fn catch_up(&self) {
         if self.system_db.status().has_quorum
             && let Ok(Err(e)) = tokio::time::timeout(LINEARIZE_TIMEOUT, self.system_db.linearize()).await
@@ -80,7 +80,7 @@ impl Liveness {
         if row.id == self.local.id {
             return MemberStatus::Online;
         }
-        match self.system_db.internal().is_there(row.id, &row.identity.address.to_string(), PROBE).await {
+        match self.system_db.internal().ping(row.id, &row.identity.address.to_string(), PROBE).await {
             // Another daemon may have the address now.
             Ok(peer) if peer.node_id != row.id => MemberStatus::NotFound,
             Ok(_) => MemberStatus::Online,

@@ -39,7 +39,7 @@ struct Stop {
 }
 
 impl StalledDisks {
-    /// Records one round: the leader's last entry, and the progress of the members that have answered.
+    /// Records one round: the leader's last entry, and the progress of the members that have responded.
     pub fn note(&mut self, term: u64, last: u64, answers: &BTreeMap<NodeId, Progress>, now: Instant) {
         if self.term != term {
             *self = StalledDisks { term, members: HashMap::new() };

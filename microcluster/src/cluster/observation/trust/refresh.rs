@@ -26,7 +26,7 @@ const STORE_RETRY_PAUSE: Duration = Duration::from_secs(2);
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout for telling another member of a new one.
 const INTRODUCE_TIMEOUT: Duration = Duration::from_millis(300);
-/// Timeout for the list of members. The answering member may wait for one that is down.
+/// Timeout for the list of members. The responding member may wait for one that is down.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Follows the member table until the tasks are stopped.
@@ -69,7 +69,7 @@ pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>) {
 }
 
 impl TrustRefresher {
-    /// Tells the other members of a new one, so that they trust it before it connects. A member that does not answer
+    /// Tells the other members of a new one, so that they trust it before it connects. A member that does not respond
     /// finds it in the log, or asks when it sees the unknown certificate.
     pub async fn introduce(&self, member: &MemberLocal) {
         self.introduce_within(member, self.system_db.internal().extend_timeout(INTRODUCE_TIMEOUT)).await;
@@ -152,7 +152,7 @@ impl TrustRefresher {
     }
 }
 
-/// Why an address gave no answer.
+/// Why an address gave no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NoResponse {
     /// The server has an unexpected certificate.
@@ -160,10 +160,10 @@ enum NoResponse {
     Failed,
 }
 
-/// The first answer from a server with the certificate of a trusted member. If there is none, the first answer from a
-/// server with the cluster's certificate, because a member that was removed and has joined again has a new certificate
-/// of its own. A removed member has the cluster's certificate too, so its answer counts only when no trusted member
-/// answers.
+/// The first response from a server with the certificate of a trusted member. If there is none, the first response from
+/// a server with the cluster's certificate, because a member that was removed and has joined again has a new
+/// certificate of its own. A removed member has the cluster's certificate too, so its response counts only when no
+/// trusted member responds.
 async fn first_response<C, A, F>(
     addresses: &[Address],
     by_certificate: impl Fn(Address) -> Option<C>,
@@ -174,7 +174,7 @@ where
     F: Future<Output = Result<A, NoResponse>>,
 {
     let questions = addresses.iter().filter_map(|address| Some((*address, ask(by_certificate(*address)?))));
-    // All at the same time, so that a silent member does not delay the answer.
+    // All at the same time, so that a silent member does not delay the response.
     let mut questions: FuturesUnordered<_> =
         questions.map(async |(address, response)| (address, response.await)).collect();
     let mut others = Vec::new();
@@ -221,22 +221,22 @@ mod tests {
 
     use super::*;
 
-    /// Asks at two addresses, where only the servers in `answering` answer. Returns the servers that were asked, and
-    /// the one whose answer counts.
-    async fn asked(answering: &[&str], no_answer: NoResponse) -> (Vec<String>, Option<String>) {
+    /// Asks at two addresses, where only the servers in `responding` respond. Returns the servers that were asked, and
+    /// the one whose response counts.
+    async fn asked(responding: &[&str], no_answer: NoResponse) -> (Vec<String>, Option<String>) {
         let addresses: Vec<Address> = ["10.0.0.1:1", "10.0.0.2:1"].map(|text| text.parse().unwrap()).into();
         let asked = RefCell::new(Vec::new());
         let as_member = |address: Address| Some(format!("member {address}"));
         let as_cluster = |address: Address| Some(format!("cluster {address}"));
         let response = first_response(&addresses, as_member, as_cluster, |server: String| {
             asked.borrow_mut().push(server.clone());
-            async move { if answering.contains(&server.as_str()) { Ok(server) } else { Err(no_answer) } }
+            async move { if responding.contains(&server.as_str()) { Ok(server) } else { Err(no_answer) } }
         });
         let response = response.await;
         (asked.into_inner(), response)
     }
 
-    /// A removed member still has the cluster's certificate, and answers at its old address.
+    /// A removed member still has the cluster's certificate, and responds at its old address.
     #[tokio::test]
     async fn the_answer_of_a_member_beats_that_of_a_server_with_the_cluster_certificate() {
         let (asked, response) = asked(&["cluster 10.0.0.1:1", "member 10.0.0.2:1"], NoResponse::OtherCertificate).await;

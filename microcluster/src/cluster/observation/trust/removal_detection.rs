@@ -35,7 +35,7 @@ use crate::tasks::{Tasks, blocking, join_all};
 const PATH: &str = "/core/internal/membership";
 /// How long this member is without a quorum before it asks. An election takes less.
 const QUIET: Duration = Duration::from_secs(2);
-/// Timeout of a question. The other member asks a majority before it answers.
+/// Timeout of a question. The other member asks a majority before it responds.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay between two rounds of requests.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
@@ -44,10 +44,10 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Membership {
     pub is_member: bool,
-    /// The recovery that the answering member's database stems from; members of earlier versions leave it out.
+    /// The recovery that the responding member's database stems from; members of earlier versions leave it out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryId>,
-    /// Whether the answering member reaches the caller at its cluster address; members of earlier versions leave it
+    /// Whether the responding member reaches the caller at its cluster address; members of earlier versions leave it
     /// out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reaches: Option<bool>,
@@ -63,11 +63,11 @@ enum Finding {
         /// The other member has proven that it is of this cluster.
         is_proven: bool,
     },
-    /// The other member does not answer, or is of another recovery.
+    /// The other member does not respond, or is of another recovery.
     Unknown,
 }
 
-/// What one server answers.
+/// What one server responds.
 #[derive(Clone, Copy, Debug)]
 struct PeerResponse {
     finding: Finding,
@@ -207,13 +207,13 @@ impl TrustRefresher {
         let member = self.local.trust.current().get(certificate).cloned()?;
         let nodes = self.system_db.status().nodes;
         let (id, peer) = nodes.iter().find(|(_, peer)| peer.name == member.name.as_str())?;
-        match self.system_db.internal().is_there(*id, &peer.address, NEWS).await {
+        match self.system_db.internal().ping(*id, &peer.address, NEWS).await {
             Err(PingError::OtherRecovery { detail }) => Some(detail),
             _ => None,
         }
     }
 
-    /// Whether a server with this cluster's certificate answers at an address.
+    /// Whether a server with this cluster's certificate responds at an address.
     pub async fn is_of_this_cluster(&self, address: Address) -> bool {
         let cluster = self.local.cluster_certificate.current().fingerprint();
         let Ok(client) = self.local.peers.pinned_client(address, cluster) else { return false };

@@ -50,11 +50,11 @@ pub async fn members_where(
 ) -> Result<Vec<MemberReport>, FilterError> {
     let begun = Instant::now();
     let reports = liveness.members().await?;
-    let (answered, now) = (begun.elapsed(), local.now());
+    let (responded, now) = (begun.elapsed(), local.now());
     let member = |report: MemberReport| {
         let since = match report.member.status {
             // These members have answered this request, whatever the time of the stored heartbeat.
-            status if status.is_online() => answered,
+            status if status.is_online() => responded,
             _ => now.since(report.member.last_heartbeat).unwrap_or_default().min(NEVER),
         };
         FilteredMember { report, time_since_heartbeat: format!("{}ms", since.as_millis()) }

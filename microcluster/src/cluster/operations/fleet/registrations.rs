@@ -57,7 +57,7 @@ pub(crate) struct RegistrationRequest {
     pub run: u64,
 }
 
-/// The answer to a machine.
+/// The response to a machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RegistrationResponse {
     /// The name and the join token of an approved machine.

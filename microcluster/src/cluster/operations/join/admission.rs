@@ -89,7 +89,7 @@ pub(crate) enum ConfirmError {
 /// Additional data that a joiner sends with its request. A 0.1.0 joiner omits all of it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct JoinerState {
-    /// The joiner answers at its address already, so the leader can connect to it first.
+    /// The joiner responds at its address already, so the leader can connect to it first.
     pub answering: bool,
     /// The joiner repeats its request after a 429. Up to 0.1.13, it keeps trying only after a 504.
     pub backs_off: bool,
@@ -214,7 +214,7 @@ impl Joins {
                 Some(Earlier::Same(id) | Earlier::Other(id)) if raft.voters.contains(&id) => {
                     return Err(db::Error::other(AdmitError::AlreadyVotes { name: name() }));
                 }
-                // The joiner has a log under this id, and continues with the answer that it got. If it has lost both,
+                // The joiner has a log under this id, and continues with the response that it got. If it has lost both,
                 // the leader drops it after the timeout, because an id must not come back without its log.
                 Some(Earlier::Same(id)) if raft.learners.contains(&id) => {
                     return Err(db::Error::other(AdmitError::InProgress { name: name() }));
@@ -235,7 +235,7 @@ impl Joins {
         self.local.reached("admitted");
         drop((admitting, membership));
         self.local.wake_reconciler();
-        // Before the answer, because the joiner's next request is authenticated by its certificate.
+        // Before the response, because the joiner's next request is authenticated by its certificate.
         self.trust_refresher.refresh().await.map_err(&database)?;
         let rows = self.local.member_rows().await.map_err(&database)?;
         if let Some(joiner) = rows.iter().find(|row| row.id == id) {
@@ -301,7 +301,7 @@ impl Joins {
             return Err(in_progress());
         }
         if !votes() && !self.local.responds(&row).await {
-            // The joiner may have stopped meanwhile. A voter that does not answer could cost the cluster its quorum.
+            // The joiner may have stopped meanwhile. A voter that does not respond could cost the cluster its quorum.
             return Err(in_progress());
         }
         self.membership.make_member(&row).await.map_err(database)?;
@@ -421,7 +421,7 @@ impl Joins {
         if has_token { Ok(Some(row)) } else { Err(gone()) }
     }
 
-    /// The answer to an admitted joiner.
+    /// The response to an admitted joiner.
     pub async fn join_response(&self, id: NodeId, rows: &[MemberRow]) -> Result<JoinResponse, db::Error> {
         let cluster = self.local.cluster_certificate.current();
         let mut cluster_members: Vec<MemberLocal> =

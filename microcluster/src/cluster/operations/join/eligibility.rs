@@ -57,7 +57,7 @@ pub(crate) struct Admission {
 /// The row from an earlier try.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Earlier {
-    /// The same daemon tries again. It gets the same answer, because the first one may have been lost.
+    /// The same daemon tries again. It gets the same response, because the first one may have been lost.
     Same(NodeId),
     /// Another daemon uses the token, or the same one with a new certificate or address.
     Other(NodeId),

@@ -35,7 +35,7 @@ impl RebuildRequest {
     }
 }
 
-/// The answer: that of a joiner, and the secret of the token to join with.
+/// The response: that of a joiner, and the secret of the token to join with.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Readmission {
     pub welcome: JoinResponse,
@@ -128,15 +128,16 @@ fn replaceable<'a>(
         RowRole::Leaving => Err(ReadmitError::Leaving { name }),
         _ if row.id == leader_id => Err(ReadmitError::Leads { name }),
         _ if row.id == claimed => Ok(row),
-        // A late retry: the member has used the first answer and is joining.
+        // A late retry: the member has used the first response and is joining.
         RowRole::Rebuilding if in_raft.contains(&row.id) => Err(ReadmitError::InProgress { name, id: row.id }),
-        // A retry: the first answer was lost or is late.
+        // A retry: the first response was lost or is late.
         RowRole::Rebuilding => Ok(row),
         _ => Err(ReadmitError::OtherId { name, id: row.id, claimed }),
     }
 }
 
-/// The secret from an earlier try of the same member. A retry gets it again, because the member may use either answer.
+/// The secret from an earlier try of the same member. A retry gets it again, because the member may use either
+/// response.
 fn earlier_secret(row: &MemberRow, claimed: NodeId, tokens: &[TokenRow]) -> Option<Secret> {
     let token = tokens.iter().find(|token| row.token_id == Some(token.id));
     token.filter(|_| row.role == RowRole::Rebuilding && row.id != claimed).map(|token| token.secret.clone())

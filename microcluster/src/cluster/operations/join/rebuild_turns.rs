@@ -81,7 +81,7 @@ impl RebuildTurns {
         for (voter, peer) in status.nodes {
             if voter != id && status.voters.contains(&voter) {
                 pings.push(async move {
-                    system_db.internal().is_there(voter, &peer.address, PING).await.err().map(|_| peer.name)
+                    system_db.internal().ping(voter, &peer.address, PING).await.err().map(|_| peer.name)
                 });
             }
         }

@@ -19,9 +19,9 @@ use crate::trust_store::TrustedMember;
 
 /// The status of [`MoveError::Duplicate`]. It makes the announcing daemon exit.
 pub(crate) const DUPLICATE: StatusCode = StatusCode::LOCKED;
-/// Timeout of the check that the moved member answers at its new address.
+/// Timeout of the check that the moved member responds at its new address.
 const REACH_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout of the check that it no longer answers at its former address. A move may wait this long.
+/// Timeout of the check that it no longer responds at its former address. A move may wait this long.
 const PREVIOUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The request of a member with a new address.
@@ -32,15 +32,15 @@ pub(crate) struct Move {
     pub address: Address,
 }
 
-/// The answer to a [`Move`].
+/// The response to a [`Move`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Moved {
-    /// The cluster has recorded the address. Otherwise only the answering member uses it, because it does not lead.
+    /// The cluster has recorded the address. Otherwise only the responding member uses it, because it does not lead.
     pub is_done: bool,
     /// The leader has an earlier request for this address, which waits for another change or for the write lock.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_queued: bool,
-    /// Where the answering member connects to each member. Versions before 0.1.4 omit this.
+    /// Where the responding member connects to each member. Versions before 0.1.4 omit this.
     #[serde(default)]
     pub members: BTreeMap<Name, Address>,
 }
@@ -115,7 +115,7 @@ impl MembershipChanges {
     }
 
     /// Fails if a second daemon runs as this member at a former address. A daemon that listens on several addresses
-    /// answers there too, but it reports the announced one.
+    /// responds there too, but it reports the announced one.
     async fn check_left(&self, name: &Name, previous: BTreeSet<Address>, announced: Address) -> Result<(), MoveError> {
         let ask = |address: Address| async move {
             self.local.peers.client_at(Some(name), address).timeout(PREVIOUS_TIMEOUT).status().await.ok()?.address
@@ -128,7 +128,7 @@ impl MembershipChanges {
         Err(MoveError::Duplicate { name: name.clone(), address })
     }
 
-    /// Checks that the member answers at the new address before anything is changed.
+    /// Checks that the member responds at the new address before anything is changed.
     async fn reach_at(&self, name: &Name, address: Address) -> Result<(), MoveError> {
         let reason = match self.local.peers.identify(address, REACH_TIMEOUT + self.local.extra_response_time).await {
             Ok(found) if found == *name => return Ok(()),

@@ -28,7 +28,7 @@ const QUIET: Duration = Duration::from_secs(2);
 const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 /// The shortest pause between two attempts, when there is news.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// Timeout of the request. The leader changes the membership before it answers.
+/// Timeout of the request. The leader changes the membership before it responds.
 const TELL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before the next attempt to record the DNS name.
 const HOST_PAUSE: Duration = Duration::from_secs(1);
@@ -231,7 +231,7 @@ impl Announcer {
                 async move { (&member.name, client.query::<Moved>(Method::PUT, path, request).await) }
             })
             .collect();
-        let (locations, mut answers) = (&self.local.peers.locations, Vec::new());
+        let (locations, mut responses) = (&self.local.peers.locations, Vec::new());
         while let Some((name, mut response)) = calls.next().await {
             match &mut response {
                 Ok(Moved { members, is_queued, .. }) => {
@@ -252,11 +252,11 @@ impl Announcer {
                 Err(Error::Status { .. }) => {}
                 Err(_) => locations.suspect(name, None),
             }
-            tracing::debug!(member = %name, answer = ?response, "sent the address of this member");
-            answers.push((name.clone(), response));
+            tracing::debug!(member = %name, reply = ?response, "sent the address of this member");
+            responses.push((name.clone(), response));
         }
-        let is_done = answers.iter().any(|(_, response)| matches!(response, Ok(Moved { is_done: true, .. })));
-        Ok(if is_done { Ok(()) } else { Err(outcome(&answers)) })
+        let is_done = responses.iter().any(|(_, response)| matches!(response, Ok(Moved { is_done: true, .. })));
+        Ok(if is_done { Ok(()) } else { Err(outcome(&responses)) })
     }
 }
 
@@ -266,12 +266,12 @@ fn queued() -> AnnounceError {
 }
 
 /// Why no leader has recorded the address.
-fn outcome(answers: &[(Name, Result<Moved, Error>)]) -> AnnounceError {
-    if answers.iter().any(|(_, response)| matches!(response, Ok(Moved { is_queued: true, .. }))) {
+fn outcome(responses: &[(Name, Result<Moved, Error>)]) -> AnnounceError {
+    if responses.iter().any(|(_, response)| matches!(response, Ok(Moved { is_queued: true, .. }))) {
         return queued();
     }
     let mut unreachable = Vec::new();
-    for (name, response) in answers {
+    for (name, response) in responses {
         match response {
             // Its version has no such path.
             Err(Error::Status { code: 404 | 405, .. }) => {
@@ -288,7 +288,7 @@ fn outcome(answers: &[(Name, Result<Moved, Error>)]) -> AnnounceError {
             Ok(_) => {}
         }
     }
-    let reason = match (answers.len(), unreachable.len()) {
+    let reason = match (responses.len(), unreachable.len()) {
         (all, failed) if all == failed => format!(
             "no other member can be notified ({}); if they have no DNS names and all of their addresses have changed, \
              stop them and use `microctl cluster edit`",
@@ -307,9 +307,9 @@ mod tests {
         Error::Status { code, message: message.to_owned(), retry_after: None }
     }
 
-    fn reason_for(answers: [Result<Moved, Error>; 2]) -> (String, bool) {
+    fn reason_for(responses: [Result<Moved, Error>; 2]) -> (String, bool) {
         let names = ["c1", "c2"].map(|name| name.parse().unwrap());
-        let AnnounceError { reason, kind } = outcome(&names.into_iter().zip(answers).collect::<Vec<_>>());
+        let AnnounceError { reason, kind } = outcome(&names.into_iter().zip(responses).collect::<Vec<_>>());
         (reason, kind == Rejected)
     }
 

@@ -67,7 +67,7 @@ impl MembershipChanges {
         // cluster, which is still running. A member of an earlier version would obey and reset.
         let MemberLocal { name, address, .. } = &row.identity;
         if let Err(PingError::OtherRecovery { detail }) =
-            self.system_db.internal().is_there(row.id, &address.to_string(), NEWS).await
+            self.system_db.internal().ping(row.id, &address.to_string(), NEWS).await
         {
             tracing::warn!(
                 member = %name,

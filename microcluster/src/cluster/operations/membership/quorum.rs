@@ -22,7 +22,7 @@ impl MembershipChanges {
             let mut voters = self.voters_without(&[id].into(), &roster).await;
             let unresponsive = self.unresponsive_among(&voters, &roster.rows).await;
             if !is_majority(voters.len() - unresponsive.len(), voters.len()) {
-                // These voters would have no quorum. The silent ones become voters again once they answer.
+                // These voters would have no quorum. The silent ones become voters again once they respond.
                 voters.retain(|voter| !unresponsive.contains(voter));
                 unresponsive.iter().for_each(|voter| self.liveness.mark_unreachable(*voter));
             }
@@ -41,7 +41,7 @@ impl MembershipChanges {
         responsive.into_keys().chain([row.id]).collect()
     }
 
-    /// The voters that do not answer, if the cluster would have no quorum without the members in `gone`.
+    /// The voters that do not respond, if the cluster would have no quorum without the members in `gone`.
     pub(super) async fn missing_for_majority(&self, gone: &BTreeSet<NodeId>, roster: &Roster) -> Vec<Name> {
         if self.system_db.status().voters.is_disjoint(gone) {
             return Vec::new();
@@ -66,17 +66,17 @@ impl MembershipChanges {
         role_assignment::voters(&role_assignment::assign(self.settings.role_counts().await, self.local.id, &remaining))
     }
 
-    /// The members among `ids` that do not answer. Stops as soon as a majority has answered.
+    /// The members among `ids` that do not respond. Stops as soon as a majority has responded.
     async fn unresponsive_among(&self, ids: &BTreeSet<NodeId>, rows: &[MemberRow]) -> BTreeSet<NodeId> {
         let others = rows.iter().filter(|row| ids.contains(&row.id) && row.id != self.local.id);
         let mut pings: FuturesUnordered<_> =
             others.map(|row| async { (row.id, self.liveness.is_alive(row).await) }).collect();
-        let (mut answering, mut unresponsive) = (ids.contains(&self.local.id).into(), BTreeSet::new());
-        while !is_majority(answering, ids.len())
+        let (mut responding, mut unresponsive) = (ids.contains(&self.local.id).into(), BTreeSet::new());
+        while !is_majority(responding, ids.len())
             && let Some((id, is_alive)) = pings.next().await
         {
             match is_alive {
-                true => answering += 1,
+                true => responding += 1,
                 false => drop(unresponsive.insert(id)),
             }
         }

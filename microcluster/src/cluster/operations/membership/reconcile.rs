@@ -59,7 +59,7 @@ struct View<'a> {
     confirming: &'a HashSet<NodeId>,
     /// Joiners whose timeout is over.
     overdue: &'a HashSet<NodeId>,
-    /// Members that do not answer, or store nothing.
+    /// Members that do not respond, or store nothing.
     unreachable: &'a BTreeSet<NodeId>,
     /// Members that are slow or behind.
     lagging: &'a BTreeSet<NodeId>,

@@ -40,7 +40,7 @@ pub(crate) struct Removal {
     pub id: Option<NodeId>,
     /// Its address, if given.
     pub address: Option<Address>,
-    /// Remove it even if it does not answer.
+    /// Remove it even if it does not respond.
     pub force: bool,
     /// Have the member delete its database. It keeps the database otherwise, and if it cannot be told.
     pub delete_data: bool,
@@ -188,7 +188,7 @@ impl MembershipChanges {
         }
     }
 
-    /// Fails if an operator gives up the other one of two voters, which does not answer.
+    /// Fails if an operator gives up the other one of two voters, which does not respond.
     ///
     /// Then this member has all acknowledged writes, because each of them needed both. And no other member can have
     /// become a voter: that would have needed this one, too. So the cluster can be recovered here without loss.

@@ -23,7 +23,7 @@ pub(crate) struct Candidate {
     pub role: Option<FullRole>,
     /// Members of one domain are expected to fail together; 0 for none.
     pub failure_domain: u64,
-    /// Whether it answers.
+    /// Whether it responds.
     pub is_reachable: bool,
     /// Whether it is slow or behind. It then gets a role last and loses one first, but is not replaced for that.
     pub is_lagging: bool,
@@ -71,7 +71,7 @@ pub(crate) fn next_voters(
     let is_reachable = |id: &NodeId| members.get(id).is_some_and(|member| member.is_reachable);
     let mut next = present.clone();
     next.extend(wanted.difference(present).next());
-    // Voters that do not answer go first.
+    // Voters that do not respond go first.
     if let Some(gone) = present.difference(wanted).min_by_key(|id| is_reachable(id)) {
         next.remove(gone);
     }
@@ -99,7 +99,7 @@ struct Choice {
     count: usize,
     /// This member always gets the role, if it is a candidate.
     fixed: Option<NodeId>,
-    /// Only members that answer get the role.
+    /// Only members that respond get the role.
     needs_answer: bool,
 }
 
@@ -122,7 +122,7 @@ impl Choice {
         chosen
     }
 
-    /// Replaces silent members by members that answer.
+    /// Replaces silent members by members that respond.
     fn replace_unresponsive(&self, pool: &Candidates, chosen: &mut BTreeSet<NodeId>) {
         let unresponsive: Vec<NodeId> =
             chosen.iter().filter(|id| Some(**id) != self.fixed && !pool[*id].is_reachable).copied().collect();

@@ -114,7 +114,7 @@ impl Upgrades {
         Ok(())
     }
 
-    /// Has the upgrade wait again for named members that answer; returns whether there are any. Each upgraded member
+    /// Has the upgrade wait again for named members that respond; returns whether there are any. Each upgraded member
     /// does this, because the leader may be such a member.
     pub(super) async fn count_returned(&self, view: &View) -> Result<bool, db::Error> {
         let mut is_any_back = false;

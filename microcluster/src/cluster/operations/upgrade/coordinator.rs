@@ -118,7 +118,7 @@ impl Coordinator {
             Standing::Current | Standing::Ahead(_) => BTreeSet::new(),
             Standing::Waits(_) => upgrades.serving_voters().await?,
         };
-        upgrades.system_db.internal().stand_back(!serving.is_empty());
+        upgrades.system_db.internal().avoid_leadership(!serving.is_empty());
         if !self.is_recorded {
             self.is_recorded = upgrades.record_versions().await?;
         }
@@ -129,7 +129,7 @@ impl Coordinator {
         }
         let mut standing = upgrades.refresh().await?;
         if standing.serves() {
-            upgrades.system_db.internal().stand_back(false);
+            upgrades.system_db.internal().avoid_leadership(false);
         }
         if matches!(standing, Standing::Waits(_)) && upgrades.is_left_out().await? {
             upgrades.system_db.internal().mark_for_rebuild(LEFT_OUT.to_owned()).await;
@@ -143,7 +143,7 @@ impl Coordinator {
     /// Takes the next step of the [conversion](super::conversion).
     async fn convert(&mut self) -> Result<(), db::Error> {
         let upgrades = self.upgrades.clone();
-        upgrades.system_db.internal().stand_back(true);
+        upgrades.system_db.internal().avoid_leadership(true);
         if upgrades.meets_earlier_version().await? {
             self.converting_since = None;
             return Ok(());
@@ -180,14 +180,14 @@ impl Coordinator {
         let upgrades = &self.upgrades;
         let rows = upgrades.view().await?.rows;
         let serving = rows.iter().filter(|row| serving.contains(&row.id));
-        let answers = fan_out::each(serving, async |row| upgrades.liveness.is_alive(row).await.then_some(())).await;
-        let answering: BTreeSet<NodeId> = answers.into_keys().collect();
-        if answering.is_empty() {
+        let responses = fan_out::each(serving, async |row| upgrades.liveness.is_alive(row).await.then_some(())).await;
+        let responding: BTreeSet<NodeId> = responses.into_keys().collect();
+        if responding.is_empty() {
             return Ok(false);
         }
         self.transferred = Some(Instant::now());
-        tracing::info!(to = ?answering, "transferring leadership while this member waits for an upgrade");
-        if let Err(e) = upgrades.system_db.internal().transfer_leadership_to(&answering).await {
+        tracing::info!(to = ?responding, "transferring leadership while this member waits for an upgrade");
+        if let Err(e) = upgrades.system_db.internal().transfer_leadership_to(&responding).await {
             tracing::warn!(error = %e, "cannot transfer leadership");
             return Ok(false);
         }
@@ -328,7 +328,7 @@ impl Upgrades {
         versions
     }
 
-    /// Drops joiners that do not answer, if only joiners delay the upgrade; returns whether it dropped any. They have
+    /// Drops joiners that do not respond, if only joiners delay the upgrade; returns whether it dropped any. They have
     /// no vote yet, and can use their tokens again.
     async fn drop_unresponsive_joiners(&self, view: &View) -> Result<bool, db::Error> {
         let mut is_any_dropped = false;

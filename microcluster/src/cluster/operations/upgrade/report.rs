@@ -29,10 +29,10 @@ impl Upgrades {
         view.rows.iter_mut().filter(|row| row.id == *id).for_each(|row| row.versions = versions.clone());
         view.rows.retain(|row| row.role != RowRole::Leaving);
         let probed = self.liveness.probe_all(&view.rows).await;
-        let answering = view.rows.iter().filter(|row| probed.get(&row.id) == Some(&MemberStatus::Online));
+        let responding = view.rows.iter().filter(|row| probed.get(&row.id) == Some(&MemberStatus::Online));
         let status =
             async |row: &MemberRow| self.local.client(row.identity.address).timeout(ASK_TIMEOUT).status().await.ok();
-        let statuses = fan_out::each(answering, status).await;
+        let statuses = fan_out::each(responding, status).await;
         let (target, leader) = (highest(&view.rows), self.system_db.status().leader);
         let member = |row| member(&view, row, &target, statuses.get(&row.id), leader == Some(row.id));
         let mut report = report(&view.cluster, &target, view.rows.iter().map(member).collect());
@@ -83,8 +83,8 @@ fn report(cluster: &Level, target: &Level, members: Vec<UpgradeMember>) -> Upgra
 fn pauses(changes_sqlite: bool, next: Option<&UpgradeMember>, members: &[UpgradeMember]) -> Vec<String> {
     let mut pauses = Vec::new();
     let voters = members.iter().filter(|member| member.votes);
-    let answering = voters.clone().filter(|member| member.answers).count();
-    if let Some(next) = next.filter(|next| next.votes && 2 * (answering - 1) <= voters.count()) {
+    let responding = voters.clone().filter(|member| member.answers).count();
+    if let Some(next) = next.filter(|next| next.votes && 2 * (responding - 1) <= voters.count()) {
         pauses.push(format!("While {} restarts, the cluster has no quorum.", next.name));
     }
     let upgraded = || members.iter().filter(|member| member.is_upgraded && member.answers);

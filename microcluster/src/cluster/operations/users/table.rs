@@ -90,7 +90,7 @@ pub(super) fn grant(tx: &Transaction<'_>, grant: &Grant, now: Timestamp) -> Resu
     insert(tx, &grant.user, &grant.credential)
 }
 
-/// Inserts a session, if its token is still valid. The oldest session of the user makes room if there are too many.
+/// Inserts a session, if its token is still valid. The oldest session of the user makes space if there are too many.
 pub(super) fn begin_session(tx: &Transaction<'_>, session: &Grant, now: Timestamp) -> Result<(), db::Error> {
     let token = session.credential.made_from.map(|token| token.to_string());
     let is_valid =

@@ -12,20 +12,20 @@ const DISK_SHARE_MIN: f64 = 0.05;
 const DISK_FREE_MIN: f64 = 1e9;
 const DISK_FREE_ENOUGH: f64 = 5e9;
 
-/// Whether there is room for writes: on the disk of the leader, and for the log on those of a majority of the voters.
+/// Whether there is space for writes: on the disk of the leader, and for the log on those of a majority of the voters.
 pub(super) fn has_space(members: &[MemberReport], samples: &BTreeMap<Name, Sample>) -> bool {
     if samples.values().any(|sample| sample.is_leader && sample.disk_full > 0.0) {
         return false;
     }
     let voters: Vec<_> = members.iter().map(|report| &report.member).filter(|m| m.role == Role::Voter).collect();
-    // A member that answers without metrics is of an earlier version.
+    // A member that responds without metrics is of an earlier version.
     let is_full = |member: &&&Member| samples.get(&member.name).is_some_and(|sample| sample.disk_full > 1.0);
     let is_unresponsive = |member: &&&Member| member.status == MemberStatus::Unreachable;
     let (full, unresponsive) = (voters.iter().filter(is_full).count(), voters.iter().filter(is_unresponsive).count());
     full == 0 || 2 * (full + unresponsive) < voters.len()
 }
 
-/// Whether the disk of a member has too little room. A member of an earlier version does not tell its size.
+/// Whether the disk of a member has too little space. A member of an earlier version does not tell its size.
 pub(super) fn disk(member: &Name, sample: &Sample) -> Option<Problem> {
     let member = member.to_string();
     let size = sample.disk_size;

@@ -7,7 +7,7 @@ use crate::kind::conversion::Conversions;
 use crate::wire::object::{as_map, items, map, metadata};
 
 pub(super) const KIND: &str = "HorizontalPodAutoscaler";
-/// The annotation in which `v1` has the other metrics, so that a new target for processors does not remove them.
+/// The annotation in which `v1` has the other metrics, so that a new target for CPUs does not remove them.
 pub(crate) const OTHER_METRICS: &str = "cluster.microcluster/other-metrics";
 
 pub(super) fn conversions() -> Conversions {
@@ -63,7 +63,7 @@ fn take_other_metrics(autoscaler: &mut Value) -> Option<Vec<Value>> {
     stored.schema.validate(&sample, None).is_empty().then_some(metrics)
 }
 
-/// The use of processors in percent, if the metric is that. `side` is `target` or `current`.
+/// The use of CPUs in percent, if the metric is that. `side` is `target` or `current`.
 fn utilization(metric: &Value, side: &str) -> Option<i64> {
     let is_of_processors = metric["type"] == "Resource" && metric["resource"]["name"] == "cpu";
     metric["resource"][side]["averageUtilization"].as_i64().filter(|_| is_of_processors)

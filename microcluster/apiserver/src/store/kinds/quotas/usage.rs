@@ -92,7 +92,7 @@ fn devices(request: &Value) -> Amounts {
     most
 }
 
-/// The keys for processors and memory that some containers of a pod do not name, each with these containers.
+/// The keys for CPUs and memory that some containers of a pod do not name, each with these containers.
 pub(super) fn unspecified<'a>(resource: &str, pod: &Value, keys: impl Iterator<Item = &'a str>) -> Option<String> {
     let spec = &pod["spec"];
     let missing = keys.filter(|_| resource == PODS && !has_pod_resources(spec)).filter_map(|key| {

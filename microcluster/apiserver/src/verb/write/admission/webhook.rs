@@ -147,13 +147,13 @@ impl Webhook {
         let mut review = json!({"apiVersion": api_version, "kind": "AdmissionReview", "request": view.request});
         let request = &mut review["request"];
         (request["uid"], request["object"], request["oldObject"]) = (json!(uid), view.object.clone(), view.old.clone());
-        let answer = self.endpoint.call(&review, self.timeout).await.map_err(|error| match error {
+        let reply = self.endpoint.call(&review, self.timeout).await.map_err(|error| match error {
             CallError::Failed(reason) => CallError::Failed(format!("failed to call webhook: {reason}")),
             CallError::Busy => CallError::Busy,
         })?;
-        let response = answer.get("response").filter(|response| response.is_object()).cloned();
+        let response = reply.get("response").filter(|response| response.is_object()).cloned();
         let response = response.ok_or_else(|| wrong("webhook response was absent"))?;
-        if self.review_version == "v1" && (response["uid"] != uid || answer["apiVersion"] != api_version) {
+        if self.review_version == "v1" && (response["uid"] != uid || reply["apiVersion"] != api_version) {
             return Err(wrong("apiVersion and response.uid must match the request"));
         }
         let patch = STANDARD.decode(text(&response, "/patch")).map_err(|_| wrong("the patch is not valid base64"))?;

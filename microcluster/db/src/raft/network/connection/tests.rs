@@ -58,16 +58,16 @@ async fn a_large_call_does_not_delay_the_others() {
     let small = start(Call::Ping);
     let mut prompt = ends.recv().await.unwrap();
     assert_eq!(read_write(&mut prompt).await, [kind::PING]);
-    prompt.write_all(&answer(1, Reply::Campaigning)).await.unwrap();
+    prompt.write_all(&response(1, Reply::Campaigning)).await.unwrap();
     assert!(matches!(small.await.unwrap(), Ok(Reply::Campaigning)));
     assert!(large.try_recv().is_err(), "it is on its way");
     let frame = FramedRead::new(&mut bulk, message::frames()).next().await.unwrap().unwrap();
     assert_eq!(Frame::parse(frame.freeze()).unwrap().kind, kind::WRITE);
-    bulk.write_all(&answer(1, Reply::Submit(Err(SubmitError::Busy)))).await.unwrap();
+    bulk.write_all(&response(1, Reply::Submit(Err(SubmitError::Busy)))).await.unwrap();
     assert!(matches!(large.await.unwrap(), Ok(Reply::Submit(Err(SubmitError::Busy)))));
 }
 
-fn answer(number: u64, reply: Reply) -> Vec<u8> {
+fn response(number: u64, reply: Reply) -> Vec<u8> {
     let mut frame = Vec::new();
     message::put_frame(&mut frame, kind::REPLY, number, &reply).unwrap();
     frame
@@ -87,9 +87,9 @@ fn waits_for_a_slow_answer_while_the_peer_answers_pings() {
             let asked = tokio::time::timeout(IDLE_TIMEOUT, read_write(&mut far)).await;
             assert_eq!(asked.unwrap(), [kind::PING]);
             pings += 1;
-            far.write_all(&answer(pings, Reply::Pong(Pong { node_id: 2, applied_index: 0 }))).await.unwrap();
+            far.write_all(&response(pings, Reply::Pong(Pong { node_id: 2, applied_index: 0 }))).await.unwrap();
         }
-        far.write_all(&answer(1, Reply::Submit(Err(SubmitError::Busy)))).await.unwrap();
+        far.write_all(&response(1, Reply::Submit(Err(SubmitError::Busy)))).await.unwrap();
         assert!(matches!(reply.await.unwrap(), Ok(Reply::Submit(Err(SubmitError::Busy)))));
     });
 }
@@ -97,7 +97,7 @@ fn waits_for_a_slow_answer_while_the_peer_answers_pings() {
 fn submit(script: String) -> Call {
     let id = RequestId { origin: 1, sequence: 1 };
     let (scope, body) = (Scope::User, Body::Script(script));
-    let request = Request { id, answered_below: 0, time_ms: 0, seed: 0, only_in_term: None, scope, body };
+    let request = Request { id, completed_below: 0, time_ms: 0, seed: 0, only_in_term: None, scope, body };
     Call::Write(
         Submission::new(request),
         crate::entry::Terms {

@@ -57,9 +57,9 @@ fn request() -> impl Strategy<Value = Request> {
         Just(Body::Mark),
     ];
     (any::<(u64, u64, u64, i64, u64)>(), any::<Option<u64>>(), any::<bool>(), body).prop_map(
-        |((origin, sequence, answered_below, time_ms, seed), only_in_term, is_core, body)| Request {
+        |((origin, sequence, completed_below, time_ms, seed), only_in_term, is_core, body)| Request {
             id: RequestId { origin, sequence },
-            answered_below,
+            completed_below,
             time_ms,
             seed,
             only_in_term,
@@ -241,7 +241,7 @@ fn messages_keep_their_released_discriminants() {
     assert_eq!(replies.map(|reply| encoded(reply)[0]), [13, 15, 17, 19, 22]);
 
     let (id, body) = (RequestId { origin: 1, sequence: 1 }, Body::Mark);
-    let request = Request { id, answered_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body };
+    let request = Request { id, completed_below: 1, time_ms: 0, seed: 0, only_in_term: None, scope: Scope::User, body };
     let expected = [encoded(&request), vec![0, 1]].concat();
     assert_eq!(encoded(Submission { resent: true, ..Submission::new(request) }), expected);
 }

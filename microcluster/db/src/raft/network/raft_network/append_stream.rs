@@ -29,7 +29,7 @@ struct Pipeline<'a, S> {
     network: &'a Network,
     /// `None` once openraft has no more requests.
     requests: Option<S>,
-    /// The call that waits for room.
+    /// The call that waits for space.
     next: Option<(Call, Sent)>,
     in_flight: VecDeque<(ReplyReceiver, Sent)>,
     /// A request with only the commit index, and when it is sent unless the next request replaces it.

@@ -5,8 +5,8 @@ use super::*;
 /// Applies the texts to one file, from the log index 1 on.
 fn apply_all(applier: &mut Applier, texts: &[&str]) -> Vec<String> {
     let entries = (1..).zip(texts).map(|(index, text)| entry_of(index, Scope::Core, Body::Script((*text).to_owned())));
-    let answers = applier.apply(&entries.collect::<Vec<_>>()).unwrap();
-    let told = answers.into_iter().map(|(_, _, outcome)| match outcome {
+    let responses = applier.apply(&entries.collect::<Vec<_>>()).unwrap();
+    let told = responses.into_iter().map(|(_, _, outcome)| match outcome {
         Outcome::Done(results) => match results.last() {
             Some(QueryResult::Rows { rows, .. }) => format!("{:?}", rows[0][0]),
             _ => "done".to_owned(),

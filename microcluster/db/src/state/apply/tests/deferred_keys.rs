@@ -26,9 +26,9 @@ fn requests_without_a_violation_share_a_transaction() {
     let dir = tempfile::tempdir().unwrap();
     let mut applier = applier(dir.path(), "state.db");
     let commits = count_commits(&mut applier);
-    let answers =
+    let responses =
         applier.apply(&entries(["INSERT INTO child VALUES (1); REPLACE INTO parent VALUES (1)"; 20])).unwrap();
-    assert!(answers.iter().all(|(_, _, outcome)| outcome.is_applied()));
+    assert!(responses.iter().all(|(_, _, outcome)| outcome.is_applied()));
     assert_eq!(commits.load(Ordering::Relaxed), 1);
 }
 
@@ -36,8 +36,8 @@ fn requests_without_a_violation_share_a_transaction() {
 fn a_negative_count_hides_no_violation_of_the_next_request() {
     let dir = tempfile::tempdir().unwrap();
     let texts = ["INSERT INTO child VALUES (1); INSERT INTO parent VALUES (7)", "INSERT INTO child VALUES (2)"];
-    let answers = applier(dir.path(), "state.db").apply(&entries(texts)).unwrap();
-    assert!(matches!(answers[1].2, Outcome::Failed(Failure::Constraint { .. })), "{answers:?}");
+    let responses = applier(dir.path(), "state.db").apply(&entries(texts)).unwrap();
+    assert!(matches!(responses[1].2, Outcome::Failed(Failure::Constraint { .. })), "{responses:?}");
 }
 
 #[test]
@@ -59,9 +59,9 @@ fn outcomes_and_rows_do_not_depend_on_batching() {
         let entries = entries(texts.iter().map(String::as_str));
         let [alone, pairs, together] = [1, 2, 8].map(|size| {
             let mut applier = applier(dir.path(), &format!("{size}.db"));
-            let answers: Vec<_> = entries.chunks(size).flat_map(|batch| applier.apply(batch).unwrap()).collect();
+            let responses: Vec<_> = entries.chunks(size).flat_map(|batch| applier.apply(batch).unwrap()).collect();
             let rows = "SELECT (SELECT json_group_array(id) FROM parent) || json_group_array(parent) FROM child";
-            (answers, applier.connection().query_one(rows, [], |row| row.get::<_, String>(0)).unwrap())
+            (responses, applier.connection().query_one(rows, [], |row| row.get::<_, String>(0)).unwrap())
         });
         assert!(alone == pairs && alone == together, "{texts:#?}");
     }

@@ -56,8 +56,8 @@ impl Leader {
     /// Applies an entry that an earlier version has logged.
     #[track_caller]
     fn replay(&mut self, body: Body) {
-        let answers = self.applier.apply(&[self.next_entry(body)]).unwrap();
-        assert!(matches!(answers[0].2, Outcome::Done(_)), "{answers:?}");
+        let responses = self.applier.apply(&[self.next_entry(body)]).unwrap();
+        assert!(matches!(responses[0].2, Outcome::Done(_)), "{responses:?}");
     }
 
     /// Runs a new write. Returns the rejection that is logged in place of its SQL.

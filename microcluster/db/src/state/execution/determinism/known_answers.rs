@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use rusqlite::{Connection, Result};
 
 use super::allow_list::{COLLATIONS, TABLE_MODULES, TOKENIZERS};
-use crate::state::execution::executor::is_of_machine;
+use crate::state::execution::executor::is_local_fault;
 
 /// FTS5's functions, which SQLite lists like an application's.
 pub(super) const FUNCTIONS: &[&str] = &["highlight", "match", "snippet"];
@@ -47,7 +47,7 @@ pub(super) fn are_given(connection: &Connection, name: &str) -> Result<bool> {
     connection.execute_batch("ROLLBACK")?;
     match searched {
         // A replacement need not accept the same SQL.
-        Err(error) if !is_of_machine(&error) => Ok(false),
+        Err(error) if !is_local_fault(&error) => Ok(false),
         searched => searched,
     }
 }
@@ -95,7 +95,7 @@ fn searches_as_known(connection: &Connection, name: &str) -> Result<bool> {
     };
     // Outside a full-text query, FTS5's functions fail.
     let fails = |sql: &str| match connection.query_row(sql, [], |_| Ok(())) {
-        Err(error) if is_of_machine(&error) => Err(error),
+        Err(error) if is_local_fault(&error) => Err(error),
         result => Ok(result.is_err()),
     };
     Ok(match name {

@@ -32,7 +32,7 @@ const FLAGS: FunctionFlags =
 
 /// The limit of a statement, which long calls ask.
 pub(in crate::state) trait Bound: Send + Sync + 'static {
-    /// Adds steps, and returns whether the statement may go on.
+    /// Adds steps, and returns whether the statement may continue.
     fn add(&self, steps: u64) -> bool;
 }
 

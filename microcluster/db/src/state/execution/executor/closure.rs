@@ -60,7 +60,7 @@ pub(crate) struct Analysis {
 }
 
 impl Executor {
-    /// Sets the time, the random numbers and the rights of a closure.
+    /// Sets the time, the random numbers and the permissions of a closure.
     pub fn begin_closure(
         &self,
         time_ms: i64,
@@ -79,7 +79,7 @@ impl Executor {
         self.begin_request(&Body::Statements([].into()), false)?;
         let mut state = self.request_state.borrow_mut();
         state.is_closure = true;
-        // A closure may ask at any time. Before its first write, the answer is 0.
+        // A closure may ask at any time. Before its first write, the response is 0.
         state.has_written = true;
         Ok(())
     }

@@ -67,7 +67,7 @@ impl Executor {
                 Ok(Failure::Sql { message: "string or blob too big".to_owned() })
             }
             Some(ErrorCode::OperationInterrupted) => Ok(Failure::TooManySteps { limit: self.work.limit() }),
-            _ if is_of_machine(&error) || is_corruption(&error) => Err(error),
+            _ if is_local_fault(&error) || is_corruption(&error) => Err(error),
             Some(code) if operation::is_first_run() && !is_of_sql(code) => Err(error),
             _ => Ok(match bounded(error.into()) {
                 Error::Constraint { unique, message } => Failure::Constraint { unique, message },
@@ -108,7 +108,7 @@ fn has_heap_limit() -> bool {
 
 /// Whether an error can come from this machine alone: its disk, its memory, its shutdown, or another process that uses
 /// the file.
-pub(crate) fn is_of_machine(error: &rusqlite::Error) -> bool {
+pub(crate) fn is_local_fault(error: &rusqlite::Error) -> bool {
     matches!(
         error.sqlite_error_code(),
         Some(

@@ -30,7 +30,7 @@ impl RawConnection {
     /// steps, so without this call a replay of that version's log could commit a write that had failed.
     #[allow(unsafe_code)]
     fn limit_values(&self, bytes: i32) {
-        // SAFETY: the connection owns the handler, so it is open. The call stores a number that SQLite reads anew for
+        // SAFETY: the connection owns the handler, so it is open. The call stores a number that SQLite reads again for
         // each value, as when a program changes the limit between two rows of a statement.
         unsafe { ffi::sqlite3_limit(self.0, ffi::SQLITE_LIMIT_LENGTH, bytes) };
     }

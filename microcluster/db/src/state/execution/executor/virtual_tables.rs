@@ -34,7 +34,7 @@ pub(super) fn schema_row(text: &str) -> Option<&str> {
 }
 
 impl Executor {
-    /// Reads the row of the schema in `values`, and compiles its definition with the rights of the request.
+    /// Reads the row of the schema in `values`, and compiles its definition with the permissions of the request.
     pub(super) fn take_virtual_table(&self, values: &str) -> Result<(), Stop> {
         let row = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?, row.get(4)?));
         let (kind, name, table, root, definition): (String, String, String, i64, String) =

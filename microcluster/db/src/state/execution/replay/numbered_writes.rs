@@ -37,8 +37,8 @@ impl NumberedWrite {
         self.0
     }
 
-    /// The lowest sequence with this number: a client sends a write once it has the answers to all earlier ones.
-    pub fn answered_below(self) -> u64 {
+    /// The lowest sequence with this number: a client sends a write once it has the responses to all earlier ones.
+    pub fn completed_below(self) -> u64 {
         self.0.sequence >> Self::DIGEST_BITS << Self::DIGEST_BITS
     }
 

@@ -18,7 +18,7 @@ const REQUEST_STEPS_MAX: u64 = if cfg!(test) { 3_000_000 } else { 300_000_000 };
 const STEPS_PER_CHANGED_ROW: u64 = 20;
 
 /// A step takes longer with a larger value, and a recursion without an end may make its values larger in each round,
-/// such as a path through a circle. So in a recursive statement, the steps so far times the bytes of a value have this
+/// such as a path through a cycle. So in a recursive statement, the steps so far times the bytes of a value have this
 /// limit. It allows some gigabytes of rows.
 const RECURSION_STEP_BYTES_MAX: u64 = if cfg!(test) { 1_000_000_000 } else { 100_000_000_000 };
 /// Values of this size are always allowed. A full-text index has pages of 4 KiB.
@@ -60,7 +60,7 @@ impl Work {
         self.steps_before.store(self.steps.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    /// Adds steps, and returns whether the statement may go on.
+    /// Adds steps, and returns whether the statement may continue.
     #[must_use]
     pub fn add(&self, steps: u64) -> bool {
         let beyond = if self.is_shared.load(Ordering::Relaxed) { 0 } else { STATEMENT_STEPS_BEYOND };
