@@ -109,15 +109,16 @@ async fn overlapping_reads_and_an_idle_transaction_let_the_wal_reset_without_a_f
     let is_done = AtomicBool::new(false);
     let read = async |delay_ms| {
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-        // The steps between two rows let SQLite notice a deadline.
-        let sql =
-            "SELECT (SELECT count(*) FROM (SELECT 1 FROM big WHERE rowid > b.rowid LIMIT 500)) FROM big b LIMIT 40";
+        // Too many rows for the calling thread, however fast the CPU is.
+        let sql = "SELECT rowid % 10 = 0 FROM big LIMIT 400";
         while !is_done.load(Ordering::Relaxed) {
-            let slowly = |_: &rusqlite::Row<'_>| {
-                std::thread::sleep(Duration::from_millis(10));
+            let slowly = |row: &rusqlite::Row<'_>| {
+                if row.get(0)? {
+                    std::thread::sleep(Duration::from_millis(10));
+                }
                 Ok(())
             };
-            assert_eq!(db.query(Consistency::Local, sql, (), slowly).await.unwrap().len(), 40);
+            assert_eq!(db.query(Consistency::Local, sql, (), slowly).await.unwrap().len(), 400);
         }
     };
     let write = async {
