@@ -125,7 +125,7 @@ impl TestCluster {
     }
 
     /// Waits until `cluster verify` finds `count` members with the same content. Only members that
-    /// did not response may be compared again: the first comparison rebuilds a member that differs,
+    /// did not respond may be compared again: the first comparison rebuilds a member that differs,
     /// so a second one would no longer find the difference.
     ///
     /// # Panics

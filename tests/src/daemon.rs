@@ -200,7 +200,7 @@ impl Daemon {
         command
     }
 
-    /// Waits until the daemon responses that it is ready.
+    /// Waits until the daemon reports that it is ready.
     pub async fn wait_ready(&mut self) {
         let what = format!("{} starts", self.name);
         eventually(&what, async || {

@@ -84,7 +84,7 @@ pub async fn finished(command: &mut Command) -> Finished {
     ended(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("microctl"), command).await
 }
 
-/// Runs a line of bash on a terminal with 80 columns, where `microctl` manages this daemon, and responds with yes.
+/// Runs a line of bash on a terminal with 80 columns, where `microctl` manages this daemon, and answers with yes.
 /// `stdout` has everything that the terminal shows.
 pub async fn on_terminal(daemon: &Daemon, line: &str) -> Finished {
     // `script`, from util-linux, runs a command on a pseudo-terminal.

@@ -45,7 +45,7 @@ impl From<db::Error> for Error {
             db::Error::Conflict { .. } | db::Error::Constraint { unique: true, .. } | db::Error::Fenced { .. } => {
                 Error::conflict(message)
             }
-            // The text of SQLite names tables, and only the author of the application can repair the statement.
+            // The text of SQLite names tables, and only the author of the application can fix the statement.
             db::Error::Sql { .. } | db::Error::Refused { .. } => {
                 Error::internal("the daemon ran invalid SQL; see its log for details").caused_by(error)
             }

@@ -115,7 +115,7 @@ pub(crate) enum Phase {
     Joining,
     /// Member, also while it waits for an upgrade of the cluster.
     Member,
-    /// As [`Phase::Current`], and also while an upgrade fails, because the request can repair the reason.
+    /// As [`Phase::Current`], and also while an upgrade fails, because the request can fix the cause.
     Repair,
     /// Member whose database has the schema that the application needs.
     Current,

@@ -135,7 +135,7 @@ impl CoreShared {
             }
             let next = step.next(outcome);
             if next == Step::Suspended && !self.changes.is_stopping() {
-                // Only a leader can say that this node is not a member. Until one responses, the join is retried.
+                // Only a leader can say that this node is not a member. Until one responds, the join is retried.
                 tokio::time::sleep(RETRY_PAUSE).await;
                 step = step.again();
             } else {

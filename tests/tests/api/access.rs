@@ -125,7 +125,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("GET /nowhere", "", [404, 404, 404, 404, 404, 404]),
 ];
 
-/// What the pre-init address responses to a stranger. All other routes get 404 there.
+/// What the pre-init address serves to an unauthenticated client. All other routes get 404 there.
 const PRE_INIT: &[(&str, u16)] = &[
     ("GET /", 200),
     ("GET /core/1.0", 200),

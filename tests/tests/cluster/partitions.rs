@@ -21,7 +21,7 @@ const ROUNDS_MAX: u32 = 3;
 const REFUSAL_MAX: Duration = Duration::from_secs(12);
 /// How soon all members see each other again when a host is back.
 const HEAL_MAX: Duration = Duration::from_secs(10);
-/// How much longer the replacement of a certificate may take. It ends when all members that response
+/// How much longer the replacement of a certificate may take. It ends when all members that respond
 /// have the certificate.
 const CERTIFICATE_DELAY_MAX: Duration = Duration::from_millis(1_000);
 /// How long a join or a removal may take with an unresponsive member. It waits for that member once.

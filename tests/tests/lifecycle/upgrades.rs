@@ -497,7 +497,7 @@ async fn a_failed_update_changes_nothing_and_can_be_replaced() {
             message.contains("already exists") && message.contains("roll back to the previous version")
         })
         .await;
-        // The product waits. SQL does not, because it may repair the reason.
+        // The product waits. SQL does not, because it may fix the cause.
         assert!(member.state().database().is_err());
     }
     site.restart(0, &SCHEMA[..V1]).await;

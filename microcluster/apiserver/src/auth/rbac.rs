@@ -151,7 +151,7 @@ impl Rbac {
         })
     }
 
-    /// The roles and bindings, with all writes that this member has responded.
+    /// The roles and bindings, with all writes that this member has acknowledged.
     pub async fn roles(&self, database: &Database) -> Result<Arc<Roles>> {
         let (consistency, checked_at) = (Consistency::AtLeast(database.seen_index()), Instant::now());
         let version: Option<(i64, i64)> = database.query_row(consistency, VERSION, (), |row| row.try_into()).await?;

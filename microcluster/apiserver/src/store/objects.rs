@@ -143,7 +143,7 @@ impl Stored {
 pub(crate) enum Freshness {
     /// All writes that the cluster has acknowledged.
     Newest,
-    /// All writes that this member has responded.
+    /// All writes that this member has acknowledged.
     Own,
     /// What this member has.
     Any,
@@ -335,7 +335,7 @@ impl Store {
         })
     }
 
-    /// The state that reads of what this member has responded show now.
+    /// The state that reads of what this member has completed show now.
     pub fn read_point(&self) -> ReadPoint {
         ReadPoint { index: self.database.seen_index(), database: self.database.applied_index_watch() }
     }

@@ -201,7 +201,7 @@ impl Forwarder {
         Ok((committed.outcomes, matches!(locking.call, LockCall::Flush(_)).then_some(committed.index)))
     }
 
-    /// The highest log index of a request that this member has responded.
+    /// The highest log index of a request that this member has acknowledged.
     pub fn completed_index(&self) -> u64 {
         self.numbers.completed_index()
     }

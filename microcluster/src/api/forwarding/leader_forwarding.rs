@@ -45,7 +45,7 @@ const ACTION_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 const CALLER_WITH_TOKEN_BYTES_MAX: usize = 24 << 10;
 /// Most retries after a leader was lost while it had the request.
 const UNKNOWN_MAX: u32 = 2;
-/// How long a former leader may take to response that it does not lead.
+/// How long a former leader may take to reply that it does not lead.
 const GRACE: Duration = Duration::from_secs(1);
 /// When a former leader that does not respond counts as lost.
 const LOST: db::ResponseTimeout =

@@ -61,7 +61,7 @@ impl Default for Requests {
 }
 
 impl Requests {
-    /// Asks one member after the other, until one responses.
+    /// Asks one member after the other, until one responds.
     pub async fn ask(
         &mut self,
         ticket: &Ticket,

@@ -96,7 +96,7 @@ impl Contact {
         self.credential.give_up(&self.client().timeout(RESPONSE_TIMEOUT)).await
     }
 
-    /// The first member to response that serves, or else the best one that responds.
+    /// The first member to respond that serves, or else the best one that responds.
     async fn best_member(&self) -> Option<(Client, View)> {
         let others: Vec<_> = self.members.lock().iter().flat_map(|member| self.credential.client(member)).collect();
         let mut looks = JoinSet::new();

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
     use crate::cli::status::problems;
 
-    /// What c1 responds as the leader with a quorum, while the three voters have these statuses.
+    /// What c1 reports as the leader with a quorum, while the three voters have these statuses.
     fn response(statuses: [&str; 3]) -> String {
         let survey = Survey::example("c1", &statuses);
         verdict(&survey, &problems::of(&survey, Timestamp::now()))

@@ -26,7 +26,7 @@ use crate::wire::response::{ApiResponse, Content};
 /// that it is done, which is as good for clients.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// The kinds whose deletion Kubernetes responds with the object, and not with a `Status`.
+/// The kinds whose deletion Kubernetes answers with the object, and not with a `Status`.
 const RETURNED: [&str; 16] = [
     "csidrivers.storage.k8s.io",
     "csinodes.storage.k8s.io",

@@ -13,7 +13,7 @@ pub(super) struct RequestNumbers {
     pub origin: u64,
     last: AtomicU64,
     in_flight: Mutex<BTreeSet<u64>>,
-    /// The highest log index of a request that this member has responded.
+    /// The highest log index of a request that this member has acknowledged.
     answered: AtomicU64,
 }
 

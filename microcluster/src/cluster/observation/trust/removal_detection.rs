@@ -67,7 +67,7 @@ enum Finding {
     Unknown,
 }
 
-/// What one server responds.
+/// The response of one server.
 #[derive(Clone, Copy, Debug)]
 struct PeerResponse {
     finding: Finding,

@@ -56,7 +56,7 @@ pub(super) enum Mutator {
 }
 
 impl Configurations {
-    /// The configuration with all changes that this member has responded.
+    /// The configuration with all changes that this member has acknowledged.
     pub async fn current(&self, store: &Store) -> Result<Arc<Configuration>> {
         let stamp = store.stamp(&KINDS).await?;
         let mut known = self.0.lock().await;

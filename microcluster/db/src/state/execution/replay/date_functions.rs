@@ -72,7 +72,7 @@ pub(crate) fn can_read_schema(path: &Path) -> Result<bool> {
 }
 
 impl Environment {
-    /// What SQLite responses to `unixepoch()`, or to `unixepoch('subsec')`. Triggers call these for each row that they
+    /// What SQLite returns for `unixepoch()`, or to `unixepoch('subsec')`. Triggers call these for each row that they
     /// note. `None` for a time that SQLite's calendar does not have.
     fn unix_epoch(&self, is_subsecond: bool) -> Option<Value> {
         let time_ms = self.time_ms();
