@@ -13,6 +13,18 @@ const ROW_BYTES: u64 = 250_000;
 const ENDLESS: &str = "WITH RECURSIVE n(x) AS (SELECT count(*) FROM t UNION ALL SELECT x + 1 FROM n) \
     SELECT count(*) FROM n";
 
+/// Makes a read slow on any CPU. A slow closure for `query` would not do, because only its SQL is timed in advance.
+#[derive(serde::Deserialize)]
+#[serde(from = "i64")]
+struct SlowRow;
+
+impl From<i64> for SlowRow {
+    fn from(_: i64) -> SlowRow {
+        std::thread::sleep(Duration::from_millis(10));
+        SlowRow
+    }
+}
+
 async fn cluster_with_limit<const BYTES: u64>() -> Cluster {
     let schema = "CREATE TABLE t(a); INSERT INTO t VALUES (1);
         CREATE TABLE big AS WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 4000)
@@ -109,16 +121,11 @@ async fn overlapping_reads_and_an_idle_transaction_let_the_wal_reset_without_a_f
     let is_done = AtomicBool::new(false);
     let read = async |delay_ms| {
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-        // Too many rows for the calling thread, however fast the CPU is.
-        let sql = "SELECT rowid % 10 = 0 FROM big LIMIT 400";
+        // The steps between two rows let SQLite notice a deadline.
+        let sql =
+            "SELECT (SELECT count(*) FROM (SELECT 1 FROM big WHERE rowid > b.rowid LIMIT 500)) FROM big b LIMIT 40";
         while !is_done.load(Ordering::Relaxed) {
-            let slowly = |row: &rusqlite::Row<'_>| {
-                if row.get(0)? {
-                    std::thread::sleep(Duration::from_millis(10));
-                }
-                Ok(())
-            };
-            assert_eq!(db.query(Consistency::Local, sql, (), slowly).await.unwrap().len(), 400);
+            assert_eq!(db.query_as::<SlowRow>(Consistency::Local, sql, ()).await.unwrap().len(), 40);
         }
     };
     let write = async {
