@@ -5,7 +5,7 @@
 //! | location | message | sender |
 //! |---|---|---|
 //! | `db/write/fencing.rs`, `db/database/migrations.rs` | the marker of a failed guard statement | SQLite |
-//! | `db/state/execution/executor`, `local_queries`, `digest` | reserved names, `VACUUM`, foreign keys, column cycles | SQLite |
+//! | `executor`, `local_queries`, `digest` | reserved names, `VACUUM`, foreign keys, column cycles | SQLite |
 //! | `db/state/execution/determinism/unlisted_use.rs` | an unknown function, collation or table | SQLite |
 //! | `db/database/session` | result codes, and the position of a failed statement | SQLite; the leader |
 //! | `db/database/migrations/errors.rs` | the line of a failed statement | the leader |

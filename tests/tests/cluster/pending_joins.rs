@@ -9,7 +9,7 @@ use crate::cluster::step_crash::{agreed_membership, retry_join};
 /// The timeout for joiners. Long enough to see the joiner as pending on a slow machine; the default is a minute.
 const PENDING_TIMEOUT_MS: &str = "10000";
 
-/// The joiner is killed for good at three steps: before it gets its response, with the response, and as
+/// The joiner is killed permanently at three steps: before it gets its response, with the response, and as
 /// a learner that has the log.
 #[tokio::test]
 async fn a_joiner_that_never_comes_back_is_dropped() {

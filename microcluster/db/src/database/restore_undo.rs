@@ -57,7 +57,7 @@ impl Internal<Database> {
         Ok(is_last)
     }
 
-    /// Removes what a restore has left that did not come to its end. Otherwise it would keep its space for ever.
+    /// Removes the files of an unfinished restore, which would otherwise use disk space permanently.
     pub fn forget_unreplaced(&self) -> io::Result<()> {
         if self.state_dir().join(MARK).exists() { Ok(()) } else { self.forget_replaced().map(drop) }
     }

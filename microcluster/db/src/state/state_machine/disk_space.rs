@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Fails if the disk of `dir` has no space for `needed` bytes and the logs beside them. A member that cannot write its
+/// Fails if the disk of `dir` has no space for `needed` bytes in addition to the logs. A member that cannot write its
 /// log would hang.
 pub fn check_space(dir: &Path, needed: u64) -> Result<(), SnapshotError> {
     check_space_leaving(dir, needed, RESERVE_BYTES)
