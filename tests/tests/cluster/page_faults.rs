@@ -35,6 +35,7 @@ async fn corrupt(member: &mut Daemon, old: &[u8], new: &[u8]) {
             assert!(member.stop().await.success());
         }
     }
+    assert!(!state.with_extension("db-wal").exists(), "each shutdown has left the write-ahead log");
     let mut bytes = fs::read(&state).unwrap();
     let offset = bytes.windows(old.len()).position(|window| window == old).unwrap();
     bytes[offset..][..new.len()].copy_from_slice(new);

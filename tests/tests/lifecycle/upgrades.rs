@@ -1,8 +1,8 @@
 //! Rolling upgrades: in every order of restarts, under load, with downgrades, and with members that are lost.
 
-use std::collections::BTreeSet;
+mod under_load;
+
 use std::ops::Index;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -137,7 +137,7 @@ async fn write(member: &Member, text: &str) {
     until("a write", async || member.client().sql(&SqlRequest::new(&insert)).await.is_ok()).await;
 }
 
-/// Checks that a member refuses every use of the database because it waits for an upgrade.
+/// Checks that a member rejects every use of the database because it waits for an upgrade.
 async fn check_waiting(member: &Member) {
     let (code, message) = refused(member.client().ready().await);
     assert_eq!(code, 503);
@@ -228,7 +228,7 @@ async fn the_member_list_shows_an_upgrade_and_hooks_wait_for_it() {
     let (code, message) = refused(join(&site[3], &token).await);
     assert_eq!(code, 503, "{message}");
     assert!(message.contains("is being upgraded"), "{message}");
-    // Waiting members still take part in Raft and answer forwarded requests.
+    // Waiting members still take part in Raft and respond to forwarded requests.
     let _: microcluster::client::DaemonStatus =
         site[0].client().query(http::Method::GET, "/core/1.0/daemon/status?target=n2", ()).await.unwrap();
     let nudge = site[0].client().query_raw(http::Method::PATCH, "/core/internal/database", "").await.unwrap();
@@ -279,7 +279,7 @@ async fn a_serving_member_leads_while_others_wait() {
 async fn a_lost_joiner_does_not_block_an_upgrade() {
     let mut site = Site::start(2, &SCHEMA[..V1]).await;
     site.add_uninitialised(&SCHEMA[..V1]).await;
-    // This refused join makes the daemon create its certificate for the name n3.
+    // This rejected join makes the daemon create its certificate for the name n3.
     let token = site[0].app().new_join_token("other".parse().unwrap(), None).await.unwrap();
     assert_eq!(refused(join(&site[2], &token).await).0, 403);
     site.stop(2).await;
@@ -293,9 +293,9 @@ async fn a_lost_joiner_does_not_block_an_upgrade() {
         "extensions": own.extensions,
     });
     let cluster = ServerTrust::pinned_pem(&std::fs::read_to_string(site[0].dir().join("cluster.crt")).unwrap());
-    let stranger = Client::tls(site[0].address(), None, &cluster.unwrap()).unwrap();
+    let untrusted = Client::tls(site[0].address(), None, &cluster.unwrap()).unwrap();
     let path = format!("/core/internal/cluster?sqlite={}", rusqlite::version_number());
-    let admitted: serde_json::Value = stranger.query(http::Method::POST, &path, request).await.unwrap();
+    let admitted: serde_json::Value = untrusted.query(http::Method::POST, &path, request).await.unwrap();
     assert!(admitted["member_id"].as_u64().is_some(), "{admitted}");
     let begun = std::time::Instant::now();
     for index in 0..2 {
@@ -446,7 +446,7 @@ async fn a_new_api_extension_makes_no_member_wait_and_counts_when_all_have_it() 
     assert!(members(&site[1]).await.iter().all(|member| member.extensions.contains(&"history".to_owned())));
 }
 
-/// As with the schema, a downgrade is possible until all members have the extension, and refused afterwards.
+/// As with the schema, a downgrade is possible until all members have the extension, and rejected afterwards.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_api_extension_can_be_removed_only_before_all_members_have_it() {
     let mut site = Site::start(2, &SCHEMA[..V1]).await;
@@ -543,74 +543,6 @@ async fn check_not_upgraded(site: &Site) {
         wait_ready(member).await;
         assert_eq!(sql(member, "SELECT count(*) FROM applied").await, [[0]]);
     }
-}
-
-/// The client of a member, and whether the test has stopped that member since it last served.
-struct Written {
-    client: Client,
-    is_away: Arc<AtomicBool>,
-}
-
-/// Writes through all members in turn until `stop` is set. A write must succeed unless the test has
-/// stopped its member and the member does not serve yet. Returns the acknowledged ids.
-async fn keep_writing(members: Vec<Written>, stop: Arc<AtomicBool>) -> BTreeSet<u64> {
-    let mut acknowledged = BTreeSet::new();
-    let mut id = 0;
-    while !stop.load(Ordering::Relaxed) {
-        for Written { client, is_away } in &members {
-            id += 1;
-            let insert = SqlRequest::new(format!("INSERT INTO notes (id, text) VALUES ({id}, 'x')"));
-            // A write that is sent while the member is away may fail after it is back.
-            let was_away = is_away.load(Ordering::SeqCst);
-            match client.sql(&insert).await {
-                Ok(_) => drop(acknowledged.insert(id)),
-                Err(e) if !was_away && !is_away.load(Ordering::SeqCst) => {
-                    panic!("a serving member refused a write: {e}")
-                }
-                Err(e) if e.code() == Some(503) => {}
-                Err(Error::Unreachable { .. } | Error::Interrupted { .. }) => {}
-                Err(e) => panic!("a write failed for another reason than the restart: {e}"),
-            }
-        }
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
-    acknowledged
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn serving_members_accept_every_write_during_a_rolling_upgrade() {
-    let mut site = Site::start(3, &SCHEMA[..V1]).await;
-    let stop = Arc::new(AtomicBool::new(false));
-    let away: Vec<Arc<AtomicBool>> = site.cluster.members().map(|_| Arc::default()).collect();
-    let written = site.cluster.members().zip(&away);
-    let written = written.map(|(member, away)| Written { client: member.client(), is_away: away.clone() });
-    let writer = tokio::spawn(keep_writing(written.collect(), stop.clone()));
-    let count = async |member: &Member| {
-        let read = member.client().sql(&SqlRequest::new("SELECT count(*) FROM notes")).await;
-        read.ok().and_then(|results| results.into_iter().next()?.rows?.first()?.first()?.as_u64())
-    };
-    for index in [1, 0, 2] {
-        away[index].store(true, Ordering::SeqCst);
-        site.restart(index, &SCHEMA[..V2]).await;
-        if index != 2 {
-            let before = count(&site[2]).await.unwrap();
-            until("the others still write", async || count(&site[2]).await.is_some_and(|now| now >= before + 20)).await;
-        }
-    }
-    for member in site.cluster.members() {
-        wait_ready(member).await;
-    }
-    for away in &away {
-        away.store(false, Ordering::SeqCst);
-    }
-    let before = count(&site[0]).await.unwrap();
-    until("writes after the upgrade", async || count(&site[0]).await.is_some_and(|now| now >= before + 20)).await;
-    stop.store(true, Ordering::Relaxed);
-    let acknowledged = writer.await.unwrap();
-    let stored: BTreeSet<u64> =
-        sql(&site[1], "SELECT id FROM notes").await.iter().map(|row| row[0].as_u64().unwrap()).collect();
-    assert!(acknowledged.is_subset(&stored), "lost: {:?}", acknowledged.difference(&stored).collect::<Vec<_>>());
-    assert_eq!(sql(&site[1], "SELECT count(*) FROM applied").await, [[1]]);
 }
 
 /// A schema update and an API extension at the same time, without a pause between the restarts.
