@@ -362,7 +362,7 @@ impl Client {
     }
 
     fn metadata<T: DeserializeOwned>(&self, path: &str, body: &[u8]) -> Result<T, Error> {
-        // The Go daemon answers some requests with an empty body.
+        // The Go daemon responds to some requests with an empty body.
         let body = if body.is_empty() { br#"{"metadata":{}}"# } else { body };
         let metadata = serde_json::from_slice::<Success<T>>(body).map(|success| success.metadata).or_else(|error| {
             // A response without content is an empty object, and serde takes only `null` for `()`. `from_str` would

@@ -228,7 +228,7 @@ impl App {
         Ok(Readdressed { name, before, is_running: true })
     }
 
-    /// Whether the daemon answers on its control socket.
+    /// Whether the daemon responds on its control socket.
     async fn is_running(&self) -> Result<bool, AppError> {
         match self.local_client().status().await {
             Ok(_) => Ok(true),

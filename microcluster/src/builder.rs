@@ -243,7 +243,7 @@ impl Builder {
     /// it was down, partitioned or busy, or because a join was rolled back. Recommended. Default: `false`, because such
     /// calls come after the join or removal has completed.
     ///
-    /// Each member records whom its application has been told of. The record starts as
+    /// Each member records whom its application has been notified of. The record starts as
     /// [`State::known_members`](crate::State::known_members) in `post_bootstrap`, `post_join` or `on_start`, without
     /// calls. A late call runs after `on_start`. If it fails, it is retried with backoff and shows in the status.
     pub fn reconcile_hooks(mut self, reconcile: bool) -> Self {
@@ -401,7 +401,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_wrong_list_is_refused_before_anything_is_opened() {
+    async fn a_wrong_list_is_rejected_before_anything_is_opened() {
         let dir = tempfile::tempdir().unwrap();
         let builder = || Daemon::builder(dir.path()).schema(["CREATE TABLE a (x)"]).api_extensions(["a"]);
         for (twice, named) in [

@@ -252,28 +252,28 @@ impl Core {
                 () = &mut delay => break Ok(()),
                 // Never closed, because `shared.state` holds a sender.
                 Some(command) = self.commands.recv() => match command {
-                    Command::Initialise { request, restore, span, answer } => {
-                        self.begin_initialise(*request, restore, span, answer);
+                    Command::Initialise { request, restore, span, responder } => {
+                        self.begin_initialise(*request, restore, span, responder);
                     }
-                    Command::Reset { force, span, answer } => self.begin_reset(force, &span, answer),
-                    Command::Leave { id, answer } => {
+                    Command::Reset { force, span, responder } => self.begin_reset(force, &span, responder),
+                    Command::Leave { id, responder } => {
                         if self.shared.state.node().is_ok_and(|node| node.id == id) {
                             self.begin_leave();
                         }
-                        answer.send(Ok(())).ok();
+                        responder.send(Ok(())).ok();
                     }
-                    Command::SetServerCertificate { new, answer } => {
+                    Command::SetServerCertificate { new, responder } => {
                         // Not in a task, so that no bootstrap or join begins with the old certificate.
-                        answer.send(self.shared.set_server_certificate(new).await).ok();
+                        responder.send(self.shared.set_server_certificate(new).await).ok();
                     }
-                    Command::SetServers { servers, answer } => {
+                    Command::SetServers { servers, responder } => {
                         // Not in a task either, for the same reason.
-                        answer.send(self.shared.servers.set_pre_init(servers).await).ok();
+                        responder.send(self.shared.servers.set_pre_init(servers).await).ok();
                     }
-                    Command::SetAddress { to, on_rejection, span, answer } => {
-                        self.begin_readdress(to, on_rejection, span, answer).await;
+                    Command::SetAddress { to, on_rejection, span, responder } => {
+                        self.begin_readdress(to, on_rejection, span, responder).await;
                     }
-                    Command::GoOnAlone { lost, span, answer } => self.begin_alone(lost, span, answer),
+                    Command::ContinueAlone { lost, span, responder } => self.begin_alone(lost, span, responder),
                     Command::Shutdown => asked_to_stop.cancel(),
                 },
                 Some(internal) = self.internal.recv() => match internal {

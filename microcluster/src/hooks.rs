@@ -140,7 +140,8 @@ pub trait Hooks: Send + Sync + 'static {
     }
 
     /// Runs concurrently on all members when another daemon joins, after that daemon's `pre_join` and before it can
-    /// vote. Simultaneous joins take turns, so each joiner is told of those after it. Unresponsive members are skipped.
+    /// vote. Simultaneous joins take turns, so each joiner is notified of those after it. Unresponsive members are
+    /// skipped.
     fn on_new_member(&self, state: &State, member: &MemberLocal) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }

@@ -132,13 +132,13 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_mistake() {
-        let refused = |text: &str| JoinToken::decode(text).unwrap_err();
-        assert_eq!(refused(" "), TokenError::Empty);
-        assert_eq!(refused("not a token!"), TokenError::Base64);
+    fn rejections_name_the_mistake() {
+        let rejected = |text: &str| JoinToken::decode(text).unwrap_err();
+        assert_eq!(rejected(" "), TokenError::Empty);
+        assert_eq!(rejected("not a token!"), TokenError::Base64);
         let whole = token().encode().into_string();
-        assert!(matches!(refused(&whole[..40]), TokenError::Content(_)), "cut");
-        assert!(matches!(refused(&encode("null")), TokenError::Content(_)));
+        assert!(matches!(rejected(&whole[..40]), TokenError::Content(_)), "cut");
+        assert!(matches!(rejected(&encode("null")), TokenError::Content(_)));
         let fingerprint = Fingerprint::of_der(b"x");
         let secret = new_secret();
         let secret = secret.expose();
@@ -168,7 +168,7 @@ mod tests {
                 "JSON",
             ),
         ] {
-            let message = refused(&encode(&json)).to_string();
+            let message = rejected(&encode(&json)).to_string();
             assert!(message.contains(words), "{message}");
             assert!(!message.contains(secret), "{message}");
         }
@@ -192,7 +192,7 @@ mod tests {
         }
 
         #[test]
-        fn refusals_never_quote_the_secret(
+        fn rejections_never_quote_the_secret(
             content in almost(Just(STANDARD.decode(token().encode().expose()).unwrap())),
             text in almost(Just(token().encode().into_string().into_bytes())),
         ) {

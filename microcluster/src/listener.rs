@@ -83,7 +83,7 @@ impl Listener {
     /// clients get an error.
     pub async fn close(self, drain: Duration) {
         if let Some(socket) = &self.socket {
-            // Removed first, so that new clients see at once that the daemon is not running.
+            // Removed first, so that new clients see immediately that the daemon is not running.
             if let Err(e) = std::fs::remove_file(socket) {
                 tracing::debug!(error = %e, "the control socket was already removed");
             }

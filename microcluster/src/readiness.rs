@@ -78,7 +78,7 @@ impl Check {
 }
 
 impl Health {
-    /// Rejects checks that could not be told apart.
+    /// Rejects checks that could not be distinguished.
     pub fn new(checks: Vec<Check>) -> Result<Health, String> {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         for (place, Check { name, .. }) in checks.iter().enumerate() {
@@ -98,7 +98,8 @@ impl Health {
         outcomes.filter_map(|outcome| Some((outcome.name, outcome.failure?))).collect()
     }
 
-    /// Whether this daemon can take requests: the outcomes of all checks, up to a second old. A stop counts at once.
+    /// Whether this daemon can take requests: the outcomes of all checks, up to a second old. A stop counts
+    /// immediately.
     pub async fn outcomes(&self, state: &State) -> Vec<Outcome> {
         let mut last = self.last.lock().await;
         let mut outcomes = match &*last {

@@ -122,7 +122,7 @@ impl StateDir {
         self.path.join("joining.json")
     }
 
-    /// The members that the application has been told of. Outside the database, so that it survives a rebuild.
+    /// The members that the application has been notified of. Outside the database, so that it survives a rebuild.
     pub fn known_members(&self) -> PathBuf {
         self.path.join("known_members.json")
     }
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_daemon_is_refused_with_the_directory_named() {
+    fn a_second_daemon_is_rejected_with_the_directory_named() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("state");
         let held = StateDir::open(&path).unwrap();
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_configuration_has_a_copy_beside_the_database() {
+    fn the_configuration_has_a_copy_next_to_the_database() {
         let parent = tempfile::tempdir().unwrap();
         let dir = StateDir::open(parent.path()).unwrap();
         let named = |name: &str| MemberConfig::new(1, name.parse().unwrap(), "127.0.0.1:9001".parse().unwrap());

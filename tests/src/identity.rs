@@ -6,7 +6,7 @@ use time::{Duration, OffsetDateTime};
 
 /// A new certificate that no member trusts, for any comma-separated names, also that of a member.
 #[must_use]
-pub fn stranger(names: &str) -> Identity {
+pub fn untrusted(names: &str) -> Identity {
     let made = rcgen::generate_simple_self_signed(split(names)).expect("a certificate");
     Identity::new(made.cert.pem(), made.signing_key.serialize_pem())
 }
@@ -14,7 +14,7 @@ pub fn stranger(names: &str) -> Identity {
 /// A self-signed key pair, as an operator may install it.
 #[must_use]
 pub fn self_signed(names: &str) -> KeyPair {
-    let Identity { cert_pem, key_pem } = stranger(names);
+    let Identity { cert_pem, key_pem } = untrusted(names);
     KeyPair { cert: cert_pem, key: key_pem, ca: String::new() }
 }
 

@@ -44,7 +44,7 @@ pub use breakpoints::until_held;
 pub use cluster::TestCluster;
 pub use daemon::Daemon;
 pub use distance::Distance;
-pub use identity::{Authority, self_signed, stranger};
+pub use identity::{Authority, self_signed, untrusted};
 pub use ledger::Ledger;
 pub use microcluster::testing::{address_free, eventually};
 pub use microctl::{Finished, finished, microctl, microctl_command, microctl_with, on_terminal, status_says};

@@ -35,11 +35,11 @@ pub struct Unretried {
 pub struct Tally {
     /// The writes that were acknowledged.
     pub writes: u64,
-    /// The reads that were answered.
+    /// The reads that succeeded.
     pub reads: u64,
     /// Requests to a restarting member that found no connection, or lost it.
     pub cut: u64,
-    /// Requests that a released version refused while it stopped or started.
+    /// Requests that a released version rejected while it stopped or started.
     pub refused: u64,
     /// Transactions that lost against the other writers of their table too often, as on a busy machine.
     pub conflicts: u64,
@@ -63,8 +63,8 @@ struct Member {
     name: String,
     /// Counts the beginnings and ends of restarts, so it is odd during one.
     restarts: AtomicU64,
-    /// Whether the last restart was from or to a version that answers 503 meanwhile.
-    may_refuse: AtomicBool,
+    /// Whether the last restart was from or to a version that responds with 503 meanwhile.
+    may_reject: AtomicBool,
     writes: AtomicU64,
 }
 
@@ -75,7 +75,7 @@ impl Unretried {
         for daemon in daemons {
             let member = Arc::new(Member { name: daemon.name().to_string(), ..Member::default() });
             for is_writer in [true, false] {
-                tasks.spawn(keep_asking(daemon.client(), requests, is_writer, member.clone(), shared.clone()));
+                tasks.spawn(send_requests(daemon.client(), requests, is_writer, member.clone(), shared.clone()));
             }
             members.push(member);
         }
@@ -83,9 +83,9 @@ impl Unretried {
     }
 
     /// Runs the restart of a member. Meanwhile its own clients may find no connection.
-    pub async fn during_restart(&self, name: &str, may_refuse: bool, restart: impl Future<Output = ()>) {
+    pub async fn during_restart(&self, name: &str, may_reject: bool, restart: impl Future<Output = ()>) {
         let member = self.members.iter().find(|member| member.name == name).expect("a member with clients");
-        member.may_refuse.store(may_refuse, Ordering::SeqCst);
+        member.may_reject.store(may_reject, Ordering::SeqCst);
         member.restarts.fetch_add(1, Ordering::SeqCst);
         restart.await;
         member.restarts.fetch_add(1, Ordering::SeqCst);
@@ -124,7 +124,7 @@ impl Unretried {
     }
 }
 
-async fn keep_asking(client: Client, requests: Requests, is_writer: bool, member: Arc<Member>, shared: Arc<Shared>) {
+async fn send_requests(client: Client, requests: Requests, is_writer: bool, member: Arc<Member>, shared: Arc<Shared>) {
     while !shared.is_stopped.load(Ordering::SeqCst) {
         tokio::time::sleep(PAUSE).await;
         let (restarts, sent_at) = (member.restarts.load(Ordering::SeqCst), Instant::now());
@@ -151,7 +151,7 @@ async fn keep_asking(client: Client, requests: Requests, is_writer: bool, member
             Err(Error::Unreachable { .. } | Error::Interrupted { .. }) if is_restarting => tally.cut += 1,
             // The stop has cut the request off after the drain timeout.
             Err(Error::Status { code: 504, .. }) if is_restarting => tally.cut += 1,
-            Err(Error::Status { code: 503, .. }) if is_restarting && member.may_refuse.load(Ordering::SeqCst) => {
+            Err(Error::Status { code: 503, .. }) if is_restarting && member.may_reject.load(Ordering::SeqCst) => {
                 tally.refused += 1;
             }
             Err(Error::Status { code: 409, .. }) if is_writer && matches!(requests, Requests::Product) => {

@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
-use crate::{DEADLINE, Daemon, stranger};
+use crate::{DEADLINE, Daemon, untrusted};
 
 /// The caller of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +31,7 @@ pub enum Caller {
     /// TLS with the certificate of the cluster.
     Cluster,
     /// TLS with a certificate that no member trusts.
-    Stranger,
+    Untrusted,
     /// TLS without a certificate.
     Nobody,
 }
@@ -87,7 +87,7 @@ impl Target {
             }
             Caller::Member => Some(daemon.identity()),
             Caller::Cluster => Some(daemon.cluster_identity()),
-            Caller::Stranger => Some(stranger(daemon.name().as_str())),
+            Caller::Untrusted => Some(untrusted(daemon.name().as_str())),
             Caller::Nobody => None,
         };
         Target::tls(daemon.address(), identity.as_ref(), &daemon.trust())

@@ -7,7 +7,7 @@ use rand::seq::SliceRandom;
 use crate::{Daemon, Requests, Seed, Tally, TestCluster, Unretried, eventually, microctl};
 
 /// How many clusters of [`RollingUpgrade::run_many`] run at the same time.
-const CLUSTERS_AT_ONCE: usize = 2;
+const CONCURRENT_CLUSTERS: usize = 2;
 
 /// An upgrade from one version to the next.
 pub struct RollingUpgrade<'a> {
@@ -17,8 +17,8 @@ pub struct RollingUpgrade<'a> {
     pub new: &'a dyn Fn(&mut Daemon),
     /// How the clients read and write.
     pub requests: Requests,
-    /// Whether the old version is 8040838, which answers 503 while it stops and starts, and ends in a cluster that was
-    /// upgraded without it.
+    /// Whether the old version is 8040838, which responds with 503 while it stops and starts, and ends in a cluster
+    /// that was upgraded without it.
     pub is_from_8040838: bool,
 }
 
@@ -29,7 +29,7 @@ impl RollingUpgrade<'_> {
         let mut seed = Seed::new();
         let orders = three.into_iter().chain(std::iter::repeat_with(|| Self::order(5, &mut seed)).take(20));
         let run = async |order: Vec<usize>| println!("{order:?}: {:?}", self.run(&order).await);
-        futures_util::stream::iter(orders).for_each_concurrent(CLUSTERS_AT_ONCE, run).await;
+        futures_util::stream::iter(orders).for_each_concurrent(CONCURRENT_CLUSTERS, run).await;
     }
 
     /// So many members in a random order.

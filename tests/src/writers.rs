@@ -107,7 +107,7 @@ impl Writers {
         last.duration_since(since)
     }
 
-    /// Ends the writers and checks every member against what the cluster answered to them.
+    /// Ends the writers and checks every member against the responses that they received.
     pub async fn stop_and_check(self, cluster: &TestCluster) {
         let ledger = self.stop().await;
         let (acknowledged, unknown) = (ledger.acknowledged.len(), ledger.unknown.len());
@@ -117,7 +117,7 @@ impl Writers {
         }
     }
 
-    /// Ends the writers and returns what the cluster answered to them.
+    /// Ends the writers and returns the responses that they received.
     pub async fn stop(mut self) -> Ledger {
         self.stop.store(true, Ordering::SeqCst);
         let mut all = Ledger::default();

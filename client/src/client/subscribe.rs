@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_complete_in_whatever_pieces_they_come() {
+    fn events_are_complete_in_whatever_chunks_they_come() {
         let text = b"id: 7\n\n:\n\nid: 8\r\nevent: x\r\ndata: {\"a\":\r\ndata:1}\r\n\r\ndata: \xff\n\ndata: rest";
         for size in 1..text.len() {
             let (mut received, mut events) = (Received::default(), Vec::new());

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_mistake() {
+    fn rejections_name_the_mistake() {
         let rejected = |text: &str| text.parse::<Address>().unwrap_err();
         assert_eq!(rejected(""), AddressError::Empty);
         for text in ["10.0.0.1", "nope", "10.0.0.1:", "[::1]"] {

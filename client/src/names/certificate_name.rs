@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_invalid_names() {
+    fn rejects_invalid_names() {
         for text in [
             "",
             ".",

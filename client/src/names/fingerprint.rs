@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_mistake() {
+    fn rejections_name_the_mistake() {
         let rejected = |text: &str| text.parse::<Fingerprint>().unwrap_err();
         assert_eq!(rejected("abc"), FingerprintError::Length { length: 3 });
         assert_eq!(rejected(&ABC.replace('b', "x")), FingerprintError::Character { character: 'x' });

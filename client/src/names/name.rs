@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_mistake() {
+    fn rejections_name_the_mistake() {
         let rejected = |text: &str| text.parse::<Name>().unwrap_err();
         assert_eq!(rejected(""), NameError::Empty);
         assert_eq!(rejected(&"a.".repeat(128)), NameError::TooLong { length: 256 });

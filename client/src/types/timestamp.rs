@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_invalid_times() {
+    fn rejects_invalid_times() {
         for text in ["", "now", "2026-13-01T00:00:00Z", "0000-01-01T00:00:00+23:59", "9999-12-31T23:59:59-01:00"] {
             assert!(text.parse::<Timestamp>().is_err(), "{text}");
         }

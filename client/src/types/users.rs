@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn access_that_ends_soon_is_told_unless_it_was_renewed() {
+    fn access_that_ends_soon_is_reported_unless_it_was_renewed() {
         const DAY: u64 = 24 * 3600;
         let begin = Timestamp::from_unix_seconds(1_800_000_000).unwrap();
         let at = |day: u64| begin.checked_add(Duration::from_secs(day * DAY)).unwrap();

@@ -24,7 +24,7 @@ fn readable<T: DeserializeOwned>(value: &Value) -> Result<(), String> {
     serde_json::from_value::<T>(value.clone()).map(|_| ()).map_err(|e| e.to_string())
 }
 
-fn check_answer(request: &str, metadata: &Value) -> Option<Result<(), String>> {
+fn check_response(request: &str, metadata: &Value) -> Option<Result<(), String>> {
     let path = request.split('?').next().unwrap_or_default();
     Some(match path {
         "GET /" => same::<Vec<String>>(metadata),
@@ -67,7 +67,7 @@ fn recorded_exchanges_fit_the_types() {
         if exchange["status"] != 200 {
             continue;
         }
-        if let Some(checked) = check_answer(request, metadata) {
+        if let Some(checked) = check_response(request, metadata) {
             responses += 1;
             checked.unwrap_or_else(|e| panic!("{request}: {metadata}: {e}"));
         }

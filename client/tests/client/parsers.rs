@@ -213,7 +213,7 @@ fn read_as_everything(json: &[u8]) -> Result<(), TestCaseError> {
     read::<Envelope<Vec<Member>>>(json)
 }
 
-/// A text is refused with a reason, or its value survives writing and reading.
+/// A text is rejected with a reason, or its value survives writing and reading.
 fn text<T: FromStr<Err: Display> + Display + PartialEq + Debug>(text: &str) -> Result<(), TestCaseError> {
     match text.parse::<T>() {
         Ok(value) => prop_assert_eq!(value.to_string().parse::<T>().ok(), Some(value)),
@@ -254,7 +254,11 @@ proptest! {
     }
 
     #[test]
-    fn any_pem_has_a_fingerprint_or_is_refused(before in ".{0,60}", base64 in "[A-Za-z0-9+/=\n]{0,400}", after in ".{0,60}") {
+    fn any_pem_has_a_fingerprint_or_is_rejected(
+        before in ".{0,60}",
+        base64 in "[A-Za-z0-9+/=\n]{0,400}",
+        after in ".{0,60}",
+    ) {
         let pem = format!("{before}\n-----BEGIN CERTIFICATE-----\n{base64}\n-----END CERTIFICATE-----\n{after}");
         let _ = Fingerprint::of_pem(&pem);
         let _ = Fingerprint::of_pem(&before);
@@ -271,7 +275,7 @@ proptest! {
     }
 
     #[test]
-    fn a_request_that_is_cut_or_changed_is_read_or_refused(
+    fn a_request_that_is_cut_or_changed_is_read_or_rejected(
         request in control_request(), cut in any::<proptest::sample::Index>(), byte in any::<u8>(),
     ) {
         let mut json = serde_json::to_vec(&request).unwrap();
@@ -301,7 +305,7 @@ proptest! {
 
 /// Deep nesting must not overflow the stack.
 #[test]
-fn deeply_nested_json_is_refused() {
+fn deeply_nested_json_is_rejected() {
     for (open, close) in [("[", "]"), ("{\"config\":", "}")] {
         let deep = open.repeat(100_000) + "1" + &close.repeat(100_000);
         let body = format!(r#"{{"query":"","parameters":{deep}}}"#);

@@ -74,7 +74,7 @@ async fn target_and_notification_mark_the_request() {
 }
 
 #[tokio::test]
-async fn an_answer_without_content_can_be_read_as_nothing() {
+async fn a_response_without_content_can_be_read_as_nothing() {
     let server = Server::unix(|request| match request.line.as_str() {
         "DELETE /1.0/x" => answer(200, r#"{"metadata":{}}"#),
         _ => answer(200, r#"{"metadata":{"name":"x"}}"#),
@@ -101,7 +101,7 @@ async fn forwards_a_request_unchanged() {
 }
 
 #[tokio::test]
-async fn a_refusal_has_code_message_and_retry_after() {
+async fn a_rejection_has_code_message_and_retry_after() {
     let server = Server::unix(|request| match request.line.as_str() {
         "GET /core/1.0" => {
             let mut answer = answer(503, r#"{"type":"error","error_code":503,"error":"no quorum","metadata":null}"#);
@@ -127,7 +127,7 @@ async fn a_refusal_has_code_message_and_retry_after() {
 }
 
 #[tokio::test]
-async fn answers_have_a_size_limit_and_a_timeout() {
+async fn responses_have_a_size_limit_and_a_timeout() {
     let server = Server::unix(|request| match request.line.as_str() {
         "GET /core/1.0" => answer(200, &format!(r#"{{"metadata":"{}"}}"#, "x".repeat(5000))),
         _ => server::never(),
@@ -224,7 +224,7 @@ async fn a_client_sends_nothing_to_a_server_with_another_certificate() {
 }
 
 #[tokio::test]
-async fn the_pinned_certificate_without_its_key_is_refused() {
+async fn the_pinned_certificate_without_its_key_is_rejected() {
     let (cluster, thief) = (KeyPair::new("cluster"), KeyPair::new("cluster"));
     let server = Server::tls(cluster.certified_with_key_of(&thief), |_| answer(200, "{}"));
     let trust = ServerTrust::pinned_pem(&cluster.cert_pem).unwrap();
@@ -235,7 +235,7 @@ async fn the_pinned_certificate_without_its_key_is_refused() {
 }
 
 #[tokio::test]
-async fn an_invalid_identity_is_refused() {
+async fn an_invalid_identity_is_rejected() {
     let pair = KeyPair::new("c1");
     let trust = ServerTrust::pinned_pem(&pair.cert_pem).unwrap();
     let address = "127.0.0.1:1".parse().unwrap();

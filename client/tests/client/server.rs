@@ -107,7 +107,7 @@ impl Server {
             let mut connections = JoinSet::new();
             while let Ok((tcp, _)) = listener.accept().await {
                 accepted.lock().unwrap().connections += 1;
-                // In some tests the client refuses the handshake.
+                // In some tests the client rejects the handshake.
                 let Ok(stream) = acceptor.accept(tcp).await else {
                     continue;
                 };

@@ -57,13 +57,13 @@ async fn extended_post(
     // To the other members, this member is the sender.
     let message = Extended { sender: own_address, message };
     let connect = state.connect()?;
-    let answers = connect.query_all(true, TIMEOUT, |member| {
+    let responses = connect.query_all(true, TIMEOUT, |member| {
         let message = message.clone();
         async move { member.client.query::<String>(Method::POST, "/1.0/extended", message).await }
     });
     let mut lines = String::new();
-    for (name, answer) in answers.await {
-        match answer {
+    for (name, response) in responses.await {
+        match response {
             Ok(line) => lines.push_str(&format!("{line}\n")),
             Err(error) => lines.push_str(&format!("cluster member {name} did not answer: {error}\n")),
         }

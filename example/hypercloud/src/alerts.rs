@@ -10,10 +10,10 @@ use microcluster_apiserver::LabelSelector;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::answer::{Refusal, Result};
 use crate::body::{self, one_or_more};
 use crate::parameters::Parameters;
 use crate::person::Person;
+use crate::response::{ErrorResponse, Result};
 use crate::tenancies;
 
 /// The schema of the table.
@@ -78,7 +78,7 @@ struct Fired {
 /// newest 1,000.
 pub(crate) async fn alerts_list(state: State, person: Person, parameters: Parameters) -> Result<Json<Vec<Value>>> {
     let namespace = parameters.text("namespace");
-    let namespace = namespace.ok_or_else(|| Refusal::bad_request("namespace is missing"))?;
+    let namespace = namespace.ok_or_else(|| ErrorResponse::bad_request("namespace is missing"))?;
     let selector = LabelSelector::parse(parameters.text("labelSelector").unwrap_or_default())?;
     if !person.may("get", "namespaces", Some(namespace)) {
         return Ok(Json(Vec::new()));
@@ -144,7 +144,7 @@ fn read(mut body: Value) -> Result<Vec<NewAlert>> {
         None => one_or_more(body, "alert", POSTED_MAX)?,
     };
     match alerts.iter().any(|alert| alert.namespace.is_empty() || alert.alert.is_empty()) {
-        true => Err(Refusal::bad_request("an alert needs a namespace, and a name in \"alert\"")),
+        true => Err(ErrorResponse::bad_request("an alert needs a namespace, and a name in \"alert\"")),
         false => Ok(alerts),
     }
 }
@@ -153,7 +153,7 @@ impl NewAlert {
     fn of_webhook(Fired { labels, mut annotations, .. }: Fired) -> Result<NewAlert> {
         let label = |name: &str| {
             let value = labels.get(name).cloned();
-            value.ok_or_else(|| Refusal::bad_request(format!("an Alertmanager alert has no label {name:?}")))
+            value.ok_or_else(|| ErrorResponse::bad_request(format!("an Alertmanager alert has no label {name:?}")))
         };
         let (alert, namespace) = (label("alertname")?, label("namespace")?);
         let name = label("pod").or(label("instance")).unwrap_or_else(|_| alert.clone());

@@ -15,10 +15,10 @@ use microcluster::axum::response::{IntoResponse, Response};
 use microcluster_apiserver::{Change, Kube as _, Refused};
 use serde_json::json;
 
-use crate::answer::{Refusal, Result, of_kube};
 use crate::page::page;
 use crate::parameters::Parameters;
 use crate::person::{Named, Person};
+use crate::response::{ErrorResponse, Result, of_kube};
 
 pub(crate) use control::{control, new_user_role, role_ref, user};
 pub use decision::{ClaimRow, Rejection};
@@ -36,8 +36,8 @@ pub(crate) async fn namespace_claims_list(state: State, person: Named, parameter
     if !sees_all && !person.may("get", KIND, None) {
         let message = format!("{} may neither list nor get namespace claims", person.name());
         // The console shows the list that it gets, also with this status.
-        let answer = json!({"metadata": {}, "items": [], "message": message});
-        return Ok((StatusCode::FORBIDDEN, Json(answer)).into_response());
+        let response = json!({"metadata": {}, "items": [], "message": message});
+        return Ok((StatusCode::FORBIDDEN, Json(response)).into_response());
     }
     let selector = ListParams::default().labels(parameters.text("labelSelector").unwrap_or_default());
     let mut list: ObjectList<NamespaceClaim> = Api::all(state.kube()).list(&selector).await?;
@@ -56,7 +56,8 @@ pub(crate) async fn namespace_claim_check(
     parameters: Parameters,
 ) -> Result<&'static str> {
     let name = parameters.text("namespace");
-    let name = name.ok_or_else(|| Refusal::bad_request("namespace is missing: name the namespace that you want"))?;
+    let name =
+        name.ok_or_else(|| ErrorResponse::bad_request("namespace is missing: name the namespace that you want"))?;
     check_free(&state, name).await?;
     Ok("Namespace Duplication verify Success")
 }

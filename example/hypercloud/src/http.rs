@@ -10,9 +10,9 @@ use microcluster::axum::http::{Method, Request, Uri};
 use microcluster::{Error, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-/// Sends a request, and returns the status and the text of its answer.
+/// Sends a request, and returns the status and the text of its response.
 pub(crate) async fn send(method: Method, address: &Uri, body: String) -> Result<(u16, String)> {
     let failed = || Error::unavailable(format!("{address} did not respond"));
     let exchange = async {
@@ -20,9 +20,9 @@ pub(crate) async fn send(method: Method, address: &Uri, body: String) -> Result<
         *request.method_mut() = method;
         *request.uri_mut() = address.clone();
         let client = Client::builder(TokioExecutor::new()).build_http();
-        let answer = client.request(request).await.map_err(|error| failed().caused_by(error))?;
-        let status = answer.status().as_u16();
-        let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
+        let response = client.request(request).await.map_err(|error| failed().caused_by(error))?;
+        let status = response.status().as_u16();
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let body = body.map_err(|error| failed().caused_by(error))?.to_bytes();
         Ok((status, String::from_utf8_lossy(&body).into_owned()))
     };

@@ -1,7 +1,6 @@
 //! The application behind `hypercloudd`: self-service namespaces, claims, metering and alerts for a cluster's tenants.
 
 mod alerts;
-mod answer;
 mod body;
 mod claims;
 mod demo;
@@ -11,6 +10,7 @@ mod namespaces;
 mod page;
 mod parameters;
 mod person;
+mod response;
 mod tenancies;
 mod trials;
 mod usages;
@@ -79,7 +79,7 @@ pub fn product(builder: Builder, settings: Settings) -> Builder {
         .job("alerts.expire", Duration::from_secs(3600), alerts::expire)
         .server("hypercloud", Server::core_api().serve_unix().resources(for_all).resources(operators()));
     let builder = match &settings.listen {
-        // The SDK refuses an address that other machines can reach.
+        // The SDK rejects an address that other machines can reach.
         Some(address) => {
             let for_console = routes(&Access::Open, &Access::Open);
             builder.server("console", Server::listen(address).without_tls().resources(for_console))

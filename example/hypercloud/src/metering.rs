@@ -18,11 +18,11 @@ use microcluster::db::Consistency;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
 
-use crate::answer::{Refusal, Result};
 use crate::body::{self, one_or_more};
 use crate::namespaces::visible_names;
 use crate::parameters::Parameters;
 use crate::person::Person;
+use crate::response::{ErrorResponse, Result};
 use request::Request;
 
 pub(crate) use buckets::{expire, parse_zone, schema, set_zone};
@@ -63,7 +63,7 @@ pub struct Usage {
 #[serde(try_from = "f64")]
 pub struct Amount(pub f64);
 
-/// A bucket in the answer.
+/// A bucket in the response.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Metering {
@@ -123,7 +123,7 @@ pub(crate) async fn metering_add(state: State, body: Bytes) -> Result<()> {
 impl NewSample {
     fn check(self, zone: &TimeZone, now: Timestamp) -> Result<Sample> {
         if self.namespace.is_empty() {
-            return Err(Refusal::bad_request("a sample needs a namespace"));
+            return Err(ErrorResponse::bad_request("a sample needs a namespace"));
         }
         let at = self.metering_time.as_deref().map_or(Ok(now), |text| parse_time(text, zone))?;
         if at < now - AGE_MAX || at > now + AHEAD_MAX {
@@ -131,7 +131,7 @@ impl NewSample {
                 "a sample of {} is from {at}; it is now {now}, and samples may be at most a day old",
                 self.namespace
             );
-            return Err(Refusal::bad_request(message));
+            return Err(ErrorResponse::bad_request(message));
         }
         Ok(Sample { namespace: self.namespace, at: at.as_second().div_euclid(60) * 60, usage: self.usage })
     }
@@ -151,9 +151,10 @@ fn local_time(at: i64, zone: &TimeZone) -> String {
     local.map_or_else(|_| String::new(), |local| format!("{}Z", local.strftime("%FT%T")))
 }
 
-/// Reads a time as answers have it. One with an offset, such as `+00:00`, is that moment in any zone.
+/// Reads a time in the format of responses. One with an offset, such as `+00:00`, is that moment in any zone.
 fn parse_time(text: &str, zone: &TimeZone) -> Result<Timestamp> {
-    let wrong = |error: &dyn Display| Refusal::bad_request(format!("meteringTime {text:?} cannot be read: {error}"));
+    let wrong =
+        |error: &dyn Display| ErrorResponse::bad_request(format!("meteringTime {text:?} cannot be read: {error}"));
     match text.trim_end_matches('Z').parse::<Timestamp>() {
         Ok(moment) => Ok(moment),
         Err(_) => {

@@ -9,10 +9,10 @@ use microcluster::State;
 use microcluster::axum::Json;
 use microcluster_apiserver::Kube as _;
 
-use crate::answer::{Refusal, Result, TRIES, overtaken};
 use crate::page::page;
 use crate::parameters::Parameters;
 use crate::person::{Named, Person};
+use crate::response::{ErrorResponse, Result, TRIES, overtaken};
 use crate::trials::{self, Trial};
 
 pub(crate) use live::namespaces_watch;
@@ -33,22 +33,23 @@ pub(crate) async fn namespaces_list(
 /// leave out `userId`.
 pub(crate) async fn namespace_extend(state: State, person: Person, parameters: Parameters) -> Result<&'static str> {
     let name = parameters.text("nsName").or(parameters.text("namespace"));
-    let name = name.ok_or_else(|| Refusal::bad_request("nsName is missing: name the trial namespace"))?;
+    let name = name.ok_or_else(|| ErrorResponse::bad_request("nsName is missing: name the trial namespace"))?;
     let period = parameters.number("period")?.filter(|period| *period > 0);
-    let period = period.ok_or_else(|| Refusal::bad_request("period must be 1 or more, in units of 30 days"))?;
+    let period = period.ok_or_else(|| ErrorResponse::bad_request("period must be 1 or more, in units of 30 days"))?;
     if !person.may("update", KIND, Some(name)) {
-        return Err(Refusal::forbidden(format!("{} may not change the namespace {name}", person.name())));
+        return Err(ErrorResponse::forbidden(format!("{} may not change the namespace {name}", person.name())));
     }
     let namespaces: Api<Namespace> = Api::all(state.kube());
     for _ in 0..TRIES {
         let existing = namespaces.get_opt(name).await?;
-        let mut namespace = existing.ok_or_else(|| Refusal::bad_request(format!("there is no namespace {name}")))?;
+        let mut namespace =
+            existing.ok_or_else(|| ErrorResponse::bad_request(format!("there is no namespace {name}")))?;
         let trial = Trial::of(&namespace);
-        let trial = trial.ok_or_else(|| Refusal::bad_request(format!("the namespace {name} is no trial")))?;
+        let trial = trial.ok_or_else(|| ErrorResponse::bad_request(format!("the namespace {name} is no trial")))?;
         let total = trial.period.saturating_add(period);
         if total > trials::PERIOD_MAX {
             let message = format!("a trial lasts {} × 30 days at most", trials::PERIOD_MAX);
-            return Err(Refusal::bad_request(message));
+            return Err(ErrorResponse::bad_request(message));
         }
         namespace.labels_mut().insert(trials::PERIOD.into(), total.to_string());
         // The version in the object makes this fail if the namespace has changed meanwhile.

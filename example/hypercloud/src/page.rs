@@ -3,11 +3,11 @@
 use kube::api::ObjectList;
 use kube::{Resource, ResourceExt};
 
-use crate::answer::Result;
 use crate::parameters::Parameters;
+use crate::response::Result;
 
 /// The part of a list that a request asks for, with `limit` and `continue`. The list is sorted by name, and `continue`
-/// is the name after which it goes on.
+/// is the name after which it continues.
 pub(crate) fn page<K: Resource + Clone>(
     mut list: ObjectList<K>,
     parameters: &Parameters,

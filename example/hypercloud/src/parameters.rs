@@ -4,7 +4,7 @@ use microcluster::Query;
 use microcluster::axum::extract::FromRequestParts;
 use microcluster::axum::http::request::Parts;
 
-use crate::answer::{Refusal, Result};
+use crate::response::{ErrorResponse, Result};
 
 /// The parameters of a request. An empty one counts as left out.
 pub(crate) struct Parameters(Vec<(String, String)>);
@@ -25,12 +25,14 @@ impl Parameters {
     pub fn number(&self, name: &str) -> Result<Option<i64>> {
         let Some(text) = self.text(name) else { return Ok(None) };
         let number = text.parse().ok().filter(|number| *number >= 0);
-        number.map(Some).ok_or_else(|| Refusal::bad_request(format!("{name}={text} is not a non-negative integer")))
+        number
+            .map(Some)
+            .ok_or_else(|| ErrorResponse::bad_request(format!("{name}={text} is not a non-negative integer")))
     }
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Parameters {
-    type Rejection = Refusal;
+    type Rejection = ErrorResponse;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Parameters> {
         let Query(pairs) = Query::from_request_parts(parts, state).await?;

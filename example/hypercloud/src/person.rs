@@ -7,8 +7,8 @@ use microcluster::axum::http::request::Parts;
 use microcluster::{Caller, Describe, State};
 use microcluster_apiserver::{Permissions, Requester};
 
-use crate::answer::{Refusal, Result};
 use crate::parameters::Parameters;
+use crate::response::{ErrorResponse, Result};
 
 /// The person on whose behalf a request is done: `userId`, with the groups `userGroup`, repeated or joined with commas.
 ///
@@ -49,7 +49,7 @@ impl Deref for Named {
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Person {
-    type Rejection = Refusal;
+    type Rejection = ErrorResponse;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Person> {
         let daemon = State::from_request_parts(parts, state).await?;
@@ -65,18 +65,18 @@ impl<S: Send + Sync> FromRequestParts<S> for Person {
         let is_own = named.name == own.name && named.groups.iter().all(|group| own.is_in(group));
         if !is_own && !permissions.allow_acting_for(&own, &named) {
             let message = format!("{} may not act for {} with these groups", own.name, named.name);
-            return Err(Refusal::forbidden(message));
+            return Err(ErrorResponse::forbidden(message));
         }
         Ok(Person { user: Some(named), permissions })
     }
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Named {
-    type Rejection = Refusal;
+    type Rejection = ErrorResponse;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Named> {
         if Parameters::from_request_parts(parts, state).await?.text("userId").is_none() {
-            return Err(Refusal::bad_request("userId is missing: name the user that the request is for"));
+            return Err(ErrorResponse::bad_request("userId is missing: name the user that the request is for"));
         }
         Person::from_request_parts(parts, state).await.map(Named)
     }

@@ -14,8 +14,8 @@ use serde_json::json;
 use tokio::process::Command;
 
 use crate::Settings;
-use crate::answer::of_kube;
 use crate::claims::OWNER;
+use crate::response::of_kube;
 
 /// The label of a trial, with the value `t`.
 pub(crate) const TRIAL: &str = "trial";

@@ -8,9 +8,9 @@ use microcluster_apiserver::Kube as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::answer::{Result, TRIES, overtaken};
 use crate::claims::{self, NamespaceClaim};
 use crate::person::Named;
+use crate::response::{Result, TRIES, overtaken};
 
 /// POST `/user?userId=ann`: gives the role of new users.
 pub(crate) async fn user_add(state: State, person: Named) -> Result<&'static str> {

@@ -11,11 +11,11 @@ use microcluster_apiserver::Kube as _;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 
-use crate::answer::Result;
+use crate::response::Result;
 
 /// The ConfigMap in the namespace `default` that names the modules.
 const CONFIG: &str = "version-config";
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const MODULES_MAX: usize = 100;
 
 /// A member or a module.
@@ -62,8 +62,8 @@ pub(crate) async fn versions_list(state: State) -> Result<Json<Vec<Version>>> {
 async fn members(state: &State) -> Vec<Version> {
     let daemon_version = state.name().map(|name| Version::normal(name.as_str(), state.version()));
     let Ok(connect) = state.connect() else { return daemon_version.into_iter().collect() };
-    let answers = connect.query_all(true, ANSWER_TIMEOUT, async |member| member.client.status().await).await;
-    let others = answers.into_iter().map(|(name, answer)| match answer {
+    let responses = connect.query_all(true, RESPONSE_TIMEOUT, async |member| member.client.status().await).await;
+    let others = responses.into_iter().map(|(name, answer)| match answer {
         Ok(status) => Version::normal(name.as_str(), &status.version),
         Err(_) => Version::abnormal(name.as_str(), String::new()),
     });
@@ -77,7 +77,7 @@ impl Module {
         let Some(address) = self.address else {
             return Version { name: self.name, status: "Not Installed", version: "Not Installed".into() };
         };
-        match tokio::time::timeout(ANSWER_TIMEOUT, TcpStream::connect(&address)).await {
+        match tokio::time::timeout(RESPONSE_TIMEOUT, TcpStream::connect(&address)).await {
             Ok(Ok(_)) => Version::normal(&self.name, &self.version),
             _ => Version::abnormal(&self.name, self.version),
         }

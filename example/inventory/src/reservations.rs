@@ -87,9 +87,9 @@ mod tests {
         let until = Some("2030-01-01T00:00:00Z".parse().unwrap());
         let reserved = Machine { holder: Some("alice".into()), until, ..free.clone() };
         for (machine, reason) in [(free, "try again"), (reserved, "alice has reserved h1 until 2030")] {
-            let refused = taken(&machine);
-            assert_eq!(refused.status(), 409);
-            assert!(refused.message().contains(reason), "{refused}");
+            let rejected = taken(&machine);
+            assert_eq!(rejected.status(), 409);
+            assert!(rejected.message().contains(reason), "{rejected}");
         }
     }
 }

@@ -17,7 +17,7 @@ fn schema() -> [String; 3] {
     [
         "CREATE TABLE kv (key TEXT PRIMARY KEY, value TEXT NOT NULL, revision INTEGER NOT NULL) STRICT".into(),
         "CREATE TABLE kv_changes (revision INTEGER PRIMARY KEY AUTOINCREMENT, key TEXT NOT NULL, value TEXT) STRICT".into(),
-        // The first version kept the changes itself. The feed goes on with its revisions.
+        // The first version kept the changes itself. The feed continues with its revisions.
         format!(
             "{};
              INSERT INTO feed_kv SELECT revision, unixepoch() * 1000, iif(value IS NULL, 'delete', 'put'), 'kv', json_quote(key),

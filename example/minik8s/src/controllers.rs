@@ -22,7 +22,7 @@ use crate::kinds::{Job, Kind, Node, Pod, ReplicaSet, Service};
 
 /// The shortest time between two passes, so that many changes cost little.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How many changes one pass answers at most.
+/// How many changes one pass handles at most.
 const CHANGES_MAX: usize = 1000;
 const HPA_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -91,7 +91,7 @@ async fn set_status<K: Kind>(client: &Client, object: &K, status: Value) -> kube
     }
 }
 
-/// The objects beside this one.
+/// The siblings of this object.
 fn place<K: Kind>(client: &Client, object: &K) -> Api<DynamicObject> {
     match object.namespace() {
         Some(namespace) => Api::namespaced_with(client.clone(), &namespace, &kind::<K>()),

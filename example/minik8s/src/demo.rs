@@ -88,7 +88,7 @@ async fn tour(machines: &mut Machines) -> anyhow::Result<()> {
     machines.kill(&leader).await?;
     wait_for("the deletion", async || {
         match api.send(Method::DELETE, &format!("{PODS}/{deleted}"), json!(null)).await {
-            // An attempt without an answer has deleted it.
+            // An attempt without a response has deleted it.
             Err(ApiError::Refused { code: 404, .. }) => Ok(Some(())),
             answer => answer.map(|_| Some(())),
         }

@@ -13,8 +13,8 @@ use microcluster_apiserver::Kube as _;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::answer::{Failure, Result};
 use crate::kinds::{Function, JobFile, Kind};
+use crate::response::{Failure, Result};
 
 /// The largest body of a request. A file in base64 must fit.
 pub(crate) const BODY_MAX: usize = 12 << 20;

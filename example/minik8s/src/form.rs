@@ -7,10 +7,10 @@ use schemars::schema_for;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use crate::answer::{Failure, Result};
 use crate::kinds::{Kind, Metadata, schema};
+use crate::response::{Failure, Result};
 
-/// What an object has beside the fields of its kind.
+/// What an object has in addition to the fields of its kind.
 static HEAD: LazyLock<Value> = LazyLock::new(|| json!({"properties": {"kind": {}, "metadata": schema_for!(Metadata)}}));
 
 /// The body of a request about an object.

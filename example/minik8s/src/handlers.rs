@@ -6,11 +6,11 @@ use microcluster::axum::http::Method;
 use microcluster::client::Timestamp;
 use serde_json::json;
 
-use crate::answer::{Answer, Failure, Result};
 use crate::files::Files;
 use crate::form::{Body, empty, parse_status, show};
 use crate::kinds::{Job, JobFile, Kind, NODE_LABEL, Node, Pod};
 use crate::objects::{Objects, Place, can_be_name, typed};
+use crate::response::{Answer, Failure, Result};
 use crate::{controllers, files};
 
 /// Lists the objects of a namespace, or of all.
@@ -123,7 +123,7 @@ pub(crate) async fn write_node_status(objects: Objects, place: Place, body: Byte
     Ok(answer)
 }
 
-/// The answer where there is no route.
+/// The response where there is no route.
 pub(crate) async fn no_route(method: Method) -> Failure {
     Failure::not_found(format!("there is no such route with the method {method}"))
 }

@@ -1,6 +1,5 @@
 //! The API server of a small orchestrator, as a daemon module.
 
-mod answer;
 mod controllers;
 pub mod demo;
 mod files;
@@ -10,6 +9,7 @@ pub mod kinds;
 pub mod node;
 mod objects;
 mod process;
+mod response;
 mod routes;
 
 use std::sync::Arc;

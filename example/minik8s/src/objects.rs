@@ -10,8 +10,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::Settings;
-use crate::answer::{Answer, Failure, Result};
 use crate::kinds::Kind;
+use crate::response::{Answer, Failure, Result};
 
 /// How often a change is tried again after the object has changed meanwhile.
 const ATTEMPTS_MAX: usize = 10;

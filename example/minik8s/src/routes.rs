@@ -21,7 +21,7 @@ pub(crate) fn routes(access: Access) -> Resources {
     Resources::at("").mount("api", serve(core, access.clone())).mount("apis", serve(others, access))
 }
 
-/// Answers everywhere else, in the same form.
+/// Handles all other paths, in the same form.
 pub(crate) fn elsewhere() -> Resources {
     Resources::at("").mount("", action(no_route).access(Access::Open))
 }

@@ -379,7 +379,7 @@ impl Cluster {
         self.net.flaw.load(Ordering::SeqCst)
     }
 
-    /// Breaks all connections; new ones can be made at once.
+    /// Breaks all connections; new ones can be made immediately.
     pub fn cut_pipes(&self) {
         for (_, _, cut) in self.net.pipes.lock().drain(..) {
             cut.cancel();

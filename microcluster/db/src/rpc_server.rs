@@ -25,8 +25,8 @@ use super::state::{Level, Replica};
 use super::write::{IN_FLIGHT_MAX, Sequencer};
 use crate::state::disk::corruption;
 
-/// How many calls of one connection run at once. Further ones wait unread. A member seldom has more in flight,
-/// including calls that it has given up, so its pings are still read and answered.
+/// How many calls of one connection run concurrently. Further ones wait unread. A member seldom has more in flight,
+/// including calls that it has given up, so its pings are still read and handled.
 const CALLS_MAX: usize = 3 * IN_FLIGHT_MAX;
 /// How many bytes these calls may have. Further ones wait unread.
 const CALL_BYTES_MAX: usize = 64 << 20;
@@ -36,7 +36,7 @@ const SUBMITS_MAX: usize = 1_024;
 /// About how many bytes go into one write to the socket.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// The parts of the database that answer the calls.
+/// The parts of the database that respond to the calls.
 pub(crate) struct Service {
     pub node_id: NodeId,
     /// The folder of the database.

@@ -393,7 +393,7 @@ async fn a_request_that_rolls_back_does_not_affect_the_others() {
 /// Otherwise a few bytes of SQL could fill the memory of all members, and again at each start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_value_that_is_too_large_is_refused_wherever_it_is_made() {
+async fn a_value_that_is_too_large_is_rejected_wherever_it_is_made() {
     let cluster = Cluster::new(2).await;
     cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
     for id in [1, 2] {
@@ -401,13 +401,16 @@ async fn a_value_that_is_too_large_is_refused_wherever_it_is_made() {
         for value in
             ["randomblob(100000000)", "zeroblob(33554433)", "printf('%.*c', 100000000, 'x')", "hex(zeroblob(30000000))"]
         {
-            let is_told = |error: Error| matches!(&error, Error::Sql { message } if message.contains("33554432"));
-            assert!(is_told(db.execute(&format!("INSERT INTO t VALUES ({value})"), ()).await.unwrap_err()), "{value}");
+            let is_reported = |error: Error| matches!(&error, Error::Sql { message } if message.contains("33554432"));
+            assert!(
+                is_reported(db.execute(&format!("INSERT INTO t VALUES ({value})"), ()).await.unwrap_err()),
+                "{value}"
+            );
             let select = format!("SELECT length({value})");
             let read = db.query_row(Consistency::Local, &select, (), |row| row.get::<_, i64>(0)).await;
-            assert!(is_told(read.unwrap_err()), "{value}");
+            assert!(is_reported(read.unwrap_err()), "{value}");
             let closure = db.local_transaction(move |tx| tx.query_row(&select, (), |row| row.get::<_, i64>(0))).await;
-            assert!(is_told(closure.unwrap_err()), "{value}");
+            assert!(is_reported(closure.unwrap_err()), "{value}");
         }
         db.execute("INSERT INTO t VALUES (zeroblob(33000000))", ()).await.unwrap();
     }
@@ -420,7 +423,7 @@ async fn a_value_that_is_too_large_is_refused_wherever_it_is_made() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn sql_that_would_differ_or_break_is_refused_and_stops_no_member() {
+async fn sql_that_would_differ_or_break_is_rejected_and_stops_no_member() {
     let mut cluster = Cluster::new(3).await;
     let db = cluster.db(1);
     let run = |sql: &'static str| {

@@ -143,8 +143,8 @@ async fn serves_all_requests() {
     malformed_requests(&driver).await;
     version_1(&driver).await;
     for (path, status) in [("/v2", 200), ("/v3", 200), ("/v3-protobuf", 404)] {
-        let stranger = Driver::new(&cluster, 0, &"".into());
-        assert_eq!(stranger.0.query_raw(Method::GET, path, "").await.unwrap().status(), status);
+        let untrusted = Driver::new(&cluster, 0, &"".into());
+        assert_eq!(untrusted.0.query_raw(Method::GET, path, "").await.unwrap().status(), status);
     }
 }
 

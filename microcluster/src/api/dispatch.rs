@@ -52,7 +52,7 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// The API of one listener. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Api {
-    /// Finds paths with parameters, and answers HEAD by the handler of GET.
+    /// Finds paths with parameters, and responds to HEAD by the handler of GET.
     router: Router,
     /// Paths without parameters, which need only a look-up.
     fixed: Arc<HashMap<String, Arc<PathRoutes>>>,
@@ -83,8 +83,8 @@ struct PathRoutes {
 }
 
 impl Api {
-    /// The Core API and the application's routes beside it, as far as this listener serves them. `tasks` own the
-    /// requests that continue without their client.
+    /// The Core API and the application's routes alongside it, as far as this listener serves them. `tasks` own
+    /// the requests that continue without their client.
     pub fn core(listener: ListenerKind, application: &[Route], state: &State, tasks: &Tasks) -> Api {
         let routes = table().into_iter().chain(application.iter().cloned());
         Api::of(routes.filter(|route| route.listeners.contains(&listener)), state, tasks)
@@ -160,8 +160,8 @@ impl Api {
         route.is_some_and(|route| route.reserved && may_be_transport || is_reserved(route, &self.state, connection))
     }
 
-    /// Answers one request once `ready` has completed, and passes the response through `finish`. Errors are responses
-    /// too. Both steps are parameters, because each combinator around this large future would copy it.
+    /// Responds to one request once `ready` has completed, and passes the response through `finish`. Errors are
+    /// responses too. Both steps are parameters, because each combinator around this large future would copy it.
     pub fn call(
         self: Arc<Self>,
         request: http::Request<Incoming>,
@@ -226,7 +226,7 @@ impl Api {
 // The request and its context stay where they are until the handler gets them. A function that takes them by value
 // makes the future of every request larger by twice their size.
 impl PathRoutes {
-    /// Answers a request that the router has found, with its context in its extensions.
+    /// Responds to a request that the router has found, with its context in its extensions.
     async fn routed(self: Arc<Self>, mut request: Request) -> Response {
         match RequestContext::take(&mut request) {
             Ok(mut context) => self.call(&mut context, &mut request).await,
@@ -236,7 +236,7 @@ impl PathRoutes {
 
     async fn call(&self, context: &mut RequestContext, request: &mut Request) -> Response {
         let (begun, method) = (Instant::now(), request.method().clone());
-        let response = self.answer(context, request).await;
+        let response = self.respond_to(context, request).await;
         self.meter.note(&method, response.status(), begun);
         response
     }
@@ -246,7 +246,7 @@ impl PathRoutes {
         self.routes.iter().find(|route| route.method.as_ref().is_none_or(|route_method| route_method == method))
     }
 
-    async fn answer(&self, context: &mut RequestContext, request: &mut Request) -> Response {
+    async fn respond_to(&self, context: &mut RequestContext, request: &mut Request) -> Response {
         let Some(route) = self.route(request.method()) else {
             return self.other_method(context, request).await;
         };
@@ -263,7 +263,7 @@ impl PathRoutes {
         }
     }
 
-    /// Answers a method that has no route: OPTIONS with the methods of the path, all others with an error.
+    /// Responds to a method that has no route: OPTIONS with the methods of the path, all others with an error.
     async fn other_method(&self, context: &RequestContext, request: &mut Request) -> Response {
         drain_rejected(request, is_on_socket(context)).await;
         let mut response = if request.method() == Method::OPTIONS {

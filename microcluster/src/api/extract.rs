@@ -216,22 +216,22 @@ mod tests {
 
     #[test]
     fn the_error_names_the_wrong_field() {
-        let refused = |body: &[u8]| parse_object::<TokenRequest>(body).unwrap_err().message().to_owned();
-        assert!(refused(br#"{"name":"a_b"}"#).contains("a_b"));
-        assert!(refused(br#"{"expire_after":1}"#).contains("name"));
-        assert!(refused(br#"{"name":"x","expire_after":"3h"}"#).contains("expire_after: invalid type"));
-        assert!(refused(br#"{"name":"x"} {}"#).contains("trailing"));
+        let rejected = |body: &[u8]| parse_object::<TokenRequest>(body).unwrap_err().message().to_owned();
+        assert!(rejected(br#"{"name":"a_b"}"#).contains("a_b"));
+        assert!(rejected(br#"{"expire_after":1}"#).contains("name"));
+        assert!(rejected(br#"{"name":"x","expire_after":"3h"}"#).contains("expire_after: invalid type"));
+        assert!(rejected(br#"{"name":"x"} {}"#).contains("trailing"));
     }
 
     #[test]
     fn errors_do_not_quote_long_texts() {
         let (token, name) = ("x\\\"".repeat(40), "a_b");
-        let refused = |body: String| parse_object::<ControlRequest>(body.as_bytes()).unwrap_err().message().to_owned();
-        let message = refused(format!(r#"{{"bootstrap":"{token}"}}"#));
+        let rejected = |body: String| parse_object::<ControlRequest>(body.as_bytes()).unwrap_err().message().to_owned();
+        let message = rejected(format!(r#"{{"bootstrap":"{token}"}}"#));
         assert!(message.contains("bootstrap: invalid type: string \"…\", expected a boolean"), "{message}");
-        let message = refused(format!(r#"{{"config":"{token}"}}"#));
+        let message = rejected(format!(r#"{{"config":"{token}"}}"#));
         assert!(!message.contains("xx") && !message.contains("x\\"), "{message}");
-        assert!(refused(format!(r#"{{"name":"{name}"}}"#)).contains("\"a_b\" contains '_'"));
+        assert!(rejected(format!(r#"{{"name":"{name}"}}"#)).contains("\"a_b\" contains '_'"));
         assert_eq!(without_long_texts("a \"b\\\"c\" d \"e"), "a \"b\\\"c\" d \"e\"");
     }
 
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_boolean_in_the_query_is_refused() {
+    fn an_unknown_boolean_in_the_query_is_rejected() {
         let boolean =
             |query: &str| Flags(format!("/core/1.0/daemon/config{query}").parse().unwrap()).boolean("restart");
         for (query, expected) in [("?restart=1", true), ("?a=b&restart=True", true), ("?restart=false", false)] {

@@ -3,7 +3,7 @@
 use crate::cluster::Credential;
 use crate::error::Error;
 
-/// The users that may use a route, beside the callers that its [`Access`](super::route::Access) lets in.
+/// The users that may use a route, in addition to the callers that its [`Access`](super::route::Access) lets in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Users {
     None,

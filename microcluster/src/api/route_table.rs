@@ -71,7 +71,7 @@ pub(crate) fn table() -> Vec<Route> {
     CHAPTERS.iter().flat_map(of_chapter).chain(internal::routes()).collect()
 }
 
-/// `/livez` and `/readyz`, without those that `routes` answer. They are served on every listener.
+/// `/livez` and `/readyz`, without those that `routes` handle. They are served on every listener.
 pub(super) fn health_routes(routes: &[Route]) -> Vec<Route> {
     let mut taken = matchit::Router::new();
     for route in routes {

@@ -40,14 +40,14 @@ impl RotatedFile {
     /// Writes a line as a whole into one file.
     pub fn write(&mut self, line: &[u8]) -> io::Result<()> {
         if self.bytes > 0 && self.bytes.saturating_add(line.len() as u64) > self.bytes_max {
-            self.begin_anew()?;
+            self.start_again()?;
         }
         self.file.write_all(line)?;
         self.bytes += line.len() as u64;
         Ok(())
     }
 
-    fn begin_anew(&mut self) -> io::Result<()> {
+    fn start_again(&mut self) -> io::Result<()> {
         let older = |number: u32| PathBuf::from(format!("{}.{number}", self.path.display()));
         for number in (1..OLDER_MAX).rev() {
             match fs::rename(older(number), older(number + 1)) {

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn other_files_formats_and_checksums_are_refused() {
+    fn other_files_formats_and_checksums_are_rejected() {
         let text = serde_json::to_vec(&description(1)).unwrap();
         let state: (&str, &[u8]) = (STATE, b"x");
         assert!(refused(&[("other", b"x")]).contains("backup.json is missing"));
@@ -137,7 +137,7 @@ mod tests {
         #![proptest_config(cases(128))]
 
         #[test]
-        fn a_damaged_backup_is_refused_or_whole(change in any::<(prop::sample::Index, u8)>(), cut in any::<bool>()) {
+        fn a_corrupt_backup_is_rejected_or_whole(change in any::<(prop::sample::Index, u8)>(), cut in any::<bool>()) {
             let content: Vec<u8> = (0..3_000_u32).flat_map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes()).collect();
             let mut bytes = written(&content);
             let at = change.0.index(bytes.len());
@@ -153,7 +153,7 @@ mod tests {
         }
 
         #[test]
-        fn any_description_is_read_or_refused(
+        fn any_description_is_read_or_rejected(
             text in almost(Just(()).prop_map(|()| serde_json::to_vec(&description(7)).unwrap())),
         ) {
             let _ = tar_gz::parse::<BackupDescription>(DESCRIPTION, &text, FORMAT);

@@ -94,7 +94,7 @@ fn path_of(source: &Path) -> rusqlite::Result<PathBuf> {
 /// # Errors
 /// Fails if `from` is not an SQLite database, or another process keeps it locked.
 pub fn copy_sqlite_file(from: &Path, to: &Path) -> rusqlite::Result<()> {
-    // SQLite reads the log only if it may write beside it. The file itself stays as it is.
+    // SQLite reads the log only if it may write next to it. The file itself stays as it is.
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let (source, mut target) = (Connection::open_with_flags(from, flags)?, Connection::open(to)?);
     source.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;

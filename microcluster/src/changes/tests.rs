@@ -178,7 +178,7 @@ fn memory_kib() -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_goes_on_from_its_number_on_any_member() {
+async fn a_follower_continues_from_its_number_on_any_member() {
     let cluster = Cluster::new(3).await;
     cluster.db(1).execute(TABLE, ()).await.unwrap();
     let members = [1, 2, 3].map(|id| Events::of(cluster.db(id), Kept::default()));
@@ -219,12 +219,12 @@ async fn a_follower_learns_which_changes_are_gone_and_which_never_were() {
     database.execute("DELETE FROM events WHERE number < 1002", ()).await.unwrap();
     assert_eq!(gone(events.follow(1).await.map(|_| Arc::default())), (1, 1002));
     database.execute("DELETE FROM events WHERE number > 0", ()).await.unwrap();
-    let told = match events.follow(1002).await {
+    let reported = match events.follow(1002).await {
         // The reader has not found that out yet.
         Ok(mut subscriber) => subscriber.next().await.map(|_| ()),
         Err(error) => Err(error),
     };
-    assert!(matches!(told, Err(FollowError::NeverGiven { after: 1002, newest: 0 })), "{told:?}");
+    assert!(matches!(reported, Err(FollowError::NeverGiven { after: 1002, newest: 0 })), "{reported:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

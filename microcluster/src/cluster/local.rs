@@ -23,7 +23,7 @@ use crate::trust_store::Trust;
 /// How long the list of members waits for the leader before it shows the local replica.
 pub(super) const LINEARIZE_TIMEOUT: Duration = Duration::from_millis(900);
 
-/// Most members that a client is told of.
+/// Most members that a client is notified of.
 const CONTACTS_MAX: usize = 16;
 
 /// This daemon as a member or an admitted joiner.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{RoleCounts, Settings};
 
 impl Default for RoleCounts {
-    /// Three voters survive the loss of one; stand-bys have the log and replace a voter at once.
+    /// Three voters survive the loss of one; stand-bys have the log and replace a voter immediately.
     fn default() -> Self {
         RoleCounts { voters: 3, stand_bys: 3 }
     }

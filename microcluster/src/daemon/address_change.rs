@@ -107,16 +107,16 @@ impl CoreShared {
     ) -> Result<(), InitError> {
         let (before, address) = (node.address, to.address);
         tracing::info!(%before, %address, "moving this member to another address");
-        let rejected = match self.go_on_at(node, to, tcp).await {
+        let rejected = match self.resume_at(node, to, tcp).await {
             Ok(_) if on_rejection == OnRejection::Retry => return Ok(()),
-            Ok(node) => match node.config.has_told_address(TELL_TIMEOUT, QUEUE_TIMEOUT).await {
+            Ok(node) => match node.config.wait_until_announced(TELL_TIMEOUT, QUEUE_TIMEOUT).await {
                 Ok(()) => return Ok(()),
                 Err(reason) => reason,
             },
             Err(e) => Chain(&e).to_string(),
         };
         tracing::warn!(%before, %address, reason = rejected, "reverting this member to its old address");
-        if let Err(e) = self.go_on_at(node, advertised(node), None).await {
+        if let Err(e) = self.resume_at(node, advertised(node), None).await {
             self.give_up(Fatal::new("cannot revert this member to its old address").caused_by(e)).await;
         }
         let message = format!("the member keeps its address {before} and cannot move to {address}: {rejected}");
@@ -124,7 +124,7 @@ impl CoreShared {
     }
 
     /// Stops the running parts of this member, and starts them again at an address.
-    async fn go_on_at(
+    async fn resume_at(
         self: &Arc<Self>,
         node: &Arc<Node>,
         Advertised { address, host }: Advertised,

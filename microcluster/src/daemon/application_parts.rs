@@ -9,7 +9,7 @@ use crate::jobs::Job;
 
 /// The parts of the application and of its modules.
 pub(super) struct ApplicationParts {
-    /// The routes beside the Core API.
+    /// The routes in addition to the Core API.
     pub routes: Vec<Route>,
     pub hooks: Runner,
     /// A member that is removed runs `on_stop` and `on_start`.

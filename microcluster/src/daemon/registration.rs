@@ -156,12 +156,12 @@ async fn register(state: &State, requests: &mut Requests, ticket: &Ticket, port:
     let dir = state.dir().clone();
     let machine = blocking("key of the machine", move || machine_key::load_or_make(&dir)).await??;
     reached(state, "machine key made");
-    let mut has_told = false;
+    let mut has_notified = false;
     loop {
         let response = requests.ask(ticket, &machine, port, state.version()).await?;
         let Some(Approved { name, token }) = response.approved else {
-            if !has_told {
-                has_told = true;
+            if !has_notified {
+                has_notified = true;
                 let fingerprint: String = machine.fingerprint().to_string().chars().take(12).collect();
                 tracing::info!(
                     %fingerprint, ticket = %ticket.ticket,

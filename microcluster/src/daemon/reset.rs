@@ -87,11 +87,11 @@ impl CoreShared {
             return self.give_up(fatal).await;
         }
         // Before the daemon can join again.
-        let told = match is_recorded {
+        let reported = match is_recorded {
             true => hooks.finish_own_removal(&self.state).await,
             false => hooks.run(&self.state, None, Event::PostRemove { force }).await.map_err(InitError::Hook),
         };
-        if let Err(e) = told {
+        if let Err(e) = reported {
             tracing::error!(error = %Chain(&e), "a hook failed after this member's reset");
             self.retry_own_removal();
         }

@@ -316,7 +316,7 @@ pub(super) async fn reconcile_servers(servers: Arc<Servers>, node: Arc<Node>, ta
         tokio::select! {
             () = tasks.stopping() => return,
             changed = config.changed() => match changed {
-                // The operator who has changed it waits for the result, so this retries at once.
+                // The operator who has changed it waits for the result, so this retries immediately.
                 Ok(()) => backoff = Backoff::default(),
                 Err(_) => return,
             },

@@ -23,7 +23,7 @@ impl Core {
     /// Transfers the vote and the leadership, drains the requests, and stops each part before those that it needs.
     pub(super) async fn stop(self) {
         let shared = self.shared;
-        // Later commands are answered that the daemon stops.
+        // Later commands fail because the daemon is stopping.
         drop(self.commands);
         let drain = shared.state.settings().drain_timeout;
         // Ends running hooks, and so the tasks that wait for them.
@@ -61,7 +61,7 @@ impl Core {
             };
             running.stop(deadline.saturating_duration_since(Instant::now()), flush).await;
         }
-        // Only now, because the cluster address answers its last requests while the member stops.
+        // Only now, because the cluster address responds to its last requests while the member stops.
         shared.state.set_lifecycle(Lifecycle::ShuttingDown);
         // Last, because until now it tells load balancers that the daemon stops.
         if let Some(health) = self.health {

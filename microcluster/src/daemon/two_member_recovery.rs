@@ -18,7 +18,7 @@ use crate::recovery::{self, RecoverError};
 use crate::state::{InitError, Lifecycle};
 use crate::tasks::blocking;
 
-/// The HTTP status when the member cannot go on alone.
+/// The HTTP status when the member cannot continue alone.
 const FAILED: u16 = 500;
 
 impl Core {
@@ -30,13 +30,13 @@ impl Core {
         };
         // Not in the task, so that no removal and no rebuild begins at the same time.
         shared.state.set_lifecycle(Lifecycle::Initialising(None));
-        let alone = async move { drop(response.send(shared.go_on_alone(&node, lost).await)) };
+        let alone = async move { drop(response.send(shared.continue_alone(&node, lost).await)) };
         self.shared.changes.spawn("recovery", alone.instrument(span));
     }
 }
 
 impl CoreShared {
-    async fn go_on_alone(self: &Arc<Self>, node: &Arc<Node>, lost: NodeId) -> Result<(), InitError> {
+    async fn continue_alone(self: &Arc<Self>, node: &Arc<Node>, lost: NodeId) -> Result<(), InitError> {
         tracing::warn!(lost, "an operator has removed the other voter: this member recovers the cluster from its log");
         let (config, cluster) = (node.config.current(), node.cluster_certificate.current());
         let trusted = (*node.trust.current()).clone();
@@ -47,7 +47,7 @@ impl CoreShared {
             self.give_up(Fatal::new("the recovery will finish at the next start of the daemon").caused_by(e)).await;
             return Err(InitError::StillJoining);
         }
-        // After an error that has changed nothing, the member goes on as before.
+        // After an error that has changed nothing, the member continues as before.
         if let Err(e) = self.be_member(StoredMember { config, cluster, trusted }, None).await {
             self.give_up(Fatal::new("this member cannot continue after the recovery").caused_by(e)).await;
         }

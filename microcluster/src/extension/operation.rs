@@ -47,7 +47,7 @@ impl<T: JsonSchema> Describe for Json<T> {
         operation.body = Some(SchemaGenerator::subschema_for::<T>);
     }
 
-    fn describe_answer(Types(operation): &mut Types) {
+    fn describe_response(Types(operation): &mut Types) {
         operation.success = Success::of::<T>();
     }
 }
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn the_description_has_the_product_beside_the_core_api() {
+    fn the_description_has_the_product_next_to_the_core_api() {
         let document = described();
         openapi_rules::check_rules(&document);
         openapi_rules::check_references(&document);

@@ -21,7 +21,7 @@ const LIMIT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 /// Most values of all filters together.
 const VALUES_MAX: usize = 100;
-/// The parameters of the query that are no filters. `target` chooses the member that answers.
+/// The parameters of the query that are no filters. `target` chooses the member that responds.
 const AFTER: &str = "after";
 const LIMIT_NAME: &str = "limit";
 const TARGET: &str = "target";
@@ -318,20 +318,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wrong_query_is_refused_with_the_known_filters() {
+    async fn a_wrong_query_is_rejected_with_the_known_filters() {
         let db = hosts();
-        let refused = async |uri: &str| {
+        let rejected = async |uri: &str| {
             let error = page(&db, uri, "id").await.unwrap_err();
             assert_eq!(error.status(), 400);
             error.to_string()
         };
-        let unknown = refused("/?zone=east").await;
+        let unknown = rejected("/?zone=east").await;
         assert!(unknown.contains("no filter \"zone\"; it has id, letters, name, and after and limit"), "{unknown}");
         for limit in ["0", "1001", "many", "-1", ""] {
-            let said = refused(&format!("/?limit={limit}")).await;
+            let said = rejected(&format!("/?limit={limit}")).await;
             assert!(said.contains("1 to 1000"), "{said}");
         }
         let many = vec!["id=1"; VALUES_MAX + 1].join("&");
-        assert!(refused(&format!("/?{many}")).await.contains("at most 100"));
+        assert!(rejected(&format!("/?{many}")).await.contains("at most 100"));
     }
 }

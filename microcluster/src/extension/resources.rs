@@ -297,7 +297,7 @@ impl fmt::Debug for Mount {
     }
 }
 
-/// Answers OPTIONS with the methods of an endpoint, as the daemon does where there are no layers.
+/// Responds to OPTIONS with the methods of an endpoint, as the daemon does where there are no layers.
 fn options<'a>(methods: impl Iterator<Item = &'a Method>) -> Action {
     let all = api::allow_header(methods);
     let response = move || std::future::ready((StatusCode::NO_CONTENT, [(ALLOW, all.clone())]));

@@ -212,8 +212,8 @@ impl AdditionalServer {
     /// Lets web pages from this origin use the server (CORS): `https://ui.example.org`, or `https://*.example.org` for
     /// all subdomains. `*` allows every origin, but without the browser's cookies and client certificates.
     ///
-    /// The daemon answers preflight requests, and adds the CORS headers to all responses, including errors. It does not
-    /// start if an origin is invalid.
+    /// The daemon responds to preflight requests, and adds the CORS headers to all responses, including errors. It does
+    /// not start if an origin is invalid.
     pub fn cors_origin(mut self, origin: impl Into<String>) -> AdditionalServer {
         self.listener.origins.push(origin.into());
         self

@@ -129,7 +129,7 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
             Place::CoreApi { .. } => {
                 for resources in &server.resources {
                     for path in resources.paths() {
-                        check_beside_core(&name, &path)?;
+                        check_alongside_core(&name, &path)?;
                         core.add(&name, path)?;
                     }
                     described.roots.insert(resources.root());
@@ -205,7 +205,7 @@ fn check_resources(name: &Name, server: &Server) -> Result<(), DescriptionError>
     Ok(())
 }
 
-fn check_beside_core(name: &Name, path: &str) -> Result<(), DescriptionError> {
+fn check_alongside_core(name: &Name, path: &str) -> Result<(), DescriptionError> {
     let first = path.split('/').find(|segment| !segment.is_empty()).unwrap_or_default();
     if first == CORE {
         return Err(DescriptionError::Core { name: name.clone(), path: path.to_owned() });
@@ -290,7 +290,7 @@ mod tests {
         check(&servers, Some("127.0.0.1:8000")).map(|_| ()).unwrap_err().to_string()
     }
 
-    fn beside_core(resources: Resources) -> Server {
+    fn alongside_core(resources: Resources) -> Server {
         Server::core_api().resources(resources).into()
     }
 
@@ -308,15 +308,15 @@ mod tests {
     #[test]
     fn a_group_needs_a_valid_name() {
         let endpoint = Endpoint::new("kv").get(action(nothing).access(crate::Access::group("all users")));
-        let message = refused(vec![("kv", beside_core(Resources::at("1.0").endpoint(endpoint)))]);
+        let message = refused(vec![("kv", alongside_core(Resources::at("1.0").endpoint(endpoint)))]);
         assert!(message.contains("all users") && message.contains("letters"), "{message}");
     }
 
     #[test]
     fn valid_servers_are_accepted() {
         let servers = vec![
-            ("kv".to_owned(), beside_core(at("1.0", "kv/{key}"))),
-            ("files".to_owned(), beside_core(at("1.0", "kv"))),
+            ("kv".to_owned(), alongside_core(at("1.0", "kv/{key}"))),
+            ("files".to_owned(), alongside_core(at("1.0", "kv"))),
             ("metrics.internal".to_owned(), own("127.0.0.1:9443")),
             ("closed".to_owned(), own("")),
             ("closed-too".to_owned(), own("")),
@@ -334,7 +334,7 @@ mod tests {
         let cases: Vec<Case<'_>> = vec![
             (vec![("a b", own("127.0.0.1:1"))], &["a b"]),
             (vec![("unix", own("127.0.0.1:1"))], &["unix", "core"]),
-            (vec![("core", beside_core(at("1.0", "x")))], &["core"]),
+            (vec![("core", alongside_core(at("1.0", "x")))], &["core"]),
             (vec![("a", own("127.0.0.1:1")), ("a", own("127.0.0.1:2"))], &["two servers named a"]),
             (vec![("a", own("127.0.0.1:1")), ("b", own("127.0.0.1:1"))], &["a", "b", "127.0.0.1:1"]),
             (vec![("a", own("0.0.0.0:1")), ("b", own("127.0.0.1:1"))], &["a", "b", "0.0.0.0:1", "127.0.0.1:1"]),
@@ -343,20 +343,20 @@ mod tests {
             (vec![("a", own("0.0.0.0:8000"))], &["a", "pre-init", "0.0.0.0:8000", "127.0.0.1:8000"]),
             (vec![("a", own("localhost:1"))], &["a", "localhost:1"]),
             (vec![("a", own("127.0.0.1:0"))], &["a", "port 0"]),
-            (vec![("a", beside_core(Resources::at("1.0")))], &["a", "no resources"]),
+            (vec![("a", alongside_core(Resources::at("1.0")))], &["a", "no resources"]),
             (vec![("a", Server::core_api().into())], &["a", "no resources"]),
             (
-                vec![("a", beside_core(Resources::at("1.0").endpoint(Endpoint::new("x"))))],
+                vec![("a", alongside_core(Resources::at("1.0").endpoint(Endpoint::new("x"))))],
                 &["a", "/1.0/x", "no action"],
             ),
-            (vec![("a", beside_core(at("core/2.0", "x")))], &["a", "/core/2.0/x"]),
-            (vec![("a", beside_core(at("", "core")))], &["a", "/core"]),
-            (vec![("a", beside_core(at("", "{x}")))], &["a", "/{x}", "fixed"]),
-            (vec![("a", beside_core(at("", "")))], &["a", "fixed"]),
-            (vec![("a", beside_core(at("1.0", ":x")))], &["a", "/1.0/:x", "{name}"]),
-            (vec![("a", beside_core(at("1.0", "{x")))], &["a", "/1.0/{x"]),
+            (vec![("a", alongside_core(at("core/2.0", "x")))], &["a", "/core/2.0/x"]),
+            (vec![("a", alongside_core(at("", "core")))], &["a", "/core"]),
+            (vec![("a", alongside_core(at("", "{x}")))], &["a", "/{x}", "fixed"]),
+            (vec![("a", alongside_core(at("", "")))], &["a", "fixed"]),
+            (vec![("a", alongside_core(at("1.0", ":x")))], &["a", "/1.0/:x", "{name}"]),
+            (vec![("a", alongside_core(at("1.0", "{x")))], &["a", "/1.0/{x"]),
             (
-                vec![("a", beside_core(at("1.0", "x/{y}"))), ("b", beside_core(at("1.0", "x/{z}")))],
+                vec![("a", alongside_core(at("1.0", "x/{y}"))), ("b", alongside_core(at("1.0", "x/{z}")))],
                 &["server a", "server b", "/1.0/x/{y}", "/1.0/x/{z}"],
             ),
             (

@@ -116,9 +116,9 @@ impl TryFrom<Hook> for Event {
 
     fn try_from(hook: Hook) -> Result<Event, Hook> {
         Ok(match hook {
-            Hook::PreRemove(told) => Event::PreRemove { force: told.force },
-            Hook::PostRemove(told) => Event::PostRemove { force: told.force },
-            Hook::OnNewMember(told) => Event::OnNewMember { member: told.new_member },
+            Hook::PreRemove(arguments) => Event::PreRemove { force: arguments.force },
+            Hook::PostRemove(arguments) => Event::PostRemove { force: arguments.force },
+            Hook::OnNewMember(arguments) => Event::OnNewMember { member: arguments.new_member },
             Hook::OnDaemonConfigUpdate(config) => Event::OnDaemonConfigUpdate { config },
             unknown => return Err(unknown),
         })

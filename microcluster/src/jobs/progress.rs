@@ -16,7 +16,7 @@ use crate::db::{AsInternal, Consistency, Database, Error, NodeId, ResponseTimeou
 const ROUTE: &str = "/core/internal/jobs";
 /// How long a member may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a member that does not answer Raft either is waited for.
+/// How long a member that does not respond to Raft either is waited for.
 const UNRESPONSIVE_TIMEOUT: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_millis(250), least: Duration::from_millis(100) };
 
@@ -37,7 +37,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// What other members are told.
+    /// What this member reports.
     pub fn running(&self) -> Running {
         let generation = *self.generation.borrow();
         Running { generation, jobs: generation.map(|_| self.jobs.lock().clone()).unwrap_or_default() }

@@ -43,7 +43,7 @@ struct RequestCounts {
     /// Decides how often to poll.
     backoff: Mutex<Backoff>,
     /// Starts a poll.
-    answered: Notify,
+    responded: Notify,
 }
 
 impl BusyPoll {
@@ -57,7 +57,7 @@ impl BusyPoll {
     pub fn end(&self) {
         if self.0.running.fetch_sub(1, Ordering::AcqRel) == 1 && self.0.backoff.lock().is_time() {
             self.0.known.store(self.0.begun.load(Ordering::Relaxed), Ordering::Relaxed);
-            self.0.answered.notify_one();
+            self.0.responded.notify_one();
         }
     }
 
@@ -68,7 +68,7 @@ impl BusyPoll {
             return;
         }
         loop {
-            self.0.answered.notified().await;
+            self.0.responded.notified().await;
             self.poll_and_back_off().await;
         }
     }
@@ -130,15 +130,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_poll_starts_after_the_last_answer() {
+    async fn a_poll_starts_after_the_last_response() {
         let poll = BusyPoll::default();
         poll.begin();
         poll.begin();
         poll.end();
-        let told = poll.0.answered.notified();
-        tokio::pin!(told);
-        assert!(!told.as_mut().enable(), "one request still runs");
+        let notification = poll.0.responded.notified();
+        tokio::pin!(notification);
+        assert!(!notification.as_mut().enable(), "one request still runs");
         poll.end();
-        told.await;
+        notification.await;
     }
 }

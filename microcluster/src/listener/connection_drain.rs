@@ -134,7 +134,7 @@ impl Running {
 
 impl Request {
     /// Keeps the request counted until the response is sent.
-    pub fn answered(self, mut response: Response) -> Response {
+    pub fn responded(self, mut response: Response) -> Response {
         if self.0.0.is_closing.load(Ordering::Relaxed) {
             // An upgrade has the header already.
             response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
@@ -196,12 +196,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_is_busy_until_the_answer_is_sent() {
+    async fn a_connection_is_busy_until_the_response_is_sent() {
         let running = Running::default();
         let is_over = async |limit: Duration| tokio::time::timeout(limit, running.quiet()).await.is_ok();
         let request = running.begin();
         assert!(!is_over(QUIET_TIME * 2).await, "the request runs");
-        let response = request.answered(Response::new(Body::from("answer")));
+        let response = request.responded(Response::new(Body::from("answer")));
         assert!(!is_over(QUIET_TIME * 2).await, "the answer is not sent yet");
         assert_eq!(response.body().size_hint().exact(), Some(6));
         assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "answer");
@@ -212,7 +212,7 @@ mod tests {
     async fn a_connection_is_busy_until_the_client_has_read_everything() {
         let running = Running::default();
         let is_over = async |limit: Duration| tokio::time::timeout(limit, running.quiet()).await.is_ok();
-        let mut body = running.begin().answered(Response::new(Body::from(vec![7; CHUNK * 2 + 1]))).into_body();
+        let mut body = running.begin().responded(Response::new(Body::from(vec![7; CHUNK * 2 + 1]))).into_body();
         for left in [CHUNK * 2 + 1, CHUNK + 1, 1] {
             assert_eq!(body.size_hint().exact(), Some(left as u64));
             assert!(!body.is_end_stream());

@@ -34,7 +34,7 @@ pub(super) struct Limits {
     pub unauthenticated_age: Duration,
     /// Requests at the same time on one HTTP/2 connection.
     pub streams: u32,
-    /// How many unauthenticated requests of one connection are handled at once. The others wait.
+    /// How many unauthenticated requests of one connection are handled concurrently. The others wait.
     pub unauthenticated_streams: usize,
     /// Whether an HTTP/1 client that has closed its sending side still gets its response. Otherwise that cancels the
     /// request, which frees the resources of long requests whose clients are gone.

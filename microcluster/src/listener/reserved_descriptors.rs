@@ -11,7 +11,7 @@ const SPARE: usize = 8;
 pub(super) struct SpareFiles(Vec<File>);
 
 impl SpareFiles {
-    /// Opens the spare files again, if the process may open at least as many others beside them.
+    /// Opens the spare files again, if the process may open at least as many others in addition.
     pub fn refill(&mut self) {
         if self.0.is_empty() {
             let mut opened: Vec<File> = std::iter::from_fn(|| File::open("/dev/null").ok()).take(2 * SPARE).collect();

@@ -111,7 +111,7 @@ impl Server {
                 placement.0.has_to_move.store(true, Ordering::Relaxed);
                 placement.0.moved.clone().cancelled_owned().boxed()
             });
-            Arc::clone(&api).call(request, Arc::clone(&connection), moved, |response| counted.answered(response))
+            Arc::clone(&api).call(request, Arc::clone(&connection), moved, |response| counted.responded(response))
         });
         let stream = StallTimeout::new(stream, limits.head, limits.stall, running.clone()).holding(Arc::clone(&slot));
         let mut serving = std::pin::pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));

@@ -136,7 +136,7 @@ async fn idle_clients_of_the_control_socket_make_room_for_a_new_one() {
 }
 
 #[tokio::test]
-async fn an_incomplete_body_is_refused() {
+async fn an_incomplete_body_is_rejected() {
     let server = Server::new();
     let (listener, path) = server.unix(Limits { body: SHORT, ..Limits::default() });
     let mut stream = UnixStream::connect(&path).await.unwrap();
@@ -148,7 +148,7 @@ async fn an_incomplete_body_is_refused() {
 }
 
 #[tokio::test]
-async fn a_head_that_is_too_large_is_refused() {
+async fn a_head_that_is_too_large_is_rejected() {
     let server = Server::new();
     let (listener, path) = server.unix(Limits::default());
     let many: String = (0..200).map(|number| format!("x-{number}: y\r\n")).collect();
@@ -261,7 +261,7 @@ async fn an_unauthenticated_client_is_disconnected_when_idle() {
 }
 
 #[tokio::test]
-async fn an_additional_server_accepts_strangers_like_members() {
+async fn an_additional_server_accepts_untrusted_clients_like_members() {
     let server = Server::new();
     let (listener, address) =
         server.tls(ListenerKind::Additional, Limits { unauthenticated_clients: 0, ..Limits::default() }).await;
@@ -275,7 +275,7 @@ async fn an_additional_server_accepts_strangers_like_members() {
 }
 
 #[tokio::test]
-async fn the_connection_of_a_stranger_is_closed_after_its_time() {
+async fn the_connection_of_an_untrusted_client_is_closed_after_its_time() {
     let server = Server::new();
     let limits = Limits { unauthenticated_age: SHORT, unauthenticated_head: DEADLINE * 10, ..Limits::default() };
     let (listener, address) = server.tls(ListenerKind::Tls, limits).await;
@@ -287,7 +287,7 @@ async fn the_connection_of_a_stranger_is_closed_after_its_time() {
 
 /// A client without TLS 1.3 gets an alert that names the reason.
 #[tokio::test]
-async fn tls_1_2_is_refused() {
+async fn tls_1_2_is_rejected() {
     let server = Server::new();
     let (listener, address) = server.tls(ListenerKind::Tls, Limits::default()).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
@@ -323,7 +323,7 @@ fn hello_of_tls_1_2() -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn streams_beyond_the_bound_are_refused() {
+async fn streams_beyond_the_bound_are_rejected() {
     const STREAMS: u32 = 4;
     let server = Server::new();
     let (listener, path) = server.unix(Limits { streams: STREAMS, ..Limits::default() });
@@ -335,7 +335,7 @@ async fn streams_beyond_the_bound_are_refused() {
     for number in 0..=STREAMS {
         stream.write_all(&frame(1, 4, 2 * number + 1, &headers)).await.unwrap();
     }
-    let (mut told, mut rejected) = (None, None);
+    let (mut reported, mut rejected) = (None, None);
     while rejected.is_none() {
         let mut head = [0; 9];
         within(stream.read_exact(&mut head)).await.unwrap();
@@ -346,7 +346,7 @@ async fn streams_beyond_the_bound_are_refused() {
             // SETTINGS, with the limit.
             4 if head[4] == 0 => {
                 let settings = payload.chunks_exact(6).find(|setting| setting[..2] == [0, 3]);
-                told = settings.map(|setting| u32::from_be_bytes([setting[2], setting[3], setting[4], setting[5]]));
+                reported = settings.map(|setting| u32::from_be_bytes([setting[2], setting[3], setting[4], setting[5]]));
             }
             // RST_STREAM.
             3 => rejected = Some((number, payload)),
@@ -354,7 +354,7 @@ async fn streams_beyond_the_bound_are_refused() {
             _ => {}
         }
     }
-    assert_eq!(told, Some(STREAMS));
+    assert_eq!(reported, Some(STREAMS));
     // REFUSED_STREAM: the server has not handled the request.
     assert_eq!(rejected, Some((2 * STREAMS + 1, vec![0, 0, 0, 7])));
     drop(stream);

@@ -28,7 +28,7 @@ pub struct Discovery {
 #[allow(missing_docs)]
 pub enum DiscoveryError {
     #[error(transparent)]
-    NoAnswer(#[from] WebError),
+    NoResponse(#[from] WebError),
     #[error("{url} responded with {status}; check the url of the issuer")]
     Status { url: String, status: StatusCode },
     #[error("{url} is not an OpenID Connect document; check the url of the issuer")]

@@ -65,8 +65,8 @@ impl KeyRefresher {
         let (now, mut known) = (Instant::now(), self.known.subscribe());
         self.wanted.notify_one();
         let attempt = timeout(WAIT_MAX, known.wait_for(|known| known.asked_at >= Some(now))).await;
-        let has_answered = matches!(attempt, Ok(Ok(known)) if known.failure.is_none());
-        match (token.is_signed_by(&self.keys()), has_answered) {
+        let has_responded = matches!(attempt, Ok(Ok(known)) if known.failure.is_none());
+        match (token.is_signed_by(&self.keys()), has_responded) {
             (true, _) => Ok(()),
             (false, true) => Err(TokenError::Signature { issuer: self.name.clone() }),
             (false, false) => Err(TokenError::NoKeys { issuer: self.name.clone() }),

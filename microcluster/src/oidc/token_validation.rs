@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_claims_are_refused() {
+    fn wrong_claims_are_rejected() {
         let claim = |claim: &str| TokenError::Claim { claim: claim.to_owned() };
         for (changes, error) in [
             (json!({"aud": "other"}), TokenError::Audience { audience: "db".to_owned() }),
@@ -270,7 +270,7 @@ mod tests {
         #![proptest_config(cases(128))]
 
         #[test]
-        fn any_claims_and_keys_are_read_or_refused(
+        fn any_claims_and_keys_are_read_or_rejected(
             claims in almost(Just(claims().to_string().into_bytes())),
             keys in almost(Just(KEYS.to_vec())),
         ) {

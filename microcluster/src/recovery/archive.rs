@@ -87,7 +87,7 @@ impl Drop for Backup {
     }
 }
 
-/// Copies the database and the configuration of a member into an archive beside them.
+/// Copies the database and the configuration of a member into an archive next to them.
 pub(super) fn back_up(dir: &StateDir) -> Result<Backup, FileError> {
     let now = Timestamp::from_unix_seconds(Timestamp::now().unix_seconds()).unwrap_or(Timestamp::ZERO);
     // Without colons, because tar takes a name with a colon for a file on another machine.
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn archives_with_other_files_are_refused() {
+    fn archives_with_other_files_are_rejected() {
         let text = |bytes| serde_json::to_vec(&Meta { state_bytes: bytes, ..meta() }).unwrap();
         let (_dir, said) = packed(|tar| put(tar, "../escape", b"x"));
         assert!(said.contains("recovery.json is missing or out of order"), "{said}");
@@ -296,7 +296,7 @@ mod tests {
         #![proptest_config(cases(128))]
 
         #[test]
-        fn a_damaged_archive_is_refused(change in any::<(prop::sample::Index, u8)>(), cut in any::<bool>()) {
+        fn a_corrupt_archive_is_rejected(change in any::<(prop::sample::Index, u8)>(), cut in any::<bool>()) {
             let content: Vec<u8> = (0..3_000_u32).flat_map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes()).collect();
             let (_dir, archive, target) = written(&content, meta());
             let mut bytes = std::fs::read(&archive).unwrap();
@@ -316,7 +316,7 @@ mod tests {
         }
 
         #[test]
-        fn any_description_is_read_or_refused(
+        fn any_description_is_read_or_rejected(
             text in almost(Just(()).prop_map(|()| serde_json::to_vec(&meta()).unwrap())),
         ) {
             let _ = tar_gz::parse::<Meta>(META, &text, FORMAT);

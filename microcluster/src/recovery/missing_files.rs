@@ -48,7 +48,7 @@ fn is_lost(file: &Path) -> bool {
     !file.exists() || std::fs::read(file).is_ok_and(is_blank)
 }
 
-/// The configuration of the member with this database: the copy beside it, or else made from the member's row. `None`
+/// The configuration of the member with this database: the copy next to it, or else made from the member's row. `None`
 /// after an interrupted bootstrap.
 fn lost_config(dir: &StateDir) -> Result<Option<MemberConfig>, RegenerateError> {
     // The copy is written after `daemon.yaml`, so only a member has it.

@@ -27,38 +27,38 @@ pub(crate) enum Command {
         restore: Option<InitialRestore>,
         /// The span of the HTTP request.
         span: Span,
-        answer: oneshot::Sender<Result<(), InitError>>,
+        responder: oneshot::Sender<Result<(), InitError>>,
     },
-    /// Leave the cluster. Answered at the beginning, because the connection of the response is closed too.
+    /// Leave the cluster. Acknowledged at the start, because the connection of the response is closed too.
     Reset {
         /// For the hooks.
         force: bool,
         /// The span of the HTTP request.
         span: Span,
-        answer: oneshot::Sender<Result<(), LifecycleError>>,
+        responder: oneshot::Sender<Result<(), LifecycleError>>,
     },
     /// Forget the cluster that has removed the member with this ID, if the daemon is still that member.
-    Leave { id: NodeId, answer: oneshot::Sender<Result<(), LifecycleError>> },
+    Leave { id: NodeId, responder: oneshot::Sender<Result<(), LifecycleError>> },
     /// Change the address of this member.
     SetAddress {
         to: Advertised,
         on_rejection: OnRejection,
         /// The span of the HTTP request.
         span: Span,
-        answer: oneshot::Sender<Result<(), InitError>>,
+        responder: oneshot::Sender<Result<(), InitError>>,
     },
     /// Recover the cluster without the other one of its two voters.
-    GoOnAlone {
+    ContinueAlone {
         lost: NodeId,
         /// The span of the HTTP request.
         span: Span,
-        answer: oneshot::Sender<Result<(), InitError>>,
+        responder: oneshot::Sender<Result<(), InitError>>,
     },
     /// Use an operator's key pair as the daemon's own, before initialisation.
-    SetServerCertificate { new: SharedPair, answer: oneshot::Sender<Result<(), SetServerError>> },
+    SetServerCertificate { new: SharedPair, responder: oneshot::Sender<Result<(), SetServerError>> },
     /// Replace the addresses that an operator has given to additional servers, before initialisation.
-    SetServers { servers: BTreeMap<Name, ServerConfig>, answer: oneshot::Sender<Result<(), InitError>> },
-    /// Stop. Answered at the beginning.
+    SetServers { servers: BTreeMap<Name, ServerConfig>, responder: oneshot::Sender<Result<(), InitError>> },
+    /// Stop. Acknowledged at the start.
     Shutdown,
 }
 
@@ -122,37 +122,39 @@ impl State {
         restore: Option<InitialRestore>,
     ) -> Result<(), InitError> {
         let request = Box::new(request);
-        self.send_resumable(|answer| Command::Initialise { request, restore, span: Span::current(), answer }).await
+        self.send_resumable(|responder| Command::Initialise { request, restore, span: Span::current(), responder })
+            .await
     }
 
     /// Begins to leave the cluster.
     pub(crate) async fn reset(&self, force: bool) -> Result<(), LifecycleError> {
-        self.send_and_wait(|answer| Command::Reset { force, span: Span::current(), answer }).await
+        self.send_and_wait(|responder| Command::Reset { force, span: Span::current(), responder }).await
     }
 
     /// Begins to forget a cluster that has removed the member `id` without telling it.
     pub(crate) async fn leave(&self, id: NodeId) -> Result<(), LifecycleError> {
-        self.send_and_wait(|answer| Command::Leave { id, answer }).await
+        self.send_and_wait(|responder| Command::Leave { id, responder }).await
     }
 
     /// Changes the address of this member.
     pub(crate) async fn set_address(&self, to: Advertised, on_rejection: OnRejection) -> Result<(), InitError> {
-        self.send_resumable(|answer| Command::SetAddress { to, on_rejection, span: Span::current(), answer }).await
+        self.send_resumable(|responder| Command::SetAddress { to, on_rejection, span: Span::current(), responder })
+            .await
     }
 
     /// Recovers the cluster without the other one of its two voters. Afterwards this member is the only voter.
-    pub(crate) async fn go_on_alone(&self, lost: NodeId) -> Result<(), InitError> {
-        self.send_and_wait(|answer| Command::GoOnAlone { lost, span: Span::current(), answer }).await
+    pub(crate) async fn continue_alone(&self, lost: NodeId) -> Result<(), InitError> {
+        self.send_and_wait(|responder| Command::ContinueAlone { lost, span: Span::current(), responder }).await
     }
 
     /// Replaces the daemon's own certificate.
     pub(crate) async fn set_server_certificate(&self, new: SharedPair) -> Result<(), SetServerError> {
-        self.send_and_wait(|answer| Command::SetServerCertificate { new, answer }).await
+        self.send_and_wait(|responder| Command::SetServerCertificate { new, responder }).await
     }
 
     /// Replaces the addresses of the additional servers, before initialisation.
     pub(crate) async fn set_pre_init_servers(&self, servers: BTreeMap<Name, ServerConfig>) -> Result<(), InitError> {
-        self.send_and_wait(|answer| Command::SetServers { servers, answer }).await
+        self.send_and_wait(|responder| Command::SetServers { servers, responder }).await
     }
 
     /// Begins to stop.

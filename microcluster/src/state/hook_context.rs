@@ -34,7 +34,7 @@ impl State {
         self.1.as_ref()?.departure.as_ref()
     }
 
-    /// Returns the other members that the application has been told of, sorted by name. Read it in `post_join` or
+    /// Returns the other members that the application has been notified of, sorted by name. Read it in `post_join` or
     /// `on_start`: with [`Builder::reconcile_hooks`](crate::Builder::reconcile_hooks), hooks report every later change
     /// to this list. Without that option, it has the other members that have joined by now. Addresses and
     /// certificates are the current ones.

@@ -72,8 +72,8 @@ impl State {
         let _ = self.0.lifecycle.subscribe().wait_for(is_so).await;
     }
 
-    /// Waits until a member can use its database, which needs a quorum and no pending upgrade. Returns at once if the
-    /// daemon is not a member.
+    /// Waits until a member can use its database, which needs a quorum and no pending upgrade. Returns immediately if
+    /// the daemon is not a member.
     pub(crate) async fn has_settled(&self) {
         let mut lifecycle = self.0.lifecycle.subscribe();
         loop {

@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_pairs_are_refused() {
+    fn bad_pairs_are_rejected() {
         let (one, two) = (generate("one"), generate("two"));
         let parse = |cert: &str, key: &str| KeyPair::parse(cert, &key.into()).unwrap_err();
         let (cert, key) = (&one.certificate.pem, one.key_pem().expose());

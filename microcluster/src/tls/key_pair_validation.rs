@@ -126,31 +126,34 @@ mod tests {
     }
 
     #[test]
-    fn bad_pairs_are_refused() {
+    fn bad_pairs_are_rejected() {
         let (issuer, ca) = authority();
         let (_, other_ca) = authority();
         let now = Timestamp::now();
         let good = signed(&issuer, &["a.example"], (-1, 30));
         let other = signed(&issuer, &["a.example"], (-1, 30));
-        let refused = |cert: &str, key: &Secret, ca: &str| check(cert, key, ca, now).unwrap_err();
+        let rejected = |cert: &str, key: &Secret, ca: &str| check(cert, key, ca, now).unwrap_err();
         let none = Secret::default();
-        assert!(matches!(refused("", &good.key, ""), PairError::Missing { what: "certificate" }));
-        assert!(matches!(refused(&good.certificate, &none, ""), PairError::Missing { what: "private key" }));
-        assert!(matches!(refused("x", &good.key, ""), PairError::KeyPair(KeyPairError::Certificate(_))));
-        assert!(matches!(refused(&good.certificate, &"x".into(), ""), PairError::KeyPair(KeyPairError::Key)));
-        assert!(matches!(refused(&good.certificate, &other.key, ""), PairError::KeyPair(KeyPairError::Mismatch(_))));
+        assert!(matches!(rejected("", &good.key, ""), PairError::Missing { what: "certificate" }));
+        assert!(matches!(rejected(&good.certificate, &none, ""), PairError::Missing { what: "private key" }));
+        assert!(matches!(rejected("x", &good.key, ""), PairError::KeyPair(KeyPairError::Certificate(_))));
+        assert!(matches!(rejected(&good.certificate, &"x".into(), ""), PairError::KeyPair(KeyPairError::Key)));
+        assert!(matches!(rejected(&good.certificate, &other.key, ""), PairError::KeyPair(KeyPairError::Mismatch(_))));
         let old = signed(&issuer, &["a.example"], (-30, -1));
-        assert!(matches!(refused(&old.certificate, &old.key, ""), PairError::Dates(DateError::Expired { .. })));
+        assert!(matches!(rejected(&old.certificate, &old.key, ""), PairError::Dates(DateError::Expired { .. })));
         let early = signed(&issuer, &["a.example"], (1, 30));
-        assert!(matches!(refused(&early.certificate, &early.key, ""), PairError::Dates(DateError::NotYetValid { .. })));
+        assert!(matches!(
+            rejected(&early.certificate, &early.key, ""),
+            PairError::Dates(DateError::NotYetValid { .. })
+        ));
         let both = format!("{}{}", good.certificate, good.key.expose());
-        assert!(matches!(refused(&both, &good.key, ""), PairError::KeyPair(KeyPairError::Certificate(_))));
+        assert!(matches!(rejected(&both, &good.key, ""), PairError::KeyPair(KeyPairError::Certificate(_))));
         let both = format!("{ca}{}", good.key.expose());
-        assert!(matches!(refused(&good.certificate, &good.key, &both), PairError::Authority { .. }));
-        assert!(matches!(refused(&good.certificate, &good.key, "x"), PairError::Authority { .. }));
-        assert!(matches!(refused(&good.certificate, &good.key, &other_ca), PairError::NotSigned { .. }));
+        assert!(matches!(rejected(&good.certificate, &good.key, &both), PairError::Authority { .. }));
+        assert!(matches!(rejected(&good.certificate, &good.key, "x"), PairError::Authority { .. }));
+        assert!(matches!(rejected(&good.certificate, &good.key, &other_ca), PairError::NotSigned { .. }));
         let nameless = signed(&issuer, &[], (-1, 30));
-        assert!(matches!(refused(&nameless.certificate, &nameless.key, &ca), PairError::NoName));
+        assert!(matches!(rejected(&nameless.certificate, &nameless.key, &ca), PairError::NoName));
     }
 
     #[test]
@@ -182,7 +185,7 @@ mod tests {
 
         /// Changes one of the three texts. No change may cause a panic or a message that quotes the key.
         #[test]
-        fn a_pair_that_is_almost_right_is_taken_or_refused(
+        fn a_pair_that_is_almost_right_is_accepted_or_rejected(
             (texts, which, changed) in (Just(three()), 0_usize..3).prop_flat_map(|(texts, which)| {
                 let changed = almost(Just(texts[which].clone().into_bytes()));
                 (Just(texts), Just(which), changed)
@@ -200,7 +203,7 @@ mod tests {
 
         /// Changes the DER of a certificate inside valid PEM.
         #[test]
-        fn a_certificate_with_changed_der_is_taken_or_refused(
+        fn a_certificate_with_changed_der_is_accepted_or_rejected(
             der in almost(Just(CertificateDer::from_pem_slice(three()[0].as_bytes()).unwrap().to_vec())),
         ) {
             use base64::Engine;
@@ -212,7 +215,7 @@ mod tests {
         }
 
         #[test]
-        fn any_texts_are_refused(certificate in ".{0,200}", key in ".{0,200}", authority in ".{0,200}") {
+        fn any_texts_are_rejected(certificate in ".{0,200}", key in ".{0,200}", authority in ".{0,200}") {
             prop_assert!(check(&certificate, &key.into(), &authority, Timestamp::now()).is_err());
         }
     }

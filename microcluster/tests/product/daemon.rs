@@ -110,7 +110,7 @@ async fn members_keep_their_data_when_all_restart() {
 /// Adds a stopped joiner with the files of a daemon that was killed after its admission.
 async fn add_admitted(cluster: &mut Cluster) {
     add_uninitialised(cluster).await;
-    // This refused join makes the daemon create its certificate for the name n2.
+    // This rejected join makes the daemon create its certificate for the name n2.
     assert_eq!(code(join(cluster.member(1), token(cluster.member(0), "other").await).await).0, 403);
     cluster.member_mut(1).stop().await;
     let token = token(cluster.member(0), "n2").await;
@@ -231,26 +231,26 @@ async fn a_member_returns_after_others_have_joined_and_left() {
 }
 
 #[tokio::test]
-async fn invalid_tokens_are_refused_and_leave_nothing() {
+async fn invalid_tokens_are_rejected_and_leave_nothing() {
     let mut cluster = start(1).await;
     let other = start(1).await;
     add_uninitialised(&mut cluster).await;
-    let refused = async |token: Secret| code(join(cluster.member(1), token).await);
-    assert_eq!(refused("garbage!".into()).await.0, 400);
-    let (status, message) = refused(token(cluster.member(0), "n3").await).await;
+    let rejected = async |token: Secret| code(join(cluster.member(1), token).await);
+    assert_eq!(rejected("garbage!".into()).await.0, 400);
+    let (status, message) = rejected(token(cluster.member(0), "n3").await).await;
     assert_eq!(status, 403);
     assert!(message.contains("n3"), "{message}");
     let revoked = token(cluster.member(0), "n2").await;
     let _: Empty = cluster.member(0).client().query(Method::DELETE, "/core/1.0/tokens/n2", ()).await.unwrap();
-    assert_eq!(refused(revoked).await.0, 404);
+    assert_eq!(rejected(revoked).await.0, 404);
     let soon = serde_json::json!({"name": "n2", "expire_after": 1});
     let expired: Secret = cluster.member(0).client().query(Method::POST, "/core/control/tokens", soon).await.unwrap();
-    assert_eq!(refused(expired).await.0, 403);
+    assert_eq!(rejected(expired).await.0, 403);
     let _: Empty = cluster.member(0).client().query(Method::DELETE, "/core/1.0/tokens/n2", ()).await.unwrap();
     // This token has the fingerprint of one cluster and the address of another. The joiner must not
     // send its secret there.
     let crossed = crossed_token(&token(other.member(0), "n2").await, cluster.member(0).address());
-    let (status, message) = refused(crossed).await;
+    let (status, message) = rejected(crossed).await;
     assert_eq!(status, 403);
     assert!(message.contains("Nothing was sent"), "{message}");
     assert!(!cluster.member(1).dir().join("joining.json").exists());
@@ -286,21 +286,21 @@ async fn invalid_requests_get_their_status() {
     client.ready().await.unwrap();
     let (status, message) = code(client.cluster_members().await);
     assert_eq!((status, message.as_str()), (503, "Database is not yet initialized"));
-    let refused = async |method: Method, path: &str, body: &str| {
+    let rejected = async |method: Method, path: &str, body: &str| {
         let response = cluster.member(0).client().query_raw(method, path, body.to_owned()).await.unwrap();
         (response.status().as_u16(), response.headers().clone())
     };
     for body in ["", "null", "{bad", "[]", "{}", r#"{"bootstrap":true,"name":"a_b","address":"127.0.0.1:9001"}"#] {
-        assert_eq!(refused(Method::POST, "/core/control", body).await.0, 400, "{body}");
+        assert_eq!(rejected(Method::POST, "/core/control", body).await.0, 400, "{body}");
     }
-    assert_eq!(refused(Method::POST, "/core/control", &"x".repeat(65 << 10)).await.0, 413);
-    assert_eq!(refused(Method::GET, "/core/1.0/", "").await.0, 404);
-    assert_eq!(refused(Method::POST, "/nope", "{}").await.0, 404);
-    let (status, headers) = refused(Method::PATCH, "/core/1.0", "").await;
+    assert_eq!(rejected(Method::POST, "/core/control", &"x".repeat(65 << 10)).await.0, 413);
+    assert_eq!(rejected(Method::GET, "/core/1.0/", "").await.0, 404);
+    assert_eq!(rejected(Method::POST, "/nope", "{}").await.0, 404);
+    let (status, headers) = rejected(Method::PATCH, "/core/1.0", "").await;
     assert_eq!((status, headers["allow"].to_str().unwrap()), (405, "GET, HEAD, OPTIONS"));
-    assert_eq!(refused(Method::HEAD, "/core/1.0", "").await.0, 200);
-    assert_eq!(refused(Method::OPTIONS, "/core/1.0", "").await.0, 204);
-    assert!(refused(Method::GET, "/core/1.0", "").await.1.contains_key("x-request-id"));
+    assert_eq!(rejected(Method::HEAD, "/core/1.0", "").await.0, 200);
+    assert_eq!(rejected(Method::OPTIONS, "/core/1.0", "").await.0, 204);
+    assert!(rejected(Method::GET, "/core/1.0", "").await.1.contains_key("x-request-id"));
 
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address: Address = taken.local_addr().unwrap().into();

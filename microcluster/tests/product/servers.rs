@@ -161,19 +161,19 @@ async fn a_new_address_is_kept_after_a_restart() {
     eventually("the server is back at its first address", async || name(addresses.shared, &shared).await).await;
 }
 
-/// Refuses changes of the configuration while its flag is set.
+/// Rejects changes of the configuration while its flag is set.
 #[derive(Clone, Default)]
-struct RefuseUpdates(Arc<AtomicBool>);
+struct RejectUpdates(Arc<AtomicBool>);
 
-impl Hooks for RefuseUpdates {
+impl Hooks for RejectUpdates {
     async fn on_daemon_config_update(&self, _state: &State, _config: &DaemonConfig) -> Result<()> {
         if self.0.load(Ordering::SeqCst) { Err(Error::conflict("no change now")) } else { Ok(()) }
     }
 }
 
 #[tokio::test]
-async fn a_refused_move_leaves_the_server_at_its_address() {
-    let (addresses, hooks) = (Addresses::new(), RefuseUpdates::default());
+async fn a_rejected_move_leaves_the_server_at_its_address() {
+    let (addresses, hooks) = (Addresses::new(), RejectUpdates::default());
     let own = hooks.clone();
     let cluster = Cluster::start(1, move |builder| addresses.product(builder).hooks(own.clone())).await;
     let (app, shared) = (cluster.member(0).app(), file(cluster.member(0), "cluster.crt"));
@@ -182,8 +182,8 @@ async fn a_refused_move_leaves_the_server_at_its_address() {
     app.update_servers([(server.clone(), second)]).await.unwrap();
     eventually("the server has moved", async || name(second, &shared).await).await;
     hooks.0.store(true, Ordering::SeqCst);
-    let refused = app.update_servers([(server.clone(), third)]).await.unwrap_err();
-    assert!(refused.to_string().contains("no change now"), "{refused}");
+    let rejected = app.update_servers([(server.clone(), third)]).await.unwrap_err();
+    assert!(rejected.to_string().contains("no change now"), "{rejected}");
     eventually("the server answers only at its previous address", async || {
         match (name(second, &shared).await, name(third, &shared).await) {
             (Ok(_), Err(ClientError::Unreachable { .. })) => Ok(()),
@@ -194,11 +194,11 @@ async fn a_refused_move_leaves_the_server_at_its_address() {
     assert_eq!(cluster.member(0).state().servers()[&server], second);
 }
 
-/// Refuses the first change of the configuration once it is notified, and accepts all later ones.
+/// Rejects the first change of the configuration once it is notified, and accepts all later ones.
 #[derive(Clone, Default)]
-struct RefuseFirstUpdate(Arc<Notify>, Arc<AtomicBool>);
+struct RejectFirstUpdate(Arc<Notify>, Arc<AtomicBool>);
 
-impl Hooks for RefuseFirstUpdate {
+impl Hooks for RejectFirstUpdate {
     async fn on_daemon_config_update(&self, _state: &State, _config: &DaemonConfig) -> Result<()> {
         if self.1.swap(true, Ordering::SeqCst) {
             return Ok(());
@@ -210,7 +210,7 @@ impl Hooks for RefuseFirstUpdate {
 
 #[tokio::test]
 async fn a_closed_server_does_not_block_changes_of_other_servers() {
-    let (addresses, hooks) = (Addresses::new(), RefuseFirstUpdate::default());
+    let (addresses, hooks) = (Addresses::new(), RejectFirstUpdate::default());
     let own = hooks.clone();
     let cluster = Cluster::start(1, move |builder| addresses.product(builder).hooks(own.clone())).await;
     let (member, shared) = (cluster.member(0), file(cluster.member(0), "cluster.crt"));
@@ -222,9 +222,9 @@ async fn a_closed_server_does_not_block_changes_of_other_servers() {
         hooks.0.notify_one();
         held
     };
-    let (refused, held) = tokio::join!(app.update_servers([(stuck.clone(), address_free())]), occupied);
-    let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("not the first change"), "{refused}");
+    let (rejected, held) = tokio::join!(app.update_servers([(stuck.clone(), address_free())]), occupied);
+    let rejected = rejected.unwrap_err().to_string();
+    assert!(rejected.contains("not the first change"), "{rejected}");
     let moved = address_free();
     app.update_servers([(other.clone(), moved)]).await.unwrap();
     assert_eq!(name(moved, &shared).await.unwrap(), json!("n1"), "the other server has not moved");
@@ -233,10 +233,10 @@ async fn a_closed_server_does_not_block_changes_of_other_servers() {
     let taken: [TcpListener; 2] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let taken: Vec<Address> =
         taken.iter().map(|held| held.local_addr().unwrap().to_string().parse().unwrap()).collect();
-    let refused = app.update_servers([(stuck.clone(), taken[0]), (other.clone(), taken[1])]).await.unwrap_err();
-    let refused = refused.to_string();
+    let rejected = app.update_servers([(stuck.clone(), taken[0]), (other.clone(), taken[1])]).await.unwrap_err();
+    let rejected = rejected.to_string();
     for named in [stuck.to_string(), other.to_string(), taken[0].to_string(), taken[1].to_string()] {
-        assert!(refused.contains(&named), "{refused}");
+        assert!(rejected.contains(&named), "{rejected}");
     }
     assert_eq!(name(moved, &shared).await.unwrap(), json!("n1"), "the server left its address");
     // The daemon has retried to open the server all the time.
@@ -269,7 +269,7 @@ async fn a_server_has_its_own_drain_timeout() {
     let begun = Instant::now();
     let ask = |method| client.query::<Value>(method, "/never", ());
     let moved = async {
-        // When the server answers a later request, it has the two earlier ones too.
+        // When the server responds to a later request, it has the two earlier ones too.
         name(before, &shared).await.unwrap();
         member.app().update_servers([("slow".parse().unwrap(), after)]).await.unwrap();
     };
@@ -284,7 +284,7 @@ async fn a_server_has_its_own_drain_timeout() {
 
 /// Until the bootstrap, additions to the Core API respond on the pre-init address if their server asks for that.
 #[tokio::test]
-async fn additions_to_the_core_api_can_answer_on_the_pre_init_address() {
+async fn additions_to_the_core_api_can_respond_on_the_pre_init_address() {
     let early = address_free();
     let dir = tempfile::tempdir().unwrap();
     let at = |prefix: &str| {
@@ -311,7 +311,7 @@ async fn additions_to_the_core_api_can_answer_on_the_pre_init_address() {
 }
 
 #[tokio::test]
-async fn a_conflicting_address_is_refused_and_changes_nothing() {
+async fn a_conflicting_address_is_rejected_and_changes_nothing() {
     let addresses = Addresses::new();
     let cluster = Cluster::start(1, move |builder| addresses.product(builder)).await;
     let (app, shared) = (cluster.member(0).app(), file(cluster.member(0), "cluster.crt"));
@@ -323,10 +323,10 @@ async fn a_conflicting_address_is_refused_and_changes_nothing() {
         ("shared", cluster.member(0).address(), 409),
         ("nobody", address_free(), 400),
     ] {
-        let refused = app.update_servers([(server.parse().unwrap(), address)]).await.unwrap_err();
-        let microcluster::AppError::Client(refused) = refused else { panic!("{refused}") };
-        assert_eq!(refused.code(), Some(code), "{refused}");
-        assert!(refused.to_string().contains(server), "{refused}");
+        let rejected = app.update_servers([(server.parse().unwrap(), address)]).await.unwrap_err();
+        let microcluster::AppError::Client(rejected) = rejected else { panic!("{rejected}") };
+        assert_eq!(rejected.code(), Some(code), "{rejected}");
+        assert!(rejected.to_string().contains(server), "{rejected}");
     }
     assert_eq!(name(addresses.shared, &shared).await.unwrap(), json!("n1"));
 }
@@ -385,10 +385,10 @@ async fn a_daemon_without_a_cluster_starts_without_a_server_that_cannot_open() {
     daemon.wait().await.unwrap();
 }
 
-/// Refuses the bootstrap, with another error if a server is already open by then.
-struct Refuses(Address);
+/// Rejects the bootstrap, with another error if a server is already open by then.
+struct RejectBootstrap(Address);
 
-impl Hooks for Refuses {
+impl Hooks for RejectBootstrap {
     async fn pre_init(&self, _state: &State, _bootstrap: bool, _config: &InitConfig) -> Result<()> {
         match std::net::TcpStream::connect(self.0.socket_addr()) {
             Ok(_) => Err(Error::internal("a server is open")),
@@ -398,14 +398,14 @@ impl Hooks for Refuses {
 }
 
 #[tokio::test]
-async fn no_server_is_opened_for_a_bootstrap_that_the_product_refuses() {
+async fn no_server_is_opened_for_a_bootstrap_that_the_product_rejects() {
     let addresses = Addresses::new();
     let dir = tempfile::tempdir().unwrap();
-    let builder = addresses.product(microcluster::Daemon::builder(dir.path())).hooks(Refuses(addresses.own));
+    let builder = addresses.product(microcluster::Daemon::builder(dir.path())).hooks(RejectBootstrap(addresses.own));
     let daemon = builder.start().await.unwrap();
-    let refused = App::new(dir.path()).bootstrap("n1".parse().unwrap(), address_free(), Default::default()).await;
-    let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("not here"), "{refused}");
+    let rejected = App::new(dir.path()).bootstrap("n1".parse().unwrap(), address_free(), Default::default()).await;
+    let rejected = rejected.unwrap_err().to_string();
+    assert!(rejected.contains("not here"), "{rejected}");
     assert!(!dir.path().join("certificates/own.crt").exists(), "a certificate was made");
     daemon.shutdown().await;
     daemon.wait().await.unwrap();
@@ -425,8 +425,8 @@ async fn before_bootstrap_only_pre_init_servers_are_open() {
     let taken = TcpListener::bind(addresses.shared.socket_addr()).unwrap();
     let app = App::new(dir.path());
     let bootstrap = async || app.bootstrap("n1".parse().unwrap(), address_free(), Default::default()).await;
-    let refused = bootstrap().await.unwrap_err();
-    assert!(refused.to_string().contains("shared"), "{refused}");
+    let rejected = bootstrap().await.unwrap_err();
+    assert!(rejected.to_string().contains("shared"), "{rejected}");
     assert!(matches!(name(addresses.own, &own).await, Err(ClientError::Unreachable { .. })));
     drop(taken);
     bootstrap().await.unwrap();

@@ -284,7 +284,7 @@ fn is_on_disk_of(file: &Path, folder: &Path) -> bool {
     present.zip(fs::metadata(folder).ok()).is_some_and(|(one, other)| one.dev() == other.dev())
 }
 
-/// Fails before the disk has too little room for the database.
+/// Fails before the disk has too little free space for the database.
 fn check_free(file: &Path, database: &Path) -> anyhow::Result<()> {
     let disk = rustix::fs::statvfs(database).context("cannot check free disk space")?;
     if disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN {
@@ -293,7 +293,7 @@ fn check_free(file: &Path, database: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Passes the pieces of a backup on, and returns their size.
+/// Passes the chunks of a backup on, and returns their size.
 async fn take(client: &Client, local: bool, write: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>) -> anyhow::Result<u64> {
     let mut backup = with_steps(client, client.backup(local)).await?;
     let mut meter = Meter::new();

@@ -25,7 +25,7 @@ use report::{Report, Stats};
 
 /// The table of the bench, dropped at the end, also after a signal.
 const TABLE: &str = "microctl_bench";
-/// The timeout for the last answers.
+/// The timeout for the last responses.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Rows that the reads choose from.
 const ROWS: i64 = 1_000;

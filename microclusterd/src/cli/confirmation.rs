@@ -16,12 +16,12 @@ pub(super) fn is_asking(yes: bool) -> bool {
 /// Fails unless the user agrees. Signals are handled meanwhile.
 pub(super) async fn confirm(what: &str) -> anyhow::Result<()> {
     prompt(&format!("{what} Continue? [y/N] "));
-    ensure!(blocking("confirmation", is_answered_yes).await??, "nothing was changed");
+    ensure!(blocking("confirmation", is_confirmed).await??, "nothing was changed");
     Ok(())
 }
 
 /// Reads the response to a question from standard input.
-pub(super) fn is_answered_yes() -> anyhow::Result<bool> {
+pub(super) fn is_confirmed() -> anyhow::Result<bool> {
     let mut response = String::new();
     activity::record(Activity::Question);
     io::stdin().read_line(&mut response).context("cannot read the answer")?;

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_other_forms_and_long_durations() {
+    fn rejects_other_forms_and_long_durations() {
         for text in ["", "h", "3", "10", "3 h", "-3h", "1.5", "1.h", ".5h", "1.2.3h", "1,5h", "3x", "3hh", "1h30", "ä"]
         {
             assert_eq!(parse_duration(text), Err(DurationError::Form), "{text}");

@@ -78,7 +78,7 @@ impl Arguments {
     }
 }
 
-/// Runs a command beside a new server, and returns its exit code.
+/// Runs a command next to a new server, and returns its exit code.
 async fn run_command(program: &OsString, arguments: &[OsString], has_controllers: bool) -> anyhow::Result<u8> {
     let (mut terminated, _interrupted) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let server = TestServer::builder().controllers(has_controllers).start().await?;

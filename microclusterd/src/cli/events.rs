@@ -25,7 +25,7 @@ impl Arguments {
         if watch && format == Format::Spreadsheet {
             return Err(Usage::new("--watch does not support `-f spreadsheet`; use `-f json` for a stream").into());
         }
-        // One more, so that the number to go on from is known.
+        // One more, so that the number to continue from is known.
         let events = client.newest_events(newest.max(1)).await?;
         let shown = &events[events.len().saturating_sub(newest)..];
         if !watch {

@@ -62,7 +62,7 @@ impl Arguments {
                 continue;
             }
             let other = client.target(member.name.clone()).timeout(MEMBER_TIMEOUT);
-            // Members that do not answer get no context.
+            // Members that do not respond get no context.
             servers.extend(cluster(&other, member.address, None).await.map(|cluster| (member.name, cluster)));
         }
         let (user, credential) = match &self.issuer {

@@ -112,7 +112,7 @@ async fn shut_down(client: &Client, timeout: Duration) -> anyhow::Result<()> {
     let deadline = Instant::now() + timeout;
     let process = Process::behind(client.server()).await;
     match client.timeout(timeout).shutdown().await {
-        // The daemon may end before its answer arrives.
+        // The daemon may end before its response arrives.
         Ok(()) | Err(Error::Interrupted { .. }) => {}
         Err(error) => return Err(error.into()),
     }

@@ -112,7 +112,7 @@ pub(super) fn tell(message: &str) {
     }
 }
 
-/// Writes a line beside the result, such as a warning, to standard error.
+/// Writes a line that is not part of the result, such as a warning, to standard error.
 pub(super) fn note(message: &str) {
     prompt(&format!("{message}\n"));
 }
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_formats_are_refused() {
+    fn unknown_formats_are_rejected() {
         assert!(Format::from_str("xml", true).is_err());
         assert_eq!(Format::from_str("yaml", true), Ok(Format::Yaml));
     }

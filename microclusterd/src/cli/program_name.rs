@@ -68,7 +68,7 @@ impl Application {
     }
 }
 
-/// The command with which a text goes on after the name of the program.
+/// The command with which a text continues after the name of the program.
 fn command_in(text: &str) -> &str {
     let mut words = text.split_whitespace();
     let mut word = words.next();

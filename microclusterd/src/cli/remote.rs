@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::certificates::read;
-use super::confirmation::is_answered_yes;
+use super::confirmation::is_confirmed;
 use super::exit_code::Usage;
 use super::output::{Listing, Output, tell};
 use super::secret_file;
@@ -42,7 +42,7 @@ const FILE: &str = "remote.json";
 /// The user that a bootstrap makes for the certificate in `init --owner`, and its group.
 const OWNER: &str = "owner";
 const ADMINS: &str = "admins";
-/// How often a client accepts an invitation if the answers are lost. The cluster gives the same answer each time.
+/// How often a client accepts an invitation if the responses are lost. The cluster gives the same response each time.
 const ATTEMPTS_MAX: usize = 3;
 /// A member shows its own certificate to clients that ask for this name, and otherwise that of the cluster.
 const MEMBER_SERVER_NAME: &str = "member.microcluster";
@@ -296,7 +296,7 @@ impl Remote {
         }
     }
 
-    /// Updates the members' addresses, and asks each member for its own certificate. A member that does not answer is
+    /// Updates the members' addresses, and asks each member for its own certificate. A member that does not respond is
     /// left out.
     async fn learn_members(&mut self) {
         if let Ok(client) = self.client()
@@ -508,7 +508,7 @@ fn confirm(address: &HostAddress, shown: Fingerprint) -> anyhow::Result<()> {
         return Err(Usage::new(question).into());
     }
     eprint!("The cluster at {address} presented the certificate\n  {shown}\nIs that your cluster? [y/N] ");
-    ensure!(is_answered_yes()?, "nothing was sent to the server at {address}");
+    ensure!(is_confirmed()?, "nothing was sent to the server at {address}");
     Ok(())
 }
 

@@ -93,7 +93,7 @@ impl Restore {
     }
 }
 
-/// The members of the present cluster with their addresses; none without an answer.
+/// The members of the present cluster with their addresses; none without a response.
 async fn members(client: &Client) -> Vec<(Name, Address)> {
     let members = client.cluster_members().await.unwrap_or_default();
     members.into_iter().map(|member| (member.name, member.address)).collect()

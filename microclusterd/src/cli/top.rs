@@ -84,7 +84,7 @@ fn terminal_rows() -> usize {
     terminal_size::terminal_size().map_or(usize::MAX, |(_, height)| height.0.into())
 }
 
-/// The lines that fit the terminal beside the last one. The first lines would scroll away otherwise.
+/// The lines that fit the terminal in addition to the last one. The first lines would scroll away otherwise.
 fn fitting(text: &str, rows: usize) -> String {
     let lines: Vec<_> = text.lines().collect();
     if lines.len() < rows {

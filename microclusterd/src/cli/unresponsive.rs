@@ -13,7 +13,7 @@ const QUIET_TIME: Duration = Duration::from_secs(5);
 /// How long a daemon that works takes for its status, even on a busy machine.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Runs a command, and tells its user if the daemon on this machine answers nothing meanwhile.
+/// Runs a command, and tells its user if the daemon on this machine is unresponsive meanwhile.
 pub(super) async fn noted<T>(context: &Context, command: impl Future<Output = T>) -> T {
     let mut command = pin!(command);
     tokio::select! {

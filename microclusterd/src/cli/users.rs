@@ -167,9 +167,9 @@ mod tests {
         let alice: Name = "alice".parse().unwrap();
         let users = [UserRecord::new(alice.clone(), Vec::new(), vec![credential(b"abc"), credential(b"b")])];
         assert_eq!(find(&users, &alice, "BA7").unwrap(), &credential(b"abc"));
-        let refused = |name: &Name, text: &str| find(&users, name, text).unwrap_err().to_string();
-        assert!(refused(&alice, "ff").contains("no credential"));
-        assert!(refused(&alice, "").contains("several"));
-        assert!(refused(&"bob".parse().unwrap(), "ba").contains("no user bob"));
+        let rejected = |name: &Name, text: &str| find(&users, name, text).unwrap_err().to_string();
+        assert!(rejected(&alice, "ff").contains("no credential"));
+        assert!(rejected(&alice, "").contains("several"));
+        assert!(rejected(&"bob".parse().unwrap(), "ba").contains("no user bob"));
     }
 }

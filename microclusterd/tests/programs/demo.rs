@@ -74,7 +74,7 @@ fn left_behind(directory: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn the_tour_goes_on_after_the_leader_was_killed() {
+fn the_tour_continues_after_the_leader_was_killed() {
     let mut demo = Demo::start("3");
     let output = demo.read_until("restarts and catches up");
     for text in ["microctl init c1", "microctl cluster list", "ONLINE", "hello, cluster", "kill -9", "UNREACHABLE"] {

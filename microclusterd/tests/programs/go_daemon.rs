@@ -27,7 +27,7 @@ fn rows(database: &Connection, sql: &str) -> Vec<Vec<Option<String>>> {
     statement.query_map([], row).unwrap().collect::<Result<_, _>>().unwrap()
 }
 
-/// Answers one request, and closes the connection.
+/// Responds to one request, and closes the connection.
 fn response(mut stream: UnixStream, database: &Connection, path: &str) {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     let (mut head, mut length) = (String::new(), 0);

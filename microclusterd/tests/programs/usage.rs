@@ -167,7 +167,7 @@ fn without_a_daemon_every_command_fails_and_says_what_to_do() {
 }
 
 #[test]
-fn commands_that_read_the_disk_refuse_an_empty_directory() {
+fn commands_that_read_the_disk_reject_an_empty_directory() {
     let dir = tempfile::tempdir().unwrap();
     for arguments in [&["cluster", "list", "--local"][..], &["cluster", "edit"]] {
         let output = microctl_at(dir.path(), arguments);
@@ -243,7 +243,7 @@ fn closing_standard_output_is_no_error() {
 
 /// As a daemon that may open no more files: the system accepts connections for it, and nobody responds.
 #[test]
-fn a_daemon_that_answers_nothing_is_reported() {
+fn a_daemon_that_responds_to_nothing_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let _socket = UnixListener::bind(dir.path().join("control.socket")).unwrap();
     let mut command = Command::new(MICROCTL);
@@ -316,7 +316,7 @@ fn a_flag_or_command_of_an_absent_feature_says_how_to_get_it() {
 
 #[test]
 #[cfg(feature = "apiserver")]
-fn envtest_runs_a_command_beside_a_server() {
+fn envtest_runs_a_command_next_to_a_server() {
     let output = run(MICROCTL, &["envtest", "--", "sh", "-c", r#"echo "$KUBECONFIG"; cat "$KUBECONFIG"; exit 7"#]);
     let text = stdout(&output);
     let (path, kubeconfig) = text.split_once('\n').unwrap();

@@ -4,15 +4,15 @@ use std::process::Stdio;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
-use cluster_tests::{Caller, Daemon, Payload, Protocol, Target, TestCluster, address_free, eventually, stranger};
+use cluster_tests::{Caller, Daemon, Payload, Protocol, Target, TestCluster, address_free, eventually, untrusted};
 use http::StatusCode;
 use microcluster::testing::core_routes;
 use microcluster_client::{Fingerprint, Identity, ServerTrust};
 use serde_json::{Value, json};
 
 /// A request, its body, and the expected status for six callers: the control socket, a member, an
-/// admitted joiner that is not confirmed, a stranger with a certificate, a client without one, and the
-/// control socket of an uninitialised daemon. A removed member gets the same as a stranger. So does
+/// admitted joiner that is not confirmed, an untrusted client with a certificate, a client without one, and the
+/// control socket of an uninitialised daemon. A removed member gets the same as an untrusted client. So does
 /// the joiner, except for the Raft transport and the member list, which it needs to receive the log.
 type Row = (&'static str, &'static str, [u16; 6]);
 
@@ -135,7 +135,7 @@ const PRE_INIT: &[(&str, u16)] = &[
 ];
 
 #[tokio::test]
-async fn each_route_answers_each_caller_as_listed() {
+async fn each_route_responds_to_each_caller_as_listed() {
     let mut cluster = TestCluster::start(3).await;
     let removed = cluster.members.pop().unwrap();
     let (leader, follower) = (&cluster.members[0], &cluster.members[1]);
@@ -145,14 +145,14 @@ async fn each_route_answers_each_caller_as_listed() {
     uninitialised.arguments(["--pre-init-listen", &early.to_string()]);
     uninitialised.start_again().await;
     let trust = ServerTrust::pinned_pem(&uninitialised.read("server.crt")).unwrap();
-    let early = Target::tls(early, Some(&stranger("c1")), &trust);
+    let early = Target::tls(early, Some(&untrusted("c1")), &trust);
     let member = Target::tls(leader.address(), Some(&follower.identity()), &leader.trust());
     let joiner = Target::tls(leader.address(), Some(&admitted(leader, "c5").await), &leader.trust());
     let callers = [
         ("socket", Target::new(leader, Caller::Socket)),
         ("member", member),
         ("joiner", joiner),
-        ("stranger", Target::new(leader, Caller::Stranger)),
+        ("stranger", Target::new(leader, Caller::Untrusted)),
         ("no certificate", Target::new(leader, Caller::Nobody)),
         ("the socket of a daemon without a cluster", Target::new(&uninitialised, Caller::Socket)),
         ("a removed member", was_member),
@@ -186,7 +186,7 @@ async fn each_route_answers_each_caller_as_listed() {
 
 /// Admits a joiner that never asks for its confirmation, and returns its certificate.
 async fn admitted(leader: &Daemon, name: &str) -> Identity {
-    let (identity, own) = (stranger(name), leader.members().await.unwrap().remove(0));
+    let (identity, own) = (untrusted(name), leader.members().await.unwrap().remove(0));
     let token = leader.token(&name.parse().unwrap()).await;
     let token: Value = serde_json::from_slice(&BASE64.decode(token.expose()).unwrap()).unwrap();
     let presented = json!({
@@ -289,7 +289,7 @@ async fn the_certificate_of_the_cluster_authorises_nothing() {
     assert!(message.contains("no member"), "{message}");
 }
 
-/// After its removal every remaining member refuses the certificate of the removed member.
+/// After its removal every remaining member rejects the certificate of the removed member.
 #[tokio::test]
 async fn a_removed_member_has_no_access() {
     let mut cluster = TestCluster::start(3).await;
@@ -317,10 +317,10 @@ async fn a_removed_member_has_no_access() {
 
 /// Every caller gets the same responses over HTTP/1.1 and HTTP/2.
 #[tokio::test]
-async fn both_versions_of_http_get_the_same_answers() {
+async fn both_versions_of_http_get_the_same_responses() {
     let cluster = TestCluster::start(1).await;
     let daemon = &cluster.members[0];
-    for caller in [Caller::Socket, Caller::Member, Caller::Stranger, Caller::Nobody] {
+    for caller in [Caller::Socket, Caller::Member, Caller::Untrusted, Caller::Nobody] {
         let target = Target::new(daemon, caller);
         let mut responses = Vec::new();
         for protocol in [Protocol::Http1, Protocol::Http2] {
@@ -385,10 +385,10 @@ async fn the_pre_init_address_makes_way_for_the_cluster_address() {
             assert_eq!(status["ready"], json!(false));
         };
         check_open().await;
-        // The cluster refuses this token only after the daemon has closed its pre-init address.
+        // The cluster rejects this token only after the daemon has closed its pre-init address.
         let token = taken.token(&format!("other{}", u8::from(everywhere)).parse().unwrap()).await;
-        let refused = daemon.join(&token).await.unwrap_err();
-        assert_eq!(refused.code(), Some(403), "{refused}");
+        let rejected = daemon.join(&token).await.unwrap_err();
+        assert_eq!(rejected.code(), Some(403), "{rejected}");
         check_open().await;
         daemon.bootstrap().await;
         let shown = daemon.shown_certificate().await.unwrap();

@@ -1,6 +1,6 @@
 //! The user columns of the access control matrix: every route for each group.
 
-use cluster_tests::{Payload, Target, TestCluster, stranger};
+use cluster_tests::{Payload, Target, TestCluster, untrusted};
 use microcluster_client::{Client, Invitation, Name, SqlPermissions, TablePattern, UserRequest};
 
 use super::access::ROUTES;
@@ -120,7 +120,7 @@ async fn every_route_for_every_user() {
     cluster.settled(&["c1", "c2"]).await;
     let (leader, follower) = (&cluster.members[0], &cluster.members[1]);
     let client = leader.client();
-    let admin = stranger("admin");
+    let admin = untrusted("admin");
     let invitation = client.add_user(&request(UserRequest::invitation, "admin", Some("admins"))).await.unwrap();
     let invitation: Invitation = invitation.expose().parse().unwrap();
     let accepting = Client::tls(leader.address(), Some(&admin), &leader.trust()).unwrap();

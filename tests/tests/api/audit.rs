@@ -40,8 +40,8 @@ async fn changes_downloads_of_secrets_and_rejections_have_a_line() {
     ] {
         assert_eq!(Target::new(&daemon, caller).send(request, Payload::none()).await.status, 200);
     }
-    let stranger = Target::new(&daemon, Caller::Stranger);
-    assert_eq!(stranger.send("GET /core/1.0/cluster", Payload::none()).await.status, 403);
+    let untrusted = Target::new(&daemon, Caller::Untrusted);
+    assert_eq!(untrusted.send("GET /core/1.0/cluster", Payload::none()).await.status, 403);
     let found = eventually("the refusal is written", async || {
         let lines = lines(&daemon);
         let is_there = lines.iter().any(|line| line["caller"] == "certificate");
@@ -82,7 +82,7 @@ async fn the_levels_of_the_log_change_while_the_daemon_runs() {
         if daemon.log().contains("control connection opened") { Ok(()) } else { Err("it has not") }
     })
     .await;
-    let refused = microctl(&daemon, &["log", "loud"]).await.failed();
-    assert!(refused.contains("\"loud\""), "{refused}");
+    let rejected = microctl(&daemon, &["log", "loud"]).await.failed();
+    assert!(rejected.contains("\"loud\""), "{rejected}");
     assert_eq!(microctl(&daemon, &["log"]).await.done(), "warn,microcluster=debug\n");
 }

@@ -11,7 +11,7 @@ use microcluster_client::{
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn an_invalid_key_pair_is_refused_and_changes_nothing() {
+async fn an_invalid_key_pair_is_rejected_and_changes_nothing() {
     let cluster = TestCluster::start(2).await;
     let target = Target::new(&cluster.members[1], Caller::Socket);
     let put = async |name: &str, body: &Value| {
@@ -75,13 +75,13 @@ async fn the_certificate_of_a_daemon_can_be_set_before_it_joins() {
     let server: Name = "server".parse().unwrap();
     joiner.client().set_certificate(&server, &self_signed("other.example")).await.unwrap();
     let token = first.members[0].token(joiner.name()).await;
-    let refused = joiner.join(&token).await.unwrap_err();
-    assert_eq!(refused.code(), Some(400), "{refused}");
-    assert!(refused.to_string().contains("other.example"), "{refused}");
+    let rejected = joiner.join(&token).await.unwrap_err();
+    assert_eq!(rejected.code(), Some(400), "{rejected}");
+    assert!(rejected.to_string().contains("other.example"), "{rejected}");
     let pair = self_signed("c2");
     joiner.client().set_certificate(&server, &pair).await.unwrap();
-    let refused = joiner.client().set_certificate(&"cluster".parse().unwrap(), &pair).await.unwrap_err();
-    assert_eq!(refused.code(), Some(503), "{refused}");
+    let rejected = joiner.client().set_certificate(&"cluster".parse().unwrap(), &pair).await.unwrap_err();
+    assert_eq!(rejected.code(), Some(503), "{rejected}");
     joiner.join(&token).await.unwrap();
     assert_eq!(joiner.read("server.crt"), pair.cert);
     let listed = first.members[0].client().cluster_member(joiner.name()).await.unwrap();
@@ -102,18 +102,18 @@ async fn a_daemon_with_an_expired_certificate_cannot_become_a_member() {
         std::fs::write(joiner.dir().join("server.key"), pair.key.expose()).unwrap();
         joiner.start_again().await;
         let bootstrap = ControlRequest::bootstrap(joiner.name().clone(), joiner.address());
-        for refused in [joiner.client().control(&bootstrap).await, joiner.join(&token).await] {
-            let refused = refused.unwrap_err();
-            assert_eq!(refused.code(), Some(400), "{refused}");
-            assert!(refused.to_string().contains(named) && refused.to_string().contains("server.crt"), "{refused}");
+        for rejected in [joiner.client().control(&bootstrap).await, joiner.join(&token).await] {
+            let rejected = rejected.unwrap_err();
+            assert_eq!(rejected.code(), Some(400), "{rejected}");
+            assert!(rejected.to_string().contains(named) && rejected.to_string().contains("server.crt"), "{rejected}");
         }
-        // The cluster also refuses a joiner that does not check its own certificate.
+        // The cluster also rejects a joiner that does not check its own certificate.
         let content: Value = serde_json::from_slice(&STANDARD.decode(token.expose()).unwrap()).unwrap();
         let request = json!({
             "name": "c2", "address": joiner.address(), "certificate": pair.cert, "schema_internal_version": 1,
             "schema_external_version": 0, "extensions": [], "secret": content["secret"],
         });
-        let target = Target::new(&first.members[0], Caller::Stranger);
+        let target = Target::new(&first.members[0], Caller::Untrusted);
         let message = target.send("POST /core/internal/cluster", Payload::json(&request)).await.error(400);
         assert!(message.contains(named), "{message}");
         joiner.stop().await;
@@ -186,7 +186,7 @@ async fn the_expiry_of_a_local_certificate_is_reported() {
     .await;
 }
 
-/// The daemon uses a certificate from its operator or refuses to start. It never replaces the files.
+/// The daemon uses a certificate from its operator or rejects to start. It never replaces the files.
 #[tokio::test]
 async fn a_daemon_does_not_start_with_an_invalid_certificate() {
     let (pair, other) = (self_signed("c1"), self_signed("c1"));
@@ -219,7 +219,7 @@ async fn a_daemon_does_not_start_with_an_invalid_certificate() {
     }
 }
 
-/// Beside an authority a certificate needs one name that clients can ask for. A wildcard or an address counts too.
+/// With a CA, a certificate needs one name that clients can ask for. A wildcard or an address counts too.
 #[tokio::test]
 async fn a_signed_certificate_may_have_a_wildcard_or_an_ip_address() {
     let cluster = TestCluster::start(1).await;

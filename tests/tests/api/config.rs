@@ -49,9 +49,9 @@ async fn the_configuration_is_changed_and_survives_a_restart() {
     }
     let change = DaemonConfigUpdate { failure_domain: Some(3), ..DaemonConfigUpdate::default() };
     cluster.members[1].client().change_daemon_config(&change).await.unwrap();
-    let told = "SELECT failure_domain FROM core_cluster_members ORDER BY name";
+    let reported = "SELECT failure_domain FROM core_cluster_members ORDER BY name";
     eventually("the member table has the new failure domain", async || {
-        let rows = cluster.members[0].sql(told).await;
+        let rows = cluster.members[0].sql(reported).await;
         (rows == [[json!(0)], [json!(3)]]).then_some(()).ok_or_else(|| format!("{rows:?}"))
     })
     .await;
@@ -81,9 +81,9 @@ async fn concurrent_changes_are_applied_one_by_one() {
     assert!(stored.contains(&format!("failure-domain: {}", config.failure_domain)), "{stored}");
 }
 
-/// The reference daemon has no additional servers, so a change of their addresses is refused.
+/// The reference daemon has no additional servers, so a change of their addresses is rejected.
 #[tokio::test]
-async fn a_change_of_an_unknown_server_is_refused() {
+async fn a_change_of_an_unknown_server_is_rejected() {
     let cluster = TestCluster::start(1).await;
     let daemon = &cluster.members[0];
     let target = Target::new(daemon, Caller::Socket);

@@ -23,7 +23,7 @@ const TABLE: &str = "CREATE TABLE kv (k TEXT PRIMARY KEY, v TEXT, n INTEGER, r R
     INSERT INTO kv VALUES ('a', 'x', 1, 2.5, x'00ff41'), ('f', 'x', NULL, NULL, NULL), ('m1', NULL, NULL, NULL, NULL)";
 
 #[tokio::test]
-async fn recorded_requests_get_the_recorded_or_listed_answers() {
+async fn recorded_requests_get_the_recorded_or_listed_responses() {
     let exchanges = recorded("recorded-exchanges.jsonl");
     assert_eq!(exchanges.len(), 186);
     let world = World { fresh: Daemon::start("fresh").await, cluster: TestCluster::start(3).await };
@@ -33,7 +33,7 @@ async fn recorded_requests_get_the_recorded_or_listed_answers() {
 }
 
 #[tokio::test]
-async fn requests_of_the_newest_clients_get_the_recorded_or_listed_answers() {
+async fn requests_of_the_newest_clients_get_the_recorded_or_listed_responses() {
     let exchanges = recorded("recorded-clients.jsonl");
     assert_eq!(exchanges.len(), 50);
     let world = World { fresh: Daemon::start("fresh").await, cluster: TestCluster::start(3).await };
@@ -42,7 +42,7 @@ async fn requests_of_the_newest_clients_get_the_recorded_or_listed_answers() {
 
 /// A Go daemon cannot become a member. The error must say so, and must not suggest another version of the Go daemon.
 #[tokio::test]
-async fn a_joining_go_daemon_is_refused_as_another_program() {
+async fn a_joining_go_daemon_is_rejected_as_another_program() {
     let cluster = TestCluster::start(1).await;
     let joins = |exchange: &&Exchange| exchange.is("member-to-member: POST /core/internal/cluster#200");
     let recorded = recorded("recorded-exchanges.jsonl");

@@ -57,7 +57,7 @@ async fn an_invalid_request_gets_a_400_that_names_the_mistake() {
 }
 
 #[tokio::test]
-async fn a_member_refuses_another_bootstrap_or_join() {
+async fn a_member_rejects_another_bootstrap_or_join() {
     let cluster = TestCluster::start(2).await;
     for daemon in &cluster.members {
         let (name, address) = (daemon.name().as_str(), daemon.address().to_string());
@@ -79,7 +79,7 @@ async fn a_member_refuses_another_bootstrap_or_join() {
 
 /// Of two concurrent bootstraps one succeeds, the other gets an error.
 #[tokio::test]
-async fn one_of_two_concurrent_bootstraps_is_refused() {
+async fn one_of_two_concurrent_bootstraps_is_rejected() {
     let daemon = Daemon::start("c1").await;
     let target = Target::new(&daemon, Caller::Socket);
     let body = json!({"bootstrap": true, "name": "c1", "address": daemon.address().to_string()});
@@ -145,7 +145,7 @@ async fn requests_that_need_a_member_fail_before_the_bootstrap() {
 
 /// Requests that name a member which does not exist.
 #[tokio::test]
-async fn an_unknown_member_is_answered_with_404() {
+async fn an_unknown_member_gets_404() {
     let cluster = TestCluster::start(1).await;
     let daemon = &cluster.members[0];
     let target = Target::new(daemon, Caller::Socket);

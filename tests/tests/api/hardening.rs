@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cluster_tests::{
-    Authority, Caller, DEADLINE, Daemon, Payload, Target, TestCluster, eventually, self_signed, stranger,
+    Authority, Caller, DEADLINE, Daemon, Payload, Target, TestCluster, eventually, self_signed, untrusted,
 };
 use microcluster_client::{Identity, KeyPair, Secret, client_config};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -19,10 +19,10 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 /// How many connections a cluster address accepts from clients that are no members, with a small memory budget.
-const STRANGERS_MAX: usize = 512;
+const UNAUTHENTICATED_MAX: usize = 512;
 const REQUEST: &[u8] = b"GET /core/1.0 HTTP/1.1\r\nhost: x\r\n\r\n";
 
-/// Opens an HTTP/2 connection without sending a request; `None` if the daemon refuses it.
+/// Opens an HTTP/2 connection without sending a request; `None` if the daemon rejects it.
 async fn held_open(daemon: &Daemon, identity: &Identity) -> Option<TlsStream<TcpStream>> {
     let mut config = client_config(Some(identity), &daemon.trust()).unwrap();
     config.alpn_protocols = vec![b"h2".to_vec()];
@@ -38,7 +38,7 @@ async fn held_open(daemon: &Daemon, identity: &Identity) -> Option<TlsStream<Tcp
     read.is_ok_and(|_| begin[3] == 4).then_some(stream)
 }
 
-/// Opens a connection and sends a request; `None` if the daemon does not answer it.
+/// Opens a connection and sends a request; `None` if the daemon does not respond to it.
 async fn served(daemon: &Daemon, identity: Option<&Identity>) -> Option<TlsStream<TcpStream>> {
     let config = client_config(identity, &daemon.trust()).unwrap();
     let tcp = TcpStream::connect(daemon.address().socket_addr()).await.unwrap();
@@ -53,25 +53,25 @@ async fn served(daemon: &Daemon, identity: Option<&Identity>) -> Option<TlsStrea
 }
 
 #[tokio::test]
-async fn strangers_cannot_starve_members() {
+async fn untrusted_clients_cannot_starve_members() {
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
     let mut small = Daemon::new("c1");
     small.arguments(["--memory-budget", "128MiB"]);
     let cluster = TestCluster::of(vec![small, Daemon::new("c2")]).await;
     let (daemon, other) = (&cluster.members[0], &cluster.members[1]);
-    let identity = stranger("c1");
+    let identity = untrusted("c1");
     let mut held = Vec::new();
-    // Use up all connection slots for strangers, then leave many handshakes unfinished.
-    for _ in 0..STRANGERS_MAX + 8 {
+    // Use up all connection slots for unauthenticated clients, then leave many handshakes unfinished.
+    for _ in 0..UNAUTHENTICATED_MAX + 8 {
         held.extend(held_open(daemon, &identity).await);
     }
-    assert_eq!(held.len(), STRANGERS_MAX + 8, "a new connection replaces the oldest idle one");
+    assert_eq!(held.len(), UNAUTHENTICATED_MAX + 8, "a new connection replaces the oldest idle one");
     let closed = tokio::time::timeout(DEADLINE, held[0].read_to_end(&mut Vec::new())).await.map(drop);
     closed.expect("the oldest connection is closed");
     assert!(served(daemon, None).await.is_some());
     let mut stalled = Vec::new();
-    for _ in 0..STRANGERS_MAX + 50 {
+    for _ in 0..UNAUTHENTICATED_MAX + 50 {
         stalled.push(TcpStream::connect(daemon.address().socket_addr()).await.unwrap());
     }
     for _ in 0..20 {
@@ -90,7 +90,7 @@ async fn strangers_cannot_starve_members() {
 
 /// The response has a request id. The log has that id in each line about the request, and names the caller.
 #[tokio::test]
-async fn answers_and_log_lines_have_the_same_request_id() {
+async fn responses_and_log_lines_have_the_same_request_id() {
     let mut daemon = Daemon::new("c1");
     daemon.arguments(["--debug"]);
     daemon.start_again().await;
@@ -248,7 +248,7 @@ async fn logs_and_errors_contain_no_secret() {
     assert!(first.log().contains("TRACE"), "the log lacks the highest level");
 }
 
-/// Secret texts, in the pieces in which a log could contain them.
+/// Secret texts, in the chunks in which a log could contain them.
 #[derive(Default)]
 struct Secrets(BTreeSet<String>);
 

@@ -40,9 +40,9 @@ async fn unknown_paths_and_methods_get_404_and_405() {
     }
 }
 
-/// A body over the limit is refused whether or not the client announces its length.
+/// A body over the limit is rejected whether or not the client announces its length.
 #[tokio::test]
-async fn a_body_that_is_too_large_is_refused() {
+async fn a_body_that_is_too_large_is_rejected() {
     let cluster = TestCluster::start(1).await;
     let daemon = &cluster.members[0];
     let huge = vec![b' '; 40 << 20];

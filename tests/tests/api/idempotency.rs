@@ -23,7 +23,7 @@ async fn done(daemon: &Daemon, key: &str, query: &str) -> Vec<Vec<Value>> {
 }
 
 #[tokio::test]
-async fn a_repetition_gets_the_first_answer_from_any_member_and_leader() {
+async fn a_repetition_gets_the_first_response_from_any_member_and_leader() {
     let mut cluster = TestCluster::start(3).await;
     cluster.any().sql("CREATE TABLE t (id INTEGER PRIMARY KEY, a)").await;
     let [one, two, three] = [0, 1, 2].map(|index| done(&cluster.members[index], "shop:1", INSERT));
@@ -82,7 +82,7 @@ async fn keys_belong_to_their_user_and_can_be_uuids() {
 }
 
 #[tokio::test]
-async fn wrong_keys_are_refused_and_change_nothing() {
+async fn wrong_keys_are_rejected_and_change_nothing() {
     let cluster = TestCluster::start(1).await;
     let daemon = cluster.any();
     daemon.sql("CREATE TABLE t (id INTEGER PRIMARY KEY, a)").await;

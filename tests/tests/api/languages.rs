@@ -91,7 +91,7 @@ async fn writes_once_and_follows(command: &[&str], certificate_variable: &str) {
         .unwrap();
     let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
     let checks = async {
-        lose_the_answer(lossy, daemon).await;
+        lose_the_response(lossy, daemon).await;
         assert_eq!(lines.next_line().await.unwrap().as_deref(), Some("order 1"));
         assert_eq!(daemon.sql("SELECT item FROM orders").await, [[json!("tea")]]);
         while lines.next_line().await.unwrap().expect("the program follows the events") != "member-joined" {}
@@ -100,7 +100,7 @@ async fn writes_once_and_follows(command: &[&str], certificate_variable: &str) {
 }
 
 /// Passes one connection on to the daemon, and cuts it when the daemon sends something after the order is written.
-async fn lose_the_answer(listener: TcpListener, daemon: &Daemon) {
+async fn lose_the_response(listener: TcpListener, daemon: &Daemon) {
     let (mut from_program, mut to_program) = listener.accept().await.unwrap().0.into_split();
     let (mut from_daemon, mut to_daemon) =
         TcpStream::connect(daemon.address().socket_addr()).await.unwrap().into_split();

@@ -56,7 +56,7 @@ fn requests() -> Vec<(&'static str, &'static str, Value)> {
 
 /// The description must list each status, and each request and response must have the described form.
 #[tokio::test]
-async fn answers_match_the_description() {
+async fn responses_match_the_description() {
     let cluster = TestCluster::start(2).await;
     let target = Target::new(&cluster.members[0], Caller::Socket);
     let document = target.send(PATH, Payload::none()).await.json();
@@ -119,7 +119,7 @@ async fn every_caller_gets_the_same_description() {
     let fresh = Daemon::start("fresh").await;
     let expected = Target::new(&fresh, Caller::Socket).send(PATH, Payload::none()).await.json();
     assert_eq!(expected["openapi"], "3.1.0");
-    for caller in [Caller::Socket, Caller::Member, Caller::Stranger, Caller::Nobody] {
+    for caller in [Caller::Socket, Caller::Member, Caller::Untrusted, Caller::Nobody] {
         for protocol in [Protocol::Http1, Protocol::Http2] {
             let target = Target::new(&cluster.members[0], caller).protocol(protocol);
             let reply = target.send(PATH, Payload::none()).await;
@@ -131,7 +131,7 @@ async fn every_caller_gets_the_same_description() {
 
 /// Shows that the check of a schema can fail.
 #[tokio::test]
-async fn answers_of_another_form_are_found() {
+async fn responses_of_another_form_are_found() {
     let daemon = Daemon::start("c1").await;
     let document = Target::new(&daemon, Caller::Socket).send(PATH, Payload::none()).await.json();
     let status = &operation(&document, "get", "/core/1.0")["responses"]["200"]["content"]["application/json"]["schema"];

@@ -120,7 +120,7 @@ async fn after_a_failed_join_a_daemon_can_join_or_bootstrap() {
 
 /// Sends no body, and bodies that are no JSON object, to every operation that takes a body.
 #[tokio::test]
-async fn every_operation_refuses_a_body_that_is_no_object() {
+async fn every_operation_rejects_a_body_that_is_no_object() {
     let cluster = TestCluster::start(1).await;
     let fresh = Daemon::start("fresh").await;
     let document = Target::new(&fresh, Caller::Socket).send("GET /core/1.0/openapi.json", Payload::none()).await.json();

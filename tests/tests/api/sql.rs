@@ -133,8 +133,8 @@ async fn statements_have_parameters_of_their_own() {
     let insert = |id: i64| json!({"query": "INSERT INTO t VALUES (?1, ?2) RETURNING id", "parameters": [id, 7]});
     let select = json!({"query": "SELECT count(*) FROM t"});
     let results = run(&target, json!({"statements": [insert(3), insert(4), select]})).await;
-    let told: Vec<_> = results.iter().map(|result| (&result["rows"][0][0], &result["rows_affected"])).collect();
-    assert_eq!(told, [(&json!(3), &json!(1)), (&json!(4), &json!(1)), (&json!(4), &json!(0))]);
+    let reported: Vec<_> = results.iter().map(|result| (&result["rows"][0][0], &result["rows_affected"])).collect();
+    assert_eq!(reported, [(&json!(3), &json!(1)), (&json!(4), &json!(1)), (&json!(4), &json!(0))]);
     let message = send(&target, json!({"statements": [insert(5), insert(4)]})).await.error(409);
     assert!(message.starts_with("statement 2: "), "{message}");
     assert_eq!(run(&target, json!({"query": "SELECT max(id) FROM t"})).await[0]["rows"], json!([[4]]));
@@ -164,9 +164,9 @@ async fn a_large_dump_is_streamed() {
     assert_eq!(length[0]["rows"], json!([[400, 10005]]));
 }
 
-/// A result that is too large gets an error, and the daemon answers the next request.
+/// A result that is too large gets an error, and the daemon responds to the next request.
 #[tokio::test]
-async fn results_over_the_limit_are_refused() {
+async fn results_over_the_limit_are_rejected() {
     let cluster = TestCluster::start(2).await;
     for daemon in &cluster.members {
         let target = Target::new(daemon, Caller::Socket);

@@ -43,12 +43,12 @@ async fn load(daemon: &Daemon, input: &[u8]) -> Finished {
 }
 
 #[tokio::test]
-async fn a_load_in_pieces_can_continue_after_an_error() {
+async fn a_load_in_chunks_can_continue_after_an_error() {
     let cluster = TestCluster::start(2).await;
     let daemon = &cluster.members[cluster.follower().await];
     let rows = 10_000;
     let good = dump(rows);
-    // The error is somewhere in the second piece.
+    // The error is somewhere in the second chunk.
     let wrong = good.replace("INSERT INTO album VALUES(8000,", "INSERT INTO album VALUE(8000,");
     let said = microctl_with(daemon, &["sql", "-", "--pieces"], &wrong).await.failed();
     assert!(said.starts_with("line") && said.contains("VALUE"), "{said}");
@@ -138,8 +138,8 @@ async fn a_file_of_16_mib_is_loaded_in_one_transaction() {
     daemon.sql("CREATE TABLE t (a UNIQUE)").await;
     let row = |number: usize| format!("INSERT INTO t VALUES ('{number}{}');\n", "\"\n".repeat((1 << 19) - 200));
     let text: String = (0..ROWS).map(row).collect();
-    let refused = load(daemon, format!("{text}INSERT INTO t SELECT a FROM t;").as_bytes()).await.failed();
-    assert!(refused.contains("statement 17") && refused.contains("UNIQUE"), "{refused}");
+    let rejected = load(daemon, format!("{text}INSERT INTO t SELECT a FROM t;").as_bytes()).await.failed();
+    assert!(rejected.contains("statement 17") && rejected.contains("UNIQUE"), "{rejected}");
     assert_eq!(count(daemon, "t").await, json!(0));
     load(daemon, text.as_bytes()).await.done();
     assert_eq!(count(daemon, "t").await, json!(ROWS));
@@ -164,7 +164,7 @@ async fn a_csv_file_goes_in_and_out() {
     let said = microctl_with(daemon, &import, "id,name\n5,new\n4,again\n").await.failed();
     assert!(said.contains("line 3: UNIQUE") && said.contains("nothing"), "{said}");
     assert_eq!(count(daemon, "people").await, json!(4));
-    // A long file is loaded in pieces, and an error names its line.
+    // A long file is loaded in chunks, and an error names its line.
     let rows: String = (10..4_000).map(|id| format!("{id},{}\n", "x".repeat(500))).collect();
     let wrong = format!("id,name\n{}", rows.replace("\n3900,", "\n3899,"));
     let chunks = ["sql", "--import", "-", "people", "--pieces"];

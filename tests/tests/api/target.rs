@@ -40,7 +40,7 @@ async fn a_request_is_forwarded_to_the_named_member() {
     let own = socket.send("GET /core/1.0?target=c2", Payload::none()).await.metadata();
     assert_eq!(own["name"], json!("c1"));
     // A caller without access here must not reach another member through this one.
-    for caller in [Caller::Stranger, Caller::Nobody] {
+    for caller in [Caller::Untrusted, Caller::Nobody] {
         let target = Target::new(first, caller);
         assert_eq!(target.send("GET /core/1.0/daemon/status?target=c2", Payload::none()).await.status, 403);
     }

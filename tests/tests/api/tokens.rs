@@ -67,7 +67,7 @@ async fn a_token_can_be_issued_listed_and_revoked() {
 
 /// Each kind of invalid token gets its own status, and an error that names the problem.
 #[tokio::test]
-async fn each_invalid_token_is_refused_with_the_reason() {
+async fn each_invalid_token_is_rejected_with_the_reason() {
     let cluster = TestCluster::start(1).await;
     let first = &cluster.members[0];
     let name = |text: &str| text.parse().unwrap();
@@ -120,7 +120,7 @@ async fn each_invalid_token_is_refused_with_the_reason() {
     first.client().revoke_token(&name("new")).await.unwrap();
     refused(&joiner, &good, 404, "revoked").await;
 
-    // The refused joins have left nothing, and a valid token works.
+    // The rejected joins have left nothing, and a valid token works.
     assert_eq!(first.member_names().await.unwrap(), ["c1"]);
     let again = first.token(&name("new")).await;
     joiner.join(&again).await.unwrap();

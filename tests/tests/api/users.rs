@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_tests::{DEADLINE, Daemon, Finished, Payload, Target, TestCluster, microctl, microctl_command, stranger};
+use cluster_tests::{DEADLINE, Daemon, Finished, Payload, Target, TestCluster, microctl, microctl_command, untrusted};
 use microcluster_client::{Client, CredentialKind, Invitation, Name, Secret, ServerTrust, UserRequest, client_config};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -32,14 +32,14 @@ async fn an_invitation_is_accepted_by_one_certificate() {
     assert_eq!((invitation.user.as_str(), &invitation.addresses[..]), ("alice", &[daemon.address()][..]));
     let trust = ServerTrust::Pinned(invitation.fingerprint);
     let client = |identity| Client::any_as(&invitation.addresses, identity, &trust).unwrap();
-    let (alice, mallory) = (stranger("alice"), stranger("alice"));
-    let refused = client(&mallory).accept_invitation(&"0".repeat(64).into()).await.unwrap_err();
-    assert_eq!(refused.code(), Some(403), "{refused}");
+    let (alice, mallory) = (untrusted("alice"), untrusted("alice"));
+    let rejected = client(&mallory).accept_invitation(&"0".repeat(64).into()).await.unwrap_err();
+    assert_eq!(rejected.code(), Some(403), "{rejected}");
     let accepted = client(&alice).accept_invitation(&invitation.secret).await.unwrap();
     let again = client(&alice).accept_invitation(&invitation.secret).await.unwrap();
     assert_eq!(accepted, again, "the first answer may have been lost");
     let used = client(&mallory).accept_invitation(&invitation.secret).await.unwrap_err();
-    assert_eq!(used.to_string(), refused.to_string(), "the text does not tell whether the invitation existed");
+    assert_eq!(used.to_string(), rejected.to_string(), "the text does not tell whether the invitation existed");
     let member = client(&daemon.identity()).accept_invitation(&invitation.secret).await.unwrap_err();
     assert_eq!(member.code(), Some(409), "{member}");
     let anonymous = Client::any(&invitation.addresses, &trust).unwrap();
@@ -157,14 +157,14 @@ async fn microctl_controls_a_remote_cluster() {
         "{listed}"
     );
     assert_eq!(remote(&["--remote", "prod", "cluster", "list", "-f", "csv"]).await.done().lines().count(), 3);
-    // The first address does not answer any more.
+    // The first address does not respond any more.
     cluster.members[0].kill();
     remote(&["--remote", "prod", "sql", "CREATE TABLE t (x)"]).await.done();
     remote(&["--remote", "prod", "tokens", "add", "c4"]).await.done();
     let token = remote(&["--remote", "prod", "users", "token", "ci", "-e", "1h"]).await.done();
     assert!(token.starts_with("mcu_"), "{token}");
-    let refused = remote(&["--remote", "prod", "shutdown"]).await;
-    assert!(refused.code == Some(2) && refused.stderr.contains("does not work with --remote"), "{refused:?}");
+    let rejected = remote(&["--remote", "prod", "shutdown"]).await;
+    assert!(rejected.code == Some(2) && rejected.stderr.contains("does not work with --remote"), "{rejected:?}");
     // The user may remove itself, and gets a response.
     remote(&["--remote", "prod", "users", "remove", "alice"]).await.done();
     let message = remote(&["--remote", "prod", "cluster", "list"]).await.failed();
@@ -190,8 +190,8 @@ async fn a_remote_cluster_can_renew_its_certificate() {
     // The remote misses these.
     tokio::join!(renew(0), renew(1));
     microctl(&cluster.members[1], &["certificates", "renew", "cluster"]).await.done();
-    let refused = remote(&["--remote", "prod", "cluster", "list"]).await.failed();
-    assert!(refused.contains("microctl remote renew"), "{refused}");
+    let rejected = remote(&["--remote", "prod", "cluster", "list"]).await.failed();
+    assert!(rejected.contains("microctl remote renew"), "{rejected}");
     remote(&["remote", "renew", "prod"]).await.done();
     let responded = remote(&["--remote", "prod", "cluster", "list"]).await.failed();
     assert!(responded.contains("alice"), "the cluster knows her: {responded}");
@@ -200,7 +200,7 @@ async fn a_remote_cluster_can_renew_its_certificate() {
 #[tokio::test]
 async fn the_owner_of_a_new_cluster_is_its_first_admin() {
     let (daemon, home) = (Daemon::start("c1").await, tempfile::tempdir().unwrap());
-    let owner = stranger("owner");
+    let owner = untrusted("owner");
     let [certificate, key] = ["owner.pem", "owner.key"].map(|file| home.path().join(file).display().to_string());
     std::fs::write(&certificate, &owner.cert_pem).unwrap();
     std::fs::write(&key, owner.key_pem.expose()).unwrap();

@@ -73,8 +73,8 @@ async fn a_backup_is_restored_here_and_in_a_new_cluster() {
     let new = Daemon::start("n1").await;
     let address = new.address().to_string();
     let init = ["init", "n1", &address, "--bootstrap", "--restore", file, "--keep", "users,members"];
-    let refused = microctl(&new, &init).await.failed();
-    assert!(refused.contains("the source cluster of this backup is still running"), "{refused}");
+    let rejected = microctl(&new, &init).await.failed();
+    assert!(rejected.contains("the source cluster of this backup is still running"), "{rejected}");
     new.is_uninitialised().await.unwrap();
     let joins = microctl(&new, &[&init[..], &["--beside"]].concat()).await.done();
     let joins: Vec<&str> = joins.lines().collect();
@@ -212,9 +212,9 @@ async fn the_status_tells_of_backups_that_fail() {
     daemon.bootstrap().await;
     eventually("the status says why", async || {
         let status = microctl(&daemon, &["status", "--check"]).await;
-        let is_told =
+        let is_reported =
             status.code == Some(1) && status.stdout.contains("Backups on c1 are failing: cannot use the directory");
-        if is_told { Ok(()) } else { Err(format!("{status:?}")) }
+        if is_reported { Ok(()) } else { Err(format!("{status:?}")) }
     })
     .await;
     assert!(daemon.client().metrics().await.unwrap().contains("microcluster_backup_failed 1"));

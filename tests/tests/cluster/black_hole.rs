@@ -9,7 +9,7 @@ use microcluster_client::{
 };
 use serde_json::json;
 
-/// How much longer an operation may take beside an unreachable member, with a reserve for a busy
+/// How much longer an operation may take with an unreachable member, with a reserve for a busy
 /// machine. An operation that waited for that member would take a second more.
 const DELAY_MAX: Duration = Duration::from_millis(900);
 
@@ -181,9 +181,9 @@ async fn no_operation_waits_for_an_unreachable_member() {
         setup.pass(&mut after, true).await;
         let silent = setup.cluster.members[setup.unreachable].name().clone();
         let client = setup.client(setup.other);
-        let refused = client.remove_cluster_member(&silent, false);
-        let refused = after.note("removal of the unreachable member", refused).await.unwrap_err();
-        assert!(refused.to_string().contains("does not respond"), "{refused}");
+        let rejected = client.remove_cluster_member(&silent, false);
+        let rejected = after.note("removal of the unreachable member", rejected).await.unwrap_err();
+        assert!(rejected.to_string().contains("does not respond"), "{rejected}");
         let found = client.verify_database().await.unwrap();
         let is_unknown = found.members.iter().any(|m| m.name == silent.as_str() && m.verdict == Verdict::Unknown);
         assert!(is_unknown, "{found:?}");
@@ -194,8 +194,8 @@ async fn no_operation_waits_for_an_unreachable_member() {
         let hook = Hook::PostRemove(RemovalHook { force: false });
         let target = setup.cluster.members[setup.other].name();
         before.note("hook on another member", client.run_hook(&hook, Some(target))).await.unwrap();
-        let refused = after.note("hook on another member", client.run_hook(&hook, Some(&silent))).await.unwrap_err();
-        assert_eq!(refused.code(), Some(504), "{refused}");
+        let rejected = after.note("hook on another member", client.run_hook(&hook, Some(&silent))).await.unwrap_err();
+        assert_eq!(rejected.code(), Some(504), "{rejected}");
         after
             .note("forced removal of the unreachable member", client.remove_cluster_member(&silent, true))
             .await
@@ -210,7 +210,7 @@ async fn no_operation_waits_for_an_unreachable_member() {
 
 /// As far as the leader knows, the unreachable voter has the whole log. The leader must not choose it as successor.
 #[tokio::test]
-async fn a_leader_stops_quickly_beside_an_unreachable_voter() {
+async fn a_leader_stops_quickly_despite_an_unreachable_voter() {
     let Some(mut setup) = Setup::new().await else { return };
     let mut before = Times::default();
     stop_the_leader(&mut setup, &mut before).await;
@@ -243,7 +243,7 @@ async fn stop_the_leader(setup: &mut Setup, times: &mut Times) {
 
 /// A leader hands over before it is removed.
 #[tokio::test]
-async fn a_leader_is_removed_quickly_beside_an_unreachable_voter() {
+async fn a_leader_is_removed_quickly_despite_an_unreachable_voter() {
     let Some(mut setup) = Setup::new().await else { return };
     let mut before = Times::default();
     remove_the_leader(&setup, &mut before).await;
@@ -269,7 +269,7 @@ async fn remove_the_leader(setup: &Setup, times: &mut Times) {
 
 /// The damaged member has no vote, so the others keep their quorum.
 #[tokio::test]
-async fn a_member_is_rebuilt_quickly_beside_an_unreachable_voter() {
+async fn a_member_is_rebuilt_quickly_despite_an_unreachable_voter() {
     let Some(mut setup) = Setup::new().await else { return };
     let mut before = Times::default();
     rebuild_the_stand_by(&mut setup, &mut before).await;

@@ -225,7 +225,7 @@ async fn a_missing_or_damaged_part_is_named_and_a_full_backup_follows() {
 }
 
 #[tokio::test]
-async fn faults_of_the_server_hold_no_write_and_are_told() {
+async fn faults_of_the_server_hold_no_write_and_are_reported() {
     let site = Site::new().await;
     site.s3.store().clock_ahead = Duration::from_secs(3600);
     let mut cluster = TestCluster::of(vec![site.daemon("c1", &[])]).await;
@@ -285,7 +285,7 @@ async fn a_large_backup_is_sent_whole_or_not_at_all() {
         let failed = site.microctl(daemon, &["restore", address]).await.failed();
         assert!(failed.contains(reason), "{failed}");
     }
-    let mut stranger = microctl_command();
-    stranger.envs(site.s3.environment()).env("AWS_ACCESS_KEY_ID", "other").args(["backup", "list", ADDRESS]);
-    assert!(finished(&mut stranger).await.failed().contains("check AWS_ACCESS_KEY_ID"));
+    let mut untrusted = microctl_command();
+    untrusted.envs(site.s3.environment()).env("AWS_ACCESS_KEY_ID", "other").args(["backup", "list", ADDRESS]);
+    assert!(finished(&mut untrusted).await.failed().contains("check AWS_ACCESS_KEY_ID"));
 }

@@ -61,9 +61,9 @@ async fn a_new_certificate_interrupts_no_write() {
     assert_eq!(cluster.members[0].tls_client(&cluster.members[1].trust()).cluster_members().await.unwrap().len(), 3);
 
     let joiner = Daemon::start("c4").await;
-    let refused = joiner.join(&old_token).await.unwrap_err();
-    assert_eq!(refused.code(), Some(403), "{refused}");
-    assert!(refused.to_string().contains("microctl tokens"), "{refused}");
+    let rejected = joiner.join(&old_token).await.unwrap_err();
+    assert_eq!(rejected.code(), Some(403), "{rejected}");
+    assert!(rejected.to_string().contains("microctl tokens"), "{rejected}");
     let listed = cluster.members[1].client().tokens().await.unwrap().remove(0);
     joiner.join(&listed.token).await.unwrap();
     cluster.members.push(joiner);
@@ -155,7 +155,7 @@ async fn clients_can_trust_an_authority() {
         })
         .await;
     }
-    // A certificate of the same authority for another name is refused.
+    // A certificate of the same authority for another name is rejected.
     let other = ServerTrust::Authority { certificate: authority.pem().to_owned(), name: "other.example".into() };
     assert!(matches!(member.tls_client(&other).ready().await, Err(Error::Tls { .. })));
     let without = self_signed("cluster.example");

@@ -139,9 +139,9 @@ async fn a_join_that_fails_because_of_a_clock_names_the_clock() {
     Machine::under(&mut joiner).set(Setting::ClockAhead, 3 * 86_400);
     joiner.start_again().await;
     let token = cluster.members[0].token(joiner.name()).await;
-    let refused = joiner.join(&token).await.unwrap_err();
-    assert_eq!(refused.code(), Some(400), "{refused}");
-    let text = refused.to_string();
+    let rejected = joiner.join(&token).await.unwrap_err();
+    assert_eq!(rejected.code(), Some(400), "{rejected}");
+    let text = rejected.to_string();
     assert!(
         text.contains("not valid before")
             && text.contains(" 25920")

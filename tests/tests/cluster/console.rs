@@ -122,7 +122,7 @@ async fn only_the_browser_with_the_link_gets_in() {
     }
 
     let own = format!("http://{host}");
-    let refused: [(&str, &str, Headers<'_>); 8] = [
+    let rejected: [(&str, &str, Headers<'_>); 8] = [
         ("the link again", &console.link, &[]),
         ("no cookie", &page, &[]),
         ("a wrong cookie", &page, &[("cookie", "console=0")]),
@@ -132,7 +132,7 @@ async fn only_the_browser_with_the_link_gets_in() {
         ("another port", &tables, &[cookie, ("sec-fetch-site", "same-site")]),
         ("a hidden origin", &tables, &[cookie, ("origin", "null")]),
     ];
-    for (what, path, headers) in refused {
+    for (what, path, headers) in rejected {
         let response = send(host, "GET", path, headers, "").await;
         assert_eq!(response.code, 403, "{what}");
         assert!(response.body.contains("microctl console"), "{what}: {}", response.body);
@@ -142,9 +142,9 @@ async fn only_the_browser_with_the_link_gets_in() {
     assert_eq!(send(host, "POST", &query, &[cookie, json], text).await.code, 403, "a change without an origin");
     assert_eq!(send(host, "POST", &query, &[cookie, json, ("origin", &own)], text).await.code, 200);
 
-    let refused = microctl(cluster.any(), &["console", "--listen", "0.0.0.0:0"]).await;
-    assert_eq!(refused.code, Some(2), "{refused:?}");
-    assert!(refused.stderr.contains("loopback"), "{refused:?}");
+    let rejected = microctl(cluster.any(), &["console", "--listen", "0.0.0.0:0"]).await;
+    assert_eq!(rejected.code, Some(2), "{rejected:?}");
+    assert!(rejected.stderr.contains("loopback"), "{rejected:?}");
 }
 
 #[tokio::test]
@@ -198,7 +198,7 @@ async fn the_page_sees_the_cluster_and_changes_it() {
 }
 
 #[tokio::test]
-async fn the_console_goes_on_through_other_members() {
+async fn the_console_continues_through_other_members() {
     let mut cluster = TestCluster::start(3).await;
     microctl(&cluster.members[0], &["cluster", "settings", "--name", "production"]).await.done();
     // As for a user in the group of the socket, who cannot read the member's key.
@@ -255,12 +255,12 @@ async fn during_an_upgrade_all_members_are_online_and_one_that_serves_is_asked()
     microctl(upgraded, &["cluster", "upgrade", "--wait", "50s"]).await.done();
 
     let console = Console::open(upgraded).await;
-    let goes_on = |news: &Value| {
+    let continues = |news: &Value| {
         let members = news["cluster"]["members"].as_array().map_or(&[][..], Vec::as_slice);
         let online = members.iter().filter(|member| member["is_online"] == true && member["status"] != "ONLINE");
         online.count() == 3 && news["cluster"]["contact"] != "c1"
     };
-    console.shows("three members in an upgrade, through another member", goes_on).await;
+    console.shows("three members in an upgrade, through another member", continues).await;
     console.done("POST", "query", json!({"text": "SELECT 1"})).await;
 }
 

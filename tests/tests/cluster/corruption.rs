@@ -112,7 +112,7 @@ async fn a_member_with_different_rows_is_found_and_rebuilt() {
     }
 }
 
-/// A single member has no other to be rebuilt from. The daemon refuses to start and changes no file.
+/// A single member has no other to be rebuilt from. The daemon rejects to start and changes no file.
 #[tokio::test]
 async fn a_single_member_with_damaged_files_does_not_start() {
     let mut cluster = TestCluster::start(1).await;
@@ -130,7 +130,7 @@ async fn a_single_member_with_damaged_files_does_not_start() {
 /// All machines are restored from snapshots that were made one after the other. Two members start and write. The member
 /// with the newest snapshot starts last: its log has other entries at the same indices, and it has applied them.
 #[tokio::test]
-async fn a_member_with_different_entries_is_rebuilt_before_it_answers_reads() {
+async fn a_member_with_different_entries_is_rebuilt_before_it_responds_to_reads() {
     // The last member has about ten entries more than the others: write more than that, then fewer.
     for later in [20, 3] {
         let mut cluster = TestCluster::start(3).await;

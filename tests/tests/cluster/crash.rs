@@ -68,7 +68,7 @@ async fn no_acknowledged_write_is_lost_when_all_members_are_killed() {
 }
 
 /// A suspended leader, as in a long pause of its machine, is replaced. After it resumes it must not
-/// answer reads from its old state.
+/// respond to reads from its old state.
 #[tokio::test]
 async fn a_resumed_leader_reads_what_its_successor_wrote() {
     let cluster = TestCluster::start(3).await;

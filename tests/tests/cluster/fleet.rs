@@ -130,7 +130,7 @@ async fn a_removed_machine_waits_for_a_person() {
 }
 
 #[tokio::test]
-async fn refusals_say_why() {
+async fn rejections_say_why() {
     let fleet = Fleet::start().await;
     let ticket = fleet.ticket(TicketRequest::new("rack-a".parse().unwrap())).await;
     let (mut one, mut twin) = (machine(&ticket), machine(&ticket));
@@ -236,8 +236,8 @@ async fn operators_label_members_and_decide_who_votes() {
     let listed = microctl(first, &["cluster", "list", "--filter", filter, "--show-labels", "--format", "csv"]).await;
     let listed = listed.done();
     assert!(listed.starts_with("c2,") && listed.ends_with(",rack=a1\n") && listed.lines().count() == 1, "{listed}");
-    let refused = microctl(first, &["cluster", "list", "--filter", "member.rack == 'a1'"]).await.failed();
-    assert!(refused.contains("labels, never_votes"), "{refused}");
+    let rejected = microctl(first, &["cluster", "list", "--filter", "member.rack == 'a1'"]).await.failed();
+    assert!(rejected.contains("labels, never_votes"), "{rejected}");
 
     let leader = cluster.members[cluster.leader().await].name().to_string();
     microctl(first, &["cluster", "role", &leader, "--never-vote"]).await.done();
@@ -253,6 +253,6 @@ async fn operators_label_members_and_decide_who_votes() {
     for member in &others[1..] {
         microctl(first, &["cluster", "role", member.name().as_str(), "--never-vote"]).await.done();
     }
-    let refused = microctl(first, &["cluster", "role", others[0].name().as_str(), "--never-vote"]).await.failed();
-    assert!(refused.contains("the only member that may vote"), "{refused}");
+    let rejected = microctl(first, &["cluster", "role", others[0].name().as_str(), "--never-vote"]).await.failed();
+    assert!(rejected.contains("the only member that may vote"), "{rejected}");
 }

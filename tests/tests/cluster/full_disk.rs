@@ -50,8 +50,8 @@ async fn members_with_full_disks_leave_the_writes_to_the_one_with_room() {
     }
     let status = microctl(other, &["status"]).await.done();
     assert!(status.starts_with("The cluster is available but"), "{status}");
-    let refused = full.try_sql(INSERT).await.unwrap_err();
-    assert!(matches!(refused, Error::Status { code: 507, .. }), "{refused}");
+    let rejected = full.try_sql(INSERT).await.unwrap_err();
+    assert!(matches!(rejected, Error::Status { code: 507, .. }), "{rejected}");
     other.sql(INSERT).await;
     full.sql("DELETE FROM t").await;
 

@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 
-use cluster_tests::{Answer, Caller, Daemon, Payload, Target, TestCluster, address_free, eventually, stranger};
+use cluster_tests::{Answer, Caller, Daemon, Payload, Target, TestCluster, address_free, eventually, untrusted};
 use microcluster_client::{Error, Secret, TokenRequest};
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ async fn two_members_join_at_the_same_time() {
     cluster.replicas_agree().await;
 }
 
-/// Each refused join leaves nothing on either side, and the token stays valid.
+/// Each rejected join leaves nothing on either side, and the token stays valid.
 #[tokio::test]
 async fn a_failed_join_can_be_retried_with_the_same_token() {
     let mut cluster = TestCluster::start(1).await;
@@ -61,7 +61,7 @@ async fn a_failed_join_can_be_retried_with_the_same_token() {
 
 /// Sends the requests of a joiner with another version.
 #[tokio::test]
-async fn a_refused_joiner_is_told_both_versions() {
+async fn a_rejected_joiner_is_told_both_versions() {
     let mut cluster = TestCluster::start(1).await;
     let joiner = Daemon::start("c2").await;
     let token = cluster.members[0].token(joiner.name()).await;
@@ -69,7 +69,7 @@ async fn a_refused_joiner_is_told_both_versions() {
     let presented = json!({
         "name": "c2",
         "address": joiner.address().to_string(),
-        "certificate": stranger("c2").cert_pem,
+        "certificate": untrusted("c2").cert_pem,
         "schema_internal_version": own.schema_internal_version,
         "schema_external_version": own.schema_external_version,
         "extensions": own.extensions,
@@ -78,7 +78,7 @@ async fn a_refused_joiner_is_told_both_versions() {
     let present = async |change: &dyn Fn(&mut Value)| -> Answer {
         let mut body = presented.clone();
         change(&mut body);
-        let target = Target::new(&cluster.members[0], Caller::Stranger);
+        let target = Target::new(&cluster.members[0], Caller::Untrusted);
         target.send(&cluster.members[0].join_request().await, Payload::json(&body)).await
     };
     let message = present(&|body| body["schema_internal_version"] = json!(77)).await.error(409);
@@ -89,7 +89,7 @@ async fn a_refused_joiner_is_told_both_versions() {
     assert!(message.contains("only_here"), "{message}");
     let message = present(&|body| body["address"] = json!(own.address.to_string())).await.error(409);
     assert!(message.contains("c1") && message.contains(&own.address.to_string()), "{message}");
-    let message = present(&|body| body["certificate"] = json!(stranger("c8").cert_pem)).await.error(400);
+    let message = present(&|body| body["certificate"] = json!(untrusted("c8").cert_pem)).await.error(400);
     assert!(message.contains("c8") && message.contains("c2"), "{message}");
     assert_eq!(cluster.members[0].member_names().await.unwrap(), ["c1"]);
     joiner.join(&token).await.expect("the token is still valid");
@@ -97,9 +97,9 @@ async fn a_refused_joiner_is_told_both_versions() {
     cluster.settled(&["c1", "c2"]).await;
 }
 
-/// The cluster refuses a token for the name of a member, so that member is never affected.
+/// The cluster rejects a token for the name of a member, so that member is never affected.
 #[tokio::test]
-async fn a_token_for_the_name_of_a_member_is_refused() {
+async fn a_token_for_the_name_of_a_member_is_rejected() {
     let cluster = TestCluster::start(2).await;
     let joiner = Daemon::start("c3").await;
     let request = TokenRequest { name: "c2".parse().unwrap(), expire_after: None };
@@ -125,13 +125,13 @@ async fn a_second_confirmation_request_is_told_to_retry() {
     let presented = json!({
         "name": "c2",
         "address": address_free().to_string(),
-        "certificate": stranger("c2").cert_pem,
+        "certificate": untrusted("c2").cert_pem,
         "schema_internal_version": own.schema_internal_version,
         "schema_external_version": own.schema_external_version,
         "extensions": own.extensions,
         "secret": secret,
     });
-    let target = Target::new(leader, Caller::Stranger);
+    let target = Target::new(leader, Caller::Untrusted);
     let admitted = target.send(&leader.join_request().await, Payload::json(&presented)).await.metadata();
     let claim = json!({"member_id": admitted["member_id"], "secret": secret});
     let confirm = || target.send("POST /core/internal/cluster/c2/confirm", Payload::json(&claim));

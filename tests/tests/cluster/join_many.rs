@@ -6,7 +6,7 @@ use microcluster_client::{Error, Role, TokenRequest};
 use tokio::task::JoinSet;
 
 #[tokio::test]
-async fn five_members_join_at_once() {
+async fn five_members_join_concurrently() {
     let mut cluster = TestCluster::start(1).await;
     let mut joins = JoinSet::new();
     for number in 2..=6 {
@@ -91,7 +91,7 @@ async fn members_join_while_others_are_down() {
     cluster.replicas_agree().await;
 }
 
-/// A member that is down keeps its name and its address. The cluster refuses both to others and says why.
+/// A member that is down keeps its name and its address. The cluster rejects both to others and says why.
 #[tokio::test]
 async fn a_member_that_is_down_keeps_its_name_and_address() {
     let mut cluster = TestCluster::start(3).await;

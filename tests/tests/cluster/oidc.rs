@@ -105,7 +105,7 @@ async fn a_token_gives_the_rights_of_its_groups_until_it_ends() {
     let expired = site.corp.issuer().token(json!({"exp": now - 61}));
     let other_audience = site.corp.issuer().token(json!({"aud": "other"}));
     let of_other_issuer = site.partner.issuer().token(json!({"iss": corp}));
-    let of_stranger = site.partner.issuer().token(json!({"iss": "https://stranger.example"}));
+    let of_untrusted = site.partner.issuer().token(json!({"iss": "https://stranger.example"}));
     let logout =
         site.corp.issuer().token(json!({"events": {"http://schemas.openid.net/event/backchannel-logout": {}}}));
     let too_large = site.corp.issuer().token(json!({"padding": "x".repeat(30_000)}));
@@ -115,7 +115,7 @@ async fn a_token_gives_the_rights_of_its_groups_until_it_ends() {
         (&expired, "has expired"),
         (&other_audience, "audience is not"),
         (&of_other_issuer, "not signed by a current key"),
-        (&of_stranger, "does not trust the token's issuer"),
+        (&of_untrusted, "does not trust the token's issuer"),
         (&format!("{}.{claims}.", URL_SAFE_NO_PAD.encode(r#"{"alg":"none"}"#)), "must be signed"),
     ] {
         let error = send(daemon, "GET /core/1.0/users", token).await.error(401);

@@ -17,8 +17,8 @@ const WORK_MAX: Duration = Duration::from_millis(900);
 const RECOVERY_MAX: Duration = Duration::from_secs(4);
 /// How often a time limit is tried. A busy machine delays single rounds.
 const ROUNDS_MAX: u32 = 3;
-/// How soon a write without a quorum must be refused. The database looks for a quorum this long.
-const REFUSAL_MAX: Duration = Duration::from_secs(12);
+/// How soon a write without a quorum must be rejected. The database looks for a quorum this long.
+const REJECTION_MAX: Duration = Duration::from_secs(12);
 /// How soon all members see each other again when a host is back.
 const HEAL_MAX: Duration = Duration::from_secs(10);
 /// How much longer the replacement of a certificate may take. It ends when all members that respond
@@ -86,15 +86,15 @@ async fn wait_quorum_lost(member: &Daemon) -> Duration {
     took
 }
 
-/// Checks that a member without a quorum says so, refuses writes in time, and still reads its replica.
+/// Checks that a member without a quorum says so, rejects writes in time, and still reads its replica.
 async fn check_without_quorum(member: &Daemon) {
     assert!(!member.status().await.unwrap().quorum);
     let message = microctl(member, &["waitready", "--timeout", "1"]).await.failed();
     assert!(message.contains("quorum"), "{message}");
-    let (refused, time) = timed(member.try_sql("INSERT INTO t VALUES (-1)")).await;
-    let error = refused.unwrap_err();
+    let (rejected, time) = timed(member.try_sql("INSERT INTO t VALUES (-1)")).await;
+    let error = rejected.unwrap_err();
     assert_eq!(error.code(), Some(503), "{error}");
-    assert!(time <= REFUSAL_MAX, "the write is refused only after {time:?}");
+    assert!(time <= REJECTION_MAX, "the write is refused only after {time:?}");
     member.sql_local("SELECT count(*) FROM t").await.unwrap();
     let (listed, time) = shortest(async || member.members().await.unwrap()).await;
     assert!(time <= LIST_DELAY_MAX + SLACK, "listing the members takes {time:?}");
@@ -160,7 +160,7 @@ async fn a_suspended_leader_is_replaced() {
 /// The suspended member issued the join token, so the joiner asks that member first. It is a
 /// follower in the first round and the leader in the second.
 #[tokio::test]
-async fn members_join_and_leave_beside_a_suspended_member() {
+async fn members_join_and_leave_despite_a_suspended_member() {
     let cluster = TestCluster::start(3).await;
     for (is_leader, most) in [(false, CHANGE_MAX), (true, LEADERLESS_CHANGE_MAX)] {
         for round in 1..=ROUNDS_MAX {
@@ -175,7 +175,7 @@ async fn members_join_and_leave_beside_a_suspended_member() {
     cluster.replicas_agree().await;
 }
 
-/// How long a join and a removal take beside a suspended member.
+/// How long a join and a removal take with a suspended member.
 async fn join_and_remove(cluster: &TestCluster, is_leader: bool) -> (Duration, Duration) {
     let joiner = Daemon::start("c4").await;
     let suspended = if is_leader { cluster.leader().await } else { cluster.follower().await };
@@ -266,8 +266,8 @@ async fn a_leader_that_was_cut_off_is_replaced_and_catches_up() {
         );
     }
     cluster.replicas_agree().await;
-    let refused = cluster.any().sql("SELECT count(*) FROM t WHERE a = -1").await;
-    assert_eq!(refused, [[serde_json::json!(0)]], "a write that was refused without a quorum was applied");
+    let rejected = cluster.any().sql("SELECT count(*) FROM t WHERE a = -1").await;
+    assert_eq!(rejected, [[serde_json::json!(0)]], "a write that was refused without a quorum was applied");
 }
 
 /// Three of five members keep the quorum. The other two know that they have none, and catch up later.

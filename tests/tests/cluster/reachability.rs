@@ -11,7 +11,7 @@ use tokio::io::copy_bidirectional;
 use tokio::net::TcpStream;
 
 /// How long a rejection may take on a busy machine. Usual is less than two seconds.
-const REFUSED_WITHIN: Duration = Duration::from_secs(5);
+const REJECTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// A published port: forwards connections from one address to another until the test ends.
 struct Published(Arc<Mutex<Address>>);
@@ -43,7 +43,7 @@ impl Published {
 /// The error names the address and the reason. The join leaves nothing on either side, and the
 /// token works for the right address.
 #[tokio::test]
-async fn an_unreachable_joiner_is_refused_at_once_with_the_reason() {
+async fn an_unreachable_joiner_is_rejected_immediately_with_the_reason() {
     let (mut cluster, other) = tokio::join!(TestCluster::start(2), TestCluster::start(1));
     let follower = cluster.follower().await;
     let mut joiner = Daemon::new("c3");
@@ -65,7 +65,7 @@ async fn an_unreachable_joiner_is_refused_at_once_with_the_reason() {
         println!("{took:?}: {text}");
         assert_eq!(error.code(), Some(400), "{text}");
         assert!(text.contains(&address.to_string()) && text.contains(reason), "{text}");
-        assert!(took < REFUSED_WITHIN, "{took:?}: {text}");
+        assert!(took < REJECTED_WITHIN, "{took:?}: {text}");
         joiner.is_uninitialised().await.unwrap();
         for member in &cluster.members {
             assert_eq!(member.member_names().await.unwrap(), ["c1", "c2"]);
@@ -80,7 +80,7 @@ async fn an_unreachable_joiner_is_refused_at_once_with_the_reason() {
 
 /// The joiner names an address of its own machine that the other members cannot use.
 #[tokio::test]
-async fn a_joiner_with_a_loopback_address_is_refused() {
+async fn a_joiner_with_a_loopback_address_is_rejected() {
     let Some(network) = Network::new(2).await else { return };
     let mut cluster = TestCluster::of(vec![Daemon::on("c1", &network, 0)]).await;
     let mut joiner = Daemon::on("c2", &network, 1);
@@ -88,8 +88,8 @@ async fn a_joiner_with_a_loopback_address_is_refused() {
     let token = cluster.members[0].token(joiner.name()).await;
     let right = joiner.address();
     joiner.moved("127.0.0.1:9000".parse().unwrap());
-    let refused = joiner.join(&token).await.unwrap_err().to_string();
-    assert!(refused.contains("127.0.0.1:9000") && refused.contains("refused"), "{refused}");
+    let rejected = joiner.join(&token).await.unwrap_err().to_string();
+    assert!(rejected.contains("127.0.0.1:9000") && rejected.contains("refused"), "{rejected}");
     joiner.is_uninitialised().await.unwrap();
     joiner.moved(right);
     joiner.join(&token).await.unwrap();
@@ -131,11 +131,11 @@ async fn members_may_listen_on_other_addresses_than_the_others_use() {
 }
 
 #[tokio::test]
-async fn an_address_that_the_machine_lacks_is_refused_with_a_hint() {
+async fn an_address_that_the_machine_lacks_is_rejected_with_a_hint() {
     let mut daemon = Daemon::at("c1", "192.0.2.1:9000".parse().unwrap());
     daemon.start_again().await;
-    let refused = microctl(&daemon, &["init", "c1", "192.0.2.1:9000", "--bootstrap"]).await.failed();
-    assert!(refused.contains("--listen"), "{refused}");
+    let rejected = microctl(&daemon, &["init", "c1", "192.0.2.1:9000", "--bootstrap"]).await.failed();
+    assert!(rejected.contains("--listen"), "{rejected}");
     daemon.is_uninitialised().await.unwrap();
     assert_eq!(daemon.stop().await.code(), Some(0));
     daemon.arguments(["--listen", "127.0.0.1:0"]);

@@ -48,7 +48,7 @@ fn bring_archive(from: &Daemon, to: &Daemon) {
     fs::copy(from.dir().join(ARCHIVE), to.dir().join(ARCHIVE)).unwrap();
 }
 
-/// Two of three members are lost for good. The remaining one has every acknowledged write, accepts
+/// Two of three members are lost permanently. The remaining one has every acknowledged write, accepts
 /// new ones, and a new member can join.
 #[tokio::test]
 async fn the_last_of_three_members_continues_alone() {
@@ -262,9 +262,9 @@ async fn a_recovery_can_change_addresses() {
     cluster.all_same(2).await;
 }
 
-/// A daemon with a damaged or foreign archive refuses to start, names the reason, and changes nothing.
+/// A daemon with a damaged or foreign archive rejects to start, names the reason, and changes nothing.
 #[tokio::test]
-async fn a_wrong_archive_is_refused() {
+async fn a_wrong_archive_is_rejected() {
     let mut cluster = TestCluster::start(2).await;
     cluster.members[0].sql("CREATE TABLE t (a); INSERT INTO t VALUES (1)").await;
     let mut other = TestCluster::of(vec![Daemon::new("c9"), Daemon::new("c2")]).await;
@@ -301,9 +301,9 @@ async fn a_wrong_archive_is_refused() {
     fs::write(free.dir().join(ARCHIVE), &archive).unwrap();
     assert!(free.fail_to_start().await.contains("this daemon is not a member"));
     // The archive of a cluster that has no member with this name.
-    let stranger = &mut other.members[0];
-    fs::write(stranger.dir().join(ARCHIVE), &archive).unwrap();
-    assert!(stranger.fail_to_start().await.contains("it has no member named c9"));
+    let untrusted = &mut other.members[0];
+    fs::write(untrusted.dir().join(ARCHIVE), &archive).unwrap();
+    assert!(untrusted.fail_to_start().await.contains("it has no member named c9"));
 
     fs::write(member.dir().join(ARCHIVE), &archive).unwrap();
     cluster.start_all().await;
@@ -407,13 +407,13 @@ async fn running_members_ignore_a_member_that_was_recovered_by_mistake() {
 
     for (from, to) in [(&apart, "c1"), (&cluster.members[0], "c3")] {
         // On a busy machine, the handshake may time out first.
-        let refused = eventually(&format!("{to} rejects the request"), async || {
+        let rejected = eventually(&format!("{to} rejects the request"), async || {
             let error = from.client().target(to.parse().unwrap()).daemon_status().await.unwrap_err();
             if error.code() == Some(503) { Err(error.to_string()) } else { Ok(error) }
         })
         .await;
-        assert_eq!(refused.code(), Some(412), "{to}: {refused}");
-        assert!(refused.to_string().contains("another recovery"), "{refused}");
+        assert_eq!(rejected.code(), Some(412), "{to}: {rejected}");
+        assert!(rejected.to_string().contains("another recovery"), "{rejected}");
     }
     for name in ["c1", "c2"] {
         microctl(&apart, &["cluster", "remove", name, "--force"]).await.done();

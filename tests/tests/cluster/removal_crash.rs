@@ -80,7 +80,7 @@ fn on_disk(dir: &Path) -> [bool; 3] {
 fn steps(case: Case) -> Vec<(Step, bool)> {
     let asked = if case.is_self_removal() { Participant::Removed } else { Participant::Forwarder };
     let passing_on = (Step { name: "passing on", by: asked, on_disk: MEMBER }, false);
-    // A leader that is to be removed answers the follower that it should ask the next leader. That
+    // A leader that is to be removed tells the follower that it should ask the next leader. That
     // response decides nothing.
     let passed_on = (Step { name: "passed on", by: asked, on_disk: None }, case != Case::Leader);
     let handing_over = HANDING_OVER.map(|step| (step, false));

@@ -17,7 +17,7 @@ enum Case {
     LeaderItself,
 }
 
-/// Each removed member becomes uninitialised without a restart, the others refuse it, and it joins
+/// Each removed member becomes uninitialised without a restart, the others reject it, and it joins
 /// again under the same name. Clients write all the time.
 #[tokio::test]
 async fn removed_leaders_and_followers_can_retry_join() {
@@ -40,7 +40,7 @@ async fn removed_leaders_and_followers_can_retry_join() {
         gone.wait_uninitialised().await;
         assert!(gone.dir().join("database.removed").is_dir(), "{case:?}: the data of the removed member is deleted");
         for member in &cluster.members {
-            wait_refused(member, &gone).await;
+            wait_rejected(member, &gone).await;
             assert!(!member.member_names().await.unwrap().contains(&name.to_string()));
         }
         writers.advance(5).await;
@@ -99,11 +99,11 @@ async fn a_member_that_the_quorum_needs_is_not_removed() {
     let (leader, needed) = (&cluster.members[leader], &cluster.members[1 - leader]);
     let remove = async |name: &Name, force: bool| leader.client().remove_cluster_member(name, force).await;
     for force in [false, true] {
-        let refused = remove(needed.name(), force).await.unwrap_err();
-        assert_eq!(refused.code(), Some(409), "{refused}");
+        let rejected = remove(needed.name(), force).await.unwrap_err();
+        assert_eq!(rejected.code(), Some(409), "{rejected}");
         assert!(
-            [needed.name(), dead.name()].iter().all(|name| refused.to_string().contains(name.as_str())),
-            "{refused}"
+            [needed.name(), dead.name()].iter().all(|name| rejected.to_string().contains(name.as_str())),
+            "{rejected}"
         );
     }
     leader.sql("CREATE TABLE t (a)").await;
@@ -224,8 +224,8 @@ async fn an_isolated_member_does_not_leave_the_cluster() {
     cluster.settled(&["c1", "c2", "c3"]).await;
 }
 
-/// Waits until a member refuses the certificate of a removed member.
-async fn wait_refused(member: &Daemon, removed: &Daemon) {
+/// Waits until a member rejects the certificate of a removed member.
+async fn wait_rejected(member: &Daemon, removed: &Daemon) {
     let target = Target::tls(member.address(), Some(&removed.identity()), &member.trust());
     eventually("the removed member is refused", async || {
         match target.send("GET /core/1.0/cluster", Payload::none()).await.status {

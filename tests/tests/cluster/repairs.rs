@@ -263,9 +263,9 @@ async fn a_recovery_on_a_full_disk_leaves_no_files_behind() {
     let tries: Vec<&str> = said.lines().collect();
     let is_done = |line: &&&str| line.contains("recovery_db.tar.gz");
     assert!(tries.len() == 6 && tries.last().is_some_and(|line| is_done(&line)), "{said}");
-    let refused: Vec<_> = tries.iter().filter(|line| !is_done(line)).collect();
-    assert!(refused.len() >= 3, "{said}");
-    for line in refused {
+    let rejected: Vec<_> = tries.iter().filter(|line| !is_done(line)).collect();
+    assert!(rejected.len() >= 3, "{said}");
+    for line in rejected {
         assert!(line.contains("not enough disk space, and nothing was changed") && line.ends_with("left:"), "{line}");
     }
 }

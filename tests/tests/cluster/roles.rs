@@ -218,8 +218,8 @@ async fn the_number_of_voters_is_a_setting_of_the_cluster() {
     .await;
     let listed = microctl(&cluster.members[1], &["cluster", "list"]).await;
     assert!(listed.stderr.contains("microctl cluster settings --voters 3"), "{listed:?}");
-    let refused = microctl(&cluster.members[1], &["cluster", "settings", "--voters", "2"]).await;
-    assert!(refused.code != Some(0) && refused.stderr.contains("even number"), "{refused:?}");
+    let rejected = microctl(&cluster.members[1], &["cluster", "settings", "--voters", "2"]).await;
+    assert!(rejected.code != Some(0) && rejected.stderr.contains("even number"), "{rejected:?}");
 
     let changed = microctl(&cluster.members[1], &["cluster", "settings", "--voters", "3", "-f", "csv"]).await;
     assert_eq!(changed.stdout, "voters,3\nstand-bys,3\n", "{changed:?}");

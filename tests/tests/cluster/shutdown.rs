@@ -73,7 +73,7 @@ async fn a_stopping_leader_hands_over_before_it_drains_its_clients() {
 }
 
 #[tokio::test]
-async fn a_second_daemon_on_the_same_directory_is_refused() {
+async fn a_second_daemon_on_the_same_directory_is_rejected() {
     let first = Daemon::start("c1").await;
     first.bootstrap().await;
     let mut command = first.command();
@@ -109,7 +109,7 @@ async fn a_request_that_a_stop_interrupts_fails_with_an_unknown_outcome() {
     client.ready().await.ok();
     let nobody = "nobody".parse().unwrap();
     let mut request = Box::pin(client.revoke_token(&nobody));
-    // This request follows on the same connection. Once it is answered, the daemon has the first request too.
+    // This request follows on the same connection. Once it has a response, the daemon has the first request too.
     tokio::select! {
         biased;
         early = &mut request => panic!("a request was answered without a quorum: {early:?}"),

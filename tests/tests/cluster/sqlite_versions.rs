@@ -34,11 +34,11 @@ async fn the_rows_of_the_member_that_is_upgraded_last_count() {
         let differ = |member: &Daemon| flip_bit(&file(&member.dir().join("database/state"), ".db"), NEEDLE.as_bytes());
         upgrade(member, differ).await;
         eventually("the upgraded member waits for the others", async || {
-            let refused = member
+            let rejected = member
                 .try_sql("SELECT a FROM t")
                 .await
                 .map_or_else(|e| e.to_string(), |_| "the member serves".to_owned());
-            refused.contains("waiting for an upgrade: not upgraded yet").then_some(()).ok_or(refused)
+            rejected.contains("waiting for an upgrade: not upgraded yet").then_some(()).ok_or(rejected)
         })
         .await;
     }

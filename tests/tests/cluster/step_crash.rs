@@ -16,7 +16,7 @@ pub(crate) async fn agreed_membership(member: &Daemon, subject: &Daemon) -> bool
         };
         match subject.is_uninitialised().await {
             Ok(()) if !is_listed(&members, |_| true) => Ok(false),
-            // The leader drops a pending row later, and another join replaces it at once.
+            // The leader drops a pending row later, and another join replaces it immediately.
             Ok(()) if !is_listed(&members, |role| role != Role::Pending) => Ok(false),
             Ok(()) => Err(format!("the daemon is uninitialised, but a member for {}: {members:?}", member.name())),
             Err(reason) => {

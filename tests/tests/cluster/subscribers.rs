@@ -32,7 +32,7 @@ impl Writer {
     }
 
     /// Waits for some more writes.
-    async fn goes_on(&self) {
+    async fn continues(&self) {
         let enough = self.written() + 30;
         let written = || if self.written() < enough { Err(self.written()) } else { Ok(()) };
         eventually("the writes go on", async || written()).await;
@@ -73,11 +73,11 @@ async fn followers_miss_no_change_when_the_leader_is_killed() {
     }
     let writer = Writer::default();
     let kill = async {
-        writer.goes_on().await;
+        writer.continues().await;
         cluster.members[leader].kill();
-        writer.goes_on().await;
+        writer.continues().await;
         cluster.members[leader].start_again().await;
-        writer.goes_on().await;
+        writer.continues().await;
         writer.is_over.store(true, Ordering::Relaxed);
     };
     tokio::join!(writer.run(&other), kill);

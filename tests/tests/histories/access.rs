@@ -137,7 +137,7 @@ async fn until_rejected(holder: &Holder, operation: Operation, member: usize, ru
 }
 
 async fn keep_trying(holder: Arc<Holder>, mut session: Session, notes: Notes) {
-    while session.goes_on(PAUSE_MAX).await {
+    while session.continues(PAUSE_MAX).await {
         let operation = *holder.kind.operations().choose(&mut session.random).unwrap();
         operation.attempt(&holder, session.number, &session.run, &notes, false).await;
     }

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 /// How long a client waits after a member could not respond.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// When a request was sent and when it was answered, in nanoseconds since the start of the run.
+/// When a request was sent and when it completed, in nanoseconds since the start of the run.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Span {
     pub begun: u64,
@@ -130,7 +130,7 @@ pub struct Session {
 
 impl Session {
     /// Waits for a random time up to `pause_max`, and returns whether the run continues.
-    pub async fn goes_on(&mut self, pause_max: Duration) -> bool {
+    pub async fn continues(&mut self, pause_max: Duration) -> bool {
         if !pause_max.is_zero() {
             tokio::time::sleep(pause_max.mul_f64(self.random.random())).await;
         }

@@ -17,7 +17,7 @@ pub const CLOCK_SPEED_MAX: i64 = 200;
 /// By how many seconds a clock jumps, in either direction.
 const JUMPS_S: [i64; 4] = [5, 600, 86_400, 400 * 86_400];
 /// How many responses the clients get between two faults, at least.
-const ANSWERS_BETWEEN: u64 = 10;
+const RESPONSES_BETWEEN: u64 = 10;
 /// How many times to look for a transaction that holds the write lock. Some workloads have none.
 const HOLDER_POLLS: usize = 100;
 
@@ -84,19 +84,19 @@ impl Fault {
 }
 
 impl Bed {
-    /// Brings a round of faults in a random order, and more rounds until the clients have `HISTORY_ANSWERS` responses,
-    /// or until `HISTORY_FAULTS` faults are over. Then ends the run. All members run at the end.
+    /// Brings a round of faults in a random order, and more rounds until the clients have `HISTORY_RESPONSES`
+    /// responses, or until `HISTORY_FAULTS` faults are over. Then ends the run. All members run at the end.
     pub async fn disturb(&mut self) {
-        let answers_min = setting("HISTORY_ANSWERS").unwrap_or_default();
+        let responses_min = setting("HISTORY_RESPONSES").unwrap_or_default();
         let faults_min = setting("HISTORY_FAULTS").unwrap_or_default();
         let mut counts = BTreeMap::<Fault, u64>::new();
         let (mut round, mut holders) = (ROUND.to_vec(), 0);
         let members = self.cluster.members.len();
-        if answers_min > 0 || faults_min > 0 || setting("HISTORY_VOTERS").is_some() {
+        if responses_min > 0 || faults_min > 0 || setting("HISTORY_VOTERS").is_some() {
             round.extend(LONG_ROUND);
         }
         round.retain(|(fault, _)| !fault.needs_network() || self.network.is_some());
-        while counts.is_empty() || self.run.answers() < answers_min || counts.values().sum::<u64>() < faults_min {
+        while counts.is_empty() || self.run.answers() < responses_min || counts.values().sum::<u64>() < faults_min {
             round.shuffle(&mut self.random);
             for (fault, victim) in &round {
                 self.pause(0.1, 0.8).await;
@@ -113,7 +113,7 @@ impl Bed {
                 };
                 self.bring(*fault, victim).await;
                 self.cluster.start_all().await;
-                self.run.advance(ANSWERS_BETWEEN).await;
+                self.run.advance(RESPONSES_BETWEEN).await;
                 *counts.entry(*fault).or_default() += 1;
             }
         }

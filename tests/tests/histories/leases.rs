@@ -47,7 +47,7 @@ async fn campaign(mut session: Session) -> Vec<Tenure> {
     let (candidate, mut tenures) = (session.number, Vec::new());
     // The version of the lease, since when this candidate knows it, and the version of its own last write.
     let (mut version, mut seen_at, mut written) = (0, 0, None);
-    while session.goes_on(PAUSE_MAX).await {
+    while session.continues(PAUSE_MAX).await {
         let (member, path) = (session.member(), format!("{LEASES}/leader"));
         let (span, outcome, lease) = session.observe(kubernetes::send(&member, Method::GET, &path, None)).await;
         if !outcome.is_certain() {

@@ -1,4 +1,4 @@
-//! Answers under faults, checked against one order in time.
+//! Responses under faults, checked against one order in time.
 //!
 //! Clients use all members while members are killed, suspended and cut off, clocks go wrong, and disks fill up or lose
 //! power. Each response is noted with the times of its request. Afterwards one order of all requests must explain every

@@ -45,12 +45,12 @@ const SCENES: [(Scene, usize); 5] =
 #[tokio::test]
 #[ignore = "needs FUSE"]
 async fn nothing_acknowledged_is_lost_in_a_power_cut() {
-    let (mut seed, mut cuts, mut answers) = (Seed::new(), Cuts::new(), 0);
+    let (mut seed, mut cuts, mut responses) = (Seed::new(), Cuts::new(), 0);
     loop {
         let (site, checked) = life(StdRng::seed_from_u64(seed.random.random()), cuts).await;
-        (cuts, answers) = (site.cuts, answers + checked);
+        (cuts, responses) = (site.cuts, responses + checked);
         let count: u64 = cuts.values().flatten().sum();
-        println!("{count} power cuts, {answers} checked answers; [in the middle, right after]: {cuts:?}");
+        println!("{count} power cuts, {responses} checked answers; [in the middle, right after]: {cuts:?}");
         if count >= setting("POWER_CUTS").unwrap_or_default() {
             return;
         }

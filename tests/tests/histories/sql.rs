@@ -51,7 +51,7 @@ fn finds_what_is_planted(mut notes: Notes, tables: &Tables) {
     let earlier = tables.lists[&list].iter().copied().take_while(|earlier| *earlier != element).collect();
     notes.history.push(done(acknowledged_at + 1, Step::Read { list, found: earlier }));
     let violations = serializability::violations(&notes.history, &tables.lists);
-    assert!(matches!(violations[..], [serializability::Violation::Circle(_)]), "a stale read: {violations:?}");
+    assert!(matches!(violations[..], [serializability::Violation::Cycle(_)]), "a stale read: {violations:?}");
     porcupine::agrees("lists", &notes.history, false);
 
     let name = notes.claims.iter().find(|(.., outcome)| outcome.is_certain()).expect("a name").0;
@@ -68,7 +68,7 @@ fn finds_what_is_planted(mut notes: Notes, tables: &Tables) {
 
 /// The same with the response of a real member that is behind.
 #[tokio::test]
-async fn an_old_answer_that_is_taken_for_a_new_one_is_found() {
+async fn an_old_response_that_is_taken_for_a_new_one_is_found() {
     let Some(network) = Network::new(3).await else { return };
     let cluster = TestCluster::on(&network).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
@@ -82,7 +82,7 @@ async fn an_old_answer_that_is_taken_for_a_new_one_is_found() {
     let mut history =
         [done(0, Step::Append { list: "list".into(), element: 1 }), done(2, Step::Read { list: "list".into(), found })];
     let last = [("list".to_owned(), vec![1])].into();
-    assert_eq!(serializability::violations(&history, &last), [serializability::Violation::Circle(vec![0, 1])]);
+    assert_eq!(serializability::violations(&history, &last), [serializability::Violation::Cycle(vec![0, 1])]);
     history[1].may_be_old = true;
     assert_eq!(serializability::violations(&history, &last), []);
 }

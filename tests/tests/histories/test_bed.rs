@@ -37,9 +37,9 @@ pub struct Load {
 }
 
 impl Load {
-    /// A light load, or all that the members take if `HISTORY_ANSWERS` asks for a long run.
+    /// A light load, or all that the members take if `HISTORY_RESPONSES` asks for a long run.
     pub fn chosen() -> Load {
-        match setting("HISTORY_ANSWERS") {
+        match setting("HISTORY_RESPONSES") {
             None => Load { clients: 9, pause_max: Duration::from_millis(60) },
             Some(_) => Load { clients: 30, pause_max: Duration::ZERO },
         }

@@ -24,9 +24,10 @@ async fn join_concurrently(cluster: &mut Cluster, journal: &Journal, count: usiz
         joined.unwrap();
     }
     let lines = journal.lines("");
-    let is_told = |one: usize, of: usize| lines.contains(&format!("n{one} on_new_member n{of}"));
+    let is_notified = |one: usize, of: usize| lines.contains(&format!("n{one} on_new_member n{of}"));
     let pairs = (size + 1..=size + count).flat_map(|one| (1..one).map(move |other| (one, other)));
-    let untold: Vec<_> = pairs.filter(|(one, other)| !is_told(*one, *other) && !is_told(*other, *one)).collect();
+    let untold: Vec<_> =
+        pairs.filter(|(one, other)| !is_notified(*one, *other) && !is_notified(*other, *one)).collect();
     assert_eq!(untold, [], "these pairs were not told of each other");
 }
 
@@ -56,7 +57,7 @@ async fn members_that_join_and_leave_together_succeed() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "thirty daemons take minutes of CPU time"]
-async fn thirty_machines_join_and_leave_at_once() {
+async fn thirty_machines_join_and_leave_concurrently() {
     let (mut cluster, journal) = Journal::cluster(5, true).await;
     join_concurrently(&mut cluster, &journal, 30).await;
     // Each machine removes itself, the first voters among them.

@@ -50,18 +50,18 @@ async fn a_joiner_killed_in_a_hook_continues_or_can_join_again() {
 async fn a_join_survives_the_death_of_a_member_in_on_new_member() {
     let (mut cluster, journal) = Journal::cluster(3, false).await;
     wait_complete(&cluster.member(0).app(), 3).await;
-    let told = (cluster.leader().await + 1) % 3;
-    let hook = format!("{} on_new_member", cluster.member(told).name());
+    let reported = (cluster.leader().await + 1) % 3;
+    let hook = format!("{} on_new_member", cluster.member(reported).name());
     journal.hold(&hook);
     let joiner = cluster.add_uninitialised().await;
     let (app, name, address) = (joiner.app(), joiner.name().clone(), joiner.address());
     let token = cluster.member(0).app().new_join_token(name.clone(), None).await.unwrap();
     let join = tokio::spawn(async move { app.join(name, address, token, InitConfig::default()).await });
     journal.wait_for(&hook).await;
-    cluster.member_mut(told).kill();
+    cluster.member_mut(reported).kill();
     join.await.unwrap().unwrap();
     journal.heal();
-    cluster.member_mut(told).start().await;
+    cluster.member_mut(reported).start().await;
     for index in 0..4 {
         wait_complete(&cluster.member(index).app(), 4).await;
     }

@@ -21,7 +21,7 @@ async fn objects_of_0bbadad_are_served_as_they_were() {
     let unpacked = tempfile::tempdir().unwrap();
     let archive = File::open(released.join("state.tar.gz")).unwrap();
     tar::Archive::new(flate2::read::GzDecoder::new(archive)).unpack(unpacked.path()).unwrap();
-    // What the released member answered, by path.
+    // The released member's responses, by path.
     let objects: BTreeMap<String, Value> =
         serde_json::from_slice(&fs::read(released.join("objects.json")).unwrap()).unwrap();
     let (mut daemon, address) = (Daemon::new("c1"), address_free());

@@ -28,7 +28,7 @@ async fn a_majority_converts_the_cluster_and_the_third_member_follows() {
     })
     .await;
     released.run("c3", &COMPLETE);
-    released.check_answers().await;
+    released.check_responses().await;
 }
 
 /// A power loss can take the write-ahead log, which holds the whole database of these states. Each member then applies
@@ -44,7 +44,7 @@ async fn old_logs_replay_to_the_same_rows() {
             fs::remove_file(member.dir().join("database/state/state-1.db-wal")).unwrap();
         }
         released.start(..).await;
-        released.check_answers().await;
+        released.check_responses().await;
         assert_not_rebuilt(&released.daemons[0]).await;
     }
 }

@@ -36,11 +36,11 @@ pub struct Released {
 #[derive(Deserialize)]
 struct Manifest {
     daemons: Vec<DaemonEntry>,
-    answers: Vec<CommandAnswer>,
+    answers: Vec<RecordedOutput>,
     /// Objects of the API server, by path.
     objects: BTreeMap<String, Value>,
     /// Responses of products over plain HTTP.
-    http: Vec<HttpAnswer>,
+    http: Vec<RecordedResponse>,
     user: User,
     account: Option<ServiceAccount>,
 }
@@ -62,14 +62,14 @@ struct DaemonEntry {
 }
 
 #[derive(Deserialize)]
-struct CommandAnswer {
+struct RecordedOutput {
     daemon: String,
     arguments: Vec<String>,
     output: String,
 }
 
 #[derive(Deserialize)]
-struct HttpAnswer {
+struct RecordedResponse {
     url: String,
     answer: Value,
 }
@@ -142,7 +142,7 @@ async fn state_of_0_1_13_opens_completely() {
 async fn open_state(commit: &str) {
     let mut released = Released::unpack(commit).await;
     released.start(..).await;
-    released.check_answers().await;
+    released.check_responses().await;
 
     released.run("c2", &["sql", "INSERT INTO log (what) VALUES ('written since')"]);
     released.run("c2", &["restore", released.directory.join("backup").to_str().unwrap(), "--yes"]);
@@ -191,12 +191,12 @@ impl Released {
     }
 
     /// Checks that the daemons respond as the released ones did.
-    pub async fn check_answers(&self) {
+    pub async fn check_responses(&self) {
         let manifest = &self.manifest;
-        for answer in &manifest.answers {
-            let arguments: Vec<_> = answer.arguments.iter().map(String::as_str).collect();
-            let output = self.run(&answer.daemon, &arguments);
-            assert!(output.contains(&answer.output), "{}: {arguments:?} prints {output}", answer.daemon);
+        for response in &manifest.answers {
+            let arguments: Vec<_> = response.arguments.iter().map(String::as_str).collect();
+            let output = self.run(&response.daemon, &arguments);
+            assert!(output.contains(&response.output), "{}: {arguments:?} prints {output}", response.daemon);
         }
         let admin = self.client(self.run("c1", &["users", "token", "check", "--group", "admins"]).trim());
         let user = self.client(&manifest.user.token);
@@ -206,8 +206,8 @@ impl Released {
             assert_eq!(read_object(client, path).await, *object, "{path}");
         }
         self.check_account().await;
-        for answer in &manifest.http {
-            assert_eq!(get(&answer.url).await, answer.answer, "{}", answer.url);
+        for response in &manifest.http {
+            assert_eq!(get(&response.url).await, response.answer, "{}", response.url);
         }
     }
 
@@ -262,9 +262,9 @@ async fn get(url: &str) -> Value {
     let mut stream = TcpStream::connect(host).await.unwrap();
     let request = format!("GET /{path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    assert!(head.starts_with("HTTP/1.1 200"), "{answer}");
-    serde_json::from_str(body).unwrap_or_else(|error| panic!("{error}: {answer}"))
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
+    assert!(head.starts_with("HTTP/1.1 200"), "{response}");
+    serde_json::from_str(body).unwrap_or_else(|error| panic!("{error}: {response}"))
 }

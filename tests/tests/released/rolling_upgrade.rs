@@ -70,7 +70,6 @@ async fn clients_notice_no_upgrade_from_the_previous_release() {
     // The page checksums from before the rollback must be gone.
     cluster.all_same(3).await;
     assert!(cluster.members.iter().all(|member| !member.log().contains("does not match its checksum")));
-    cluster.all_same(3).await;
 }
 
 /// Each joiner replays a log that both versions have written.

@@ -62,7 +62,7 @@ async fn state_of_4ca4af6_opens_whole() {
     let listed = Command::new(binary("kvctl")).arg("--state-dir").arg(kv.dir()).arg("list").output().unwrap();
     let expected = fs::read_to_string(released.join("kv.txt")).unwrap();
     assert_eq!(String::from_utf8(listed.stdout).unwrap(), expected);
-    // Its revisions go on in the feed, which has the changes of the table before it.
+    // Its revisions continue in the feed, which has the changes of the table before it.
     let before = kv.sql("SELECT max(revision), (SELECT max(number) FROM feed_kv) FROM kv").await;
     let newest = before[0][1].as_i64().unwrap();
     assert!(newest >= before[0][0].as_i64().unwrap() && newest > 1, "{before:?}");

@@ -42,7 +42,7 @@ async fn an_upgrade_loses_no_increment() {
         let increments = Arc::new(Increments::default());
         let members = cluster.members.iter().cycle().take(3 * CLIENTS_PER_MEMBER);
         let clients: JoinSet<_> =
-            members.map(|member| keep_incrementing(member.client(), increments.clone())).collect();
+            members.map(|member| increment_until_stopped(member.client(), increments.clone())).collect();
         for index in order {
             increments.advance().await;
             let member = &mut cluster.members[index];
@@ -73,7 +73,7 @@ impl Increments {
     }
 }
 
-async fn keep_incrementing(member: Client, increments: Arc<Increments>) {
+async fn increment_until_stopped(member: Client, increments: Arc<Increments>) {
     while !increments.is_stopped.load(SeqCst) {
         let Ok(Item { value, revision }) = member.query(Method::GET, COUNTER, ()).await else {
             tokio::time::sleep(Duration::from_millis(10)).await;

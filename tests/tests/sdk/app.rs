@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_tests::stranger;
+use cluster_tests::untrusted;
 use microcluster::testing::{Cluster, eventually};
 use microcluster::{App, AppError, Daemon, RecoverError};
 use microcluster_client::{Error, Identity, Role};
@@ -47,7 +47,7 @@ async fn a_cluster_can_be_managed_through_app() {
     let anonymous = app.remote_client_with_certificate(two.address(), None, &certificate).unwrap();
     assert_eq!(anonymous.status().await.unwrap().name, "n2");
     assert_eq!(anonymous.cluster_members().await.unwrap_err().code(), Some(403));
-    let unknown = app.remote_client_with_certificate(two.address(), Some(&stranger("n1")), &certificate).unwrap();
+    let unknown = app.remote_client_with_certificate(two.address(), Some(&untrusted("n1")), &certificate).unwrap();
     assert_eq!(unknown.cluster_members().await.unwrap_err().code(), Some(403));
     let own = std::fs::read_to_string(one.dir().join("server.crt")).unwrap();
     let wrong = app.remote_client_with_certificate(two.address(), None, &own).unwrap();

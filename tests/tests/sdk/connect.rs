@@ -8,7 +8,7 @@ use microcluster::testing::{Cluster, eventually};
 use microcluster::{Builder, Endpoint, Json, MemberClient, Notification, Resources, Result, Server, State, action};
 use microcluster_client::Error;
 
-/// Answers with the name of this member and, outside of a fan-out, with the responses of all others.
+/// Responds with the name of this member and, outside of a fan-out, with the responses of all others.
 async fn names(state: State, Notification(is_fan_out): Notification) -> Result<Json<Vec<String>>> {
     let mut names = vec![state.name().map(|name| name.to_string()).unwrap_or_default()];
     if !is_fan_out {

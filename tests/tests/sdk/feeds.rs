@@ -58,15 +58,15 @@ async fn a_feed_is_sent_as_events_from_a_number_on() {
     let text = read_to(&resumed, "/1.0/watch?after=2&target=n1", "\"east\"}}\n\n").await;
     assert!(text.starts_with("id: 0\n\nid: 1\n"), "the header counts more: {text}");
 
-    let refused = async |after: &str| {
-        let refused = client.follow::<Change>(&format!("/1.0/watch?after={after}"), None).await.unwrap_err();
-        (refused.code().unwrap(), refused.to_string())
+    let rejected = async |after: &str| {
+        let rejected = client.follow::<Change>(&format!("/1.0/watch?after={after}"), None).await.unwrap_err();
+        (rejected.code().unwrap(), rejected.to_string())
     };
-    let (code, message) = refused("3").await;
+    let (code, message) = rejected("3").await;
     assert_eq!(code, 410, "{message}");
     assert!(message.contains("no change 3, the newest one is 2"), "{message}");
-    assert_eq!(refused("x").await.0, 400);
-    assert_eq!(refused("-1").await.0, 400);
+    assert_eq!(rejected("x").await.0, 400);
+    assert_eq!(rejected("-1").await.0, 400);
 }
 
 #[tokio::test]
@@ -92,7 +92,7 @@ async fn an_http2_connection_has_256_followers() {
 }
 
 #[tokio::test]
-async fn a_client_and_a_handler_go_on_after_a_restart() {
+async fn a_client_and_a_handler_continue_after_a_restart() {
     let mut cluster = Cluster::start(3, product).await;
     let mut client = cluster.member(2).client().follow::<Change>("/1.0/watch", None).await.unwrap();
     let mut own = cluster.member(1).state().feed("inventory").await.unwrap();
@@ -112,17 +112,17 @@ async fn a_client_and_a_handler_go_on_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_change_that_a_feed_cannot_follow_is_refused_and_has_a_way_back() {
+async fn a_change_that_a_feed_cannot_follow_is_rejected_and_has_a_way_back() {
     const INDEX: &str = "CREATE UNIQUE INDEX lower_names ON hosts (lower(name))";
     let mut cluster = Cluster::start(1, product).await;
     add(&cluster, 0, "h1").await;
     let client = cluster.member(0).client();
     for sql in [INDEX, "DROP TABLE hosts", "ALTER TABLE hosts RENAME TO machines"] {
-        let refused = client.sql(&SqlRequest::new(sql)).await.unwrap_err();
-        assert!(refused.to_string().contains("the feed inventory cannot follow the table hosts"), "{sql}: {refused}");
+        let rejected = client.sql(&SqlRequest::new(sql)).await.unwrap_err();
+        assert!(rejected.to_string().contains("the feed inventory cannot follow the table hosts"), "{sql}: {rejected}");
     }
     client.sql(&SqlRequest::new(format!("DROP TABLE hosts; {HOSTS}"))).await.unwrap();
-    // Earlier releases took such a change, and refused everything after the next start.
+    // Earlier releases took such a change, and rejected everything after the next start.
     cluster.member(0).state().database().unwrap().execute(INDEX, ()).await.unwrap();
     cluster.member_mut(0).stop().await;
     cluster.member_mut(0).start().await;
@@ -208,7 +208,7 @@ async fn a_daemon_does_not_start_with_a_feed_that_cannot_be() {
         (builder().feed("a", ["hosts"]), "rows through the unique index zones, which is on an expression"),
         (builder().feed("a", [""; 0]), "the feed a has no tables"),
     ] {
-        let refused = builder.start().await.map(|_| ()).unwrap_err().to_string();
-        assert!(refused.contains(expected), "{refused}");
+        let rejected = builder.start().await.map(|_| ()).unwrap_err().to_string();
+        assert!(rejected.contains(expected), "{rejected}");
     }
 }

@@ -20,13 +20,13 @@ use serde_json::{Value, json};
 /// The features of the Go daemon's page on its API, in the order of the table in `doc/from-go.md`, and the file and the
 /// test that hold each.
 const FEATURES: &[(&str, &str)] = &[
-    ("api/access.rs", "each_route_answers_each_caller_as_listed"),
-    ("sdk/invalid_configuration.rs", "conflicting_routes_are_refused_with_both_names"),
+    ("api/access.rs", "each_route_responds_to_each_caller_as_listed"),
+    ("sdk/invalid_configuration.rs", "conflicting_routes_are_rejected_with_both_names"),
     ("api/access.rs", "the_pre_init_address_closes_after_the_bootstrap"),
     ("../../microcluster/tests/product/servers.rs", "a_server_presents_its_own_certificate_or_that_of_the_cluster"),
-    ("sdk/resources.rs", "endpoints_answer_on_every_member_in_the_envelope"),
-    ("../../microcluster/tests/product/servers.rs", "additions_to_the_core_api_can_answer_on_the_pre_init_address"),
-    ("sdk/resources.rs", "endpoints_answer_on_every_member_in_the_envelope"),
+    ("sdk/resources.rs", "endpoints_respond_on_every_member_in_the_envelope"),
+    ("../../microcluster/tests/product/servers.rs", "additions_to_the_core_api_can_respond_on_the_pre_init_address"),
+    ("sdk/resources.rs", "endpoints_respond_on_every_member_in_the_envelope"),
     ("../../microcluster/tests/product/servers.rs", "a_new_address_is_kept_after_a_restart"),
     ("sdk/from_go.rs", "a_server_without_an_address_is_closed_until_an_operator_opens_it"),
     ("../../microcluster/tests/product/servers.rs", "a_server_presents_its_own_certificate_or_that_of_the_cluster"),
@@ -214,8 +214,8 @@ async fn the_product_chooses_the_signals_that_stop_the_daemon() {
     App::new(dir.path()).ready(Duration::from_secs(30)).await.unwrap();
     kill_process(getpid(), Signal::USR1).unwrap();
     running.await.unwrap().unwrap();
-    let refused = Daemon::builder(dir.path()).stop_signals([SignalKind::from_raw(9)]).run().await;
-    assert!(refused.is_err(), "KILL cannot be handled");
+    let rejected = Daemon::builder(dir.path()).stop_signals([SignalKind::from_raw(9)]).run().await;
+    assert!(rejected.is_err(), "KILL cannot be handled");
 }
 
 /// What `microctl sql .dump` writes on a Go daemon whose product refers to members by their ids.
@@ -277,8 +277,8 @@ async fn the_data_of_a_go_daemon_moves_with_its_references_to_members() {
             member_id INTEGER NOT NULL REFERENCES members (id) ON DELETE CASCADE)";
     let cluster = Cluster::start(2, move |builder| builder.schema([schema]).hooks(Members).reconcile_hooks(true)).await;
     let first = cluster.member(0);
-    let refused = first.client().restore(Cursor::new(OLD_DUMP), false).await.unwrap_err().to_string();
-    assert!(refused.contains("disks cannot have a foreign key to core_cluster_members"), "{refused}");
+    let rejected = first.client().restore(Cursor::new(OLD_DUMP), false).await.unwrap_err().to_string();
+    assert!(rejected.contains("disks cannot have a foreign key to core_cluster_members"), "{rejected}");
 
     // The steps of the page.
     let text = OLD_DUMP.replace(r#"REFERENCES "core_cluster_members""#, "REFERENCES members")

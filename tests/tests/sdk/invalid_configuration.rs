@@ -23,7 +23,7 @@ async fn refused(describe: impl FnOnce(Builder) -> Builder) -> StartError {
 }
 
 #[tokio::test]
-async fn conflicting_routes_are_refused_with_both_names() {
+async fn conflicting_routes_are_rejected_with_both_names() {
     let core = refused(|builder| builder.server("a", Server::core_api().resources(at("core/1.0", "x")))).await;
     assert!(matches!(&core, StartError::Description { reason } if reason.contains("/core/1.0/x")), "{core}");
     let twice = refused(|builder| {
@@ -64,7 +64,7 @@ fn servers_lack_the_methods_of_the_other_kind() {
 /// An address conflict names both servers before anything changes: at the start if it is known
 /// then, else at the bootstrap.
 #[tokio::test]
-async fn conflicting_addresses_are_refused_with_both_names() {
+async fn conflicting_addresses_are_rejected_with_both_names() {
     let (early, metrics) = (address_free(), address_free());
     let product = |builder: Builder| {
         let server = Server::listen(format!("0.0.0.0:{}", metrics.port())).resources(at("", "x"));

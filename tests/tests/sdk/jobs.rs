@@ -240,8 +240,8 @@ async fn the_status_shows_failing_jobs_on_every_member() {
 async fn a_daemon_with_two_jobs_of_one_name_does_not_start() {
     let dir = tempfile::tempdir().unwrap();
     let builder = microcluster::Daemon::builder(dir.path()).job("a", INTERVAL, note).leader_task("a", note);
-    let refused = builder.start().await.map(drop).unwrap_err().to_string();
-    assert!(refused.contains("duplicate job \"a\""), "{refused}");
+    let rejected = builder.start().await.map(drop).unwrap_err().to_string();
+    assert!(rejected.contains("duplicate job \"a\""), "{rejected}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,6 @@
 //! `tower` middleware around an application's actions.
 
-use cluster_tests::stranger;
+use cluster_tests::untrusted;
 use http::Method;
 use microcluster::axum::extract::{Extension, Request};
 use microcluster::axum::middleware::{Next, from_fn};
@@ -59,7 +59,7 @@ async fn layers_see_what_the_daemon_lets_through() {
 
     let certificate = std::fs::read_to_string(cluster.member(0).dir().join("cluster.crt")).expect("a certificate");
     let trust = ServerTrust::pinned_pem(&certificate).expect("a certificate");
-    let stranger = Client::tls(cluster.member(0).address(), Some(&stranger("x")), &trust).expect("a client");
+    let untrusted = Client::tls(cluster.member(0).address(), Some(&untrusted("x")), &trust).expect("a client");
     for (method, path, expected) in [
         (Method::GET, "/1.0/way/a", (200, true)),
         (Method::POST, "/1.0/way/a", (403, false)),
@@ -67,6 +67,6 @@ async fn layers_see_what_the_daemon_lets_through() {
         (Method::OPTIONS, "/1.0/way/a", (204, true)),
         (Method::GET, "/1.0/ui/way", (200, true)),
     ] {
-        assert_eq!(send(&stranger, method.clone(), path).await, expected, "{method} {path}");
+        assert_eq!(send(&untrusted, method.clone(), path).await, expected, "{method} {path}");
     }
 }

@@ -86,8 +86,8 @@ impl Fixture {
     }
 
     async fn json(&self, request: &str, body: impl ToString) -> (u16, String) {
-        let answer = self.send(request, "application/json", body.to_string()).await;
-        (answer.status, String::from_utf8_lossy(&answer.body[..answer.body.len().min(1000)]).into_owned())
+        let response = self.send(request, "application/json", body.to_string()).await;
+        (response.status, String::from_utf8_lossy(&response.body[..response.body.len().min(1000)]).into_owned())
     }
 
     /// Sends a request on the control socket, and reads only the start of the response.

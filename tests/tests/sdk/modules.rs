@@ -156,11 +156,11 @@ async fn a_module_grows_in_a_rolling_upgrade_and_can_be_given_up() {
         (product(Daemon::builder(cluster.member(1).dir()), 1), "billing and of inventory"),
         (builder().module(billing()), "inventory"),
     ] {
-        let refused = older.start().await.map(drop).unwrap_err().to_string();
+        let rejected = older.start().await.map(drop).unwrap_err().to_string();
         let named = format!("lacks schema migrations of the module {lacking}:");
-        assert!(refused.contains("too old") && refused.contains(&named), "{refused}");
+        assert!(rejected.contains("too old") && rejected.contains(&named), "{rejected}");
     }
-    // Members without the module serve at once, beside members that still have it.
+    // Members without the module serve immediately, alongside members that still have it.
     release.store(3, Ordering::Relaxed);
     cluster.member_mut(1).start().await;
     for place in [0, 2, 3] {

@@ -193,7 +193,7 @@ async fn a_stopping_daemon_first_says_that_it_is_not_ready() {
 }
 
 #[tokio::test]
-async fn a_busy_daemon_refuses_more_requests_and_stays_controllable() {
+async fn a_busy_daemon_rejects_more_requests_and_stays_controllable() {
     async fn wait(state: State) -> Result<Json<u8>> {
         state.cancelled().await;
         Ok(Json(0))

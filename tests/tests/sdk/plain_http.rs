@@ -27,7 +27,7 @@ async fn caller_show(caller: Caller) -> Json<String> {
 }
 
 fn product(builder: Builder, address: &str) -> Builder {
-    let refused = Access::check(|_, caller| async move {
+    let rejected = Access::check(|_, caller| async move {
         match caller {
             Caller::Anonymous => Err(Error::forbidden("without a certificate")),
             _ => Ok(()),
@@ -36,7 +36,7 @@ fn product(builder: Builder, address: &str) -> Builder {
     let resources = Resources::at("")
         .endpoint(Endpoint::new("hosts").get(action(hosts_list).access(Access::Open)))
         .endpoint(Endpoint::new("caller").get(action(caller_show).access(Access::Open)))
-        .endpoint(Endpoint::new("checked").get(action(caller_show).access(refused)));
+        .endpoint(Endpoint::new("checked").get(action(caller_show).access(rejected)));
     builder
         .schema(["CREATE TABLE hosts (name TEXT PRIMARY KEY, zone TEXT)"])
         .server("plain", Server::listen(address).without_tls().resources(resources))
@@ -53,7 +53,7 @@ async fn get(address: &str, path: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_server_without_tls_answers_on_loopback() {
+async fn a_server_without_tls_responds_on_loopback() {
     let address = address_free().to_string();
     let (own, is_described) = (address.clone(), Arc::new(AtomicBool::new(false)));
     let cluster = Cluster::start(1, move |builder| {
@@ -73,8 +73,8 @@ async fn a_server_without_tls_answers_on_loopback() {
 
     let beyond = ServerConfig { address: format!("0.0.0.0:{}", address_free().port()).parse().unwrap() };
     let moved = BTreeMap::from([("plain".parse().unwrap(), beyond)]);
-    let refused = cluster.member(0).client().set_daemon_servers(&moved).await.unwrap_err().to_string();
-    assert!(refused.contains("--allow-plain-http"), "{refused}");
+    let rejected = cluster.member(0).client().set_daemon_servers(&moved).await.unwrap_err().to_string();
+    assert!(rejected.contains("--allow-plain-http"), "{rejected}");
     assert!(get(&address, "/caller").await.starts_with("HTTP/1.1 200"), "the server stays where it was");
 }
 
@@ -83,8 +83,11 @@ async fn a_server_without_tls_beyond_loopback_needs_the_operator() {
     let dir = tempfile::tempdir().unwrap();
     let address = format!("0.0.0.0:{}", address_free().port());
     let daemon = || product(Daemon::builder(dir.path()), &address);
-    let refused = daemon().start().await.map(drop).unwrap_err().to_string();
-    assert!(refused.contains("server plain cannot listen on 0.0.0.0") && refused.contains("127.0.0.1:"), "{refused}");
+    let rejected = daemon().start().await.map(drop).unwrap_err().to_string();
+    assert!(
+        rejected.contains("server plain cannot listen on 0.0.0.0") && rejected.contains("127.0.0.1:"),
+        "{rejected}"
+    );
     let handle = daemon().allow_plain_http(true).start().await.unwrap();
     handle.shutdown().await;
     handle.wait().await.unwrap();

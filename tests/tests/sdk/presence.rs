@@ -93,7 +93,7 @@ async fn only_the_first_beat_is_in_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_beat_is_refused_with_its_cause() {
+async fn a_wrong_beat_is_rejected_with_its_cause() {
     let cluster = Cluster::start(1, product).await;
     let state = cluster.member(0).state();
     for (group, name, period, code, expected) in [
@@ -102,8 +102,8 @@ async fn a_wrong_beat_is_refused_with_its_cause() {
         ("agents", "a", Duration::from_millis(10), 400, "use 1s to 24 hours"),
         ("agent", "a", PERIOD, 500, "declare it with Builder::on_absent"),
     ] {
-        let refused = state.presence(group).beat(name, period).await.unwrap_err();
-        assert_eq!(refused.status(), code);
-        assert!(refused.message().contains(expected), "{refused}");
+        let rejected = state.presence(group).beat(name, period).await.unwrap_err();
+        assert_eq!(rejected.status(), code);
+        assert!(rejected.message().contains(expected), "{rejected}");
     }
 }

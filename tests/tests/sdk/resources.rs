@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use cluster_tests::stranger;
+use cluster_tests::untrusted;
 use http::Method;
 use microcluster::axum::routing::get;
 use microcluster::axum::{self, Router};
@@ -133,7 +133,7 @@ async fn rejection(client: &Client, method: Method, path: &str, body: Value) -> 
 }
 
 #[tokio::test]
-async fn endpoints_answer_on_every_member_in_the_envelope() {
+async fn endpoints_respond_on_every_member_in_the_envelope() {
     let cluster = Cluster::start(2, product).await;
     let (one, two) = (cluster.member(0), cluster.member(1));
     let _: Empty = one.client().query(Method::PUT, "/1.0/kv/a", "one").await.unwrap();
@@ -177,16 +177,16 @@ async fn handlers_get_values_from_path_query_and_shared_state() {
 }
 
 #[tokio::test]
-async fn strangers_can_use_only_open_endpoints() {
+async fn untrusted_clients_can_use_only_open_endpoints() {
     let cluster = Cluster::start(1, product).await;
     let member = cluster.member(0);
     let pinned = pinned(member.dir());
     let anonymous = Client::tls(member.address(), None, &pinned).unwrap();
-    let stranger = Client::tls(member.address(), Some(&stranger("n1")), &pinned).unwrap();
+    let untrusted = Client::tls(member.address(), Some(&untrusted("n1")), &pinned).unwrap();
     assert_eq!(ask(&anonymous, "/1.0/who").await.unwrap(), json!("Anonymous"));
-    assert!(ask(&stranger, "/1.0/who").await.unwrap().as_str().unwrap().starts_with("Certificate("));
+    assert!(ask(&untrusted, "/1.0/who").await.unwrap().as_str().unwrap().starts_with("Certificate("));
     assert_eq!(ask(&member.client(), "/1.0/who").await.unwrap(), json!("Socket"));
-    for client in [&anonymous, &stranger] {
+    for client in [&anonymous, &untrusted] {
         assert_eq!(ask(client, "/1.0/sum/1/2?by=1").await.unwrap(), json!(3));
         for path in ["/1.0/kv/a", "/1.0/ui/hello", "/1.0/local", "/1.0/leader", "/1.0/name", "/hidden/x"] {
             assert_eq!(rejection(client, Method::GET, path, Value::Null).await.0, 403, "{path}");
@@ -255,7 +255,7 @@ async fn the_body_limit_also_holds_for_axum_extractors() {
 }
 
 #[tokio::test]
-async fn a_handler_that_hangs_or_panics_becomes_an_error_answer() {
+async fn a_handler_that_hangs_or_panics_becomes_an_error_response() {
     let cluster = Cluster::start(1, product).await;
     let client = cluster.member(0).client();
     let (code, message) = rejection(&client, Method::GET, "/1.0/never", Value::Null).await;
@@ -267,7 +267,7 @@ async fn a_handler_that_hangs_or_panics_becomes_an_error_answer() {
 }
 
 #[tokio::test]
-async fn a_mounted_router_answers_below_its_path() {
+async fn a_mounted_router_responds_below_its_path() {
     let cluster = Cluster::start(1, product).await;
     let client = cluster.member(0).client();
     let body = async |path: &str| {
@@ -319,7 +319,7 @@ async fn a_mounted_router_has_the_database_and_limits() {
 }
 
 #[tokio::test]
-async fn before_bootstrap_only_marked_endpoints_answer() {
+async fn before_bootstrap_only_marked_endpoints_respond() {
     let dir = tempfile::tempdir().unwrap();
     let daemon = product(microcluster::Daemon::builder(dir.path())).start().await.unwrap();
     let client = App::new(dir.path()).local_client();

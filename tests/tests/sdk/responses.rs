@@ -55,7 +55,7 @@ async fn a_stream_that_fails_does_not_look_complete() {
 }
 
 #[tokio::test]
-async fn a_missing_file_is_answered_with_404() {
+async fn a_missing_file_gets_404() {
     let cluster = Cluster::start(1, product).await;
     let (client, dir) = (cluster.member(0).client(), cluster.member(0).dir());
     let large: Vec<u8> = (0..1_000_000_u32).map(|number| number.to_le_bytes()[1]).collect();

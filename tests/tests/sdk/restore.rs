@@ -85,8 +85,8 @@ async fn older_tables_get_the_updates_since_then() {
         .await;
     }
     let loaded = async |text: &'static str| new.member(0).client().restore(Cursor::new(text), false).await;
-    let refused = loaded("CREATE TABLE hosts(zone);").await.unwrap_err();
-    assert!(refused.code() == Some(400) && refused.to_string().contains("hosts.name"), "{refused}");
+    let rejected = loaded("CREATE TABLE hosts(zone);").await.unwrap_err();
+    assert!(rejected.code() == Some(400) && rejected.to_string().contains("hosts.name"), "{rejected}");
     let report = loaded("CREATE TABLE hosts(name); INSERT INTO hosts VALUES ('h2')").await.unwrap();
     assert_eq!(report.schema_version, Some(1));
     assert_eq!(number(new.member(0), "SELECT count(*) FROM hosts WHERE zone = 'east'").await, 1);
@@ -99,6 +99,6 @@ async fn older_tables_get_the_updates_since_then() {
     })
     .await;
     let newer = taken(&new.member(0).client()).await;
-    let refused = old.member(0).client().restore(Cursor::new(newer), false).await.unwrap_err();
-    assert_eq!(refused.code(), Some(409), "{refused}");
+    let rejected = old.member(0).client().restore(Cursor::new(newer), false).await.unwrap_err();
+    assert_eq!(rejected.code(), Some(409), "{rejected}");
 }

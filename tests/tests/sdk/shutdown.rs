@@ -69,8 +69,8 @@ async fn a_stopping_daemon_accepts_only_marked_requests() {
         ] {
             assert_eq!(code(&client, method, path).await, expected, "{path}");
         }
-        let refused = client.query::<Value>(Method::GET, "/1.0/plain", ()).await.unwrap_err();
-        assert!(refused.to_string().contains("shutting down"), "{refused}");
+        let rejected = client.query::<Value>(Method::GET, "/1.0/plain", ()).await.unwrap_err();
+        assert!(rejected.to_string().contains("shutting down"), "{rejected}");
         hooks.ended.notify_one();
     };
     tokio::join!(cluster.member_mut(0).stop(), requests);
@@ -173,7 +173,7 @@ async fn rest(reply: microcluster_client::RawResponse) -> std::result::Result<By
 }
 
 #[tokio::test]
-async fn endless_answers_end_cleanly_when_the_daemon_stops() {
+async fn endless_responses_end_cleanly_when_the_daemon_stops() {
     let drain = Duration::from_secs(60);
     let mut cluster = Cluster::start(1, move |builder| long(builder, drain, Arc::new(Semaphore::new(0)))).await;
     let member = cluster.member(0);
@@ -196,7 +196,7 @@ async fn endless_answers_end_cleanly_when_the_daemon_stops() {
 
 /// Both listeners drain at the same time, so the drain timeout passes once and not once for each listener.
 #[tokio::test]
-async fn a_stop_interrupts_long_answers_after_the_drain_timeout() {
+async fn a_stop_interrupts_long_responses_after_the_drain_timeout() {
     let drain = Duration::from_secs(4);
     let come = Arc::new(Semaphore::new(0));
     let own = come.clone();
@@ -219,8 +219,8 @@ async fn a_stop_interrupts_long_answers_after_the_drain_timeout() {
         assert!(rest(reply).await.is_err(), "an interrupted answer looks complete");
     }
     for reply in asked {
-        let refused = reply.await.unwrap().unwrap_err();
-        assert!(matches!(refused.code(), Some(503 | 504)), "the connection ended without an answer: {refused:?}");
+        let rejected = reply.await.unwrap().unwrap_err();
+        assert!(matches!(rejected.code(), Some(503 | 504)), "the connection ended without an answer: {rejected:?}");
     }
 }
 

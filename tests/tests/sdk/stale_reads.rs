@@ -11,7 +11,7 @@ async fn who(caller: Caller) -> Json<String> {
     Json(format!("{caller:?}"))
 }
 
-/// Deletes the only row, or refuses.
+/// Deletes the only row, or rejects.
 async fn take(state: State) -> Result<Json<bool>> {
     let database = state.database()?;
     let taken = database.local_transaction(|tx| match tx.execute("DELETE FROM t", ())? {
@@ -37,7 +37,7 @@ fn product(builder: Builder) -> Builder {
 }
 
 #[tokio::test]
-async fn a_member_that_is_cut_off_refuses_nothing_for_good() {
+async fn a_member_that_is_cut_off_rejects_nothing_permanently() {
     let mut cluster = Cluster::start(3, product).await;
     let follower = (cluster.leader().await + 1) % 3;
     cluster.partition(&[follower]);

@@ -49,9 +49,9 @@ async fn a_leader_behind_a_partition_is_replaced_and_catches_up() {
     let other = cluster.member((leader + 1) % 3);
     eventually("another member leads and writes", async || write(other, 2).await).await;
     let alone = cluster.member(leader);
-    let refused = write(alone, 3).await.expect_err("a write without a quorum fails");
+    let rejected = write(alone, 3).await.expect_err("a write without a quorum fails");
     // The outcome is unknown if the leader accepted the write before it noticed the partition.
-    assert!(matches!(refused, Error::NoQuorum { .. } | Error::OutcomeUnknown { .. }), "{refused:?}");
+    assert!(matches!(rejected, Error::NoQuorum { .. } | Error::OutcomeUnknown { .. }), "{rejected:?}");
     assert_eq!(local_count(alone).await, 1, "local reads must still work");
     cluster.heal();
     let back = cluster.member(leader);

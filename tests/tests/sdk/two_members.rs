@@ -20,7 +20,7 @@ async fn member_names(member: &Member) -> Vec<Name> {
 }
 
 #[tokio::test]
-async fn one_of_two_members_goes_on_without_the_other() {
+async fn one_of_two_members_continues_without_the_other() {
     // Whichever of the two leads when it is lost.
     for is_leader_lost in [true, false] {
         let mut cluster = Cluster::start(2, |builder| builder.schema(["CREATE TABLE t (a)"])).await;
@@ -37,10 +37,10 @@ async fn one_of_two_members_goes_on_without_the_other() {
         assert_eq!(numbers(cluster.member(left).state(), Consistency::Linearizable).await, all);
         assert_eq!(member_names(cluster.member(left)).await, [left_name]);
 
-        // The other one comes back, is refused, and joins again.
+        // The other one comes back, is rejected, and joins again.
         cluster.member_mut(lost).start().await;
-        let refused = insert(cluster.member(lost).state(), 99).await.unwrap_err();
-        assert!(refused.contains("no quorum"), "{refused}");
+        let rejected = insert(cluster.member(lost).state(), 99).await.unwrap_err();
+        assert!(rejected.contains("no quorum"), "{rejected}");
         let (back, address) = (cluster.member(lost), cluster.member(lost).address());
         back.app().reset(ResetRequest::default().force(true)).await.unwrap();
         let token = cluster.member(left).app().new_join_token(lost_name.clone(), None).await.unwrap();
@@ -51,7 +51,7 @@ async fn one_of_two_members_goes_on_without_the_other() {
 
 /// A member that is only cut off cannot have acknowledged a write alone, so nothing of it is lost.
 #[tokio::test]
-async fn a_member_that_was_cut_off_during_its_removal_is_refused() {
+async fn a_member_that_was_cut_off_during_its_removal_is_rejected() {
     let mut cluster = Cluster::start(2, |builder| builder.schema(["CREATE TABLE t (a)"])).await;
     let leader = cluster.leader().await;
     let left = 1 - leader;
@@ -84,8 +84,8 @@ async fn only_a_silent_member_is_given_up_and_only_by_force() {
     let (one, two) = (cluster.member(0).name().clone(), cluster.member(1).name().clone());
     let app = cluster.member(0).app();
     cluster.member_mut(1).kill();
-    let refused = app.remove_member(&two, false).await.unwrap_err().to_string();
-    assert!(refused.contains("quorum") || refused.contains("no leader"), "{refused}");
+    let rejected = app.remove_member(&two, false).await.unwrap_err().to_string();
+    assert!(rejected.contains("quorum") || rejected.contains("no leader"), "{rejected}");
     cluster.member_mut(1).start().await;
     cluster.leader().await;
     // In the usual way: the member itself learns that it was removed.

@@ -11,7 +11,7 @@ use microcluster_client::{Address, DaemonConfigUpdate, MemberStatus, NOT_INITIAL
 /// How much longer an operation may take with an unresponsive member. One that waited for the member
 /// would take a second more.
 const DELAY_MAX: Duration = Duration::from_millis(900);
-/// How soon a join must go on when a member falls silent during a hook. The hook itself may take a minute.
+/// How soon a join must continue when a member falls silent during a hook. The hook itself may take a minute.
 const NOTICED_MAX: Duration = Duration::from_secs(10);
 /// How often each comparison is tried. A busy machine delays single rounds, a wait for the silent member delays all.
 const ROUNDS_MAX: u64 = 3;

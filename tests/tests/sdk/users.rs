@@ -31,7 +31,7 @@ async fn echo(upgrade: WebSocketUpgrade) -> Response {
     })
 }
 
-/// A first piece, and then nothing more.
+/// A first chunk, and then nothing more.
 fn chunks() -> impl stream::Stream<Item = Result<Bytes, Infallible>> + Send + 'static {
     stream::iter([Ok(Bytes::from("first"))]).chain(stream::pending())
 }

@@ -25,7 +25,7 @@ async fn echo(state: State, Notification(passed_on): Notification, upgrade: WebS
     })
 }
 
-/// Answers each message with its length. Refuses messages of more than 100 bytes.
+/// Responds to each message with its length. Rejects messages of more than 100 bytes.
 async fn bounded(upgrade: WebSocketUpgrade) -> Response {
     upgrade.message_limit(100).on_upgrade(|mut socket| async move {
         while let Some(Ok(message)) = socket.recv().await {
@@ -124,7 +124,7 @@ async fn the_websockets_of_a_removed_member_are_closed() {
 }
 
 #[tokio::test]
-async fn a_refused_websocket_names_the_reason() {
+async fn a_rejected_websocket_names_the_reason() {
     let cluster = Cluster::start(1, product).await;
     let client = cluster.member(0).client();
     let missing = client.websocket("/1.0/nothing").await.unwrap_err();
@@ -184,7 +184,7 @@ async fn a_websocket_ends_with_a_close_frame() {
 
 /// Covers websockets over the control socket, over TLS, and to another member in both directions.
 #[tokio::test]
-async fn a_stop_ends_open_websockets_at_once() {
+async fn a_stop_ends_open_websockets_immediately() {
     let mut cluster = Cluster::start(2, product).await;
     let (one, two) = (cluster.member(0), cluster.member(1));
     let mut open = Vec::new();

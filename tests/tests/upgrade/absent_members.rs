@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::upgrade::{assert_has, cluster_of, install, restart};
 
 #[tokio::test]
-async fn after_the_set_time_the_upgrade_goes_on_and_the_dead_member_catches_up_later() {
+async fn after_the_set_time_the_upgrade_continues_and_the_dead_member_catches_up_later() {
     let mut cluster = cluster_of(3, 1).await;
     let mut dead = cluster.members.pop().unwrap();
     dead.kill();
@@ -45,8 +45,8 @@ async fn only_a_member_that_is_old_and_silent_is_left_out() {
     assert_has(&microctl(cluster.any(), &without).await.failed(), &["no upgrade waits for c3"]);
     restart(&mut cluster.members[0], 2).await;
     assert_has(&microctl(cluster.any(), &["cluster", "upgrade", "--without", "c9"]).await.failed(), &["no member c9"]);
-    let refused = microctl(&cluster.members[2], &without).await.failed();
-    assert_has(&refused, &["c3 is responding"]);
+    let rejected = microctl(&cluster.members[2], &without).await.failed();
+    assert_has(&rejected, &["c3 is responding"]);
 
     assert!(cluster.members[2].stop().await.success());
     assert_has(&microctl(cluster.any(), &without).await.done(), &["left out", "Next: install the new version on c2"]);

@@ -78,8 +78,8 @@ async fn a_renewal_is_finished_after_a_crash_of_all_members_at_any_step() {
 async fn an_operator_gives_a_certificate_by_command_or_as_files() {
     let cluster = TestCluster::start(2).await;
     let (member, authority, server) = (&cluster.members[1], Authority::new(), "server".parse().unwrap());
-    let refused = member.client().set_certificate(&server, &self_signed("c1")).await.unwrap_err();
-    assert_has(&refused.to_string(), &["is for c1, not for c2"]);
+    let rejected = member.client().set_certificate(&server, &self_signed("c1")).await.unwrap_err();
+    assert_has(&rejected.to_string(), &["is for c1, not for c2"]);
 
     let first = authority.sign("c2", -1, 90);
     member.client().set_certificate(&server, &first).await.unwrap();

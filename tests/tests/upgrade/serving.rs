@@ -35,10 +35,10 @@ async fn what_is_new_comes_when_all_members_have_it() {
     add_note(upgraded, 1).await;
     assert_eq!(row_after(upgraded, 0).await, r#"{"id":1,"draft":null}"#);
     for path in ["/1.0/tags", "/1.0/tags/count", "/1.0/changes/tags"] {
-        let refused = count(upgraded, path).await.unwrap_err();
-        assert_eq!(refused.code(), Some(503), "{path}: {refused}");
+        let rejected = count(upgraded, path).await.unwrap_err();
+        assert_eq!(rejected.code(), Some(503), "{path}: {rejected}");
         assert_has(
-            &refused.to_string(),
+            &rejected.to_string(),
             &["is not available until the cluster is upgraded", "not upgraded yet: c1, c3"],
         );
     }

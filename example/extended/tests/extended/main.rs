@@ -36,8 +36,8 @@ async fn a_message_reaches_every_other_member_once() {
     let expected = line(two);
     cluster.member_mut(2).kill();
     let one = cluster.member(0);
-    let answer = send(&one.client(), "hello").await;
-    assert!(answer.starts_with(&expected) && answer.contains("n3 did not answer"), "{answer}");
+    let response = send(&one.client(), "hello").await;
+    assert!(response.starts_with(&expected) && response.contains("n3 did not answer"), "{response}");
 }
 
 #[tokio::test]

@@ -50,7 +50,7 @@ async fn every_hook_logs_when_it_runs() {
     first.local_client().change_daemon_config(&change).await.unwrap();
     logged(&first_log, "on_heartbeat: ").await;
     first.remove_member(&"x2".parse().unwrap(), false).await.unwrap();
-    // After its answer the removed daemon forgets its cluster.
+    // After its response the removed daemon forgets its cluster.
     logged(&second_log, "post_remove: ").await;
     for (app, process) in [(&first, &mut one), (&second, &mut two)] {
         app.local_client().shutdown().await.unwrap();

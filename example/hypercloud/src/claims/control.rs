@@ -19,7 +19,7 @@ use microcluster_apiserver::Kube as _;
 use serde_json::json;
 
 use super::kind::{ClaimPhase, ClaimStatus, NamespaceClaim, OWNER};
-use crate::answer::of_kube;
+use crate::response::of_kube;
 use crate::trials;
 
 /// The label of a namespace that names its claim.
@@ -85,7 +85,7 @@ async fn fulfil(client: &Client, claim: &NamespaceClaim, status: &ClaimStatus) -
             return set_status(client, claim, ClaimPhase::Error, &reason, None).await;
         }
         None => match namespaces.create(&PostParams::default(), &namespace_of(claim)).await {
-            // A name that the API server refuses does not get better.
+            // A name that the API server rejects does not get better.
             Err(kube::Error::Api(refused)) if refused.code == 422 => {
                 return set_status(client, claim, ClaimPhase::Error, &refused.message, None).await;
             }

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::KIND;
 use super::control::set_status;
 use super::kind::{ClaimPhase, NamespaceClaim};
-use crate::answer::{TRIES, of_kube, overtaken};
 use crate::person::Person;
+use crate::response::{TRIES, of_kube, overtaken};
 
 /// A claim as operators see it.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]

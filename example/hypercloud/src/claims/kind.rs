@@ -71,7 +71,7 @@ pub enum ClaimPhase {
     Awaiting,
     /// The owner gets the namespace, or has it.
     Approved,
-    /// An operator has refused it.
+    /// An operator has rejected it.
     Rejected,
     /// The namespace cannot be made.
     Error,
@@ -147,7 +147,7 @@ impl Resource for NamespaceClaim {
     }
 }
 
-/// The definition of the kind, for the API server. `resourceName` is beside `spec`, as in the first implementation.
+/// The definition of the kind, for the API server. `resourceName` is next to `spec`, as in the first implementation.
 pub(crate) fn definition() -> Value {
     let column = |name, path| json!({"name": name, "type": "string", "jsonPath": path});
     json!({

@@ -16,7 +16,7 @@ use crate::claims::{ClaimRow, NamespaceClaim};
 use crate::{http, trials};
 
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longer commands go on in another line.
+/// Longer commands continue in another line.
 const WIDTH: usize = 80;
 
 /// Calls the routes of the first member.
@@ -37,14 +37,14 @@ impl Tour {
 
     /// Prints selected fields of each item in the response, such as `metadata.name`.
     pub async fn get(&self, path: &str, fields: &[&str]) -> anyhow::Result<()> {
-        let answer: Value = serde_json::from_str(&self.ask("GET", path, None).await?)?;
-        let (items, place) = match answer.get("items") {
+        let response: Value = serde_json::from_str(&self.ask("GET", path, None).await?)?;
+        let (items, place) = match response.get("items") {
             Some(items) => (items, ".items[]"),
-            None => (&answer, ".[]"),
+            None => (&response, ".[]"),
         };
         let filter = format!("| jq -c '{place} | [.{}]'", fields.join(", ."));
         print(&command(&[&format!("$ curl -s \"$H{path}\""), &filter]))?;
-        let items = items.as_array().with_context(|| format!("{path} returned {answer}"))?;
+        let items = items.as_array().with_context(|| format!("{path} returned {response}"))?;
         items.iter().try_for_each(|item| print(&format!("{}\n", chosen(item, fields))))
     }
 
@@ -57,16 +57,16 @@ impl Tour {
         };
         let data = if body.is_empty() { String::new() } else { format!("-d '{body}'") };
         print(&command(&[&format!("$ curl -s {option}\"$H{path}\""), &data]))?;
-        let answer = self.ask(method, path, Some(body)).await?;
-        if answer.is_empty() { Ok(()) } else { print(&format!("{answer}\n")) }
+        let response = self.ask(method, path, Some(body)).await?;
+        if response.is_empty() { Ok(()) } else { print(&format!("{response}\n")) }
     }
 
     async fn ask(&self, method: &str, path: &str, body: Option<String>) -> anyhow::Result<String> {
         let address: Uri = format!("{}{path}", self.console).parse()?;
-        let (status, answer) = http::send(method.parse::<Method>()?, &address, body.unwrap_or_default()).await?;
+        let (status, response) = http::send(method.parse::<Method>()?, &address, body.unwrap_or_default()).await?;
         match status {
-            200 => Ok(answer),
-            _ => bail!("{method} {path} returned {status}: {answer}"),
+            200 => Ok(response),
+            _ => bail!("{method} {path} returned {status}: {response}"),
         }
     }
 

@@ -17,7 +17,7 @@ pub(super) const AMOUNTS: [&str; 8] =
     ["cpu", "memory", "storage", "gpu", "public_ip", "private_ip", "traffic_in", "traffic_out"];
 pub(super) const SECONDS_MINUTES_KEPT: i64 = 2 * 24 * 3600;
 
-/// The schema of the tables. `at` is the start of a bucket, in seconds since 1970. New buckets are beside each other,
+/// The schema of the tables. `at` is the start of a bucket, in seconds since 1970. New buckets are adjacent,
 /// so a minute of a thousand namespaces changes few pages.
 pub(crate) fn schema() -> String {
     let columns = AMOUNTS.map(|column| format!("{column} REAL NOT NULL")).join(", ");
@@ -54,7 +54,7 @@ pub(crate) fn parse_zone(name: &str) -> Result<TimeZone> {
     zone.map_err(|error| Error::bad_request(format!("zone={name} is not a time zone like Asia/Seoul: {error}")))
 }
 
-/// Stores samples, and computes the buckets anew that have them.
+/// Stores samples, and computes the buckets again that have them.
 pub(super) async fn add(database: &Database, zone: &TimeZone, samples: &[Sample]) -> Result<()> {
     if samples.is_empty() {
         return Ok(());

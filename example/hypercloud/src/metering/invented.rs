@@ -10,7 +10,7 @@ use super::buckets::{self, AMOUNTS};
 use super::unit::Unit;
 
 /// Buckets in one statement.
-const BUCKETS_AT_ONCE: usize = 200_000;
+const BUCKETS_PER_BATCH: usize = 200_000;
 
 /// Fills the tables with the given number of days of history for these namespaces, up to the current buckets.
 ///
@@ -29,7 +29,7 @@ pub async fn invent_metering(database: &Database, namespaces: &[String], days: u
             "INSERT INTO {table} SELECT start.value, namespace.value, {amounts}
              FROM json_each(?1) AS start, json_each(?2) AS namespace WHERE true ON CONFLICT DO NOTHING"
         );
-        for starts in starts.chunks((BUCKETS_AT_ONCE / namespaces.len().max(1)).max(1)) {
+        for starts in starts.chunks((BUCKETS_PER_BATCH / namespaces.len().max(1)).max(1)) {
             let (starts, namespaces) = (json!(starts).to_string(), json!(namespaces).to_string());
             database.execute(&sql, (starts, namespaces)).await?;
         }
@@ -37,7 +37,7 @@ pub async fn invent_metering(database: &Database, namespaces: &[String], days: u
     Ok(())
 }
 
-/// The difference between two amounts: an eighth of a processor, an address, or 128 MiB.
+/// The difference between two amounts: an eighth of a core, an address, or 128 MiB.
 fn step(column: &str) -> f64 {
     match column {
         "cpu" | "gpu" => 0.125,

@@ -48,9 +48,9 @@ const COLUMNS: [Column; 8] = [
     },
 ];
 /// A write with more would hold up others for longer.
-const SAMPLES_AT_ONCE: usize = 200;
+const SAMPLES_PER_BATCH: usize = 200;
 
-/// An answer of Prometheus.
+/// A response of Prometheus.
 #[derive(Deserialize)]
 struct Answer {
     data: Data,
@@ -77,7 +77,7 @@ pub(crate) async fn collect(state: State) -> Result<()> {
     let samples: Vec<_> = usages.into_iter().map(|(namespace, usage)| Sample { namespace, at, usage }).collect();
     let database = state.database()?;
     let zone = buckets::zone(&database).await?;
-    for samples in samples.chunks(SAMPLES_AT_ONCE) {
+    for samples in samples.chunks(SAMPLES_PER_BATCH) {
         buckets::add(&database, &zone, samples).await?;
     }
     Ok(())
@@ -95,8 +95,8 @@ async fn ask(prometheus: &Uri) -> Result<BTreeMap<String, Usage>> {
         if status != 200 {
             return Err(wrong(status.to_string()));
         }
-        let answer: Answer = serde_json::from_str(&text).map_err(|error| wrong(format!("no result ({error})")))?;
-        for Series { mut metric, value: (_, value) } in answer.data.result {
+        let response: Answer = serde_json::from_str(&text).map_err(|error| wrong(format!("no result ({error})")))?;
+        for Series { mut metric, value: (_, value) } in response.data.result {
             // A division by zero gives `NaN`, which is no amount.
             let amount = value.parse().ok().and_then(|number: f64| Amount::try_from(number).ok());
             if let (Some(namespace), Some(amount)) = (metric.remove("namespace"), amount) {

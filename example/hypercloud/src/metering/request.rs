@@ -4,12 +4,12 @@ use microcluster::db::Value;
 
 use super::buckets::AMOUNTS;
 use super::unit::Unit;
-use crate::answer::{Refusal, Result};
 use crate::parameters::Parameters;
+use crate::response::{ErrorResponse, Result};
 use crate::tenancies;
 
 const LIMIT: i64 = 100;
-/// The answer is in memory at once.
+/// The response is in memory at once.
 const LIMIT_MAX: i64 = 10_000;
 
 /// What a caller wants to see.
@@ -28,7 +28,7 @@ impl Request {
     pub fn parse(parameters: &Parameters) -> Result<Request> {
         let limit = parameters.number("limit")?.unwrap_or(LIMIT);
         if limit > LIMIT_MAX {
-            return Err(Refusal::bad_request(format!("limit is {LIMIT_MAX} at most; use offset for more")));
+            return Err(ErrorResponse::bad_request(format!("limit is {LIMIT_MAX} at most; use offset for more")));
         }
         Ok(Request {
             unit: Unit::of_request(parameters.text("timeUnit")),
@@ -76,22 +76,24 @@ impl Request {
     }
 }
 
-/// One name of `sort` as a part of `ORDER BY`: a name of the answer, such as `publicIp`, or `public_ip`.
+/// One name of `sort` as a part of `ORDER BY`: a name of the response, such as `publicIp`, or `public_ip`.
 fn order(sort: &str) -> Result<String> {
     let (name, direction) = sort.strip_prefix('-').map_or((sort, ""), |name| (name, " DESC"));
     let column = match name {
         "meteringTime" | "metering_time" => "at",
         "namespace" | "id" => "namespace",
-        name => *AMOUNTS.iter().find(|column| **column == name || in_answer(column) == name).ok_or_else(|| {
-            let known = AMOUNTS.map(in_answer).join(", ");
-            Refusal::bad_request(format!("sort={sort} is none of meteringTime, namespace, {known}, with or without -"))
+        name => *AMOUNTS.iter().find(|column| **column == name || in_response(column) == name).ok_or_else(|| {
+            let known = AMOUNTS.map(in_response).join(", ");
+            ErrorResponse::bad_request(format!(
+                "sort={sort} is none of meteringTime, namespace, {known}, with or without -"
+            ))
         })?,
     };
     Ok(format!("{column}{direction}"))
 }
 
-/// The name of a column in the answer.
-fn in_answer(column: &str) -> String {
+/// The name of a column in the response.
+fn in_response(column: &str) -> String {
     let mut words = column.split('_');
     let first = words.next().unwrap_or_default().to_owned();
     words.fold(first, |name, word| name + &word[..1].to_uppercase() + &word[1..])

@@ -14,9 +14,9 @@ use microcluster_apiserver::{Kube as _, Permissions};
 use serde_json::json;
 
 use super::{all, viewer};
-use crate::answer::Result;
 use crate::parameters::Parameters;
 use crate::person::{Named, Person};
+use crate::response::Result;
 
 /// The pause between two looks at the roles, however often objects change.
 const ROLES_INTERVAL: Duration = Duration::from_millis(250);
@@ -25,7 +25,7 @@ const MESSAGE_BYTES_MAX: usize = 4 << 10;
 
 /// GET `/websocket/namespace?userId=ann&watch=true&resourceVersion=42`
 ///
-/// The connection ends without a close frame when the client has to list the namespaces anew: because the version is
+/// The connection ends without a close frame when the client has to list the namespaces again: because the version is
 /// too old, or because other roles show the person other namespaces.
 pub(crate) async fn namespaces_watch(
     state: State,
@@ -33,7 +33,7 @@ pub(crate) async fn namespaces_watch(
     parameters: Parameters,
     upgrade: WebSocketUpgrade,
 ) -> Result<Response> {
-    // Refuses a wrong selector or version before the upgrade.
+    // Rejects a wrong selector or version before the upgrade.
     let list = all(&state, &parameters).await?;
     let newest = list.metadata.resource_version.clone().unwrap_or_default();
     let version = parameters.number("resourceVersion")?.map_or(newest, |version| version.to_string());
@@ -72,7 +72,7 @@ impl Live {
         let namespaces: Api<Namespace> = Api::all(self.state.kube());
         let selector = WatchParams::default().labels(self.parameters.text("labelSelector").unwrap_or_default());
         loop {
-            // A watch ends by itself after a while. The next one goes on where it was.
+            // A watch ends by itself after a while. The next one continues where it was.
             let mut events = pin!(namespaces.watch(&selector, &self.version).await?);
             loop {
                 tokio::select! {

@@ -18,7 +18,7 @@ use crate::tenants::{ask, get};
 /// Half an hour off, so that hours do not begin with those of UTC.
 const ZONE: &str = "Asia/Kolkata";
 
-/// The processors that a namespace used in a minute.
+/// The cores that a namespace used in a minute.
 type Samples = BTreeMap<(String, i64), f64>;
 
 /// Moments with the same text are in the same bucket.
@@ -51,9 +51,9 @@ fn averages(samples: &Samples) -> Vec<BTreeMap<(String, String), f64>> {
 
 async fn check(client: &Client, samples: &Samples) {
     for ((unit, format), expected) in UNITS.iter().zip(averages(samples)) {
-        let answer = get(client, &format!("/metering?timeUnit={unit}&limit=10000")).await;
+        let response = get(client, &format!("/metering?timeUnit={unit}&limit=10000")).await;
         let length = Timestamp::UNIX_EPOCH.strftime(format).to_string().len();
-        let found: BTreeMap<(String, String), f64> = answer
+        let found: BTreeMap<(String, String), f64> = response
             .as_array()
             .unwrap()
             .iter()
@@ -111,7 +111,7 @@ async fn buckets_are_the_averages_of_their_parts_whatever_comes_late_or_twice() 
             cluster.member_mut(leader).kill();
             cluster.member_mut(leader).start().await;
         }
-        // Two collectors send the same samples at the same time through different members, until both have an answer.
+        // Two collectors send the same samples at the same time through different members, until both have a response.
         let send = async |member: usize| {
             let client = cluster.member(member).client();
             eventually("the samples are taken", async || match ask(&client, "POST", "/metering", batch).await {
@@ -137,14 +137,14 @@ async fn samples_come_from_a_prometheus() {
     use microcluster::axum::routing::get as at;
     use microcluster::axum::{Json, Router};
 
-    let answer = async |Query(query): Query<BTreeMap<String, String>>| {
+    let response = async |Query(query): Query<BTreeMap<String, String>>| {
         let value = if query["query"].contains("cpu") { "1.5" } else { "NaN" };
         let series = json!([{"metric": {"namespace": "shop"}, "value": [1, value]}, {"metric": {}, "value": [1, "7"]}]);
         Json(json!({"status": "success", "data": {"resultType": "vector", "result": series}}))
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("http://{}/", listener.local_addr().unwrap());
-    let server = microcluster::axum::serve(listener, Router::new().route("/api/v1/query", at(answer)));
+    let server = microcluster::axum::serve(listener, Router::new().route("/api/v1/query", at(response)));
     let server = tokio::spawn(server.into_future());
 
     let settings = Settings { prometheus: Some(address.parse().unwrap()), ..Settings::default() };

@@ -98,10 +98,10 @@ async fn owners_are_told_a_week_before_their_trial_ends() {
     let made = eventually("the trial begins", async || namespaces.get("try-it").await).await;
     let created = made.metadata.creation_timestamp.unwrap().0;
     let days = |count: i64| created + SignedDuration::from_hours(24 * count);
-    let told = || std::fs::read_to_string(&mails).unwrap_or_default().lines().count();
+    let reported = || std::fs::read_to_string(&mails).unwrap_or_default().lines().count();
 
     end_trials(state, days(22)).await.unwrap();
-    assert_eq!(told(), 0);
+    assert_eq!(reported(), 0);
     for _ in 0..2 {
         end_trials(state, days(24)).await.unwrap();
         assert_eq!(std::fs::read_to_string(&mails).unwrap(), "ann try-it\n");
@@ -113,7 +113,7 @@ async fn owners_are_told_a_week_before_their_trial_ends() {
     end_trials(state, days(31)).await.unwrap();
     assert!(namespaces.get("try-it").await.unwrap().metadata.deletion_timestamp.is_none());
     end_trials(state, days(59)).await.unwrap();
-    assert_eq!(told(), 2);
+    assert_eq!(reported(), 2);
     label(member, "try-it", json!({"colour": "red"})).await;
     end_trials(state, days(60)).await.unwrap();
     eventually("the trial has gone", async || match namespaces.get_opt("try-it").await.unwrap() {

@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use crate::tenants::{ask, create, get, with_tenants};
 
 #[tokio::test]
-async fn version_while_the_port_of_a_module_refuses() {
+async fn version_while_the_port_of_a_module_rejects() {
     let cluster = with_tenants().await;
     let member = cluster.member(0);
     let answering = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -48,8 +48,8 @@ async fn namespaces_while_a_question_about_rights_fails() {
     // Without this row, the roles cannot be read.
     database.execute("DELETE FROM apiserver_newest WHERE kinds = 'rights'", ()).await.unwrap();
     for path in ["/namespace?userId=alice", "/namespaceClaim?userId=alice", "/metering?userId=alice"] {
-        let (status, answer) = ask(&client, "GET", path, "").await;
-        assert!(status >= 500 && answer.is_string(), "{path}: {status} {answer}");
+        let (status, response) = ask(&client, "GET", path, "").await;
+        assert!(status >= 500 && response.is_string(), "{path}: {status} {response}");
     }
     database.execute("INSERT INTO apiserver_newest VALUES ('rights', 99)", ()).await.unwrap();
     assert_eq!(get(&client, "/namespace?userId=alice").await["items"][0]["metadata"]["name"], "alice-trial");

@@ -57,7 +57,7 @@ async fn the_console_sees_the_changes_that_a_person_may_see() {
     assert_eq!(next(&mut again).await, frame("MODIFIED", "team-dev"));
     assert!(client.websocket("/websocket/namespace?watch=true").await.is_err());
 
-    // With other rights the client has to list anew, also if it was away meanwhile.
+    // With other permissions the client has to list again, also if it was away meanwhile.
     let before = version(member).await;
     bind(member, Some("team-dev"), "User", "alice", "see").await;
     assert_eq!(next(&mut alice).await, None);

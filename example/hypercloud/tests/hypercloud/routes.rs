@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::tenants::{ask, get, with_tenants};
 
-/// A request, its status, and the names in its answer or a part of its text. They run in this order.
+/// A request, its status, and the names in its response or a part of its text. They run in this order.
 const CASES: &str = "
 GET    /namespace?userId=root                                   200 alice-trial bob-trial default kube-system team-dev
 GET    /namespace?userId=alice                                  200 alice-trial
@@ -138,7 +138,7 @@ GET    /websocket/namespace?userId=alice                        400
 GET    /websocket/pods?userId=alice                             404
 ";
 
-/// Bodies of POST, with their status and a part of the answer.
+/// Bodies of POST, with their status and a part of the response.
 fn bodies() -> Vec<(&'static str, String, u16, &'static str)> {
     let alert = json!({"name": "pod-1", "alert": "CPU_noti", "namespace": "team-dev", "message": "cpu 20%"});
     let fired = json!({"version": "4", "status": "firing", "alerts": [{
@@ -186,7 +186,7 @@ fn bodies() -> Vec<(&'static str, String, u16, &'static str)> {
     ]
 }
 
-/// The names in an answer, or its text.
+/// The names in a response, or its text.
 fn short(answer: &Value) -> String {
     let name = |item: &Value| {
         let places = ["/metadata/name", "/namespace", "/name"];
@@ -200,24 +200,24 @@ fn short(answer: &Value) -> String {
 }
 
 #[tokio::test]
-async fn every_route_answers_with_its_status_and_its_body() {
+async fn every_route_responds_with_its_status_and_its_body() {
     let cluster = with_tenants().await;
     let client = cluster.member(0).client();
     let mut wrong = Vec::new();
     for (path, body, status, part) in bodies() {
-        let (found, answer) = ask(&client, "POST", path, &body).await;
-        if found != status || !short(&answer).contains(part) {
-            wrong.push(format!("POST {path} {body}: {found} {answer}"));
+        let (found, response) = ask(&client, "POST", path, &body).await;
+        if found != status || !short(&response).contains(part) {
+            wrong.push(format!("POST {path} {body}: {found} {response}"));
         }
     }
     for case in CASES.lines().filter(|line| !line.is_empty()) {
         let mut words = case.split_whitespace();
         let (method, path, status) = (words.next().unwrap(), words.next().unwrap(), words.next().unwrap());
         let expected = words.collect::<Vec<_>>().join(" ");
-        let (found, answer) = ask(&client, method, path, "").await;
-        let text = short(&answer);
-        // The names of a list, and a part of every other answer.
-        let is_right = if found == 200 && !answer.is_string() { text == expected } else { text.contains(&expected) };
+        let (found, response) = ask(&client, method, path, "").await;
+        let text = short(&response);
+        // The names of a list, and a part of every other response.
+        let is_right = if found == 200 && !response.is_string() { text == expected } else { text.contains(&expected) };
         if found.to_string() != status || !is_right {
             wrong.push(format!("{case}\n    answers {found} {text}"));
         }
@@ -226,7 +226,7 @@ async fn every_route_answers_with_its_status_and_its_body() {
 }
 
 #[tokio::test]
-async fn answers_have_the_form_that_the_console_reads() {
+async fn responses_have_the_form_that_the_console_reads() {
     let cluster = with_tenants().await;
     let client = cluster.member(0).client();
     let strip = |mut object: Value, fields: &[&str]| {

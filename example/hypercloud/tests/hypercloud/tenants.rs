@@ -13,22 +13,22 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-/// An answer: its status and its body. A text is a JSON string.
+/// A response: its status and its body. A text is a JSON string.
 pub type Answer = (u16, Value);
 
 pub async fn ask(client: &Client, method: &str, path: &str, body: &str) -> Answer {
     let method = Method::from_bytes(method.as_bytes()).unwrap();
-    let answer = client.query_raw(method, path, body.to_owned()).await.unwrap();
-    let status = answer.status().as_u16();
-    let body = to_bytes(Body::new(answer.into_body()), usize::MAX).await.unwrap();
+    let response = client.query_raw(method, path, body.to_owned()).await.unwrap();
+    let status = response.status().as_u16();
+    let body = to_bytes(Body::new(response.into_body()), usize::MAX).await.unwrap();
     let text = || Value::String(String::from_utf8_lossy(&body).trim().to_owned());
     (status, serde_json::from_slice(&body).unwrap_or_else(|_| text()))
 }
 
 pub async fn get(client: &Client, path: &str) -> Value {
-    let (status, answer) = ask(client, "GET", path, "").await;
-    assert_eq!(status, 200, "{path}: {answer}");
-    answer
+    let (status, response) = ask(client, "GET", path, "").await;
+    assert_eq!(status, 200, "{path}: {response}");
+    response
 }
 
 /// One member with the tenants, whose claims wait.

@@ -23,7 +23,7 @@ const WEBSOCKET: &str = "WS";
 const NAMESPACES: usize = 1000;
 const ROUNDS: usize = 400;
 const RUNS_MAX: usize = 3;
-/// How much the process may grow while it answers.
+/// How much the process may grow during a request.
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
 
 /// A method, a path and a body. `{}` is the number of the round.
@@ -121,8 +121,8 @@ async fn time(client: &Client, method: &str, path: &str, body: &str) -> Duration
         socket.close().await.unwrap();
         return opened;
     }
-    let (status, answer) = ask(client, method, path, body).await;
-    assert_eq!(status, 200, "{method} {path}: {answer}");
+    let (status, response) = ask(client, method, path, body).await;
+    assert_eq!(status, 200, "{method} {path}: {response}");
     begun.elapsed()
 }
 

@@ -65,10 +65,10 @@ impl Member {
 
 /// Sends the moment at which each event arrives; the first event has no change.
 async fn follow(client: Client, events: mpsc::UnboundedSender<Instant>) {
-    let answer = client.query_raw(Method::GET, "/1.0/watch", "").await.unwrap();
-    let mut pieces = Body::new(answer.into_body()).into_data_stream();
-    while let Some(piece) = pieces.next().await {
-        if piece.unwrap().starts_with(b"id: ") {
+    let response = client.query_raw(Method::GET, "/1.0/watch", "").await.unwrap();
+    let mut chunks = Body::new(response.into_body()).into_data_stream();
+    while let Some(chunk) = chunks.next().await {
+        if chunk.unwrap().starts_with(b"id: ") {
             events.send(Instant::now()).ok();
         }
     }
@@ -123,7 +123,7 @@ async fn ten_thousand_followers_of_one_member() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a measurement"]
-async fn an_insert_with_a_feed_beside_one_without() {
+async fn an_insert_with_a_feed_compared_with_one_without() {
     let tables = "CREATE TABLE plain (name TEXT PRIMARY KEY, rack TEXT) STRICT;
                   CREATE TABLE followed (name TEXT PRIMARY KEY, rack TEXT) STRICT";
     let cluster = Cluster::start(1, move |builder| builder.schema([tables]).feed("followed", ["followed"])).await;

@@ -77,8 +77,8 @@ async fn one_user_at_a_time_has_a_machine_until_the_reservation_expires() {
 
     let first = reserve(&alice, "h1", 3600).await.unwrap();
     assert_eq!(first.holder.as_deref(), Some("alice"));
-    let refused = reserve(&bob, "h1", 1).await.unwrap_err();
-    assert_eq!(refused.to_string(), format!("alice has reserved h1 until {}", first.until.unwrap()));
+    let rejected = reserve(&bob, "h1", 1).await.unwrap_err();
+    assert_eq!(rejected.to_string(), format!("alice has reserved h1 until {}", first.until.unwrap()));
     assert_eq!(reserve(&bob, "h2", 1).await.unwrap_err().code(), Some(404));
     assert_eq!(reserve(&bob, "h1", 0).await.unwrap_err().code(), Some(400));
     let end = |client: Client| async move {
@@ -140,9 +140,9 @@ async fn browsers_monitors_and_generators_find_what_they_need() {
     let client = cluster.member(0).client();
     add(&client, "h1", "", &[]).await.unwrap();
     let text = async |path: &str| {
-        let answer = client.query_raw(Method::GET, path, "").await.unwrap();
-        assert_eq!(answer.status(), 200, "{path}");
-        let text = to_bytes(Body::new(answer.into_body()), usize::MAX).await.unwrap().to_vec();
+        let response = client.query_raw(Method::GET, path, "").await.unwrap();
+        assert_eq!(response.status(), 200, "{path}");
+        let text = to_bytes(Body::new(response.into_body()), usize::MAX).await.unwrap().to_vec();
         String::from_utf8(text).unwrap()
     };
     let metrics = text("/1.0/metrics").await;

@@ -70,9 +70,9 @@ async fn a_watch_on_any_member_gets_all_changes_in_order() {
     put(&client, "b", "2", None).await.unwrap();
     let _: Empty = client.query(Method::DELETE, "/1.0/kv/a", ()).await.unwrap();
     let seen = [next(&mut all).await, next(&mut all).await, next(&mut all).await];
-    let told: Vec<_> = seen.iter().map(|(_, key, value)| (key.as_str(), value.as_deref())).collect();
-    assert_eq!(told, [("a", Some("1")), ("b", Some("2")), ("a", None)]);
-    // Another client goes on from there, on another member.
+    let reported: Vec<_> = seen.iter().map(|(_, key, value)| (key.as_str(), value.as_deref())).collect();
+    assert_eq!(reported, [("a", Some("1")), ("b", Some("2")), ("a", None)]);
+    // Another client continues from there, on another member.
     let mut again = client.follow("/1.0/watch", Some(seen[0].0)).await.unwrap();
     assert_eq!([next(&mut again).await, next(&mut again).await], seen[1..]);
 }
@@ -98,13 +98,13 @@ async fn the_store_survives_the_loss_of_its_leader() {
 async fn bad_requests_say_what_was_wrong() {
     let cluster = Cluster::start(1, |builder| kv::product(builder, None)).await;
     let client = cluster.member(0).client();
-    let refused = async |body: Value| {
+    let rejected = async |body: Value| {
         let error = client.query::<Value>(Method::PUT, "/1.0/kv/k", body).await.unwrap_err();
         (error.code().unwrap(), error.to_string())
     };
-    assert!(matches!(refused(json!({})).await, (400, message) if message.contains("value")));
-    assert!(matches!(refused(json!({"value": 7})).await, (400, message) if message.contains("value")));
-    assert_eq!(refused(json!({"value": "x".repeat(70_000)})).await.0, 413);
+    assert!(matches!(rejected(json!({})).await, (400, message) if message.contains("value")));
+    assert!(matches!(rejected(json!({"value": 7})).await, (400, message) if message.contains("value")));
+    assert_eq!(rejected(json!({"value": "x".repeat(70_000)})).await.0, 413);
     let long = "k".repeat(2000);
     assert_eq!(put(&client, &long, "v", None).await.unwrap_err().code(), Some(400));
 }
@@ -117,8 +117,8 @@ async fn metrics_have_an_address_and_a_certificate_of_their_own() {
     let certificate = std::fs::read_to_string(member.dir().join("certificates/metrics.internal.crt")).unwrap();
     let trust = ServerTrust::Pinned(Fingerprint::of_pem(&certificate).unwrap());
     let client = Client::tls(address, None, &trust).unwrap();
-    let answer = client.query_raw(Method::GET, "/metrics", "").await.unwrap();
-    let text = to_bytes(Body::new(answer.into_body()), usize::MAX).await.unwrap();
+    let response = client.query_raw(Method::GET, "/metrics", "").await.unwrap();
+    let text = to_bytes(Body::new(response.into_body()), usize::MAX).await.unwrap();
     assert!(String::from_utf8_lossy(&text).contains("\nkv_keys 1.0\n"), "{text:?}");
     assert_eq!(client.query_raw(Method::GET, "/1.0/kv", "").await.unwrap().status(), 404, "only metrics are served");
 }

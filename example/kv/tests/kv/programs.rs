@@ -65,8 +65,8 @@ fn the_store_is_used_from_the_command_line() {
     assert_eq!(kvctl(state_dir, &["list", "a/"]), "a/b c\tx y\n");
     let again = kvctl(state_dir, &["put", "a/b c", "z", "--if-revision", revision.trim()]);
     assert!(again.trim().parse::<i64>().unwrap() > revision.trim().parse::<i64>().unwrap());
-    let refused = kvctl_command(state_dir, &["put", "a/b c", "z", "--if-revision", revision.trim()]).output().unwrap();
-    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+    let rejected = kvctl_command(state_dir, &["put", "a/b c", "z", "--if-revision", revision.trim()]).output().unwrap();
+    assert_eq!(rejected.status.code(), Some(1), "{rejected:?}");
     kvctl(state_dir, &["delete", "a/b c"]);
     assert_eq!(kvctl_command(state_dir, &["get", "a/b c"]).output().unwrap().status.code(), Some(1));
 

@@ -100,7 +100,7 @@ fn mean<'a>(pods: impl Iterator<Item = &'a Pod>) -> Metrics {
     Metrics { cpu_percent: cpu / count, mem_percent: memory / count }
 }
 
-/// The size at which each pod would have the wanted load. The scarcer of processors and memory decides.
+/// The size at which each pod would have the wanted load. The scarcer of CPU and memory decides.
 fn wanted(hpa: &Hpa, replicas: i64, load: &Metrics) -> i64 {
     let (least, goal) = (hpa.spec.min_replicas.max(0), &hpa.spec.metrics);
     let ratios = [(load.cpu_percent, goal.cpu_percent), (load.mem_percent, goal.mem_percent)];

@@ -11,7 +11,7 @@ use crate::kinds::{Condition, Pod, ReplicaSet, selects};
 
 /// How many pods of a set one pass makes or deletes. The next pass continues.
 const STEP_MAX: usize = 100;
-/// The condition of a set whose pods the API server refuses.
+/// The condition of a set whose pods the API server rejects.
 const FAILURE: &str = "ReplicaFailure";
 
 pub(super) async fn pass(client: Client) -> kube::Result<()> {
@@ -87,7 +87,7 @@ async fn tell(client: &Client, set: &ReplicaSet, failure: Option<String>) -> kub
     set_status(client, set, json!({"conditions": conditions})).await
 }
 
-/// The reason why a pod was refused, without its name, because each try has a new name.
+/// The reason why a pod was rejected, without its name, because each try has a new name.
 fn causes(status: &Status) -> String {
     let causes = status.details.iter().flat_map(|details| &details.causes);
     let causes: Vec<_> = causes.map(|cause| format!("{}: {}", cause.field, cause.message)).collect();

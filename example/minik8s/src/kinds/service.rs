@@ -78,7 +78,7 @@ impl Kind for Service {
 /// The first of the 2²⁰ addresses that the server chooses from.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 0);
 
-/// Gives a service an address, which it keeps, and refuses one that another service has.
+/// Gives a service an address, which it keeps, and rejects one that another service has.
 pub(super) async fn admit(mut change: Change<Service>) -> Result<Change<Service>, Refused> {
     let old = change.old.as_ref().map(|service| service.spec.cluster_ip.clone()).unwrap_or_default();
     let Some(service) = &mut change.new else { return Ok(change) };
@@ -92,7 +92,7 @@ pub(super) async fn admit(mut change: Change<Service>) -> Result<Change<Service>
     }
     let services = Api::<Service>::all(change.state.kube()).list(&Default::default()).await;
     let services = services.map_err(|error| microcluster::Error::unavailable(error.to_string()))?;
-    // A service with this name is no obstacle: either it is the same one, or the name is refused.
+    // A service with this name is no obstacle: either it is the same one, or the name is rejected.
     let others = services.iter().filter(|other| (other.namespace(), other.name_any()) != service_key);
     let taken: BTreeSet<_> = others.map(|other| other.spec.cluster_ip.as_str()).collect();
     if taken.contains(address.as_str()) {

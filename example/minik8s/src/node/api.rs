@@ -16,10 +16,10 @@ use serde_json::Value;
 
 use crate::kinds::Metadata;
 
-/// How long a member may take to answer.
+/// How long a member may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The largest answer.
-const ANSWER_MAX: usize = 64 << 20;
+/// The largest response.
+const RESPONSE_MAX: usize = 64 << 20;
 
 /// Members of the cluster, one of which the node uses.
 pub(crate) struct Api {
@@ -39,10 +39,10 @@ pub(crate) struct Form<S, T> {
 /// Why a request has failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApiError {
-    /// The server has refused the request.
+    /// The server has rejected the request.
     #[error("{path}: {message}")]
     Refused { path: String, code: u16, message: String },
-    /// No member has answered.
+    /// No member has responded.
     #[error("{server} did not respond: {reason}")]
     Silent { server: Address, reason: String },
 }
@@ -95,9 +95,9 @@ impl Api {
     ) -> Result<(u16, Value), Box<dyn std::error::Error + Send + Sync>> {
         let body = if body.is_null() { Bytes::new() } else { serde_json::to_vec(body)?.into() };
         let request = Request::builder().method(method).uri(format!("http://{server}{path}")).body(Full::new(body))?;
-        let answer = self.client.request(request).await?;
-        let code = answer.status().as_u16();
-        let text = Limited::new(answer.into_body(), ANSWER_MAX).collect().await?.to_bytes();
+        let response = self.client.request(request).await?;
+        let code = response.status().as_u16();
+        let text = Limited::new(response.into_body(), RESPONSE_MAX).collect().await?.to_bytes();
         Ok((code, if text.is_empty() { Value::Null } else { serde_json::from_slice(&text)? }))
     }
 }

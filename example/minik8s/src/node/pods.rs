@@ -19,7 +19,7 @@ use crate::process::Process;
 
 /// How long a container may take to end.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How often the load of a pod is reported. Other changes are reported at once.
+/// How often the load of a pod is reported. Other changes are reported immediately.
 const LOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest pause before a container begins again.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -64,7 +64,7 @@ impl Pods {
         let path = format!("/api/v1/nodes/{}/pods", encoded(&self.settings.name));
         let wanted: Vec<Form<PodSpec, PodStatus>> = api.read(&path).await?;
         self.ending.retain(|_, task| !task.is_finished());
-        // A pod with other containers ends too, and begins anew.
+        // A pod with other containers ends too, and restarts.
         let (running, gone) = mem::take(&mut self.running)
             .into_iter()
             .partition(|(id, pod)| wanted.iter().any(|form| form.metadata.uuid == *id && pod.runs(&form.spec)));

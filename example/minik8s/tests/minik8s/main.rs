@@ -27,12 +27,12 @@ fn settings() -> Settings {
     Settings { data_as_text: false, node_timeout: Duration::from_secs(60) }
 }
 
-/// The code of an answer, and its body; null without one.
+/// The code of a response, and its body; null without one.
 async fn ask(client: &Client, method: &str, path: &str, body: impl Into<String>) -> (u16, Value) {
     let method: Method = method.parse().unwrap();
-    let answer = client.query_raw(method, path, body.into()).await.unwrap();
-    let code = answer.status().as_u16();
-    let text = to_bytes(Body::new(answer.into_body()), usize::MAX).await.unwrap();
+    let response = client.query_raw(method, path, body.into()).await.unwrap();
+    let code = response.status().as_u16();
+    let text = to_bytes(Body::new(response.into_body()), usize::MAX).await.unwrap();
     let body = if text.is_empty() { Value::Null } else { serde_json::from_slice(&text).unwrap() };
     (code, body)
 }

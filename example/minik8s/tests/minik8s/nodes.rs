@@ -48,8 +48,8 @@ async fn read(client: &Client, path: &str) -> Value {
 }
 
 async fn write(client: &Client, method: &str, path: &str, body: Value) {
-    let (code, answer) = ask(client, method, path, body.to_string()).await;
-    assert!(code < 300, "{method} {path}: {code} {answer}");
+    let (code, response) = ask(client, method, path, body.to_string()).await;
+    assert!(code < 300, "{method} {path}: {code} {response}");
 }
 
 /// Waits until as many pods of the set run as there should be, and returns their names and nodes.
@@ -87,7 +87,7 @@ async fn pods_keep_their_number_while_a_node_and_the_leader_are_killed() {
     let service = json!({"metadata": {"name": "web"}, "spec": {"Selector": labels}});
     write(&client, "POST", "/api/v1/namespaces/default/services", service).await;
     let container = json!({"name": "main", "command": ["sleep", "infinity"], "Ports": [{"containerPort": "80"}]});
-    // A set whose pods are refused says so, and the next one begins all the same.
+    // A set whose pods are rejected says so, and the next one begins all the same.
     let spec = json!({"replicas": 1, "template": {"metadata": {"labels": {"app": "no label"}}}});
     write(&client, "POST", SETS, json!({"metadata": {"name": "bad"}, "spec": spec})).await;
     has(&client, &format!("{SETS}/bad"), "/status/conditions/0/reason", json!("FailedCreate")).await;

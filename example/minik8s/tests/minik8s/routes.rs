@@ -17,24 +17,24 @@ const CONVERSATIONS: [(&str, &str); 6] = [
     ("functions", include_str!("routes/functions.txt")),
 ];
 
-/// Whether an answer has everything that is expected. `…` stands for any text but an empty one.
-fn has(answer: &Value, expected: &Value) -> bool {
-    match (answer, expected) {
-        (Value::Object(answer), Value::Object(expected)) => {
-            expected.iter().all(|(name, expected)| answer.get(name).is_some_and(|answer| has(answer, expected)))
+/// Whether a response has everything that is expected. `…` stands for any text but an empty one.
+fn has(response: &Value, expected: &Value) -> bool {
+    match (response, expected) {
+        (Value::Object(response), Value::Object(expected)) => {
+            expected.iter().all(|(name, expected)| response.get(name).is_some_and(|response| has(response, expected)))
         }
-        (Value::Array(answer), Value::Array(expected)) => {
-            answer.len() == expected.len()
-                && answer.iter().zip(expected).all(|(answer, expected)| has(answer, expected))
+        (Value::Array(response), Value::Array(expected)) => {
+            response.len() == expected.len()
+                && response.iter().zip(expected).all(|(response, expected)| has(response, expected))
         }
-        (Value::String(answer), Value::String(expected)) if expected == "…" => !answer.is_empty(),
-        (Value::Number(answer), Value::Number(expected)) => answer.as_f64() == expected.as_f64(),
-        _ => answer == expected,
+        (Value::String(response), Value::String(expected)) if expected == "…" => !response.is_empty(),
+        (Value::Number(response), Value::Number(expected)) => response.as_f64() == expected.as_f64(),
+        _ => response == expected,
     }
 }
 
 #[tokio::test]
-async fn each_route_answers_as_its_conversation_says() {
+async fn each_route_responds_as_its_conversation_says() {
     let cluster = Cluster::start(1, product(settings())).await;
     let client = cluster.member(0).client();
     let mut wrong = Vec::new();
@@ -43,11 +43,11 @@ async fn each_route_answers_as_its_conversation_says() {
         while let (Some(request), Some(expected)) = (lines.next(), lines.next()) {
             let mut request = request.splitn(3, ' ');
             let (method, path) = (request.next().unwrap(), request.next().unwrap());
-            let answer = ask(&client, method, path, request.next().unwrap_or_default()).await;
+            let response = ask(&client, method, path, request.next().unwrap_or_default()).await;
             let (code, body) = expected.trim().split_once(' ').unwrap_or((expected.trim(), "null"));
             let expected: (u16, Value) = (code.parse().unwrap(), serde_json::from_str(body).unwrap());
-            if answer.0 != expected.0 || !has(&answer.1, &expected.1) {
-                wrong.push(format!("{name}: {method} {path}\n  answers {answer:?}\n  and not {expected:?}"));
+            if response.0 != expected.0 || !has(&response.1, &expected.1) {
+                wrong.push(format!("{name}: {method} {path}\n  answers {response:?}\n  and not {expected:?}"));
             }
         }
     }
@@ -74,9 +74,9 @@ async fn the_table_in_the_readme_has_all_routes() {
             };
             let path = format!("{start}{}", rest.replace("{name}", "absent"));
             for method in ["GET", "POST", "PUT", "DELETE"] {
-                let (_, answer) = ask(&client, method, &path, "").await;
-                let is_there = !answer["error"].to_string().contains("no such route");
-                assert_eq!(is_there, methods.contains(&method), "{method} {path} answers {answer}");
+                let (_, response) = ask(&client, method, &path, "").await;
+                let is_there = !response["error"].to_string().contains("no such route");
+                assert_eq!(is_there, methods.contains(&method), "{method} {path} answers {response}");
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use microcluster::axum::middleware::Next;
 
-/// In the extensions of a request: the application answers it, once its user may send it.
+/// In the extensions of a request: the application responds to it, once its user may send it.
 #[derive(Clone, Debug)]
 pub(crate) struct NonResourceAction {
     pub next: Next,

@@ -15,7 +15,8 @@ pub(crate) const MASTERS: &str = "system:masters";
 const ADMINS: &str = "admins";
 /// The group of all users that have proven who they are.
 const AUTHENTICATED: &str = "system:authenticated";
-/// The user who has not signed in, and the group of it. Programs act for this user to see what strangers may do.
+/// The user who has not signed in, and the group of it. Programs act for this user to see what unauthenticated clients
+/// may do.
 const ANONYMOUS: &str = "system:anonymous";
 const UNAUTHENTICATED: &str = "system:unauthenticated";
 /// The group whose users may read.

@@ -57,7 +57,7 @@ pub(crate) struct Kind {
     pub builtin: Option<Builtin>,
     /// What the tables of kinds and of types say, if it is a kind of Kubernetes.
     pub row: Option<(&'static Row, &'static Type)>,
-    /// What clients can change of objects that the application answers for; `None` for stored objects.
+    /// What clients can change of objects that the application serves; `None` for stored objects.
     pub computed: Option<&'static [Write]>,
     /// Whether objects can have names that are no host names, such as `testNode1`.
     pub has_free_names: bool,

@@ -51,7 +51,7 @@ struct Own {
 }
 
 impl ApplicationKinds {
-    /// `kept` is for the histories of objects that the application answers for.
+    /// `kept` is for the histories of objects that the application serves.
     pub fn of(state: &State, kept: Kept) -> ApplicationKinds {
         let kinds = state.parts::<Kinds>();
         let definitions = kinds.iter().flat_map(|kinds| &kinds.definitions).map(|definition| {

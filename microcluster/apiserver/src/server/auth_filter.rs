@@ -92,7 +92,7 @@ impl AuthFilter {
         self.checks.client_ca.iter().try_for_each(|file| file.reload())
     }
 
-    /// Answers a request.
+    /// Responds to a request.
     pub async fn serve(&self, state: State, caller: &Caller, request: Request) -> Response {
         let (mut parts, body) = request.into_parts();
         let is_elsewhere = parts.extensions.get::<NonResourceAction>().is_some_and(|own| own.is_elsewhere);
@@ -179,7 +179,7 @@ impl AuthFilter {
         audited.end(self.answer(state, (caller, own), action, path, parts, body).await).await
     }
 
-    /// Answers a request of a user who has signed in.
+    /// Responds to a request of a user who has signed in.
     async fn answer(
         &self,
         state: State,

@@ -373,8 +373,8 @@ impl From<ApiServer> for Module {
 /// `rejected` is the size from which on a body is not read.
 fn resources(rejected: usize) -> Resources {
     let endpoint = |path: &str| {
-        let answer = || action(serve).access(requester::access()).body_limit(rejected).errors(daemon_errors::answer);
-        Endpoint::new(path).get(answer()).post(answer()).put(answer()).patch(answer()).delete(answer())
+        let response = || action(serve).access(requester::access()).body_limit(rejected).errors(daemon_errors::answer);
+        Endpoint::new(path).get(response()).post(response()).put(response()).patch(response()).delete(response())
     };
     Resources::at("").allowed_during_shutdown().endpoint(endpoint("")).endpoint(endpoint("{*path}"))
 }

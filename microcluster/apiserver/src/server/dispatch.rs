@@ -124,7 +124,7 @@ struct Request<'a> {
     is_watch: bool,
 }
 
-/// Answers one request. The caller may do what it asks for.
+/// Responds to one request. The caller may do what it asks for.
 pub(crate) async fn serve(service: &Service, state: &State, path: Path, parts: Parts, body: Body) -> Response {
     let begun = Instant::now();
     let accept = Accept::parse(&parts.headers, service.has_protobuf(&path));

@@ -10,8 +10,8 @@ use crate::wire::response::ApiResponse;
 /// A check and why it failed, if it did.
 type Outcome = (String, Option<String>);
 
-/// Answers a check, or all that belong to the path. `/livez` tells that the daemon runs, the others that this member
-/// can take requests.
+/// Responds to a check, or all that belong to the path. `/livez` tells that the daemon runs, the others that this
+/// member can take requests.
 pub(crate) async fn health(state: &State, caller: &Caller, path: &str, parameters: &Parameters) -> ApiResponse {
     let path = path.trim_matches('/');
     let (endpoint, name) = path.split_once('/').unwrap_or((path, ""));

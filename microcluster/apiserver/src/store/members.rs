@@ -25,7 +25,7 @@ const VALID_BEFORE: Duration = Duration::from_secs(24 * 3600);
 /// Asks the members.
 #[derive(Debug, Default)]
 struct Members {
-    /// The versions of the application that they have told last.
+    /// The versions of the application that they last reported.
     versions: Mutex<BTreeMap<Name, String>>,
 }
 
@@ -38,11 +38,11 @@ impl Source<Value> for Members {
     async fn list(&self, state: &State) -> Result<Vec<Value>> {
         let members = state.members().await?;
         let responding = members.iter().filter(|member| member.member.status != MemberStatus::Unreachable);
-        let told = join_all(responding.map(|member| version(state, &member.member.name))).await;
+        let reported = join_all(responding.map(|member| version(state, &member.member.name))).await;
         let versions = {
             let mut versions = self.versions.lock();
             versions.retain(|name, _| members.iter().any(|member| member.member.name == *name));
-            versions.extend(told.into_iter().flatten());
+            versions.extend(reported.into_iter().flatten());
             versions.clone()
         };
         Ok(members.iter().map(|member| object(member, versions.get(&member.member.name))).collect())

@@ -85,7 +85,7 @@ pub(crate) struct Store {
     pub(super) database: Database,
     /// The rules for changes; `None` for changes that the server makes itself.
     pub admission: Option<Arc<Admission>>,
-    /// The objects of the requested kind, if the application answers for them.
+    /// The objects of the requested kind, if the application serves them.
     computed: Option<(Arc<Computed>, State)>,
     /// No write of an object starts after this client has given up.
     client: Option<Arc<WaitingClient>>,
@@ -151,7 +151,7 @@ pub(crate) enum Freshness {
     Version(u64),
 }
 
-/// A condition of a write beside the free name, or the version of the object.
+/// A condition of a write in addition to the free name, or the version of the object.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Condition {
     None,
@@ -200,12 +200,12 @@ impl Store {
         Store { client: client.map(Arc::new), ..self }
     }
 
-    /// Uses the objects that the application answers for, in place of the stored ones of the kind.
+    /// Uses the objects that the application serves, in place of the stored ones of the kind.
     pub fn with_computed(self, objects: Arc<Computed>, state: &State) -> Store {
         Store { computed: Some((objects, state.clone())), ..self }
     }
 
-    /// The objects of a kind, if the application answers for them.
+    /// The objects of a kind, if the application serves them.
     pub fn computed(&self, resource: &str) -> Option<Writer<'_>> {
         let (objects, state) = self.computed.as_ref().filter(|(objects, _)| objects.resource() == resource)?;
         Some(Writer { objects, state, admission: self.admission.as_deref() })

@@ -91,7 +91,7 @@ impl TokenObjects {
     }
 }
 
-/// Answers a `TokenRequest` for a service account.
+/// Responds to a `TokenRequest` for a service account.
 pub(crate) async fn create_token(
     store: &Store,
     (namespace, name): (&str, &str),

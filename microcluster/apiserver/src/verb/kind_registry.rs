@@ -39,7 +39,7 @@ pub(crate) struct Additions {
     pub conversions: Conversions,
     /// The names of the actions.
     pub actions: Vec<String>,
-    /// The objects, if the application answers for them itself.
+    /// The objects, if the application serves them itself.
     pub objects: Option<Arc<Computed>>,
 }
 
@@ -54,7 +54,7 @@ impl Registry {
         self.additions.set(additions).unwrap_or_default();
     }
 
-    /// The objects of a kind, if the application answers for them itself.
+    /// The objects of a kind, if the application serves them itself.
     pub fn computed(&self, resource: &str) -> Option<Arc<Computed>> {
         self.additions.get()?.get(resource)?.objects.clone()
     }

@@ -50,7 +50,7 @@ struct Listing {
     memory: MemoryReservation,
 }
 
-/// Answers a list.
+/// Responds to a list.
 pub(crate) async fn list(
     store: &Store,
     served: &Served,
@@ -147,7 +147,7 @@ fn items(served: &Served, form: Form, parameters: &Parameters) -> Result<Items> 
     })
 }
 
-/// The columns of a kind beside the name.
+/// The columns of a kind in addition to the name.
 pub(crate) fn columns(served: &Served) -> Vec<Column> {
     let declared = &served.version().columns;
     if declared.is_empty() { vec![table_output::age()] } else { declared.clone() }

@@ -73,7 +73,7 @@ enum Phase {
     Over,
 }
 
-/// Answers a watch. Without a time from the client, it ends after `timeout`, and up to as much again.
+/// Responds to a watch. Without a time from the client, it ends after `timeout`, and up to as much again.
 pub(crate) async fn watch(
     store: &Store,
     history: &ObjectHistory,

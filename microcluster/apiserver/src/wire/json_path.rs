@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn other_texts_are_rejected() {
         for path in ["", "spec.a", ".", ".a..b..c", ".a[", ".a[x]", ".a[1:2:0]", ".a[?(b==1)]", ".a[?(@.b==x)]"] {
             assert!(JsonPath::parse(path).is_none(), "{path}");
         }

@@ -56,7 +56,7 @@ impl Default for Limits {
     }
 }
 
-/// The places for requests that are answered at the same time.
+/// The slots for concurrent requests.
 #[derive(Debug)]
 pub(crate) struct Slots {
     limits: Limits,
@@ -71,7 +71,7 @@ struct Pool {
     shares: FairShare,
 }
 
-/// The request that a task answers.
+/// The request that a task handles.
 struct Holder {
     user: ClientId,
     pool: Pool,
@@ -113,7 +113,7 @@ impl Pool {
     }
 }
 
-/// The user of the request that this task answers. Watches share their work, so it counts as the server's.
+/// The user of the request that this task handles. Watches share their work, so it counts as the server's.
 pub(crate) fn current_user() -> ClientId {
     HOLDER.try_with(|holder| holder.user).unwrap_or_default()
 }

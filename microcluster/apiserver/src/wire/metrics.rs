@@ -86,7 +86,7 @@ fn series(metrics: &Metrics, subject: &Subject, code: u16) -> (Counter, Histogra
     })
 }
 
-/// Shows how many requests are being answered, without watches.
+/// Shows how many requests are in progress, without watches.
 pub(crate) fn show_inflight(metrics: &Metrics, reads: usize, writes: usize) {
     for (kind, count) in [("readOnly", reads), ("mutating", writes)] {
         let gauge = metrics.gauge("apiserver_current_inflight_requests", "Requests in flight");

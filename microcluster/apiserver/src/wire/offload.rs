@@ -15,7 +15,7 @@ tokio::task_local! {
     static IS_LARGE: Cell<bool>;
 }
 
-/// Does the work of a request. Once it has announced much, other tasks go on beside it.
+/// Does the work of a request. Once it has announced much, other tasks run concurrently.
 pub(crate) async fn spare<T>(work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     let poll = poll_fn(|context| match IS_LARGE.with(Cell::get) && has_other_threads() {
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_go_on_beside_a_large_request() {
+    fn others_continue_during_a_large_request() {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
         let (sender, receiver) = channel();
         // The work blocks its thread until the other task has run, which needs the only thread of the runtime.

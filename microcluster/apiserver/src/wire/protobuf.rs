@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_bodies_are_refused_with_the_reason() {
+    fn wrong_bodies_are_rejected_with_the_reason() {
         let of = |kind: &str, raw: &[u8]| decode(&with_type("v1", kind, raw)).unwrap_err();
         assert_eq!(decode(b"{}"), Err(MessageError::Magic));
         assert_eq!(of("Box", b""), MessageError::Kind { api_version: "v1".into(), kind: "Box".into() });
@@ -239,7 +239,7 @@ mod tests {
         #![proptest_config(cases(20_000))]
 
         #[test]
-        fn any_bytes_are_read_or_refused(random in any::<Vec<u8>>(), almost in almost(Just(lease()))) {
+        fn any_bytes_are_read_or_rejected(random in any::<Vec<u8>>(), almost in almost(Just(lease()))) {
             let _ = decode(&[&MAGIC[..], &random].concat());
             // What can be read can be written, and means the same.
             if let Ok(object) = decode(&almost)

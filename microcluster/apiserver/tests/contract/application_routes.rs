@@ -124,7 +124,7 @@ async fn roles_decide_about_the_resources_of_a_product_on_all_its_servers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn roles_decide_where_a_forwarded_request_is_answered() {
+async fn roles_decide_where_a_forwarded_request_is_handled() {
     let product = |builder: Builder| {
         let leader = Endpoint::new("leader").get(action(greeting).leader_only());
         builder
@@ -167,7 +167,7 @@ async fn a_layer_sees_all_requests_also_before_they_sign_in() {
 async fn a_product_cannot_hide_paths_of_the_api() {
     let dir = tempfile::tempdir().expect("a directory");
     let below_api = Resources::at("apis").endpoint(Endpoint::new("hosts").get(greeting));
-    let refused = Daemon::builder(dir.path()).module(ApiServer::new().resources(below_api)).start().await;
-    let refused = refused.map(drop).expect_err("a refusal").to_string();
-    assert!(refused.contains("/apis/hosts"), "{refused}");
+    let rejected = Daemon::builder(dir.path()).module(ApiServer::new().resources(below_api)).start().await;
+    let rejected = rejected.map(drop).expect_err("a refusal").to_string();
+    assert!(rejected.contains("/apis/hosts"), "{rejected}");
 }

@@ -44,8 +44,8 @@ async fn a_product_has_its_own_users_and_rights() {
     {
         assert_eq!(ann.call("GET", &path, Value::Null).await.0, status, "{path}");
     }
-    let (status, refused) = user("company-fired").call("GET", &maps("fired"), Value::Null).await;
-    assert_eq!((status, &refused["message"]), (403, &json!("this person has left")), "{refused}");
+    let (status, rejected) = user("company-fired").call("GET", &maps("fired"), Value::Null).await;
+    assert_eq!((status, &rejected["message"]), (403, &json!("this person has left")), "{rejected}");
     assert_eq!(user("other").call("GET", "/apis", Value::Null).await.0, 401);
     // Members are not asked.
     let member = Api::new(cluster.member(0), address);

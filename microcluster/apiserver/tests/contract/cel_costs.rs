@@ -26,7 +26,7 @@ fn rules_see_the_declared_length_of_a_name() {
 }
 
 #[test]
-fn a_refusal_names_the_factor() {
+fn a_rejection_names_the_factor() {
     let rejection = |rules: Value| {
         rejection(
             &json!({"type": "object", "properties": {"s": {"type": "string", "x-kubernetes-validations": rules}}}),

@@ -44,10 +44,10 @@ async fn core_kinds_can_be_updated_without_a_version() {
     assert_eq!(api.call("POST", MAPS, map("m", None, "1")).await.0, 201);
     let (status, updated) = api.call("PUT", &path, map("m", None, "2")).await;
     assert_eq!((status, &updated["data"]["x"]), (200, &json!("2")));
-    let (status, refused) = api.call("PUT", &path, map("m", Some("1"), "3")).await;
+    let (status, rejected) = api.call("PUT", &path, map("m", Some("1"), "3")).await;
     let message = "Operation cannot be fulfilled on configmaps \"m\": the object has been modified; please apply your \
                    changes to the latest version and try again";
-    assert_eq!((status, &refused["message"]), (409, &json!(message)));
+    assert_eq!((status, &rejected["message"]), (409, &json!(message)));
 
     // An update creates a missing role, but leases need their version.
     let roles = "/apis/rbac.authorization.k8s.io/v1/namespaces/a/roles/r";
@@ -130,8 +130,8 @@ async fn a_watch_can_be_a_websocket() {
     };
     assert_eq!((&event["type"], &event["object"]["metadata"]["name"]), (&json!("ADDED"), &json!("m")));
     // Everything else is an ordinary response.
-    let refused = api.client().websocket("/apis/none.example/v1/things?watch=true").await;
-    assert!(refused.is_err_and(|error| error.to_string().contains("404")));
+    let rejected = api.client().websocket("/apis/none.example/v1/things?watch=true").await;
+    assert!(rejected.is_err_and(|error| error.to_string().contains("404")));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,7 +18,7 @@ const DROPPED: [&str; 10] = [
     "managedFields",
 ];
 
-/// The uids and versions of this server beside the recorded ones.
+/// The uids and versions of this server, paired with the recorded ones.
 #[derive(Default)]
 pub struct Values {
     ours: HashMap<String, String>,
@@ -128,8 +128,8 @@ pub fn differences(wanted: &Value, found: &Value, values: &mut Values, at: &str)
     match (wanted, found) {
         (Value::Object(wanted_map), Value::Object(found_map)) => {
             if wanted_map.get("status").is_some_and(|status| status == "4xx") {
-                let is_refused = found["status"].as_u64().is_some_and(|status| (400..500).contains(&status));
-                return if is_refused { vec![] } else { vec![format!("wanted a refusal, got {}", found["status"])] };
+                let is_rejected = found["status"].as_u64().is_some_and(|status| (400..500).contains(&status));
+                return if is_rejected { vec![] } else { vec![format!("wanted a refusal, got {}", found["status"])] };
             }
             let fields: BTreeSet<&String> = wanted_map.keys().chain(found_map.keys()).collect();
             // More causes than Kubernetes names are welcome.

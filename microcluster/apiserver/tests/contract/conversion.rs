@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::members::DEFINITIONS;
 use crate::watches::start;
 use crate::webhook_server::WebhookServer;
-use crate::workloads::{patch, refusal};
+use crate::workloads::{patch, rejection};
 
 const OLD: &str = "/apis/shop.example/v1/boxes";
 const NEW: &str = "/apis/shop.example/v2/boxes";
@@ -48,8 +48,8 @@ async fn a_webhook_converts_and_its_failure_spares_the_stored_version() {
             "versions": versions("v1"), "conversion": {"strategy": "Webhook"},
         },
     });
-    let refused = api.call("POST", DEFINITIONS, definition.clone()).await;
-    assert_eq!(refusal(refused), (422, "spec.conversion.webhook.clientConfig.url".into()));
+    let rejected = api.call("POST", DEFINITIONS, definition.clone()).await;
+    assert_eq!(rejection(rejected), (422, "spec.conversion.webhook.clientConfig.url".into()));
     let webhook = json!({"clientConfig": server.client_config("/"), "conversionReviewVersions": ["v1"]});
     definition["spec"]["conversion"]["webhook"] = webhook;
     api.create(DEFINITIONS, definition).await;

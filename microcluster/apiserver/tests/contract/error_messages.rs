@@ -161,9 +161,9 @@ async fn errors_of_custom_resources_and_crds_have_the_wording_of_kubernetes() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The tests of operators, and those of Kubernetes, tell by these words why an object or a definition was refused.
+/// The tests of operators, and those of Kubernetes, tell by these words why an object or a definition was rejected.
 #[tokio::test(flavor = "multi_thread")]
-async fn refusals_by_a_schema_have_the_words_that_tests_look_for() {
+async fn rejections_by_a_schema_have_the_words_that_tests_look_for() {
     let (_cluster, api) = start(Limits::default()).await;
     let with_rule = |rule: &str| {
         let list = json!({"type": "array", "items": {"type": "string"}});

@@ -134,7 +134,7 @@ async fn ten_thousand_dependents_go_while_others_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn owners_in_a_circle_are_deleted() {
+async fn owners_in_a_cycle_are_deleted() {
     let address = address_free();
     let cluster = Cluster::start(1, move |builder| builder.module(ApiServer::new().listen(address.to_string()))).await;
     let api = Api::new(cluster.member(0), address);

@@ -52,8 +52,8 @@ async fn settings_and_secrets() {
     );
     let mut changed = secret.clone();
     changed["stringData"] = json!({"password": "q"});
-    let (status, refused) = api.call("PUT", &format!("{secrets}/s"), changed).await;
-    assert_eq!((status, &refused["details"]["causes"][0]["field"]), (422, &json!("data")));
+    let (status, rejected) = api.call("PUT", &format!("{secrets}/s"), changed).await;
+    assert_eq!((status, &rejected["details"]["causes"][0]["field"]), (422, &json!("data")));
     let wrong = object("Secret", "t", json!({"data": {"a": "no base64"}}));
     assert_eq!(api.call("POST", secrets, wrong).await.0, 422);
 
@@ -104,8 +104,8 @@ async fn an_old_version_of_a_kind_loses_nothing_silently() {
     let (_, stored) = api.call("GET", &path, Value::Null).await;
     definition["metadata"] = stored["metadata"].clone();
     definition["spec"]["versions"] = json!([version("v3", true, json!({}))]);
-    let (status, refused) = api.call("PUT", &path, definition).await;
-    assert_eq!((status, &refused["details"]["causes"][0]["field"]), (422, &json!("spec.versions")), "{refused}");
+    let (status, rejected) = api.call("PUT", &path, definition).await;
+    assert_eq!((status, &rejected["details"]["causes"][0]["field"]), (422, &json!("spec.versions")), "{rejected}");
 
     // kubectl takes the first kind with a name, which is that of the server.
     let groups = api.call("GET", "/apis", Value::Null).await.1["groups"].clone();
@@ -114,7 +114,7 @@ async fn an_old_version_of_a_kind_loses_nothing_silently() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_namespace_is_emptied_and_refuses_new_objects() {
+async fn a_namespace_is_emptied_and_rejects_new_objects() {
     let (_cluster, api) = start().await;
     let names = |list: Value| -> Vec<String> {
         let items = list["items"].as_array().cloned().unwrap_or_default();
@@ -134,8 +134,8 @@ async fn a_namespace_is_emptied_and_refuses_new_objects() {
 
     let (status, namespace) = api.call("DELETE", "/api/v1/namespaces/work", Value::Null).await;
     assert_eq!((status, &namespace["status"]["phase"]), (200, &json!("Terminating")));
-    let (status, refused) = api.call("POST", maps, object("ConfigMap", "new", json!({}))).await;
-    assert_eq!((status, &refused["details"]["causes"][0]["reason"]), (403, &json!("NamespaceTerminating")));
+    let (status, rejected) = api.call("POST", maps, object("ConfigMap", "new", json!({}))).await;
+    assert_eq!((status, &rejected["details"]["causes"][0]["reason"]), (403, &json!("NamespaceTerminating")));
     eventually("the other object goes", async || match names(api.call("GET", maps, Value::Null).await.1) {
         left if left == ["kept"] => Ok(()),
         left => Err(format!("{left:?}")),

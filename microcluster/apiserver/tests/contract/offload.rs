@@ -18,7 +18,7 @@ const MAPS: &str = "/api/v1/namespaces/a/configmaps";
 /// A small machine has one thread for all requests. A rule of this product blocks its thread until another client has
 /// a response.
 #[test]
-fn others_are_served_beside_a_large_request() {
+fn others_are_served_during_a_large_request() {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
     runtime.block_on(async {
         let (begun, (responded, wait)) = (Arc::new(Notify::new()), channel());
@@ -54,9 +54,9 @@ fn others_are_served_beside_a_large_request() {
     });
 }
 
-/// Each of these once took hours, and the server answered nobody meanwhile.
+/// Each of these once took hours, and the server was unresponsive meanwhile.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_of_brackets_is_refused() {
+async fn a_body_of_brackets_is_rejected() {
     let (_cluster, api) = start(Limits::default()).await;
     let brackets = "[".repeat((3 << 20) - 100);
     let map = format!(r#"{{"apiVersion":"v1","kind":"ConfigMap","metadata":{{"name":"n"}},"value":{brackets}"#);

@@ -5,7 +5,7 @@ use microcluster_apiserver::ApiServer;
 use serde_json::{Value, json};
 
 use crate::send::Api;
-use crate::workloads::{deployment, patch, refusal, start};
+use crate::workloads::{deployment, patch, rejection, start};
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/a/deployments";
@@ -110,13 +110,13 @@ async fn a_policy_mutates() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_policy_that_refuses_everything_can_be_corrected() {
+async fn a_policy_that_rejects_everything_can_be_corrected() {
     let (_cluster, api) = start().await;
     let policies = format!("{GROUP}/validatingadmissionpolicies");
     let with = |expression: &str| policy("*", "*/*", json!({"validations": [{"expression": expression}]}));
     for wrong in ["1 +", "'text'", "variables.missing"] {
-        let refused = api.call("POST", &policies, with(wrong)).await;
-        assert_eq!(refusal(refused), (422, "spec.validations[0].expression".into()), "{wrong}");
+        let rejected = api.call("POST", &policies, with(wrong)).await;
+        assert_eq!(rejection(rejected), (422, "spec.validations[0].expression".into()), "{wrong}");
     }
     bind(&api, "validating", with("false"), json!({"validationActions": ["Deny"]})).await;
     let map = |name: &str| json!({"metadata": {"name": name}});

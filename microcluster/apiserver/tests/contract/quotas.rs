@@ -9,7 +9,7 @@ use microcluster_apiserver::ApiServer;
 use serde_json::{Value, json};
 
 use crate::send::Api;
-use crate::workloads::{patch, refusal, start};
+use crate::workloads::{patch, rejection, start};
 
 const QUOTAS: &str = "/api/v1/namespaces/a/resourcequotas";
 const PODS: &str = "/api/v1/namespaces/a/pods";
@@ -64,7 +64,7 @@ async fn a_hundred_clients_on_three_members_get_exactly_the_quota() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quota_counts_what_is_in_use_now() {
     let (_cluster, api) = start().await;
-    assert_eq!(refusal(api.call("POST", QUOTAS, quota(json!({"cpus": "1"}))).await), (422, "spec.hard[cpus]".into()));
+    assert_eq!(rejection(api.call("POST", QUOTAS, quota(json!({"cpus": "1"}))).await), (422, "spec.hard[cpus]".into()));
     let hard = json!({
         "cpu": "1", "services.loadbalancers": "0", "count/leases.coordination.k8s.io": "1",
         "gold.storageclass.storage.k8s.io/requests.storage": "0",

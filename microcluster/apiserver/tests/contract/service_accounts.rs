@@ -67,15 +67,15 @@ async fn a_service_account_signs_in_with_its_token() {
     let (_, other) = api.call("POST", &path, request(json!({"audiences": ["vault"]}))).await;
     let other = other["status"]["token"].as_str().expect("a token");
     assert_eq!(review(json!({"token": other, "audiences": ["vault"]})).await["audiences"], json!(["vault"]));
-    let stranger = Api::with_token(cluster.member(0), address, other);
-    assert_eq!(stranger.call("GET", MAPS, Value::Null).await.0, 401, "the token is for another program");
+    let untrusted = Api::with_token(cluster.member(0), address, other);
+    assert_eq!(untrusted.call("GET", MAPS, Value::Null).await.0, 401, "the token is for another program");
 
     for (spec, field) in [
         (json!({"expirationSeconds": 60}), "spec.expirationSeconds"),
         (json!({"boundObjectRef": {"kind": "Pod", "name": "p"}}), "spec.boundObjectRef.kind"),
     ] {
-        let (status, refused) = api.call("POST", &path, request(spec)).await;
-        assert_eq!((status, &refused["details"]["causes"][0]["field"]), (422, &json!(field)), "{refused}");
+        let (status, rejected) = api.call("POST", &path, request(spec)).await;
+        assert_eq!((status, &rejected["details"]["causes"][0]["field"]), (422, &json!(field)), "{rejected}");
     }
     assert_eq!(api.call("POST", &path.replace("default/", "none/"), request(json!({}))).await.0, 404);
 

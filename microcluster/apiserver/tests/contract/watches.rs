@@ -108,12 +108,12 @@ async fn a_watch_ends_when_its_kind_is_described_in_another_way() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn requests_beyond_the_limits_are_refused() {
+async fn requests_beyond_the_limits_are_rejected() {
     let create = async |limits: Limits| {
         let (_cluster, api) = start(limits).await;
-        let refused = call(&api, "POST", DEFINITIONS, definition("notes", "Note")).await;
+        let rejected = call(&api, "POST", DEFINITIONS, definition("notes", "Note")).await;
         assert_eq!(call(&api, "GET", DEFINITIONS, Value::Null).await["status"], 200);
-        (refused["status"].clone(), refused["answer"]["reason"].clone())
+        (rejected["status"].clone(), rejected["answer"]["reason"].clone())
     };
     let default = Limits::default();
     assert_eq!(create(Limits { writes: 0, ..default }).await, (json!(429), json!("TooManyRequests")));

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::send::Api;
 use crate::webhook_server::WebhookServer;
-use crate::workloads::{deployment, patch, refusal, start};
+use crate::workloads::{deployment, patch, rejection, start};
 
 const MUTATING: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations";
 const VALIDATING: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
@@ -68,7 +68,7 @@ fn map(name: &str, key: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn webhooks_change_and_refuse_objects() {
+async fn webhooks_change_and_reject_objects() {
     let ((_cluster, api), server) = (start().await, WebhookServer::start(respond).await);
     let mut count = webhook(&server, "/count", "configmaps");
     count["reinvocationPolicy"] = json!("IfNeeded");
@@ -141,10 +141,10 @@ async fn a_broken_webhook_is_named_and_can_be_removed() {
     let ((_cluster, api), server) = (start().await, WebhookServer::start(respond).await);
     let mut plain = webhook(&server, "/deny", "*");
     plain["clientConfig"]["url"] = json!("http://127.0.0.1:1");
-    let refused = api.call("POST", MUTATING, configuration([plain])).await;
-    assert_eq!(refusal(refused), (422, "webhooks[0].clientConfig.url".into()));
+    let rejected = api.call("POST", MUTATING, configuration([plain])).await;
+    assert_eq!(rejection(rejected), (422, "webhooks[0].clientConfig.url".into()));
 
-    let stranger = WebhookServer::start(respond).await.client_config("")["caBundle"].clone();
+    let untrusted = WebhookServer::start(respond).await.client_config("")["caBundle"].clone();
     let path = format!("{MUTATING}/shop");
     for (index, (called, failure)) in [
         ("/deny", (403, "denied the request")),
@@ -162,7 +162,7 @@ async fn a_broken_webhook_is_named_and_can_be_removed() {
         let mut broken = webhook(&server, called, "*/*");
         broken["timeoutSeconds"] = json!(if called == "/hang" { 1 } else { 30 });
         if called == "/check" {
-            broken["clientConfig"]["caBundle"] = stranger.clone();
+            broken["clientConfig"]["caBundle"] = untrusted.clone();
         }
         api.create(MUTATING, configuration([broken.clone()])).await;
         api.expect_failure("POST", MAPS, map("m", "a"), failure).await;

@@ -42,8 +42,8 @@ pub fn deployment() -> Value {
     named("web", json!({"selector": {"matchLabels": {"app": "web"}}, "template": template}))
 }
 
-/// The status of a response, and the first field that it refuses.
-pub fn refusal((status, response): (u16, Value)) -> (u16, String) {
+/// The status of a response, and the first field that it rejects.
+pub fn rejection((status, response): (u16, Value)) -> (u16, String) {
     (status, response["details"]["causes"][0]["field"].as_str().unwrap_or_default().into())
 }
 
@@ -145,7 +145,7 @@ async fn a_deployment_is_patched_and_scaled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_workloads_are_refused_with_their_fields() {
+async fn wrong_workloads_are_rejected_with_their_fields() {
     let (_cluster, api) = start().await;
     assert_eq!(api.call("POST", DEPLOYMENTS, deployment()).await.0, 201);
     let pod = |spec: Value| json!({"template": {"spec": spec}});
@@ -167,13 +167,13 @@ async fn wrong_workloads_are_refused_with_their_fields() {
         (container("volumeMounts", json!([{"name": "v", "mountPath": "/v"}])), format!("{first}.volumeMounts[0].name")),
     ] {
         let response = patch(&api, &format!("{DEPLOYMENTS}/web"), STRATEGIC, json!({"spec": spec})).await;
-        assert_eq!(refusal(response), (422, field));
+        assert_eq!(rejection(response), (422, field));
     }
 }
 
 /// The defaults are set before the schema has checked anything.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_value_of_a_wrong_type_is_refused_in_any_place() {
+async fn a_value_of_a_wrong_type_is_rejected_in_any_place() {
     fn pointers(value: &Value, pointer: String, all: &mut Vec<String>) {
         let fields = value.as_object().into_iter().flatten().map(|(name, inner)| (name.replace('/', "~1"), inner));
         let items = value.as_array().into_iter().flatten().enumerate().map(|(index, item)| (index.to_string(), item));
@@ -204,7 +204,7 @@ async fn a_pod_is_bound_once_and_evicted() {
         list["items"].as_array().map(Vec::len)
     };
     assert_eq!(selected("spec.nodeName=,status.phase=Pending,spec.hostNetwork=false").await, Some(1));
-    assert_eq!(refusal(patch(&api, &path, MERGE, json!({"spec": {"nodeName": "n1"}})).await), (422, "spec".into()));
+    assert_eq!(rejection(patch(&api, &path, MERGE, json!({"spec": {"nodeName": "n1"}})).await), (422, "spec".into()));
     for (node, status) in [("n1", 201), ("n2", 409)] {
         let binding = json!({"metadata": {"name": "p", "annotations": {"node": node}}, "target": {"name": node}});
         assert_eq!(api.call("POST", &format!("{path}/binding"), binding).await.0, status);
@@ -236,7 +236,7 @@ async fn no_two_services_have_the_same_address_or_port() {
     let path = format!("{SERVICES}/first");
     assert_eq!(api.call("PUT", &path, named("first", on_nodes)).await.1, first);
     let moved = patch(&api, &path, MERGE, json!({"spec": {"clusterIP": "10.96.0.9"}})).await;
-    assert_eq!(refusal(moved), (422, "spec.clusterIP".into()));
+    assert_eq!(rejection(moved), (422, "spec.clusterIP".into()));
     let (_, inner) = patch(&api, &path, MERGE, json!({"spec": {"type": "ClusterIP"}})).await;
     assert_eq!((&inner["spec"]["clusterIP"], &inner["spec"]["ports"][0]["nodePort"]), (address, &Value::Null));
 
@@ -291,7 +291,7 @@ async fn kinds_without_an_effect_are_stored_with_a_warning() {
     // Only a server without these kinds takes a definition in their place.
     let mut definition = crate::members::definition(plural, "ValidatingWebhookConfiguration");
     (definition["metadata"]["name"], definition["spec"]["group"]) = (json!(format!("{plural}.{group}")), json!(group));
-    assert_eq!(refusal(api.call("POST", DEFINITIONS, definition.clone()).await), (422, "metadata.name".into()));
+    assert_eq!(rejection(api.call("POST", DEFINITIONS, definition.clone()).await), (422, "metadata.name".into()));
     let (_plain_cluster, plain) = crate::watches::start(microcluster_apiserver::Limits::default()).await;
     assert_eq!(plain.call("POST", DEFINITIONS, definition).await.0, 201);
     let (status, _, response) = plain.exchange("GET", PODS, [JSON; 2], "").await;

@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_module_goes_on_from_its_own_version() {
+    fn a_module_continues_from_its_own_version() {
         let db = Connection::open_in_memory().unwrap();
         let with_module = |version| {
             let modules = BTreeMap::from([("m".to_owned(), version)]).into();

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn written_rows_are_told_from_read_rows() {
+    fn written_rows_are_distinguished_from_read_rows() {
         let trigger = "CREATE TRIGGER r AFTER INSERT ON t BEGIN SELECT 1; DELETE FROM u; END";
         let text = format!(
             "INSERT INTO t VALUES (1) RETURNING a; ;{trigger};\nWITH x AS (SELECT 1) DELETE FROM t RETURNING a"

@@ -65,7 +65,7 @@ impl Database {
 
 /// Copies the local replica.
 impl Internal<Database> {
-    /// Copies this replica as it is now, and reads from the same state. Writes go on meanwhile.
+    /// Copies this replica as it is now, and reads from the same state. Writes continue meanwhile.
     pub async fn copy<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,

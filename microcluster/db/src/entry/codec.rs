@@ -204,7 +204,7 @@ mod tests {
 
         /// The requests inside an entry: their version, then postcard.
         #[test]
-        fn any_command_decodes_or_is_refused(
+        fn any_command_decodes_or_is_rejected(
             version in 0_u8..4, bytes in proptest::collection::vec(any::<u8>(), 0..200),
         ) {
             let _ = Batch::decode(&Command(Bytes::from(bytes.clone())));
@@ -216,7 +216,7 @@ mod tests {
         }
 
         #[test]
-        fn a_cut_membership_is_refused(entry in entries(), cut in 1_usize..40) {
+        fn a_cut_membership_is_rejected(entry in entries(), cut in 1_usize..40) {
             prop_assume!(matches!(entry.payload, EntryPayload::Membership(_)));
             let bytes = encoded(&entry);
             let end = bytes.len().saturating_sub(cut);

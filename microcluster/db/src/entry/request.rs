@@ -115,7 +115,7 @@ pub struct RequestId {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Request {
     pub id: RequestId,
-    /// All requests of this origin below this sequence have been answered, so members may drop their outcomes.
+    /// All requests of this origin below this sequence are complete, so members may drop their outcomes.
     pub completed_below: u64,
     /// The present time for `CURRENT_TIMESTAMP`, `date('now')` and similar functions, in milliseconds since 1970.
     pub time_ms: i64,
@@ -165,8 +165,8 @@ pub(crate) enum Body {
     Script(String),
     /// No SQL. Every member pins its state here and computes a digest of it. The only request of its entry.
     Mark,
-    /// The writes of a closure that uses `last_insert_rowid()` or `changes()`. These functions answer each statement as
-    /// they did in the closure.
+    /// The writes of a closure that uses `last_insert_rowid()` or `changes()`. These functions return to each
+    /// statement as they did in the closure.
     Settled(Vec<Statement>),
     /// Statements with parameters, and texts of several statements without parameters.
     Parts {
@@ -246,7 +246,7 @@ pub enum Failure {
     },
     /// The interactive transaction must run again on newer state.
     Conflict,
-    /// The request came again after its origin had marked it as answered.
+    /// The request came again after its origin had marked it as complete.
     Stale,
     /// The request was applied, but its result was too large to keep for a retry.
     ResultLost,
@@ -289,7 +289,7 @@ impl From<Failure> for Error {
         match failure {
             Failure::Constraint { unique, message } => Error::Constraint { unique, message },
             Failure::Sql { message } => Error::Sql { message },
-            Failure::Refused { message } => super::shortage::refusal(message),
+            Failure::Refused { message } => super::shortage::rejection(message),
             Failure::ResultTooLarge { size, limit } => {
                 Error::TooLarge { what: "the result", size: size as usize, limit: limit as usize }
             }

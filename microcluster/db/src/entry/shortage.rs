@@ -36,7 +36,7 @@ impl From<Shortage<'_>> for Failure {
 }
 
 /// The error for a [`Failure::Refused`].
-pub(super) fn refusal(message: String) -> Error {
+pub(super) fn rejection(message: String) -> Error {
     match [MEMORY_BUDGET_IN_USE, TEMP_FILES_IN_USE, IO, SHUTDOWN].into_iter().find(|detail| *detail == message) {
         Some(detail) => Error::Busy { detail },
         None if message.starts_with(LASTING) => Error::NoRoom { message },

@@ -41,7 +41,7 @@ pub enum SubmitError {
     /// Too many requests wait.
     #[error("too many requests are waiting for the leader")]
     Busy,
-    /// The leader stopped before it answered.
+    /// The leader stopped before it responded.
     #[error("the leader stopped before it responded")]
     Lost,
     /// The disk of the leader is full.

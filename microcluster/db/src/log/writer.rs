@@ -224,7 +224,7 @@ impl Writer {
         }
     }
 
-    /// Writes the group and answers the callers that wait for it.
+    /// Writes the group and responds to the callers that wait for it.
     fn flush(&mut self) {
         let result = match self.open.take() {
             Some(place) => self.write(place).and_then(|()| self.publish(place)),

@@ -247,7 +247,7 @@ impl Elections {
         !matches!(now.state, ServerState::Leader | ServerState::Shutdown) && voters.any(|id| id == self.node_id)
     }
 
-    /// Asks all other voters at once, until a majority would vote for this member, or no majority is possible.
+    /// Asks all other voters concurrently, until a majority would vote for this member, or no majority is possible.
     async fn would_be_elected(&self) -> bool {
         let membership = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
         let mut possible: BTreeSet<NodeId> = membership.voter_ids().collect();

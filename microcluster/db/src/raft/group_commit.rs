@@ -27,7 +27,7 @@ pub(crate) struct GroupCommit {
     expected: usize,
     /// When the last batch was sent.
     sent: Instant,
-    /// When it was answered.
+    /// When it completed.
     done: Instant,
     backoff: Backoff,
     timer: PreciseTimer,
@@ -49,7 +49,7 @@ impl GroupCommit {
         self.expected > 1
     }
 
-    /// The last batch was answered. `expected` requests should come: those waiting, and one for each response.
+    /// The last batch has completed. `expected` requests should come: those waiting, and one for each response.
     pub fn done(&mut self, expected: usize, at: Instant) {
         (self.expected, self.done) = (expected, at);
     }

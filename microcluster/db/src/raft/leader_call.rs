@@ -50,7 +50,7 @@ pub trait LeaderCall {
 #[allow(missing_docs)]
 pub enum Attempt<T, E> {
     /// The leader has responded.
-    Answered(T),
+    Responded(T),
     /// The leader has not done it.
     NotDone(E),
     /// The leader was lost while it had the call. Other leaders are tried until `deadline`.
@@ -87,7 +87,7 @@ pub async fn call_leader<C: LeaderCall>(
         }
         let Some(leader) = leader else { return Err(NoResponse::ShutDown { maybe_done }) };
         match call.attempt(leader, &mut status, maybe_done).await {
-            Attempt::Answered(response) => return Ok(response),
+            Attempt::Responded(response) => return Ok(response),
             Attempt::NotDone(error) => (last, deadline) = (Some(error), call.deadline().unwrap_or(deadline)),
             Attempt::MaybeDone { error, deadline: later } => {
                 (maybe_done, last, deadline) = (true, Some(error), later);

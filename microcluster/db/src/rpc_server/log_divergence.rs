@@ -17,7 +17,7 @@ use crate::entry::{LogId, Vote};
 use crate::raft::AppendRequest;
 use crate::state::disk::corruption;
 
-/// How long to delay the response that the logs differ, because the leader asks again at once.
+/// How long to delay the response that the logs differ, because the leader asks again immediately.
 const HOLD: Duration = Duration::from_millis(50);
 
 /// This member has applied an entry that the leader's log does not have.

@@ -46,7 +46,7 @@ impl Pragma {
     pub(crate) fn response(&self) -> Option<String> {
         let (name, value) = (self.name.to_ascii_lowercase(), self.value.as_deref());
         let (column, least, most) = match (name.as_str(), Directive::of_pragma(&name, value)?) {
-            (_, Directive::Answered(sql)) => return Some(sql.to_owned()),
+            (_, Directive::ReplacedBy(sql)) => return Some(sql.to_owned()),
             ("wal_checkpoint", _) => return Some("SELECT 0 AS busy, 0 AS log, 0 AS checkpointed".to_owned()),
             ("busy_timeout", _) => ("timeout", 0, i64::MAX),
             (name @ ("analysis_limit" | "soft_heap_limit" | "wal_autocheckpoint"), _) => (name, 0, i64::MAX),
@@ -92,11 +92,11 @@ pub enum Directive {
     /// The setting is in force already, or has no effect on a replicated database.
     Nothing,
     /// As `Nothing`, but a read gets the rows of this statement.
-    Answered(&'static str),
+    ReplacedBy(&'static str),
 }
 
 /// A replicated database always uses the write-ahead log.
-const JOURNAL_MODE: Directive = Directive::Answered("SELECT 'wal' AS journal_mode");
+const JOURNAL_MODE: Directive = Directive::ReplacedBy("SELECT 'wal' AS journal_mode");
 
 /// Settings that change results, and so can only be confirmed to be off.
 const OFF_BY_DEFAULT: &[&str] =
@@ -122,8 +122,8 @@ impl Directive {
                 Directive::UncheckedKeys
             }
             ("ignore_check_constraints", Some(is_on)) => Directive::IgnoreChecks(is_on),
-            // Reading connections would answer 1.
-            ("query_only", None) => Directive::Answered("SELECT 0 AS query_only"),
+            // Reading connections would return 1.
+            ("query_only", None) => Directive::ReplacedBy("SELECT 0 AS query_only"),
             // The authorizer restricts the schema's functions anyway, and the others limit one connection.
             ("trusted_schema" | "soft_heap_limit", Some(_)) => Directive::Nothing,
             (name, Some(false)) if OFF_BY_DEFAULT.contains(&name) => Directive::Nothing,
@@ -140,9 +140,9 @@ impl Directive {
                 "optimize" | "shrink_memory" | "wal_checkpoint" | "incremental_vacuum" => Some(Directive::Nothing),
                 // For SQLite, `PRAGMA journal_mode` is a write even without a value.
                 "journal_mode" => Some(JOURNAL_MODE),
-                // Reading connections would answer 1, because they have recursive triggers on to find all tables of
+                // Reading connections would return 1, because they have recursive triggers on to find all tables of
                 // triggers.
-                "recursive_triggers" => Some(Directive::Answered("SELECT 0 AS recursive_triggers")),
+                "recursive_triggers" => Some(Directive::ReplacedBy("SELECT 0 AS recursive_triggers")),
                 _ => None,
             };
         };
@@ -153,7 +153,7 @@ impl Directive {
             "legacy_alter_table" => Directive::LegacyAlterTable(is_on(value)),
             "writable_schema" => Directive::WritableSchema(is_on(value)),
             "journal_mode" if is(&["wal"]) => JOURNAL_MODE,
-            "locking_mode" if is(&["normal"]) => Directive::Answered("PRAGMA locking_mode"),
+            "locking_mode" if is(&["normal"]) => Directive::ReplacedBy("PRAGMA locking_mode"),
             "encoding" if is(&["utf-8", "utf8"]) => Directive::Nothing,
             "recursive_triggers" if !is_on(value) => Directive::Nothing,
             // These settings change the speed of one connection, how it writes its files, or the form of new files.

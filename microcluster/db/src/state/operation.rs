@@ -106,7 +106,7 @@ impl Operation {
     /// Runs `work`, in which SQLite obeys this operation.
     ///
     /// # Errors
-    /// If the operation was stopped, whatever `work` has returned, and also if it has panicked: after a refused
+    /// If the operation was stopped, whatever `work` has returned, and also if it has panicked: after a rejected
     /// allocation, SQLite and rusqlite may skip a statement, return an empty value, or panic. The caller must then
     /// close the connection, unless [`Operation::is_only_late`].
     pub fn run<T>(&self, work: impl FnOnce() -> T) -> Result<T, Stopped> {
@@ -275,7 +275,7 @@ pub(crate) fn note_statement(sql: &str) {
     with_current(|operation| operation.note_statement(sql));
 }
 
-/// Stops the work on this thread, because an allocation or a file access has failed or was refused.
+/// Stops the work on this thread, because an allocation or a file access has failed or was rejected.
 pub(crate) fn note_fault(reason: Stopped) {
     match ATTEMPT.get() {
         Some(first) => ATTEMPT.set(Some(first.or(Some(reason)))),

@@ -257,7 +257,7 @@ mod tests {
         #![proptest_config(cases(256))]
 
         #[test]
-        fn any_pointer_names_a_state_file_here_or_is_refused(
+        fn any_pointer_names_a_state_file_here_or_is_rejected(
             bytes in prop_oneof![
                 almost(any::<(u64, u64)>().prop_map(|(n, snapshot)| format!("state-{n}.db {snapshot}\n").into_bytes())),
                 proptest::collection::vec(any::<u8>(), 0..60),

@@ -46,7 +46,7 @@ const WAL_INTERVAL: Duration = Duration::from_millis(100);
 const VERSION_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The checksums of a state file up to this size are learned when it is opened, in a few milliseconds.
-const LEARNED_AT_ONCE_BYTES: u64 = 4 << 20;
+const LEARNED_BATCH_BYTES: u64 = 4 << 20;
 
 /// What the writer thread shares with the rest of the database.
 pub struct Replica {
@@ -305,7 +305,8 @@ impl Writer {
         Some((ReservedExecution { permit, leader, done }, async { result.await.map_err(|_| WriterError::Ended)? }))
     }
 
-    /// Applies committed entries, and answers the callers that wait for them. After an error, the call can be repeated.
+    /// Applies committed entries, and responds to the callers that wait for them. After an error, the call can be
+    /// repeated.
     pub async fn apply(&self, entries: Arc<[Entry]>) -> Result<(), WriterError> {
         self.ask(|done| Job::Apply { entries, done }).await
     }
@@ -357,8 +358,8 @@ impl Writer {
         Ok(self.ask(|done| Job::Position { done }).await?.0)
     }
 
-    /// Ends the thread and closes the state file. Then all of the state is in the file, and its write-ahead log is
-    /// empty.
+    /// Ends the thread and closes the state file. Then all of the state is in the file, unless a running read
+    /// or a full disk has kept the write-ahead log.
     pub async fn close(&self) {
         if let Err(error) = self.ask(|done| Job::Close { done }).await {
             tracing::debug!(%error, "the state file is already closed");
@@ -376,7 +377,7 @@ impl Writer {
 fn open_applier(path: &Path, checksums: &PageChecksums, disk: &Arc<DiskHealth>) -> Result<Applier, WriterError> {
     checksums.start_storing(disk)?;
     let applier = Applier::open(path)?;
-    if state_file::bytes(path) <= LEARNED_AT_ONCE_BYTES {
+    if state_file::bytes(path) <= LEARNED_BATCH_BYTES {
         scrub::learn::<WriterError>(applier.connection(), &Meter::default())?;
     }
     Ok(applier)

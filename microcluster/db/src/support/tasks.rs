@@ -77,7 +77,7 @@ impl Tasks {
         self.spawn(name, future);
     }
 
-    /// Starts a task and waits for its result. The task goes on when the caller is dropped.
+    /// Starts a task and waits for its result. The task continues when the caller is dropped.
     pub fn detached<T, F>(&self, name: &'static str, future: F) -> impl Future<Output = Result<T, TaskLost>> + use<T, F>
     where
         T: Send + 'static,
@@ -171,7 +171,7 @@ fn join_erased<T: Send + 'static>(futures: Vec<BoxFuture<'_, Erased>>) -> BoxFut
     })
 }
 
-/// Runs blocking work, such as file access, off the runtime's threads. The work goes on when the caller is dropped.
+/// Runs blocking work, such as file access, off the runtime's threads. The work continues when the caller is dropped.
 pub async fn blocking<T: Send + 'static>(
     name: &'static str,
     work: impl FnOnce() -> T + Send + 'static,
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_group_goes_on_after_a_panic() {
+    async fn the_group_continues_after_a_panic() {
         let tasks = Tasks::new("test");
         let lost = tasks.detached("bad", async { panic!("on purpose") }).await;
         assert!(matches!(lost.map(|(): ()| ()), Err(TaskLost::Panicked { task: "bad" })));
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_detached_task_goes_on_without_its_caller() {
+    async fn a_detached_task_continues_without_its_caller() {
         let tasks = Tasks::new("test");
         let (started, begun) = oneshot::channel();
         let (go, wait) = oneshot::channel();

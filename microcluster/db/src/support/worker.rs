@@ -17,7 +17,7 @@ pub(crate) trait Serve: Send + 'static {
     /// Runs a job, and any `waiting` ones that it can share its work with. `None` ends the thread.
     fn serve(self: Box<Self>, job: Self::Job, waiting: &mut Receiver<Self::Job>) -> Option<Box<Self>>;
 
-    /// Answers a job that came after the end.
+    /// Responds to a job that came after the end.
     fn reject(_job: Self::Job) {}
 
     /// Where the jobs are timed.
@@ -76,7 +76,7 @@ pub(crate) fn step<S: Serve>(server: &mut Option<Box<S>>, job: S::Job, jobs: &mu
     }
 }
 
-/// Sleeps within a job. Returns `false` at once on virtual time, where nothing else runs until the job ends.
+/// Sleeps within a job. Returns `false` immediately on virtual time, where nothing else runs until the job ends.
 pub(crate) fn wait_for_other_threads(time: Duration) -> bool {
     #[cfg(test)]
     if crate::tests::virtual_time::started().is_some() {

@@ -16,12 +16,12 @@ async fn a_closure_sees_of_the_connection_what_apply_sees() {
     let db = cluster.db(1);
     db.internal().script("CREATE TABLE t(id INTEGER PRIMARY KEY); CREATE TABLE u(a, b)".to_owned()).await.unwrap();
     db.local_transaction(|tx| tx.execute("INSERT INTO t VALUES (70), (71)", ())).await.unwrap();
-    let told = db.local_transaction(|tx| {
+    let reported = db.local_transaction(|tx| {
         tx.execute("INSERT INTO u VALUES (last_insert_rowid(), changes())", ())?;
         tx.query_row("SELECT a, b FROM u", (), |row| Ok((row.get::<_, i64>(0)?, row.get::<_, i64>(1)?)))
     });
-    let told = told.await.unwrap();
-    assert_eq!(told, (number(&db, "SELECT a FROM u").await, number(&db, "SELECT b FROM u").await));
+    let reported = reported.await.unwrap();
+    assert_eq!(reported, (number(&db, "SELECT a FROM u").await, number(&db, "SELECT b FROM u").await));
     let rowid = db.local_transaction(|tx| {
         tx.execute("UPDATE t SET id = 72 WHERE id = 71", ())?;
         Ok(tx.last_insert_rowid())
@@ -189,9 +189,9 @@ async fn defaults_and_checks_see_the_same_on_every_member() {
     }
 }
 
-/// A follower applies its own writes a moment after it has answered them.
+/// A follower applies its own writes a moment after it has acknowledged them.
 #[test]
-fn a_transaction_sees_what_was_answered_on_its_member() {
+fn a_transaction_sees_what_was_acknowledged_on_its_member() {
     virtual_time::run(async || {
         let cluster = Cluster::with_schema(3, "CREATE TABLE t(a)").await;
         let id = cluster.leader().await % 3 + 1;
@@ -213,7 +213,7 @@ fn a_transaction_sees_what_was_answered_on_its_member() {
 }
 
 #[test]
-fn a_member_that_is_cut_off_does_not_refuse_by_its_old_rows() {
+fn a_member_that_is_cut_off_does_not_reject_by_its_old_rows() {
     virtual_time::run(async || {
         let cluster = Cluster::new(3).await;
         cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();

@@ -1,4 +1,4 @@
-//! No SQL ends a member, or keeps it from starting: requests that once did, and random ones beside SQLite alone.
+//! No SQL crashes a member or keeps it from starting: known cases, and random requests compared with plain SQLite.
 
 mod grammar;
 
@@ -25,7 +25,7 @@ async fn run(db: &Database, sql: &str) -> Result<Vec<QueryResult>, Error> {
     db.sql(sql, vec![], Consistency::Linearizable).await
 }
 
-/// Each text once ended all members for good: by an error at COMMIT, as a corrupt schema, or by a panic.
+/// Each text once ended all members permanently: by an error at COMMIT, as a corrupt schema, or by a panic.
 #[test]
 fn a_request_that_fails_on_every_member_changes_nothing() {
     virtual_time::run(async || {
@@ -51,9 +51,9 @@ fn a_request_that_fails_on_every_member_changes_nothing() {
             assert!(error.to_string().contains("parameter"), "{text:?}: {error}");
         }
         // The first request of a connection that uses these functions runs again after a reset.
-        let told = run(&cluster.db(2), &format!("{INDEX}; SELECT last_insert_rowid(), changes()")).await.unwrap();
+        let reported = run(&cluster.db(2), &format!("{INDEX}; SELECT last_insert_rowid(), changes()")).await.unwrap();
         let expected = vec![vec![Value::Integer(1), Value::Integer(1)]];
-        assert!(matches!(told.last(), Some(QueryResult::Rows { rows, .. }) if *rows == expected), "{told:?}");
+        assert!(matches!(reported.last(), Some(QueryResult::Rows { rows, .. }) if *rows == expected), "{reported:?}");
         for member in 1..=3 {
             cluster.restart(member).await;
         }

@@ -110,7 +110,7 @@ fn writes_that_wait_together_share_an_entry() {
 
 /// No entry is applied meanwhile. After a while, the member pings the leader, behind all its writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_thousands_of_writes_in_flight_still_gets_answers() {
+async fn a_member_with_thousands_of_writes_in_flight_still_gets_responses() {
     const WRITES: usize = 2_000;
     let cluster = Cluster::new(2).await;
     let id = cluster.leader().await;
@@ -163,7 +163,7 @@ fn a_transaction_waits_for_a_write_that_is_in_flight_for_long() {
 
 /// One leader has accepted the transaction, and the log of another leader gets it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_of_another_term_is_refused_for_good() {
+async fn a_transaction_of_another_term_is_rejected_permanently() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
     db.execute("CREATE TABLE t(a)", ()).await.unwrap();
@@ -255,7 +255,7 @@ async fn a_read_over_its_time_is_interrupted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_too_large_is_refused() {
+async fn what_is_too_large_is_rejected() {
     let cluster = Cluster::new(2).await;
     cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
     let leader = cluster.leader().await;
@@ -323,7 +323,7 @@ fn members_with_slow_disks_elect_a_leader() {
 
 /// The leader may stop waiting before that, but the cluster then elects a leader.
 #[test]
-fn members_with_slow_disks_can_hand_over_the_lead() {
+fn members_with_slow_disks_can_transfer_leadership() {
     virtual_time::run(async || {
         let cluster = Cluster::new(3).await;
         cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();

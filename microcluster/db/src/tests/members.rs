@@ -37,7 +37,7 @@ fn a_read_can_ask_for_what_another_member_has_seen() {
 }
 
 #[test]
-fn another_node_at_an_address_is_told_from_no_node() {
+fn another_node_at_an_address_is_distinguished_from_no_node() {
     virtual_time::run(async || {
         let mut cluster = Cluster::new(3).await;
         let db = cluster.db(1);
@@ -107,7 +107,7 @@ async fn any_member_takes_writes_and_the_members_stay_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_go_on_when_the_leader_is_killed() {
+async fn writes_continue_when_the_leader_is_killed() {
     let mut cluster = Cluster::new(3).await;
     cluster.db(1).execute("CREATE TABLE t(a INTEGER PRIMARY KEY)", ()).await.unwrap();
     let leader = cluster.leader().await;
@@ -128,7 +128,7 @@ async fn writes_go_on_when_the_leader_is_killed() {
 }
 
 #[test]
-fn without_a_quorum_writes_fail_and_local_reads_go_on() {
+fn without_a_quorum_writes_fail_and_local_reads_continue() {
     virtual_time::run(async || {
         let cluster = Cluster::new(3).await;
         cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
@@ -176,19 +176,19 @@ fn without_a_quorum_writes_fail_and_local_reads_go_on() {
 fn the_status_reports_that_the_quorum_is_lost_and_back() {
     virtual_time::run(async || {
         let cluster = Cluster::new(3).await;
-        let told = async |has_quorum| {
+        let reported = async |has_quorum| {
             for id in 1..=3 {
                 let mut watch = cluster.db(id).status_watch();
-                let told = watch.wait_for(|status| status.has_quorum == has_quorum);
-                let told = tokio::time::timeout(harness::DEADLINE, told).await;
-                assert!(told.is_ok(), "member {id} is not told that it has a quorum: {has_quorum}");
+                let reported = watch.wait_for(|status| status.has_quorum == has_quorum);
+                let reported = tokio::time::timeout(harness::DEADLINE, reported).await;
+                assert!(reported.is_ok(), "member {id} is not told that it has a quorum: {has_quorum}");
             }
         };
-        told(true).await;
+        reported(true).await;
         (1..=3).for_each(|id| cluster.isolate(id));
-        told(false).await;
+        reported(false).await;
         cluster.heal();
-        told(true).await;
+        reported(true).await;
     });
 }
 
@@ -207,7 +207,7 @@ async fn a_member_that_was_away_for_long_comes_back_by_snapshot() {
     }
     cluster.shorten_log(leader).await;
     let purged = db.purged_index();
-    // Writes go on meanwhile.
+    // Writes continue meanwhile.
     let (writing, is_back) = (db.clone(), tokio_util::sync::CancellationToken::new());
     let done = is_back.clone();
     let writer = tokio::spawn(async move {

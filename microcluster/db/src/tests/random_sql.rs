@@ -1,5 +1,5 @@
 //! A property: all members have the same contents after any SQL and any transactions at once, with crashes, restarts
-//! and snapshots, and these are the contents that the writers were told.
+//! and snapshots, and these are the contents that the writers received.
 
 pub(super) mod generator;
 
@@ -61,7 +61,7 @@ async fn members_stay_equal_with_restarts_between_statements() {
     }
 }
 
-/// What a writer was told of a row: the key, a random number, a time (and in a transaction, the last rowid).
+/// What a writer received for a row: the key, a random number, a time (and in a transaction, the last rowid).
 type Receipts = Vec<(i64, i64, String)>;
 
 async fn round(seed: u64) {
@@ -96,8 +96,8 @@ async fn round(seed: u64) {
             _ => cluster.kill(follower).await,
         }
         while let Some(written) = writers.join_next().await {
-            let (told, steps) = written.unwrap();
-            receipts.extend(told);
+            let (reported, steps) = written.unwrap();
+            receipts.extend(reported);
             done += steps;
         }
         if event == 4 {
@@ -116,7 +116,7 @@ async fn round(seed: u64) {
     assert!(receipts.len() > 50, "TEST_SEED={seed}: only {} receipts", receipts.len());
 }
 
-/// Whether all members have the same contents, and those that the writers were told.
+/// Whether all members have the same contents, and those that the writers received.
 async fn check(cluster: &Cluster, receipts: &Receipts, what: &str) {
     cluster.leader().await;
     for member in 1..=3 {
@@ -216,8 +216,8 @@ impl Writer {
                 }
             }
             let seen: i64 = tx.query_row(&count, (), |row| row.get(0))?;
-            let told = "strftime('%f', 'now') || ' ' || last_insert_rowid() || ' ' || changes()";
-            let insert = format!("INSERT INTO receipt VALUES (?1, ?2, ({count}), random(), {told})");
+            let reported = "strftime('%f', 'now') || ' ' || last_insert_rowid() || ' ' || changes()";
+            let insert = format!("INSERT INTO receipt VALUES (?1, ?2, ({count}), random(), {reported})");
             tx.execute(&insert, (id, seen))?;
             tx.query_row("SELECT r, at FROM receipt WHERE id = ?1", [id], |row| Ok((id, row.get(0)?, row.get(1)?)))
         };

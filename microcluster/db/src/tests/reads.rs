@@ -133,7 +133,7 @@ fn linearizable_reads_wait_for_no_disk() {
 
 /// Its own Raft learns of the next leader only when its disk is done.
 #[test]
-fn a_leader_that_is_replaced_for_its_slow_disk_redirects_its_clients_at_once() {
+fn a_leader_that_is_replaced_for_its_slow_disk_redirects_its_clients_immediately() {
     virtual_time::run(async || {
         let cluster = Cluster::new(3).await;
         cluster.db(1).execute("CREATE TABLE t(a)", ()).await.unwrap();
@@ -184,9 +184,9 @@ async fn a_linearizable_read_sees_what_was_seen_before_on_another_member() {
     }
 }
 
-/// An answered write counts, even if no other task has been notified of it.
+/// An acknowledged write counts, even if no other task has been notified of it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_linearizable_read_of_the_only_member_sees_what_was_answered() {
+async fn a_linearizable_read_of_the_only_member_sees_what_was_acknowledged() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
     for sql in ["CREATE TABLE t(a)", "INSERT INTO t VALUES (1)"] {

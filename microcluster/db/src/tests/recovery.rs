@@ -1,4 +1,4 @@
-//! One member goes on alone, from the data on its disk.
+//! One member continues alone, from the data on its disk.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

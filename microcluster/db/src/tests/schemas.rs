@@ -87,9 +87,9 @@ async fn views_can_use_full_text_search_and_table_valued_pragmas() {
     members_agree(&cluster).await;
 }
 
-/// A request gets a connection for itself, so these functions would answer 0.
+/// A request gets a connection for itself, so these functions would return 0.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_last_rowid_of_an_earlier_request_is_refused() {
+async fn the_last_rowid_of_an_earlier_request_is_rejected() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
     rows(&db, "CREATE TABLE t (id INTEGER PRIMARY KEY, parent); CREATE VIEW v AS SELECT 1 AS one").await;

@@ -434,7 +434,7 @@ async fn statements_with_parameters_of_their_own_are_one_transaction() {
 /// process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_text_of_thousands_of_statements_runs_or_is_refused() {
+async fn a_text_of_thousands_of_statements_runs_or_is_rejected() {
     const ROWS: usize = 20_000;
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);

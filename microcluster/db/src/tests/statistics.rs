@@ -87,9 +87,9 @@ async fn a_closure_that_was_given_up_leaves_no_statistics() {
 async fn pragmas_about_statistics_do_nothing() {
     let cluster = Cluster::new(1).await;
     let db = cluster.db(1);
-    db.internal().script("CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT, x); CREATE INDEX i ON t(x); INSERT INTO t(x) VALUES (1); ANALYZE".to_owned())
-        .await
-        .unwrap();
+    let script = "CREATE TABLE t(id INTEGER PRIMARY KEY AUTOINCREMENT, x); CREATE INDEX i ON t(x);
+        INSERT INTO t(x) VALUES (1); ANALYZE";
+    db.internal().script(script.to_owned()).await.unwrap();
     db.execute("INSERT INTO t(x) SELECT id FROM t", ()).await.unwrap();
     for pragma in ["PRAGMA optimize", "PRAGMA optimize = 65538", "PRAGMA analysis_limit = 10"] {
         db.internal().script(pragma.to_owned()).await.unwrap();

@@ -8,7 +8,7 @@ use crate::{Consistency, DiskSpace, Error};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn the_state_file_shrinks_while_writes_go_on() {
+async fn the_state_file_shrinks_while_writes_continue() {
     let mut cluster = Cluster::new(3).await;
     let db = cluster.db(2);
     let schema = "CREATE TABLE t(a); CREATE TABLE small(a); INSERT INTO small VALUES ('x'), ('y'), ('z');

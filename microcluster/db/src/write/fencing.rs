@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_closed_fence_refuses_every_kind_of_write() {
+    async fn a_closed_fence_rejects_every_kind_of_write() {
         let cluster = Cluster::new(1).await;
         let db = cluster.db(1);
         let schema =

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-/// Reads an address. IPv4 addresses in the form of IPv6 are refused: they have two families at once.
+/// Reads an address. IPv4 addresses in the form of IPv6 are rejected: they have two families at once.
 pub(crate) fn parse_ip(text: &str) -> Option<IpAddr> {
     let ip = text.parse().ok()?;
     if let IpAddr::V6(v6) = ip { v6.to_ipv4_mapped().is_none().then_some(ip) } else { Some(ip) }

@@ -88,7 +88,7 @@ fn takes_any_order_of_tokens() {
 }
 
 #[test]
-fn refuses_deep_nesting_before_the_stack_ends() {
+fn rejects_deep_nesting_before_the_stack_ends() {
     // Half of what threads have by default, in a build that is not optimised.
     let thread = std::thread::Builder::new().stack_size(1 << 20).spawn(|| {
         for (open, close) in [

@@ -84,7 +84,7 @@ fn gives_the_recorded_results() {
     assert_eq!(count, 214);
 }
 
-/// Kubernetes refuses a definition whose rules may cost too much, by its estimates in `costs.jsonl`. What it takes,
+/// Kubernetes rejects a definition whose rules may cost too much, by its estimates in `costs.jsonl`. What it takes,
 /// this crate has to take too.
 #[test]
 fn estimates_no_higher_costs_than_kubernetes() {

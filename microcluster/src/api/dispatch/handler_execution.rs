@@ -106,7 +106,7 @@ async fn forward_or_handle(
         if route.leader || route.target {
             match Box::pin(forward(route, &state, std::mem::take(request))).await {
                 Ok(Outcome::Here(own)) => *request = own,
-                Ok(Outcome::Answered(response)) => break 'response response,
+                Ok(Outcome::Responded(response)) => break 'response response,
                 Err(e) => break 'response e.into_response(),
             }
         }

@@ -31,7 +31,7 @@ use crate::state::State;
 const LEADER_WAIT: Duration = Duration::from_secs(5);
 /// How long a forwarded request waits until this member leads, because it may learn later than others that it does.
 const LEAD_WAIT: Duration = Duration::from_millis(500);
-/// How long another member may take for a request of the Core API, beside the time for hooks.
+/// How long another member may take for a request of the Core API, in addition to the time for hooks.
 const CORE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Added to the timeout of a handler, for the way to the other member and back.
 const WAY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,10 +59,10 @@ pub(crate) enum Outcome {
     /// This member has to run the request.
     Here(Request),
     /// Another member has responded.
-    Answered(Response),
+    Responded(Response),
 }
 
-/// How long another member may take to answer a request for this route: longer than the handler may take there.
+/// How long another member may take to respond to a request for this route: longer than the handler may take there.
 pub(crate) fn timeout(route: &Route, hook_timeout: Duration) -> Duration {
     match (route.timeout, route.is_core()) {
         (Some(timeout), _) => timeout.min(ACTION_TIMEOUT_MAX).saturating_add(WAY_TIMEOUT),
@@ -102,7 +102,7 @@ async fn to_any_leader(node: &Node, request: Request) -> Result<Outcome, Error> 
     let outcome = call_any_leader(node, request).await.map_err(|error| if maybe_begun { unknown() } else { error });
     let is_unknown = outcome.as_ref().is_err_and(|error| error.status() == StatusCode::GATEWAY_TIMEOUT);
     if removes_this && is_unknown && has_left(node).await {
-        return Ok(Outcome::Answered(EMPTY.into_response()));
+        return Ok(Outcome::Responded(EMPTY.into_response()));
     }
     outcome
 }
@@ -193,22 +193,22 @@ impl LeaderCall for Forwarded<'_> {
         }
         let request = http::Request::from_parts(self.head.clone(), self.body.clone());
         if leader.is_leader() {
-            return Attempt::Answered(Ok(Outcome::Here(request.map(Body::from))));
+            return Attempt::Responded(Ok(Outcome::Here(request.map(Body::from))));
         }
         match self.ask(&leader, status, request).await {
-            Attempt::Answered(response)
+            Attempt::Responded(response)
                 if maybe_done && self.head.method == Method::DELETE && response.status() == StatusCode::NOT_FOUND =>
             {
-                Attempt::Answered(Err(unknown()))
+                Attempt::Responded(Err(unknown()))
             }
-            Attempt::Answered(response) if self.removal_retries.is_some() => self.after_removal(response).await,
-            Attempt::Answered(response) if response.status() == StatusCode::MISDIRECTED_REQUEST => {
+            Attempt::Responded(response) if self.removal_retries.is_some() => self.after_removal(response).await,
+            Attempt::Responded(response) if response.status() == StatusCode::MISDIRECTED_REQUEST => {
                 Attempt::NotDone(no_leader())
             }
-            Attempt::Answered(response) => Attempt::Answered(Ok(Outcome::Answered(response))),
+            Attempt::Responded(response) => Attempt::Responded(Ok(Outcome::Responded(response))),
             Attempt::NotDone(error) => Attempt::NotDone(error),
             Attempt::MaybeDone { error, .. } if self.retries == 0 || self.begun.elapsed() >= self.timeout => {
-                Attempt::Answered(Err(error))
+                Attempt::Responded(Err(error))
             }
             Attempt::MaybeDone { error, deadline } => {
                 self.retries -= 1;
@@ -230,10 +230,10 @@ impl Forwarded<'_> {
         let elapsed = self.unavailable_since.unwrap_or(self.begun).elapsed() + REMOVAL_PAUSE * 2;
         let retries = left.is_some() && elapsed < if is_given_back { self.timeout } else { LEADER_WAIT };
         if !is_given_back && !is_early || !retries && !maybe_begun {
-            return Attempt::Answered(Ok(Outcome::Answered(response)));
+            return Attempt::Responded(Ok(Outcome::Responded(response)));
         }
         if !retries {
-            return Attempt::Answered(Err(unknown()));
+            return Attempt::Responded(Err(unknown()));
         }
         self.removal_retries = left;
         tokio::time::sleep(REMOVAL_PAUSE).await;
@@ -273,7 +273,7 @@ impl Forwarded<'_> {
         let maybe_done = |error| Attempt::MaybeDone { error, deadline: Instant::now() + LEADER_WAIT };
         tokio::select! {
             reply = sent => match reply {
-                Ok(response) => Attempt::Answered(response),
+                Ok(response) => Attempt::Responded(response),
                 Err(e) if e.outcome_unknown() => maybe_done(e.into()),
                 Err(e) => Attempt::NotDone(e.into()),
             },

@@ -57,7 +57,7 @@ pub(crate) async fn to_target(state: &State, request: Request) -> Result<Outcome
     if name == node.name {
         return Ok(Outcome::Here(request));
     }
-    to_member(&node, &name, request).await.map(Outcome::Answered)
+    to_member(&node, &name, request).await.map(Outcome::Responded)
 }
 
 impl State {
@@ -254,13 +254,13 @@ mod tests {
         }
     }
 
-    type Answered = Result<hyper::Response<Body>, Infallible>;
+    type Responded = Result<hyper::Response<Body>, Infallible>;
 
     /// Serves HTTP/1.1 on one end of a pipe and returns the other.
     fn server<F, R>(tasks: &Tasks, response: F) -> DuplexStream
     where
         F: Fn(hyper::Request<Incoming>) -> R + Send + 'static,
-        R: Future<Output = Answered> + Send + 'static,
+        R: Future<Output = Responded> + Send + 'static,
     {
         let (near, far) = duplex(1 << 10);
         let serving = hyper::server::conn::http1::Builder::new()
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refused_upgrade_returns_the_answer_unchanged() {
+    async fn a_rejected_upgrade_returns_the_response_unchanged() {
         let (response, _tasks) = through_the_proxy(StatusCode::FORBIDDEN).await;
         assert_eq!(response.status(), 403);
         let body = http_body_util::BodyExt::collect(response.into_body()).await.unwrap().to_bytes();

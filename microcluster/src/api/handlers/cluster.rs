@@ -88,7 +88,7 @@ pub async fn member_remove(
             Ok(()) => return Ok(EMPTY.into_response()),
             // Only for an operator of this machine, because the cluster address is closed meanwhile.
             Err(RemoveError::LostPartner { id, .. }) if is_on_socket => {
-                state.go_on_alone(id).await?;
+                state.continue_alone(id).await?;
                 state.node()?.membership.remove(&removal).await?;
                 return Ok(EMPTY.into_response());
             }
@@ -98,7 +98,7 @@ pub async fn member_remove(
         }
         tokio::time::sleep(REMOVAL_PAUSE).await;
         match leader_forwarding::follow_leader(&node, request).await? {
-            Outcome::Answered(response) => return Ok(response),
+            Outcome::Responded(response) => return Ok(response),
             Outcome::Here(again) => request = again,
         }
     }

@@ -55,7 +55,7 @@ async fn initialise(
     }
 }
 
-/// POST `/core/control/shutdown`: the daemon answers, then stops.
+/// POST `/core/control/shutdown`: the daemon responds, then stops.
 pub async fn daemon_shutdown(state: State) -> Result<ApiResponse<Empty>> {
     state.shut_down().await?;
     Ok(EMPTY)
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn a_request_must_be_complete() {
         let parsed = |json: &str| parse(serde_json::from_str(json).unwrap(), serde_json::from_str(json).unwrap());
-        let refused = |json: &str| parsed(json).unwrap_err();
+        let rejected = |json: &str| parsed(json).unwrap_err();
         for (json, words) in [
             ("{}", "neither"),
             (r#"{"bootstrap":true,"address":"127.0.0.1:9001"}"#, "name"),
@@ -137,7 +137,7 @@ mod tests {
             (r#"{"bootstrap":true,"join_token":"x"}"#, "both"),
             (r#"{"join_token":"x","name":"c1","address":"127.0.0.1:9001"}"#, "token"),
         ] {
-            let error = refused(json);
+            let error = rejected(json);
             assert_eq!(error.status(), 400, "{json}");
             assert!(error.message().contains(words), "{json}: {error}");
         }
@@ -153,7 +153,7 @@ mod tests {
             r#"{{"join_token":"{}","name":"c1","address":"127.0.0.1:9001","certificate_names":["db.example"]}}"#,
             token.expose()
         );
-        assert!(refused(&json).message().contains("certificate_names"));
+        assert!(rejected(&json).message().contains("certificate_names"));
     }
 
     proptest! {

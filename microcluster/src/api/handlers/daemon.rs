@@ -21,8 +21,8 @@ use crate::oidc::Issuers;
 use crate::readiness::Health;
 use crate::state::{Lifecycle, LifecycleError, State};
 
-/// Clients of the Go daemon ask for a restart with this flag. Here every change takes effect at once, so the flag is
-/// only checked for typing errors.
+/// Clients of the Go daemon ask for a restart with this flag. Here every change takes effect immediately, so the flag
+/// is only checked for typing errors.
 const RESTART: &str = "restart";
 
 /// GET `/`: the path prefixes of all APIs.

@@ -12,8 +12,8 @@ use crate::state::State;
 /// GET `/livez`: succeeds unless the daemon needs a restart.
 pub(in crate::api) async fn live_show(state: State) -> Response {
     match state.check_liveness().await {
-        Ok(()) => answer(StatusCode::OK, "ok\n".to_owned()),
-        Err(error) => answer(StatusCode::SERVICE_UNAVAILABLE, format!("failed    raft: {}\n", error.message())),
+        Ok(()) => respond(StatusCode::OK, "ok\n".to_owned()),
+        Err(error) => respond(StatusCode::SERVICE_UNAVAILABLE, format!("failed    raft: {}\n", error.message())),
     }
 }
 
@@ -26,11 +26,11 @@ pub(in crate::api) async fn ready_check(state: State, caller: Caller, uri: Uri) 
     let question = HealthQuery::parse(uri.query().unwrap_or_default());
     // Reasons can name members and paths, so they are not for all clients.
     let may_know = matches!(caller, Caller::Socket | Caller::Member(_) | Caller::User(_));
-    let (is_ready, text) = question.answer(&outcomes, may_know);
-    answer(if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, text)
+    let (is_ready, text) = question.respond(&outcomes, may_know);
+    respond(if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, text)
 }
 
-fn answer(status: StatusCode, text: String) -> Response {
+fn respond(status: StatusCode, text: String) -> Response {
     (status, [(CONTENT_TYPE, "text/plain; charset=utf-8"), (CACHE_CONTROL, "no-store")], text).into_response()
 }
 
@@ -57,7 +57,7 @@ impl HealthQuery<'_> {
         question
     }
 
-    fn answer(&self, outcomes: &[Outcome], may_know: bool) -> (bool, String) {
+    fn respond(&self, outcomes: &[Outcome], may_know: bool) -> (bool, String) {
         let mut lines = Vec::new();
         let mut is_ready = true;
         for Outcome { name, failure } in outcomes {
@@ -86,11 +86,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answer_lists_the_checks_after_a_failure_and_when_asked() {
+    fn the_response_lists_the_checks_after_a_failure_and_when_asked() {
         let outcome =
             |name: &str, failure: Option<&str>| Outcome { name: name.into(), failure: failure.map(str::to_owned) };
         let outcomes = [outcome("quorum", None), outcome("disk", Some("/data is full"))];
-        let asked = |query: &str, may_know| HealthQuery::parse(query).answer(&outcomes, may_know);
+        let asked = |query: &str, may_know| HealthQuery::parse(query).respond(&outcomes, may_know);
         assert_eq!(asked("", true), (false, "ok        quorum\nfailed    disk: /data is full\nnot ready\n".into()));
         assert_eq!(asked("", false), (false, "ok        quorum\nfailed    disk\nnot ready\n".into()));
         assert_eq!(asked("exclude=disk", false), (true, "ok\n".into()));

@@ -26,7 +26,7 @@ pub async fn heartbeat_run(state: State, notification: Notification, request: Re
     // Members of the first release forward a round to the leader as a notification.
     if info.begin_round && !notification.0 {
         let body = serde_json::to_vec(&info).map_err(|error| Error::internal(error.to_string()))?;
-        if let Outcome::Answered(response) =
+        if let Outcome::Responded(response) =
             leader_forwarding::to_leader(&state, Request::from_parts(head, body.into())).await?
         {
             node.wake_reconciler();

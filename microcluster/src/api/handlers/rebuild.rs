@@ -17,7 +17,7 @@ pub async fn member_readmit(state: State, PathName(name): PathName, request: Req
     node.liveness.record_damage(name.clone());
     let request = match leader_forwarding::to_leader(&state, request).await? {
         Outcome::Here(request) => request,
-        Outcome::Answered(response) => return Ok(response),
+        Outcome::Responded(response) => return Ok(response),
     };
     let Body(request) = Body::<RebuildRequest>::from_request(request, &state).await?;
     if request.asks_for_turn {

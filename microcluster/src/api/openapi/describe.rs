@@ -21,7 +21,7 @@ pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: 
         let content = json!({ "application/json": { "schema": schema } });
         responses.insert(code.to_string(), json!({ "description": reasons.join(" "), "content": content }));
     }
-    responses.insert("200".into(), success(operation, &mut schemas.answers));
+    responses.insert("200".into(), success(operation, &mut schemas.responses));
     let security = match (needs_certificate(route.access), &route.users) {
         (false, _) => json!([]),
         (true, Users::None) => json!([{ "member": [] }]),

@@ -51,7 +51,7 @@ pub(super) fn document(application: &[Route]) -> Value {
     for routes in [&table(), application] {
         let mut schemas = Schemas::new();
         // The description refers to these types by their names.
-        schemas.answers.subschema_for::<(Envelope<Value>, Name, Fingerprint)>();
+        schemas.responses.subschema_for::<(Envelope<Value>, Name, Fingerprint)>();
         for route in routes {
             let Some(operation) = &route.operation else { continue };
             let id = unused(&id_of(route, operation), |id| ids.contains(id));

@@ -30,7 +30,7 @@ pub(crate) struct Operation {
     pub parameters: Vec<Parameter>,
     pub body: Option<Type>,
     pub success: Success,
-    /// The media type and the JSON type of an answer that a parameter selects.
+    /// The media type and the JSON type of a response that a parameter selects.
     pub other_success: Option<(&'static str, &'static str)>,
     /// Codes and reasons, except those that follow from the route.
     pub errors: Vec<(u16, &'static str)>,
@@ -48,7 +48,7 @@ pub(crate) struct Parameter {
     pub is_flag: bool,
 }
 
-/// The answer after a success.
+/// The response after a success.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Success {
     /// The type that the handler returns says nothing of its content.
@@ -73,7 +73,7 @@ impl Success {
     }
 }
 
-/// A part of a request or of an answer that the description of the API knows. An application's extractor for which
+/// A part of a request or of a response that the description of the API knows. An application's extractor for which
 /// clients send nothing of their own needs only `impl Describe for …{}`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be described in OpenAPI",
@@ -87,7 +87,7 @@ pub trait Describe {
 
     /// Describes this type as a handler's return value.
     #[doc(hidden)]
-    fn describe_answer(_operation: &mut Types) {}
+    fn describe_response(_operation: &mut Types) {}
 }
 
 /// The description collected from a handler's types.
@@ -127,7 +127,7 @@ macro_rules! handlers {
             fn into_operation(self, summary: String) -> Described {
                 let mut types = Types::default();
                 $($part::describe_request(&mut types);)*
-                Fut::Output::describe_answer(&mut types);
+                Fut::Output::describe_response(&mut types);
                 let Types(types) = types;
                 let operation = Operation { id: name::<F>(), summary, ..types };
                 Described { handler: erase(self), operation }
@@ -156,13 +156,13 @@ fn name<F>() -> String {
 }
 
 impl<T: Describe, E> Describe for Result<T, E> {
-    fn describe_answer(operation: &mut Types) {
-        T::describe_answer(operation);
+    fn describe_response(operation: &mut Types) {
+        T::describe_response(operation);
     }
 }
 
 impl<T: JsonSchema> Describe for ApiResponse<T> {
-    fn describe_answer(Types(operation): &mut Types) {
+    fn describe_response(Types(operation): &mut Types) {
         operation.success = Success::of::<T>();
     }
 }

@@ -13,7 +13,7 @@ const RESPONSES: &str = "/new/answers";
 /// Two generators, because requests and responses differ in the fields that may be missing.
 pub(super) struct Schemas {
     pub requests: SchemaGenerator,
-    pub answers: SchemaGenerator,
+    pub responses: SchemaGenerator,
 }
 
 impl Schemas {
@@ -26,14 +26,14 @@ impl Schemas {
         };
         Schemas {
             requests: settings(REQUESTS).for_deserialize().into_generator(),
-            answers: settings(RESPONSES).for_serialize().into_generator(),
+            responses: settings(RESPONSES).for_serialize().into_generator(),
         }
     }
 
     /// Adds the schemas to `all`, the schemas of the document, and makes the references in `paths` lead there.
     pub fn add_to(mut self, all: &mut Value, paths: &mut Value) {
-        // Answers come first: where a type has two forms, that of the response keeps the name.
-        for (place, generator) in [(RESPONSES, &mut self.answers), (REQUESTS, &mut self.requests)] {
+        // Responses come first: where a type has two forms, that of the response keeps the name.
+        for (place, generator) in [(RESPONSES, &mut self.responses), (REQUESTS, &mut self.requests)] {
             let names = add_schemas(all, place, generator.take_definitions(true));
             rename(paths, place, &names);
         }

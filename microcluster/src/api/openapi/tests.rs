@@ -127,7 +127,7 @@ pub(crate) fn check_references(document: &Value) {
 }
 
 #[test]
-fn a_schema_is_the_same_in_requests_and_in_answers() {
+fn a_schema_is_the_same_in_requests_and_in_responses() {
     // The second form of a type gets a number.
     let document = document(&[]);
     let mut names = document["components"]["schemas"].as_object().unwrap().keys();

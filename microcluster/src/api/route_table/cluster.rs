@@ -25,12 +25,12 @@ pub(super) fn routes() -> Vec<Route> {
                  Without either, the stream starts with the first event after the request.",
             )
             .query("newest", "Returns this many of the newest events, up to 1,000, as a JSON list instead of a stream.")
-            .answers(Success::Text(
+            .returns(Success::Text(
                 "text/event-stream",
                 "Server-sent events. The `data` of each event is JSON with `number`, `at`, `kind`, `member` and \
                  `detail`.",
             ))
-            .or_answers("application/json", "array")
+            .or_returns("application/json", "array")
             .fails(400, "`after` or `newest` is not a number.")
             .fails(410, "Events after that number are no longer retained."),
         // A joiner looks up the owners of unknown certificates here.
@@ -87,7 +87,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "`1` or `true`: the member deletes its database. Otherwise, or if the member is unreachable, it keeps \
                  the database in the directory `database.removed`.",
             )
-            .answers(Success::of::<Empty>())
+            .returns(Success::of::<Empty>())
             .fails(400, "The `address` parameter is invalid or does not match the member's address.")
             .fails(404, "There is no member of that name.")
             .fails(409, "It is the only member, or a majority of the remaining voters is unreachable.")

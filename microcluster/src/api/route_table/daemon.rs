@@ -34,7 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
             .access(Access::Open)
             .phase(Phase::Always)
             .details("The same on every daemon.")
-            .answers(Success::Json("This description as OpenAPI 3.1, without the envelope.")),
+            .returns(Success::Json("This description as OpenAPI 3.1, without the envelope.")),
         get("/core/1.0/ready", "Show whether the daemon is ready", daemon::ready_show)
             .without_quorum()
             .reserved()
@@ -124,7 +124,7 @@ pub(super) fn routes() -> Vec<Route> {
             .target()
             .details("Samples all threads, and responds when the time is over.")
             .query("seconds", "How long to sample: 1 to 60. Default: 10.")
-            .answers(Success::Text("text/plain", "Folded stacks: one line for each stack, with its sample count."))
+            .returns(Success::Text("text/plain", "Folded stacks: one line for each stack, with its sample count."))
             .fails(400, "`seconds` is out of range.")
             .fails(404, "The daemon has no profiler.")
             .fails(409, "Another profile is running."),
@@ -147,6 +147,6 @@ pub(super) fn routes() -> Vec<Route> {
                 "Covers Raft, storage, requests, connections, certificates, the process and the application's own \
                  metrics.",
             )
-            .answers(Success::Text("text/plain", "The metrics in the Prometheus text format.")),
+            .returns(Success::Text("text/plain", "The metrics in the Prometheus text format.")),
     ]
 }

@@ -34,7 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
                  the backup. The file contains the cluster's private keys.",
             )
             .flag("local", "`1` or `true`: back up this member's local replica, even without a quorum.")
-            .answers(Success::File(
+            .returns(Success::File(
                 "application/gzip",
                 "The backup as `tar.gz`. An incomplete transfer is aborted with an error.",
             ))
@@ -130,7 +130,7 @@ pub(super) fn routes() -> Vec<Route> {
             .phase(Phase::Repair)
             .details("Equivalent to `GET /core/internal/sql`, for clients of the Go daemon.")
             .flag("schema", "`1` or `true`: dump only the schema.")
-            .answers(Success::of::<SqlDump>())
+            .returns(Success::of::<SqlDump>())
             .fails(413, "The database is too large for one response."),
         post("/core/control/sql", "Run SQL over the control socket", control_sql::control_sql_run)
             .on_socket()
@@ -164,8 +164,8 @@ pub(super) fn routes() -> Vec<Route> {
                 "product",
                 "`1` or `true`, with `stream`: omit the cluster's system tables, for import into another cluster.",
             )
-            .answers(Success::of::<SqlDump>())
-            .or_answers("application/sql", "string")
+            .returns(Success::of::<SqlDump>())
+            .or_returns("application/sql", "string")
             .fails(413, "The database is too large for one response; use `stream`."),
         // Attached, because the database finishes a write without its caller.
         post("/core/internal/sql", "Run SQL", sql::statements_run)
@@ -183,7 +183,7 @@ pub(super) fn routes() -> Vec<Route> {
                  A write continues if its client disconnects, unless the request has the header \
                  `Microcluster-Cancel-On-Disconnect`.",
             )
-            .answers(Success::of::<SqlResults>())
+            .returns(Success::of::<SqlResults>())
             .fails(403, "The user's SQL permissions do not allow a statement. Nothing was changed.")
             .query("timeout_ms", TIMEOUT)
             .flag(

@@ -75,7 +75,7 @@ impl Route {
         self.on(UNIX).access(Access::Socket)
     }
 
-    /// The route answers 503 until the cluster's own tables have this version.
+    /// The route responds with 503 until the cluster's own tables have this version.
     pub(super) fn since(mut self, version: u64) -> Route {
         self.since = Some(version);
         self.fails(503, "Some members have not been upgraded to this version yet.")
@@ -85,12 +85,12 @@ impl Route {
         Route { access, ..self }
     }
 
-    /// Beside admins, users in these groups may use the route.
+    /// In addition to admins, users in these groups may use the route.
     pub(super) fn groups(self, groups: &[&str]) -> Route {
         Route { users: Users::admins_and(groups), ..self }
     }
 
-    /// Admins alone may use the route, beside the callers of its access.
+    /// Admins alone may use the route, in addition to the callers of its access.
     pub(super) fn admins(self) -> Route {
         self.groups(&[])
     }
@@ -156,7 +156,7 @@ impl Route {
     }
 }
 
-/// What the description says beside the types of the handler.
+/// What the description says in addition to the types of the handler.
 impl Route {
     pub(super) fn details(self, details: &'static str) -> Route {
         self.describe(|operation| operation.details = details)
@@ -173,12 +173,12 @@ impl Route {
     }
 
     /// The response of a handler that makes its own response.
-    pub(super) fn answers(self, success: Success) -> Route {
+    pub(super) fn returns(self, success: Success) -> Route {
         self.describe(|operation| operation.success = success)
     }
 
     /// The media type and the JSON type of another response, which a parameter selects.
-    pub(super) fn or_answers(self, media_type: &'static str, json_type: &'static str) -> Route {
+    pub(super) fn or_returns(self, media_type: &'static str, json_type: &'static str) -> Route {
         self.describe(|operation| operation.other_success = Some((media_type, json_type)))
     }
 

@@ -51,12 +51,12 @@ pub(super) fn routes() -> Vec<Route> {
             .all_users()
             .since(Level::FLOOR)
             .details("For browsers. The cookie is valid for an hour, or until its token expires or is revoked.")
-            .answers(Success::of::<SignedIn>())
+            .returns(Success::of::<SignedIn>())
             .fails(400, "The request has no bearer token."),
         delete("/core/1.0/users/session", "Close a session", users::session_end)
             .all_users()
             .details("Revokes and deletes the request's session cookie.")
-            .answers(Success::of::<Empty>())
+            .returns(Success::of::<Empty>())
             .fails(400, "The request has no session cookie."),
         delete("/core/1.0/users/{name}", "Remove a user", users::user_remove)
             .since(Level::FLOOR)

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_endless_answer_ends_without_an_error() {
+    async fn an_endless_response_ends_without_an_error() {
         let over = CancellationToken::new();
         let ticks = Body::from_stream(stream::repeat_with(|| Ok::<_, std::io::Error>(Bytes::from("tick\n"))));
         let mut response = end_when(ticks.into_response(), over.clone().cancelled_owned());
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn events_and_marked_answers_are_endless() {
+    fn events_and_marked_responses_are_endless() {
         let with = |content_type: &'static str| ([(CONTENT_TYPE, content_type)], "").into_response();
         assert!(is_endless(&with("text/event-stream")) && is_endless(&with("Text/Event-Stream; charset=utf-8")));
         assert!(!is_endless(&with("text/plain")) && !is_endless(&with("text")) && !is_endless(&"".into_response()));

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::websocket_frames::{Frames, close_frame, ends_with_close_frame};
 use crate::memory_budget::MemoryReservation;
 
-/// How long the stream may take to return, and then the client to answer the close frame.
+/// How long the stream may take to return, and then the client to respond to the close frame.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
 /// How many bytes a WebSocket reads at a time.
 pub(crate) const READ_BUFFER_BYTES: usize = 16 << 10;
@@ -144,7 +144,7 @@ impl Closing {
                 read_to_close_frame(&mut stream).await?;
                 return stream.shutdown().await;
             }
-            // The client may have answered the handler's close frame already, and wait for the end of the stream.
+            // The client may have replied to the handler's close frame already, and wait for the end of the stream.
             stream.shutdown().await?;
             read_to_close_frame(&mut stream).await
         };

@@ -2,7 +2,7 @@
 
 /// The first byte of a close frame: the flag for the end of a message, and operation 8.
 const CLOSE: u8 = 0x88;
-/// A flag in the second byte, beside the length: the frame has a mask. Frames of clients have one.
+/// A flag in the second byte, next to the length: the frame has a mask. Frames of clients have one.
 const MASKED: u8 = 0x80;
 /// Most bytes of a close frame's content.
 const CONTENT_MAX: usize = 125;

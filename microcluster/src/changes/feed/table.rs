@@ -97,8 +97,8 @@ impl Table {
             }
         }
         for index in indexes {
-            let is_told = index.is_key && key.iter().all(|column| column.is_exact) && index.is_binary();
-            if !is_told {
+            let is_detectable = index.is_key && key.iter().all(|column| column.is_exact) && index.is_binary();
+            if !is_detectable {
                 conflicts.push(index.conflict(&name)?);
             }
         }

@@ -186,7 +186,7 @@ fn a_changed_key_is_a_deletion_and_a_put() {
 }
 
 #[test]
-fn triggers_are_made_anew_for_other_columns() {
+fn triggers_are_made_again_for_other_columns() {
     let db = followed("CREATE TABLE t (a INTEGER PRIMARY KEY)");
     assert!(!install(&db, 1));
     db.execute_batch("ALTER TABLE t ADD COLUMN b DEFAULT 7").unwrap();
@@ -243,7 +243,7 @@ fn a_plan_fails_after_a_change_of_the_schema() {
 }
 
 #[test]
-fn what_a_feed_cannot_follow_is_refused_by_name() {
+fn what_a_feed_cannot_follow_is_rejected_by_name() {
     let db = Connection::open_in_memory().unwrap();
     let wide: Vec<String> = (0..501).map(|number| format!("c{number}")).collect();
     db.execute_batch(&format!(

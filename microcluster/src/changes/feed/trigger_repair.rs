@@ -53,7 +53,7 @@ pub(super) fn plan(
     tables: &[String],
     schema: u64,
 ) -> Result<Option<String>, FeedError> {
-    let refused = |table: &str, source| FeedError { feed: feed.to_owned(), table: table.to_owned(), source };
+    let rejected = |table: &str, source| FeedError { feed: feed.to_owned(), table: table.to_owned(), source };
     let names = Names::new(feed);
     let objects = index.objects_of([&names.changes, &names.notes], &names.prefix);
     let wanted = Stamp { schema, form: FORM };
@@ -61,7 +61,7 @@ pub(super) fn plan(
     let mut expected = HashSet::new();
     let (mut keys, mut is_new_to_feed) = (1, false);
     for name in tables {
-        let table = Table::read(index, name).map_err(|source| refused(name, source))?;
+        let table = Table::read(index, name).map_err(|source| rejected(name, source))?;
         keys = keys.max(table.key.len());
         let triggers = names.triggers(&table, &wanted.to_string());
         is_new_to_feed |= !triggers.iter().any(|trigger| objects.contains_key(&trigger.name));
@@ -90,7 +90,7 @@ pub(super) fn plan(
         text.push(format!("DROP TABLE IF EXISTS {}", identifier(&names.notes)));
         text.push(notes);
     }
-    text.push(guard(index.connection, &names, &known).map_err(|e| refused(&names.changes, e.into()))?);
+    text.push(guard(index.connection, &names, &known).map_err(|e| rejected(&names.changes, e.into()))?);
     text.append(&mut steps);
     let changes = identifier(&names.changes);
     // A row without a time is no change. It keeps the number, and followers from before it are told to read again.

@@ -254,7 +254,8 @@ impl HookCalls {
         self.runner.timeout() * 2 + RESPONSE_TIMEOUT
     }
 
-    /// Asks twice, because a member that is going down can still answer a ping after it has closed another connection.
+    /// Asks twice, because a member that is going down can still respond to a ping after it has closed another
+    /// connection.
     async fn stays_alive(&self, row: &MemberRow) -> bool {
         if !self.liveness.is_alive(row).await {
             return false;
@@ -306,7 +307,7 @@ async fn is_up(client: &Client) -> bool {
     client.timeout(STATUS_TIMEOUT).status().await.is_ok_and(|status| status.ready)
 }
 
-/// Whether a member has closed its listener. While it stops, it still answers pings on its open connections.
+/// Whether a member has closed its listener. While it stops, it still responds to pings on its open connections.
 async fn is_closed(client: &Client) -> bool {
     let status = client.timeout(STATUS_TIMEOUT).status().await;
     matches!(status, Err(ClientError::Unreachable { source, .. }) if source.kind() == ErrorKind::ConnectionRefused)

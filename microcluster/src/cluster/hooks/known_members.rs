@@ -1,4 +1,4 @@
-//! The record of which members this member's application has been told of, and its difference to the member list.
+//! The record of which members this member's application has been notified of, and its difference to the member list.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -210,8 +210,8 @@ impl KnownMembers {
         Ok(())
     }
 
-    /// The other members that the application has been told of, by name, with their current addresses and certificates.
-    /// Without a record, those that have joined.
+    /// The other members that the application has been notified of, by name, with their current addresses and
+    /// certificates. Without a record, those that have joined.
     pub async fn list(&self) -> Result<Vec<MemberLocal>, db::Error> {
         let mut members: Vec<MemberLocal> = match self.record() {
             Some(record) => {

@@ -62,7 +62,7 @@ impl LocalMember {
         ResponseTimeout { silence: silence + self.extra_response_time, least: least + self.extra_response_time }
     }
 
-    /// Whether a member answers a new ping.
+    /// Whether a member responds to a new ping.
     pub async fn responds(&self, row: &MemberRow) -> bool {
         self.system_db.internal().ping(row.id, &row.identity.address.to_string(), self.lengthened(ALIVE)).await.is_ok()
     }

@@ -32,7 +32,7 @@ const HEARD_TIME: Duration = Duration::from_secs(30);
 pub(crate) struct Liveness {
     local: Arc<LocalMember>,
     system_db: Database,
-    /// Which members answer the heartbeats while this member leads.
+    /// Which members respond to the heartbeats while this member leads.
     unresponsive: Mutex<FailureDetector>,
     /// Which of them store nothing.
     stalled: Mutex<StalledDisks>,
@@ -42,7 +42,7 @@ pub(crate) struct Liveness {
     heard_from: Mutex<HashMap<NodeId, Instant>>,
     /// When members have asked this one to rebuild them.
     damaged: Mutex<HashMap<Name, Instant>>,
-    /// The members that answer this one, and do not reach it.
+    /// The members that respond to this one, and do not reach it.
     not_reached_by: Mutex<Vec<Name>>,
     /// Members whose wrong clocks are in this leader's log already.
     wrong_clocks: Mutex<BTreeSet<NodeId>>,
@@ -69,7 +69,8 @@ impl Liveness {
         }
     }
 
-    /// Records which members have answered a heartbeat. The reconciler may replace members that are silent for long.
+    /// Records which members have responded to a heartbeat. The reconciler may replace members that are silent for
+    /// long.
     pub fn record_pings(&self, pinged: &[NodeId], alive: &[NodeId]) {
         let term = self.system_db.status().term;
         if self.unresponsive.lock().note(term, pinged, alive, Instant::now()) {
@@ -78,7 +79,7 @@ impl Liveness {
         }
     }
 
-    /// Counts a member as unreachable at once, without further heartbeats.
+    /// Counts a member as unreachable immediately, without further heartbeats.
     pub fn mark_unreachable(&self, id: NodeId) {
         let term = self.system_db.status().term;
         self.unresponsive.lock().note_unresponsive(term, id, Instant::now());
@@ -89,7 +90,7 @@ impl Liveness {
         self.unresponsive.lock().unreachable(self.system_db.status().term)
     }
 
-    /// Records how far the members are that have answered a heartbeat.
+    /// Records how far the members are that have responded to a heartbeat.
     pub fn record_progress(&self, last: u64, responses: &BTreeMap<NodeId, Progress>) {
         let (term, before) = (self.system_db.status().term, self.stalled());
         self.stalled.lock().note(term, last, responses, Instant::now());
@@ -135,7 +136,7 @@ impl Liveness {
         self.heard_from.lock().get(&id).is_some_and(|heard| heard.elapsed() < HEARD_TIME)
     }
 
-    /// The members that answer this one, and do not reach it at its cluster address.
+    /// The members that respond to this one, and do not reach it at its cluster address.
     pub fn not_reached_by(&self) -> Vec<Name> {
         self.not_reached_by.lock().clone()
     }

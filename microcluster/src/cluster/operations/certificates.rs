@@ -245,7 +245,7 @@ impl Certificates {
         Ok(changed)
     }
 
-    /// Has the other members install the certificates at once.
+    /// Has the other members install the certificates immediately.
     async fn notify_members(&self) {
         let tell = |client: Client| async move { client.query(Method::POST, "/core/internal/certificates", ()).await };
         self.local.notify_others("a new certificate", TELL_TIMEOUT, tell).await;

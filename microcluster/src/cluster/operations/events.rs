@@ -16,7 +16,7 @@ use crate::events::{self, StoredEvent, TABLE};
 
 /// Most events of a list.
 const LIST_MAX: u64 = 1_000;
-/// How long the last leader may take to answer its successor.
+/// How long the last leader may take to respond to its successor.
 const LAST_LEADER_TIMEOUT: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_secs(1), least: Duration::from_secs(1) };
 /// The time of the log entry, in milliseconds since 1970.

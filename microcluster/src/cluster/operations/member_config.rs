@@ -142,24 +142,24 @@ impl CurrentConfig {
     }
 
     /// Records that the cluster has this member's address.
-    pub fn address_told(&self) {
+    pub fn announcement_succeeded(&self) {
         self.address.send_replace(Some(Ok(())));
     }
 
     /// Records why the cluster does not have this member's address; returns whether the reason is new.
-    pub fn address_not_told(&self, not_told: &AnnounceError) -> bool {
-        let now = Some(Err(not_told.clone()));
+    pub fn announcement_failed(&self, announce_error: &AnnounceError) -> bool {
+        let now = Some(Err(announce_error.clone()));
         self.address.send_replace(now.clone()) != now
     }
 
     /// Why the last announcement of this member's address failed, if it did.
-    pub fn why_address_not_told(&self) -> Option<String> {
-        self.address.borrow().clone()?.err().map(|not_told| not_told.reason)
+    pub fn announcement_error(&self) -> Option<String> {
+        self.address.borrow().clone()?.err().map(|announce_error| announce_error.reason)
     }
 
     /// Waits until the cluster has this member's address or rejects it. The error is the reason. `limit` starts again
     /// after a wait in the leader's queue, which may last for `queue_limit`.
-    pub async fn has_told_address(&self, limit: Duration, queue_limit: Duration) -> Result<(), String> {
+    pub async fn wait_until_announced(&self, limit: Duration, queue_limit: Duration) -> Result<(), String> {
         let mut address = self.address.subscribe();
         let decided = async {
             let mut deadline = tokio::time::Instant::now() + limit;
@@ -183,7 +183,7 @@ impl CurrentConfig {
         tokio::time::timeout(queue_limit + limit, decided).await.ok();
         match &*self.address.borrow() {
             Some(Ok(())) => Ok(()),
-            Some(Err(not_told)) => Err(not_told.reason.clone()),
+            Some(Err(announce_error)) => Err(announce_error.reason.clone()),
             None => Err(format!("the cluster was not notified within {limit:?}")),
         }
     }
@@ -465,20 +465,20 @@ mod tests {
     }
 
     #[test]
-    fn invalid_servers_are_refused() {
-        let refused = |servers| apply(json!({"servers": servers}), Missing::Keep).unwrap_err();
-        let error = refused(json!({"nope": {"address": "127.0.0.1:1"}}));
+    fn invalid_servers_are_rejected() {
+        let rejected = |servers| apply(json!({"servers": servers}), Missing::Keep).unwrap_err();
+        let error = rejected(json!({"nope": {"address": "127.0.0.1:1"}}));
         assert!(error.to_string().contains("gateway, metrics"), "{error}");
         let two = json!({"metrics": {"address": "127.0.0.1:1"}, "gateway": {"address": "127.0.0.1:1"}});
-        assert!(matches!(refused(two), ConfigError::AddressTwice { .. }));
+        assert!(matches!(rejected(two), ConfigError::AddressTwice { .. }));
         let two = json!({"metrics": {"address": "0.0.0.0:9445"}});
-        assert!(matches!(refused(two), ConfigError::AddressTwice { .. }), "gateway has that port");
+        assert!(matches!(rejected(two), ConfigError::AddressTwice { .. }), "gateway has that port");
         for own in ["127.0.0.1:9001", "0.0.0.0:9001"] {
             let own = json!({"metrics": {"address": own}});
-            assert!(matches!(refused(own), ConfigError::AddressTaken { .. }));
+            assert!(matches!(rejected(own), ConfigError::AddressTaken { .. }));
         }
         let zero = json!({"metrics": {"address": "127.0.0.1:0"}});
-        assert!(matches!(refused(zero), ConfigError::PortZero { .. }));
+        assert!(matches!(rejected(zero), ConfigError::PortZero { .. }));
         let none = ConfigError::UnknownServer { name: "x".parse().unwrap(), known: BTreeSet::new() };
         assert!(none.to_string().contains("none"), "{none}");
     }

@@ -220,7 +220,7 @@ mod tests {
     #[test]
     fn errors_name_the_member() {
         let present = listed(&rows(), &outline());
-        let refused = |change: fn(&mut Vec<RaftMember>)| {
+        let rejected = |change: fn(&mut Vec<RaftMember>)| {
             let mut given = present.clone();
             given.iter_mut().skip(1).for_each(|member| member.role = Role::Spare);
             assert_eq!(check(&present, &rows(), &given), Ok(()));
@@ -241,7 +241,7 @@ mod tests {
             (|given| given[1].address = "127.0.0.1:9005".parse().unwrap(), "c5 and c2 cannot both"),
         ];
         for (change, expected) in table {
-            let message = refused(change);
+            let message = rejected(change);
             assert!(message.contains(expected), "{message}");
         }
     }

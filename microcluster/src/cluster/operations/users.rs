@@ -243,7 +243,7 @@ impl Users {
         Ok(name.to_owned())
     }
 
-    /// Reads the users again. Another member has told of a change, or the log has.
+    /// Reads the users again. Another member has announced a change, or the log has.
     pub async fn refresh(&self) -> Result<(), db::Error> {
         // One at a time, so that an older result does not overwrite a newer one.
         let _reading = self.cache.reading.lock().await;

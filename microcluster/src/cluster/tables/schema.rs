@@ -249,7 +249,7 @@ CREATE TABLE core_cluster_removed (
 /// Version 11, [`Level::WORK_LIMITS`](crate::db::Level::WORK_LIMITS), also changes the way in which SQL is applied.
 ///
 /// `core_cluster_counters` has the counters of the application as JSON, for a recovery. `core_cluster_hanging` has the
-/// members that answer the leader, but store nothing. The versions that a bootstrap records are no upgrade.
+/// members that respond to the leader, but store nothing. The versions that a bootstrap records are no upgrade.
 const WORK_LIMITS: &str = "
 CREATE TABLE core_cluster_counters (counter TEXT PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE core_cluster_hanging (member TEXT PRIMARY KEY) WITHOUT ROWID;

@@ -41,7 +41,7 @@ pub(crate) enum AddError {
     Database(#[source] db::Error),
 }
 
-/// Why a joiner's token is refused.
+/// Why a joiner's token is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidToken {
     #[error(

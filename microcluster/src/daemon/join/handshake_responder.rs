@@ -15,7 +15,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::tls::{CertificateCell, KeyPair, server_config};
 
-/// How many connections are answered at the same time; others wait in the system's queue.
+/// How many connections are handled concurrently; others wait in the system's queue.
 const HANDSHAKES_MAX: usize = 16;
 /// How long a handshake may take. A busy leader is slow, and rejects the join if the connection closes.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -30,19 +30,21 @@ pub(super) async fn answering<T>(
     work: impl Future<Output = T>,
 ) -> Result<T, rustls::Error> {
     let acceptor = TlsAcceptor::from(Arc::new(server_config(CertificateCell::new(server_pair.clone()))?));
-    let mut responses = FuturesUnordered::new();
+    let mut handshakes = FuturesUnordered::new();
     let mut work = pin!(work);
     loop {
         tokio::select! {
             done = &mut work => return Ok(done),
-            Some(()) = responses.next() => {}
-            accepted = tcp.accept(), if responses.len() < HANDSHAKES_MAX => responses.push(response(&acceptor, accepted)),
+            Some(()) = handshakes.next() => {}
+            accepted = tcp.accept(), if handshakes.len() < HANDSHAKES_MAX => {
+                handshakes.push(handshake(&acceptor, accepted));
+            }
         }
     }
 }
 
 /// Only completes the handshake: the client has seen the certificate then.
-async fn response(acceptor: &TlsAcceptor, accepted: io::Result<(TcpStream, SocketAddr)>) {
+async fn handshake(acceptor: &TlsAcceptor, accepted: io::Result<(TcpStream, SocketAddr)>) {
     let (stream, peer) = match accepted {
         Ok(accepted) => accepted,
         Err(e) => {

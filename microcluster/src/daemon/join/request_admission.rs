@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_of_the_cluster_ends_the_search() {
+    fn a_rejection_of_the_cluster_ends_the_search() {
         let address: Address = "127.0.0.1:9001".parse().unwrap();
         let mut failures = Failures::default();
         assert!(failures.add(address, status(503)).is_ok());

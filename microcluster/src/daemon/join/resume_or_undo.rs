@@ -78,7 +78,7 @@ impl Step {
             (Step::Prepare | Step::Commit, Rejected) => Step::Withdraw,
             (Step::Withdraw, Done) => Step::Undo,
             (Step::Undo, Done) => Step::NotJoined,
-            // The joiner cannot vote yet. If the leader cannot be told, it drops the row after its timeout.
+            // The joiner cannot vote yet. If the leader is unreachable, it drops the row after its timeout.
             (Step::Record | Step::Open, Failed | Rejected) => Step::Undo,
             // The joiner may vote already; only the leader knows.
             (Step::Reopen | Step::Prepare | Step::Confirm | Step::Await | Step::Commit, Failed)

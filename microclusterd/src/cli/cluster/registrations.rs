@@ -147,8 +147,8 @@ mod tests {
         let machines = [machine(b"abc", "image"), machine(b"b", "image"), machine(b"c", "n17")];
         assert_eq!(find(&machines, "n17").unwrap(), &machines[2]);
         assert_eq!(find(&machines, "BA7").unwrap(), &machines[0]);
-        let refused = |text: &str| find(&machines, text).unwrap_err().to_string();
-        assert!(refused("image").contains("3e23") && refused("").contains("several"));
-        assert!(refused("ffff").contains("no machine ffff"));
+        let rejected = |text: &str| find(&machines, text).unwrap_err().to_string();
+        assert!(rejected("image").contains("3e23") && rejected("").contains("several"));
+        assert!(rejected("ffff").contains("no machine ffff"));
     }
 }

@@ -97,7 +97,7 @@ pub(super) async fn open(
         return refuse("This link was already used, or belongs to another user.");
     }
     let folder = access.folder();
-    // The browser goes on by a page, not by a redirect: after a click on another site it would not send the cookie.
+    // The browser continues by a page, not by a redirect: after a click on another site it would not send the cookie.
     let page = Html(format!("<!doctype html><meta http-equiv=\"refresh\" content=\"0; url={folder}/\">"));
     let cookie = format!("{COOKIE_NAME}={}; Path={folder}/; HttpOnly; SameSite=Strict", access.cookie.expose());
     ([(SET_COOKIE, cookie)], page).into_response()

@@ -38,7 +38,7 @@ pub(super) struct Live(Mutex<Seen>);
 #[derive(Default)]
 struct Seen {
     cluster: Option<Arc<Cluster>>,
-    /// Why no member answered at the last look.
+    /// Why no member responded to the last poll.
     error: Option<String>,
     /// Whether that error is the rejection of the console's credential.
     is_denied: bool,

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_run_at_once_and_all_others_ask() {
+    fn reads_run_immediately_and_all_others_ask() {
         let reads = ["select 1", "VALUES (1)", "WITH a AS (SELECT 1) SELECT * FROM a", "pragma table_info(t)"];
         assert!(!reads.into_iter().any(may_write));
         assert!(!may_write("SELEC 1"));

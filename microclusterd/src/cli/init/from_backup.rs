@@ -15,7 +15,7 @@ use crate::cli::exit_code::Usage;
 use crate::cli::output::{advise, note, whole_seconds};
 use crate::cli::restore::{described, send, tell_rest};
 
-/// How long a member of the old cluster may take to answer.
+/// How long a member of the old cluster may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The lifetime of the join tokens that `--keep members` prints, as for `tokens add`.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(3 * 3600);

@@ -150,7 +150,7 @@ async fn with_browser(
         if response.get("state") != Some(&state) {
             return (StatusCode::BAD_REQUEST, "This page belongs to another sign-in. Use the newest link.");
         }
-        // Only the first answer counts.
+        // Only the first response counts.
         drop(sender.try_send(response));
         (StatusCode::OK, "You can close this page and return to the terminal.")
     };

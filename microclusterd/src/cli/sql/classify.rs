@@ -169,12 +169,14 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_line() {
-        let refused = |text: &str| reject_invalid_in(text).map_err(|error| error.to_string()).err().unwrap_or_default();
+    fn rejections_name_the_line() {
+        let rejected =
+            |text: &str| reject_invalid_in(text).map_err(|error| error.to_string()).err().unwrap_or_default();
         assert!(
-            refused("SELECT 1;\n\n.mode csv\nSELECT 2;").starts_with("line 3: .mode is a command of the sqlite3 shell")
+            rejected("SELECT 1;\n\n.mode csv\nSELECT 2;")
+                .starts_with("line 3: .mode is a command of the sqlite3 shell")
         );
-        assert!(refused("SELECT 1;\nSELECT\n'\0';").starts_with("line 3: a NUL byte"));
-        assert_eq!(refused("SELECT .5;\n\0\n-- .mode\n"), "");
+        assert!(rejected("SELECT 1;\nSELECT\n'\0';").starts_with("line 3: a NUL byte"));
+        assert_eq!(rejected("SELECT .5;\n\0\n-- .mode\n"), "");
     }
 }

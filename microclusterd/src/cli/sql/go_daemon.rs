@@ -18,7 +18,7 @@ const SCHEMA: &str = r#"SELECT o.type, o.name, o.sql,
 /// The last numbers of AUTOINCREMENT. The rows of the other tables come first, because they change these numbers.
 const SEQUENCES: [&str; 3] = ["sqlite_sequence", "name,seq", "quote(name) || ',' || quote(seq)"];
 
-/// Whether a Go daemon answers. Each response of the other daemons has an id.
+/// Whether a Go daemon responds. Each response of the other daemons has an id.
 pub(super) async fn is_go_daemon(client: &Client) -> Result<bool, Error> {
     let response = client.query_raw(Method::GET, "/core/1.0", "").await?;
     Ok(!response.headers().contains_key("x-request-id"))

@@ -97,10 +97,10 @@ mod tests {
 
     #[test]
     fn files_that_are_no_text_are_named() {
-        let refused = |bytes: &[u8]| reject_binary(bytes).unwrap_err().to_string();
-        assert!(refused(b"SQLite format 3\0\x10").contains("microctl restore"));
-        assert!(refused(b"\x1f\x8b\x08").contains("gunzip"));
-        assert!(refused(b"PK\x03\x04").contains("as CSV"));
+        let rejected = |bytes: &[u8]| reject_binary(bytes).unwrap_err().to_string();
+        assert!(rejected(b"SQLite format 3\0\x10").contains("microctl restore"));
+        assert!(rejected(b"\x1f\x8b\x08").contains("gunzip"));
+        assert!(rejected(b"PK\x03\x04").contains("as CSV"));
         assert_eq!(reject_binary(&b"SELECT 1"[..]).unwrap(), b"SELECT 1");
     }
 

@@ -18,8 +18,8 @@ use super::{Form, hints, print_results, run};
 use crate::cli::output::{note, tell};
 use crate::cli::progress::Progress;
 
-/// How long a chunk is retried while the cluster answers 503, and the pause between two tries unless the daemon names
-/// one.
+/// How long a chunk is retried while the cluster responds with 503, and the pause between two tries unless the daemon
+/// names one.
 const RETRIES_DURATION: Duration = Duration::from_secs(120);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes that are read at a time.
@@ -203,7 +203,7 @@ impl Load {
     }
 }
 
-/// Sends statements. Retries while the cluster answers 503, because rejected statements have changed nothing.
+/// Sends statements. Retries while the cluster responds with 503, because rejected statements have changed nothing.
 async fn send(client: &Client, text: &str) -> Result<SqlResults, Error> {
     let begun = Instant::now();
     loop {

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_has_ten_lines_at_most() {
+    fn a_response_has_ten_lines_at_most() {
         let survey = Survey::example("c1", &["ONLINE"]);
         let fails = |number: usize| Problem::Job { name: format!("job{number}"), reason: "first\nsecond".to_owned() };
         for (count, lines) in [(0, 2), (7, 9), (8, 10), (50, 10)] {

@@ -33,7 +33,7 @@ impl Ours {
 
 /// The differences for `recorded-exchanges.jsonl`.
 pub(super) const DIFFERENCES: &[Difference] = &[
-    // Status codes: the Go daemon answers most mistakes with 500; ours tells mistakes of the client from its own.
+    // Status codes: the Go daemon rejects most mistakes with 500; ours tells mistakes of the client from its own.
     Difference {
         exchanges: &[
             "preinit-wrong-method",

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
-use cluster_tests::{Answer, Caller, Daemon, Payload, Target, TestCluster, address_free, self_signed, stranger};
+use cluster_tests::{Answer, Caller, Daemon, Payload, Target, TestCluster, address_free, self_signed, untrusted};
 use microcluster_client::{Member, Name};
 use serde_json::{Value, json};
 
@@ -78,7 +78,7 @@ impl Exchange {
             "unix" => Caller::Socket,
             "tls, certificate of a member" => Caller::Member,
             "tls, cluster certificate" => Caller::Cluster,
-            "tls, certificate of a stranger" | "tls, joining member" => Caller::Stranger,
+            "tls, certificate of a stranger" | "tls, joining member" => Caller::Untrusted,
             "tls, no certificate" => Caller::Nobody,
             other => panic!("line {}: unknown caller: {other}", self.line),
         }
@@ -116,7 +116,7 @@ impl Exchange {
         };
         let target = match self.caller() {
             // At the time of the recording the receiver did not know this sender yet.
-            Caller::Member if self.status == 403 => Target::new(receiver, Caller::Stranger),
+            Caller::Member if self.status == 403 => Target::new(receiver, Caller::Untrusted),
             Caller::Member => Target::tls(receiver.address(), Some(&members[1].identity()), &receiver.trust()),
             caller => Target::new(receiver, caller),
         };
@@ -128,7 +128,7 @@ impl Exchange {
             body => Payload::json(&self.our_body(world, body.clone()).await),
         };
         let agent = match self.over.split_once("User-Agent ") {
-            // A joiner must not appear as a Go program, because the cluster refuses those.
+            // A joiner must not appear as a Go program, because the cluster rejects those.
             Some((_, agent)) if self.request != JOIN => agent,
             _ => "recorded",
         };
@@ -145,7 +145,7 @@ impl Exchange {
         let mut body = self.body.clone();
         self.be_a_joiner(first, &mut body).await;
         let (_, agent) = self.over.split_once("User-Agent ").unwrap();
-        let target = Target::new(first, Caller::Stranger);
+        let target = Target::new(first, Caller::Untrusted);
         target.send_with(&self.request, Payload::json(&body), &[("user-agent", agent)]).await
     }
 
@@ -185,11 +185,11 @@ impl Exchange {
         }
         let name: Name = body["name"].as_str().unwrap().parse().unwrap();
         if body["certificate"] == json!("<PEM>") {
-            body["certificate"] = json!(stranger(name.as_str()).cert_pem);
+            body["certificate"] = json!(untrusted(name.as_str()).cert_pem);
         }
         if body["secret"] == json!("<HEX64>") {
             use base64::Engine;
-            // Joiners that were refused had a token for another name, or an unknown one.
+            // Joiners that were rejected had a token for another name, or an unknown one.
             let secret = match self.status {
                 200 => first.token(&name).await,
                 404 => return,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use cluster_tests::{Daemon, eventually, stranger};
+use cluster_tests::{Daemon, eventually, untrusted};
 use http::Method;
 use http::header::{AUTHORIZATION, COOKIE, SET_COOKIE};
 use microcluster_client::{
@@ -143,7 +143,7 @@ impl Site {
         let bearer = |token: Secret| Some((AUTHORIZATION, format!("Bearer {}", token.expose())));
         let (identity, header) = match kind {
             Kind::Token => (None, bearer(token("admins").await)),
-            Kind::Certificate => (Some(stranger("certificate")), None),
+            Kind::Certificate => (Some(untrusted("certificate")), None),
             Kind::Cookie => {
                 let client =
                     Client::tls(self.addresses[via][0], None, &member.trust()).unwrap().bearer(token("admins").await);

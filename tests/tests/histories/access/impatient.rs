@@ -39,7 +39,7 @@ pub async fn start(site: &mut Site) -> JoinSet<Sent> {
     for form in [Form::Insert, Form::NumberedInsert, Form::Patch, Form::ConditionalPatch] {
         site.create(0, MAPS, json!({"metadata": {"name": form.list(), "finalizers": [format!("{FINALIZER}start")]}}))
             .await;
-        clients.spawn(keep_appending(
+        clients.spawn(append_until_stopped(
             form,
             site.operators.clone(),
             site.bed.run.session(0, &sockets, &mut site.bed.random),
@@ -69,9 +69,9 @@ pub async fn check(site: &Site, clients: JoinSet<Sent>) {
     }
 }
 
-async fn keep_appending(form: Form, members: Vec<Clients>, mut session: Session) -> Sent {
+async fn append_until_stopped(form: Form, members: Vec<Clients>, mut session: Session) -> Sent {
     let mut sent = Vec::new();
-    while session.goes_on(PAUSE_MAX).await {
+    while session.continues(PAUSE_MAX).await {
         let member = &members[session.random.random_range(0..members.len())];
         let timeout = Duration::from_millis(1 << session.random.random_range(3..11));
         sent.push(tokio::time::timeout(timeout, form.append(member, sent.len())).await == Ok(true));

@@ -70,7 +70,7 @@ fn has_silence(beats: &[Span], absent_at: u64) -> bool {
 /// Beats under one name after the other.
 async fn beat(mut session: Session) -> Beats {
     let (mut beats, mut member, mut name) = (Beats::new(), session.member(), session.run.new_number());
-    while session.goes_on(PAUSE_MAX).await {
+    while session.continues(PAUSE_MAX).await {
         let (client, path) = (member.timeout(BEAT_TIMEOUT), format!("/1.0/agents/a{name}/{PERIOD_MS}"));
         let (span, outcome, _) = session.observe(client.query::<IgnoredAny>(Method::POST, &path, ())).await;
         if outcome == Outcome::Done {
@@ -88,7 +88,7 @@ async fn beat(mut session: Session) -> Beats {
 
 async fn note_absences(mut session: Session) -> Absences {
     let (mut absences, request) = (Absences::new(), SqlRequest::new(ABSENT));
-    while session.goes_on(PAUSE_MAX).await {
+    while session.continues(PAUSE_MAX).await {
         let member = session.next_member().timeout(BEAT_TIMEOUT);
         let (span, _, results) = session.observe(member.sql(&request)).await;
         for row in results.into_iter().flatten().filter_map(|result| result.rows).flatten() {

@@ -91,7 +91,7 @@ fn attribute<'a>(
     for change in changes {
         let before = version_of(timeline.at(&change.key, change.version - 1));
         let writer = writers.get(&(change.key.as_str(), before, change.value)).filter(|writer| {
-            !matches!(calls[**writer].action, Action::Put { version: Some(responded), .. } if responded != change.version)
+            !matches!(calls[**writer].action, Action::Put { version: Some(version), .. } if version != change.version)
         });
         match writer {
             Some(writer) if change.value.is_none_or(|value| values.insert(value)) => {

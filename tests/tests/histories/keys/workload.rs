@@ -15,7 +15,7 @@ use crate::histories::clients::{Outcome, Session};
 use crate::histories::test_bed::{Bed, Load};
 
 const KEYS: usize = 12;
-/// After this time without a change, a follower goes on at the next member.
+/// After this time without a change, a follower continues at the next member.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 
@@ -67,7 +67,7 @@ impl Worker {
     }
 
     async fn work<S: Store>(mut self, pause_max: Duration) -> Vec<Call> {
-        while self.session.goes_on(pause_max).await {
+        while self.session.continues(pause_max).await {
             let key = format!("{PREFIX}{}", self.session.random.random_range(0..KEYS));
             let Some(version) = self.get::<S>(&key).await else { continue };
             match self.session.random.random_range(0..100) {

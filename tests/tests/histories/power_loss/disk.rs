@@ -43,7 +43,7 @@ struct State {
     is_full: bool,
 }
 
-/// Answers the kernel.
+/// Responds to the kernel.
 struct Driver {
     number: usize,
     state: Arc<Mutex<State>>,
@@ -118,7 +118,7 @@ impl Driver {
         self.step(Step::Rare)?.tree.create(parent.0, name, kind, mode)
     }
 
-    fn answer_entry(&self, parent: INodeNo, number: Result<u64, Errno>, reply: ReplyEntry) {
+    fn respond_to_entry(&self, parent: INodeNo, number: Result<u64, Errno>, reply: ReplyEntry) {
         match number.and_then(|number| self.attributes(number)) {
             Ok(attributes) => reply.entry(&name_cached(parent), &attributes, Generation(0)),
             Err(errno) => reply.error(errno),
@@ -146,7 +146,7 @@ impl Filesystem for Driver {
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let number = self.state().tree.find(parent.0, name);
-        self.answer_entry(parent, number, reply);
+        self.respond_to_entry(parent, number, reply);
     }
 
     fn getattr(&self, _: &Request, node: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
@@ -183,11 +183,11 @@ impl Filesystem for Driver {
         _: Owner,
         reply: ReplyEntry,
     ) {
-        self.answer_entry(parent, self.make(parent, name, FileType::Socket, mode), reply);
+        self.respond_to_entry(parent, self.make(parent, name, FileType::Socket, mode), reply);
     }
 
     fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, _: Owner, reply: ReplyEntry) {
-        self.answer_entry(parent, self.make(parent, name, FileType::Directory, mode), reply);
+        self.respond_to_entry(parent, self.make(parent, name, FileType::Directory, mode), reply);
     }
 
     #[rustfmt::skip]
@@ -203,7 +203,7 @@ impl Filesystem for Driver {
 
     fn link(&self, _: &Request, node: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let linked = self.step(Step::Rare).and_then(|mut state| state.tree.link(parent.0, name, node.0));
-        self.answer_entry(parent, linked.map(|()| node.0), reply);
+        self.respond_to_entry(parent, linked.map(|()| node.0), reply);
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {

@@ -135,7 +135,7 @@ impl Site {
         backup.arg("--state-dir").arg(self.daemon(member).dir()).arg("backup").arg(&file);
         self.plan(member, Step::Rare, 0..12);
         let mut process = backup.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("microctl");
-        // The disk refuses all further steps of this process, so it need not be plugged in.
+        // The disk rejects all further steps of this process, so it need not be plugged in.
         let ended = self.cut_during("backup", async move { process.wait().await.unwrap() }).await;
         self.recover().await;
         if file.exists() || ended.is_some_and(|status| status.success()) {
@@ -154,7 +154,7 @@ impl Site {
         self.plan(disk, Step::Rare, 0..30);
         let response = self.cut_during("restore", client.restore(std::io::Cursor::new(dump), false)).await;
         self.recover().await;
-        // After a restore, the members make the tables of the API server again, and answer 503 until then.
+        // After a restore, the members make the tables of the API server again, and respond with 503 until then.
         let read = async || self.cluster.any().try_sql("SELECT number FROM restored").await;
         let rows = eventually("the member serves", read).await;
         let may_be_undone = !matches!(response, Some(Ok(_)));

@@ -19,7 +19,7 @@ const PAUSES: usize = 12;
 pub async fn take(mut session: Session) -> Notes {
     let mut notes = Notes::default();
     for pause in 1.. {
-        if !session.goes_on(PAUSE_MAX).await {
+        if !session.continues(PAUSE_MAX).await {
             break;
         }
         if pause % PAUSES != 1 {

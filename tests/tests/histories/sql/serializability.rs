@@ -16,7 +16,7 @@ use crate::histories::clients::Outcome;
 /// What no order explains. Numbers are positions in the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Violation {
-    /// The element was refused, is there twice, or comes from nowhere.
+    /// The element was rejected, is there twice, or comes from nowhere.
     Strange { list: String, element: u64 },
     /// The transaction was acknowledged, and something of it is gone.
     Lost(usize),
@@ -27,7 +27,7 @@ pub enum Violation {
     /// The transaction did not see what it had appended.
     Blind { transaction: usize, list: String },
     /// Each of these would have to come before the next, and the last one before the first.
-    Circle(Vec<usize>),
+    Cycle(Vec<usize>),
 }
 
 /// Checks a history. `last` has the lists after it.
@@ -114,10 +114,10 @@ pub fn violations(history: &[Transaction], last: &Lists) -> Vec<Violation> {
         }
     }
     for component in kosaraju_scc(&order) {
-        let mut circle: Vec<_> = component.iter().map(|node| node.index()).filter(|i| *i < history.len()).collect();
-        circle.sort_unstable();
-        if circle.len() > 1 {
-            violations.push(Violation::Circle(circle));
+        let mut cycle: Vec<_> = component.iter().map(|node| node.index()).filter(|i| *i < history.len()).collect();
+        cycle.sort_unstable();
+        if cycle.len() > 1 {
+            violations.push(Violation::Cycle(cycle));
         }
     }
     violations
@@ -199,13 +199,13 @@ mod tests {
                 "old",
                 vec![done(0, 1, [append("a", 1)]), done(2, 3, [read("a", &[])])],
                 lists(&[("a", &[1])]),
-                vec![Violation::Circle(vec![0, 1])],
+                vec![Violation::Cycle(vec![0, 1])],
             ),
             (
                 "each before the other",
                 vec![done(0, 9, [read("a", &[]), append("b", 1)]), done(0, 9, [read("b", &[]), append("a", 2)])],
                 lists(&[("a", &[2]), ("b", &[1])]),
-                vec![Violation::Circle(vec![0, 1])],
+                vec![Violation::Cycle(vec![0, 1])],
             ),
             (
                 "at the same time",
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_serial_history_is_right_until_one_answer_is_changed() {
+    fn a_serial_history_is_right_until_one_response_is_changed() {
         let mut random = StdRng::seed_from_u64(1);
         for _ in 0..50 {
             let (mut history, last) = serial(&mut random, 60);

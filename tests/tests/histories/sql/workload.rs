@@ -87,7 +87,7 @@ struct Worker {
 
 impl Worker {
     async fn work(mut self, pause_max: Duration) -> Notes {
-        while self.session.goes_on(pause_max).await {
+        while self.session.continues(pause_max).await {
             match self.session.random.random_range(0..100) {
                 0..45 if self.forms == Forms::All => self.notes.history.push(sdk::transact(&mut self.session).await),
                 0..70 => self.use_lists().await,
@@ -139,7 +139,7 @@ impl Worker {
         self.notes.history.push(Transaction { client: self.session.number, span, outcome, may_be_old, steps });
     }
 
-    /// Moves money from an account in one table to one in the other. Without enough money it is refused.
+    /// Moves money from an account in one table to one in the other. Without enough money it is rejected.
     async fn transfer(&mut self) {
         let random = &mut self.session.random;
         let (from, to) = if random.random_bool(0.5) { ("checking", "saving") } else { ("saving", "checking") };

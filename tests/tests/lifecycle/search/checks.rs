@@ -158,13 +158,13 @@ pub fn check_round(site: &Site, round: &Round, outcomes: &[Outcome], before: &Me
     }
     // With faults, a joiner can learn of a later one from the member list instead.
     if round.faults.is_empty() && !round.has_move() {
-        let is_told = |on: &Member, of: &Member| {
+        let is_notified = |on: &Member, of: &Member| {
             calls.contains(&Call::NewMember { on: on.incarnation, incarnation: of.incarnation })
         };
         for one in after.values().filter(is_new) {
             for other in after.values().filter(|other| other.incarnation != one.incarnation) {
                 assert!(
-                    is_told(one, other) || is_told(other, one),
+                    is_notified(one, other) || is_notified(other, one),
                     "{one:?} and {other:?} were not told of each other"
                 );
             }

@@ -294,7 +294,7 @@ rules:
     }
 
     #[test]
-    fn a_wrong_policy_is_refused_with_its_field() {
+    fn a_wrong_policy_is_rejected_with_its_field() {
         let error = |text: &str| AuditPolicy::parse(text).unwrap_err().to_string();
         let kind = "apiVersion: audit.k8s.io/v1\nkind: Policy\n";
         assert!(error(&format!("{kind}rules: [{{level: Everything}}]")).contains("Everything"));

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_has_the_words_of_kubernetes() {
+    fn a_rejection_has_the_words_of_kubernetes() {
         let user = Requester::new("ann", []);
         let rejection = |action: Action| action.reject(&user).to_string();
         let on = |resource, namespace, name| Action::on_resource("get", "a.b", resource, namespace, name);

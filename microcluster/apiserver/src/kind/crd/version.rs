@@ -22,7 +22,7 @@ pub(crate) struct KindVersion {
     pub columns: Vec<Column>,
     pub has_status: bool,
     pub scale: Option<Scale>,
-    /// The fields that clients can select by, beside name and namespace.
+    /// The fields that clients can select by, in addition to name and namespace.
     pub selectable: Vec<Selectable>,
 }
 

@@ -24,7 +24,7 @@ fn submit(schema: &Schema, spec: Value) -> (Value, Vec<String>, Vec<FieldError>)
 }
 
 #[test]
-fn refuses_schemas_that_are_not_structural() {
+fn rejects_schemas_that_are_not_structural() {
     let text = json!({"type": "string"});
     let list = |keywords: Value| {
         let mut list = json!({"type": "array", "items": {"type": "object", "properties": {"k": text}}});
@@ -95,7 +95,7 @@ fn refuses_schemas_that_are_not_structural() {
 }
 
 #[test]
-fn refuses_rules_that_cannot_be_right() {
+fn rejects_rules_that_cannot_be_right() {
     let nested = json!({"type": "array", "items": {"type": "array", "items": {"type": "string"}}});
     let cases = [
         (json!({"rule": "self.a <"}), Cause::Invalid, "rule"),

@@ -129,8 +129,8 @@ impl ApiServer {
     /// # let _ = api;
     /// ```
     ///
-    /// Hooks run concurrently, while the server already answers requests. A hook that fails is retried with backoff.
-    /// Names must be unique, and consist of letters, digits, `-`, `_` and `.`.
+    /// Hooks run concurrently, while the server already responds to requests. A hook that fails is retried with
+    /// backoff. Names must be unique, and consist of letters, digits, `-`, `_` and `.`.
     pub fn post_start_hook<R>(
         mut self,
         name: impl Into<String>,

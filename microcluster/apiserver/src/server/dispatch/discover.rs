@@ -33,13 +33,13 @@ impl Request<'_> {
         }
         let is_from_host = self.parts.extensions.get::<Requester>().is_some_and(Requester::is_from_host);
         let kinds = self.service.exposure.view(is_from_host, self.service.registry.all(&self.store).await?);
-        let answer_bytes = match path {
+        let response_bytes = match path {
             Path::Root | Path::Groups | Path::OpenApiV3 => kinds.len() * DISCOVERY_BYTES,
             Path::GroupVersion(group, _) => kinds.of_group(group).len() * DISCOVERY_BYTES,
             Path::OpenApiV2 | Path::OpenApiV3Group(..) => usize::MAX,
             _ => 0,
         };
-        offload::announce(answer_bytes).await;
+        offload::announce(response_bytes).await;
         Ok(match (path, self.accept.form) {
             (Path::Root, _) => {
                 ApiResponse::ok(json!({"paths": path_listing::all(self.state, &kinds, &self.service.paths).await}))

@@ -155,7 +155,7 @@ impl Collector {
     fn owner(&self, reference: &Value, found: Option<&Seen>, namespace: &str) -> Owner {
         let is_own = |kind: &&Arc<Kind>| {
             let mut versions = kind.versions.iter().map(|version| api_version(&kind.group, &version.name));
-            // The application alone knows the objects that it answers for.
+            // The application alone knows the objects that it serves.
             kind.computed.is_none()
                 && kind.names.kind == text(reference, "/kind")
                 && versions.any(|api_version| api_version == text(reference, "/apiVersion"))

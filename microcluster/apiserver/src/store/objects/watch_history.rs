@@ -96,7 +96,7 @@ impl ObjectEvent {
         })
     }
 
-    /// A change of an object that the application answers for.
+    /// A change of an object that the application serves.
     pub fn computed(
         version: u64,
         resource: &str,
@@ -161,7 +161,7 @@ impl StoredChanges {
     }
 
     /// The next change. `None` if the kind is described in another way from now on, or is gone, or if this member
-    /// cannot go on: the client can, from its last version. Dropping the future loses nothing.
+    /// cannot continue: the client can, from its last version. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Option<Result<Arc<ObjectEvent>>> {
         loop {
             let change = match self.step().await {

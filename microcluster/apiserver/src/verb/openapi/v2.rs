@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_older_readers_refuse_lose_their_fields() {
+    fn values_that_older_readers_reject_lose_their_fields() {
         let mut schema = json!({
             "type": "object", "required": ["a", "b"],
             "properties": {

@@ -138,7 +138,7 @@ fn fields<'v>(shape: Shape<'_>, value: Option<&'v Value>) -> Option<&'v Map<Stri
     value.filter(|value| shape.parts(value) == Parts::Fields)?.as_object()
 }
 
-/// The elements of a list that can be told apart, with their names.
+/// The elements of a list that can be distinguished, with their names.
 fn elements<'v>(shape: Shape<'_>, value: Option<&'v Value>) -> impl Iterator<Item = (String, &'v Value)> {
     let parts = value.map_or(Parts::Single, |value| shape.parts(value));
     let list = value.and_then(Value::as_array).filter(|_| parts != Parts::Single);

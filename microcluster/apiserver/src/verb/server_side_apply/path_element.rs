@@ -9,7 +9,7 @@ pub(super) fn field_name(field: &str) -> String {
     ["f:", field].concat()
 }
 
-/// The name of an element. `None` if it cannot be told apart from others: then the schema rejects it later.
+/// The name of an element. `None` if it cannot be distinguished from others: then the schema rejects it later.
 pub(super) fn element_name(parts: Parts<'_>, shape: Shape<'_>, element: &Value) -> Option<String> {
     match parts {
         Parts::Elements => Some(format!("v:{}", text(element))),

@@ -204,7 +204,7 @@ fn fields_without_a_record_belong_to_an_earlier_writer() {
 }
 
 #[test]
-fn clients_can_send_the_record_and_begin_it_anew() {
+fn clients_can_send_the_record_and_begin_it_again() {
     let (served, present) = (served(), apply_all([("ann", &thing(json!({"colour": "red"})))]));
     let sent = |managers: Value| {
         let mut new = present.clone();

@@ -26,7 +26,7 @@ use crate::wire::response::{ApiResponse, Content};
 /// that it is done, which is as good for clients.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// The kinds whose deletion Kubernetes answers with the object, and not with a `Status`.
+/// The kinds for whose deletion Kubernetes responds with the object, and not with a `Status`.
 const RETURNED: [&str; 16] = [
     "csidrivers.storage.k8s.io",
     "csinodes.storage.k8s.io",
@@ -171,7 +171,7 @@ async fn delete_page(target: &Target, page: &Page, options: &DeleteOptions) -> R
     failed.map_or(Ok(()), Err)
 }
 
-/// Whether a deletion can take the object away at once.
+/// Whether a deletion can take the object away immediately.
 pub(crate) fn is_free(target: &Target, object: &Value) -> bool {
     let kind = &target.served.kind;
     let may_run = target.features.is_graceful && kind.resource == PODS && !object["spec"]["nodeName"].is_null();

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_in_one_message() {
+    fn a_response_is_in_one_message() {
         let operation = json!({"responses": {"200": {"description": "OK"}}});
         // The responses of the operation, the one with its code, and its value: a response with a description.
         let expected = b"\x4a\x0f\x0a\x0d\x0a\x03200\x12\x06\x0a\x04\x0a\x02OK";

@@ -19,7 +19,7 @@ pub(crate) enum Encoding {
     Yaml,
     /// Of Kubernetes' kinds, and of metadata.
     Protobuf {
-        /// Whether the client takes JSON too. Long lists are sent in JSON then, because that can begin at once.
+        /// Whether the client takes JSON too. Long lists are sent in JSON then, because that can begin immediately.
         or_json: bool,
     },
 }

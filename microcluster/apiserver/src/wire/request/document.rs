@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn other_texts_are_rejected() {
         for text in ["", "{", "{} {}", "[1,]"] {
             assert!(parse_json(text.as_bytes()).is_err(), "{text}");
         }

@@ -43,7 +43,7 @@ async fn check_all(change: Change<Value>) -> Result<Change<Value>, Refused> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rules_complete_and_refuse_changes() {
+async fn rules_complete_and_reject_changes() {
     let cluster = Cluster::start(1, |builder| {
         builder.module(ApiServer::new().definition(Host::crd()).admit(check).admit_all(check_all))
     })
@@ -54,19 +54,19 @@ async fn rules_complete_and_refuse_changes() {
     let created = hosts.create(&post, &host("h1", "east")).await.expect("a host");
     assert_eq!((created.metadata.name.as_deref(), created.spec.disks), (Some("h1"), Some(2)));
 
-    let message = |refused: kube::Result<Host>| match refused {
+    let message = |rejected: kube::Result<Host>| match rejected {
         Err(kube::Error::Api(status)) => format!("{} {}", status.code, status.message),
         other => panic!("{other:?}"),
     };
     let merge = |value: Value| Patch::Merge(value);
     let moon = merge(json!({"spec": {"zone": "moon"}}));
-    let refusals = [
+    let rejections = [
         message(hosts.create(&post, &host("h2", "moon")).await),
         message(hosts.patch("h1", &patch, &moon).await),
         message(hosts.patch("h1", &dry, &moon).await),
         message(hosts.replace("h1", &post, &Host { spec: host("h1", "moon").spec, ..created.clone() }).await),
     ];
-    for rejection in refusals {
+    for rejection in rejections {
         assert!(
             rejection.starts_with("422") && rejection.contains("spec.zone: there are no hosts on the moon"),
             "{rejection}"
@@ -84,11 +84,14 @@ async fn rules_complete_and_refuse_changes() {
     let up = merge(json!({"status": {"up": true}}));
     assert_eq!(message(hosts.patch_status("h1", &dry, &up).await), "403 a dry run cannot start a host");
     hosts.patch_status("h1", &patch, &up).await.expect("a status");
-    for refused in [
+    for rejected in [
         hosts.delete("h1", &delete).await.map(drop),
         hosts.delete_collection(&delete, &ListParams::default()).await.map(drop),
     ] {
-        assert!(matches!(&refused, Err(kube::Error::Api(status)) if status.message == "the host is up"), "{refused:?}");
+        assert!(
+            matches!(&rejected, Err(kube::Error::Api(status)) if status.message == "the host is up"),
+            "{rejected:?}"
+        );
     }
     hosts.patch_status("h1", &patch, &merge(json!({"status": {"up": false}}))).await.expect("a status");
     hosts.delete("h1", &delete).await.expect("a deletion");
@@ -119,8 +122,8 @@ async fn an_action_is_a_path_below_the_object() {
     let response = post("h1", json!({"seconds": 5})).await.expect("an answer");
     assert_eq!(response, json!({"zone": "east", "seconds": 5, "by": "system:admin"}));
     for (name, body, code) in [("h1", json!({}), 422), ("h2", json!({"seconds": 5}), 404)] {
-        let refused = post(name, body).await.expect_err("a refusal");
-        assert!(matches!(&refused, kube::Error::Api(status) if status.code == code), "{refused}");
+        let rejected = post(name, body).await.expect_err("a refusal");
+        assert!(matches!(&rejected, kube::Error::Api(status) if status.code == code), "{rejected}");
     }
     let list = client.list_api_group_resources("fleet.example/v1").await.expect("the kinds");
     assert!(list.resources.iter().any(|resource| resource.name == "hosts/reboot" && resource.verbs == ["create"]));

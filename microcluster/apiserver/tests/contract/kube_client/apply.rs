@@ -25,8 +25,8 @@ async fn controllers_share_an_object() {
     assert_eq!(again.resource_version(), created.resource_version());
 
     let zone = config(json!({"spec": {"zone": "west"}}));
-    let refused = hosts.patch("h1", &sizer, &zone).await.expect_err("a conflict");
-    assert!(matches!(&refused, kube::Error::Api(status) if status.is_conflict()), "{refused}");
+    let rejected = hosts.patch("h1", &sizer, &zone).await.expect_err("a conflict");
+    assert!(matches!(&rejected, kube::Error::Api(status) if status.is_conflict()), "{rejected}");
     let moved = hosts.patch("h1", &sizer.clone().force(), &zone).await.expect("a host in the west");
     assert_eq!(moved.spec.zone, "west");
 

@@ -100,8 +100,8 @@ async fn clients_cannot_change_the_definition_of_the_product() {
     Api::<Host>::all(client.clone()).list(&ListParams::default()).await.expect("a list");
     let definitions: Api<CustomResourceDefinition> = Api::all(client);
     let name = Host::crd_name();
-    let refused = definitions.delete(name, &DeleteParams::default()).await.expect_err("a refusal");
-    assert!(refused.to_string().contains("is managed by the application"), "{refused}");
+    let rejected = definitions.delete(name, &DeleteParams::default()).await.expect_err("a refusal");
+    assert!(rejected.to_string().contains("is managed by the application"), "{rejected}");
     let label = Patch::Merge(json!({"metadata": {"labels": {"a": "b"}}}));
     definitions.patch(name, &PatchParams::default(), &label).await.expect("a label changes nothing of the kind");
     let scope = Patch::Merge(json!({"spec": {"names": {"shortNames": ["h"]}}}));
@@ -150,7 +150,7 @@ async fn two_modules_cannot_have_one_kind() {
             "the modules apiserver and inventory both register the kind hosts.fleet.example",
         ),
     ] {
-        let refused = builder.start().await.map(drop).expect_err("a refusal").to_string();
-        assert!(refused.contains(named), "{refused}");
+        let rejected = builder.start().await.map(drop).expect_err("a refusal").to_string();
+        assert!(rejected.contains(named), "{rejected}");
     }
 }

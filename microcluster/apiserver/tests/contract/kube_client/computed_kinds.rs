@@ -73,17 +73,17 @@ async fn clients_read_computed_objects_like_stored_ones() {
     assert_eq!(hosts, [("c".to_owned(), 3), ("d".to_owned(), 40)]);
     assert_eq!(second.metadata.resource_version, first.metadata.resource_version);
 
-    let refused = api.delete("b", &DeleteParams::default()).await.expect_err("a refusal");
-    assert!(matches!(&refused, kube::Error::Api(status) if status.code == 405), "{refused}");
+    let rejected = api.delete("b", &DeleteParams::default()).await.expect_err("a refusal");
+    assert!(matches!(&rejected, kube::Error::Api(status) if status.code == 405), "{rejected}");
     let zone = Zone::new("e", ZoneSpec { hosts: 1 });
-    let refused = api.create(&PostParams::default(), &zone).await.expect_err("a refusal");
-    assert!(matches!(&refused, kube::Error::Api(status) if status.reason == "MethodNotAllowed"), "{refused}");
+    let rejected = api.create(&PostParams::default(), &zone).await.expect_err("a refusal");
+    assert!(matches!(&rejected, kube::Error::Api(status) if status.reason == "MethodNotAllowed"), "{rejected}");
     let kinds = cluster.member(0).state().kube().list_api_group_resources("fleet.example/v1").await.expect("kinds");
     assert_eq!(kinds.resources[0].verbs, ["get", "list", "watch"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_tells_every_difference_and_goes_on_at_another_member() {
+async fn a_watch_tells_every_difference_and_continues_at_another_member() {
     let cluster = Cluster::start(2, product).await;
     sql(&cluster, "INSERT INTO zones VALUES ('a', 1), ('b', 2)").await;
     let [first, second] = [0, 1].map(|index| Api::<Zone>::all(cluster.member(index).state().kube()));
@@ -92,16 +92,16 @@ async fn a_watch_tells_every_difference_and_goes_on_at_another_member() {
     sql(&cluster, "UPDATE zones SET hosts = 3 WHERE name = 'b'").await;
     sql(&cluster, "DELETE FROM zones WHERE name = 'a'").await;
     let mut events = pin!(first.watch(&WatchParams::default(), &version).await.expect("a watch"));
-    let mut told = Vec::new();
-    while told.len() < 2 {
+    let mut reported = Vec::new();
+    while reported.len() < 2 {
         match events.next().await.expect("an event").expect("no error") {
-            WatchEvent::Modified(zone) => told.push(format!("{} has {}", zone.name_any(), zone.spec.hosts)),
-            WatchEvent::Deleted(zone) => told.push(format!("{} is gone", zone.name_any())),
+            WatchEvent::Modified(zone) => reported.push(format!("{} has {}", zone.name_any(), zone.spec.hosts)),
+            WatchEvent::Deleted(zone) => reported.push(format!("{} is gone", zone.name_any())),
             other => panic!("{other:?}"),
         }
     }
-    told.sort();
-    assert_eq!(told, ["a is gone", "b has 3"]);
+    reported.sort();
+    assert_eq!(reported, ["a is gone", "b has 3"]);
     sql(&cluster, "INSERT INTO zones VALUES ('c', 1)").await;
     let next = events.next().await.expect("an event").expect("no error");
     assert!(matches!(&next, WatchEvent::Added(zone) if zone.name_any() == "c"), "{next:?}");
@@ -186,8 +186,8 @@ async fn a_product_can_take_changes() {
         (api.create(&post, &Zone::new("b", ZoneSpec { hosts: -1 })).await, 422),
         (api.patch("a", &PatchParams::default(), &Patch::Merge(json!({"spec": {"hosts": 2}}))).await, 405),
     ] {
-        let refused = outcome.expect_err("a refusal");
-        assert!(matches!(&refused, kube::Error::Api(status) if status.code == code), "{code}: {refused}");
+        let rejected = outcome.expect_err("a refusal");
+        assert!(matches!(&rejected, kube::Error::Api(status) if status.code == code), "{code}: {rejected}");
     }
     api.delete("a", &DeleteParams::default()).await.expect("a deletion");
     assert!(api.get_opt("a").await.expect("an answer").is_none());

@@ -50,7 +50,7 @@ async fn all_up(hosts: &Api<Host>, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_next_leader_goes_on_with_the_controller() {
+async fn the_next_leader_continues_with_the_controller() {
     let mut cluster = Cluster::start(3, product).await;
     let mut count = 0;
     let mut add = async |cluster: &Cluster, member: usize| {

@@ -25,8 +25,8 @@ async fn its_kubeconfig_reaches_a_server_without_controllers() {
     maps.create(&Default::default(), &object("m")).await.unwrap();
 
     config.auth_info = Default::default();
-    let stranger: Api<ConfigMap> = Api::namespaced(Client::try_from(config).unwrap(), "a");
-    assert!(matches!(stranger.get("m").await, Err(kube::Error::Api(status)) if status.code == 403));
+    let untrusted: Api<ConfigMap> = Api::namespaced(Client::try_from(config).unwrap(), "a");
+    assert!(matches!(untrusted.get("m").await, Err(kube::Error::Api(status)) if status.code == 403));
     let dir = server.state().state_dir().to_owned();
     server.stop().await;
     assert!(!dir.exists());

@@ -63,8 +63,8 @@ async fn use_both_versions(state: &State) {
     new.patch("d1", &PatchParams::default(), &moved).await.expect("a change");
     assert!(matches!(events.next().await, Some(Ok(WatchEvent::Modified(disk))) if disk.spec.place == "west-3"));
     let config = json!({"apiVersion": "fleet.example/v1", "kind": "Disk", "spec": {"place": "north-4"}});
-    let refused = old.patch("d1", &PatchParams::apply("other"), &Patch::Apply(&config)).await.expect_err("a conflict");
-    assert!(matches!(&refused, kube::Error::Api(status) if status.is_conflict()), "{refused}");
+    let rejected = old.patch("d1", &PatchParams::apply("other"), &Patch::Apply(&config)).await.expect_err("a conflict");
+    assert!(matches!(&rejected, kube::Error::Api(status) if status.is_conflict()), "{rejected}");
     old.patch("d1", &PatchParams::apply("other").force(), &Patch::Apply(config)).await.expect("a change");
     assert_eq!(new.get("d1").await.expect("the disk").spec.rack, Some(4));
 
@@ -89,7 +89,7 @@ async fn clients_of_two_versions_share_the_objects() {
     .await;
     use_both_versions(cluster.member(0).state()).await;
 
-    // The next start stores the object anew.
+    // The next start stores the object again.
     cluster.member_mut(0).stop().await;
     cluster.member_mut(0).start().await;
     let state = cluster.member(0).state();

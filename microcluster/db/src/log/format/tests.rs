@@ -100,7 +100,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(number in any::<u64>(), bytes in vec(any::<u8>(), 0..300)) {
+    fn any_bytes_are_read_or_rejected(number in any::<u64>(), bytes in vec(any::<u8>(), 0..300)) {
         read(number, &bytes);
         let _ = later_group(number, &bytes, 0, 0);
         for offset in 0..bytes.len() {
@@ -111,7 +111,7 @@ proptest! {
 
     /// The decoder checks the records even if their checksums are valid.
     #[test]
-    fn records_with_good_checksums_are_read_or_refused(body in vec(any::<u8>(), 0..300), number in any::<u64>()) {
+    fn records_with_good_checksums_are_read_or_rejected(body in vec(any::<u8>(), 0..300), number in any::<u64>()) {
         let mut file = segment(number, 1, &[vec![]]);
         file.extend_from_slice(&body);
         let header = GroupHeader { number: 1, body_len: body.len() as u32, body_crc: crc32c::crc32c(&body) };

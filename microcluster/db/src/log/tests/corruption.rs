@@ -109,7 +109,7 @@ async fn a_last_group_without_its_start_is_cut() {
 }
 
 #[tokio::test]
-async fn damage_before_the_tail_is_refused_and_named() {
+async fn damage_before_the_tail_is_rejected_and_named() {
     let sample = sample().await;
     let mut rng = StdRng::seed_from_u64(1);
     for name in sample.disk.names() {
@@ -134,7 +134,7 @@ async fn damage_before_the_tail_is_refused_and_named() {
 }
 
 #[tokio::test]
-async fn an_earlier_segment_that_ends_early_is_refused() {
+async fn an_earlier_segment_that_ends_early_is_rejected() {
     let sample = sample().await;
     let names = sample.disk.names();
     let name = &names[1];
@@ -158,7 +158,7 @@ fn boundaries(bytes: &[u8]) -> Vec<usize> {
 }
 
 #[tokio::test]
-async fn a_missing_segment_is_refused_and_named() {
+async fn a_missing_segment_is_rejected_and_named() {
     let sample = sample().await;
     let names = sample.disk.names();
     for name in &names[..names.len() - 1] {
@@ -173,7 +173,7 @@ async fn a_missing_segment_is_refused_and_named() {
 }
 
 #[tokio::test]
-async fn exchanged_segments_are_refused() {
+async fn exchanged_segments_are_rejected() {
     let sample = sample().await;
     let names = sample.disk.names();
     let (first, second) = (sample.disk.contents(&names[0]), sample.disk.contents(&names[1]));
@@ -190,7 +190,7 @@ async fn exchanged_segments_are_refused() {
 }
 
 #[tokio::test]
-async fn a_segment_of_another_log_is_refused() {
+async fn a_segment_of_another_log_is_rejected() {
     let sample = sample().await;
     let other = Disk::default();
     let log = open(&other, tiny()).unwrap();
@@ -225,7 +225,7 @@ async fn a_segment_whose_creation_was_interrupted_is_removed() {
 }
 
 #[tokio::test]
-async fn a_damaged_only_segment_is_refused() {
+async fn a_corrupt_only_segment_is_rejected() {
     let disk = Disk::default();
     let log = open(&disk, LogOptions { segment_bytes: 1, ..tiny() }).unwrap();
     append(&log, 1, 0..3).await;

@@ -45,7 +45,7 @@ async fn changes_that_wait_share_one_sync() {
 }
 
 #[tokio::test]
-async fn a_vote_is_answered_after_its_sync_and_not_readable_before() {
+async fn a_vote_is_acknowledged_after_its_sync_and_not_readable_before() {
     let disk = Disk::default();
     let log = open(&disk, tiny()).unwrap();
     disk.hold_syncs();
@@ -204,7 +204,7 @@ async fn a_segment_that_cannot_be_removed_is_removed_when_the_log_is_opened() {
 }
 
 #[tokio::test]
-async fn a_closed_log_refuses_changes_and_can_be_read() {
+async fn a_closed_log_rejects_changes_and_can_be_read() {
     let disk = Disk::default();
     let log = open(&disk, tiny()).unwrap();
     append(&log, 1, 0..30).await;
@@ -217,7 +217,7 @@ async fn a_closed_log_refuses_changes_and_can_be_read() {
 }
 
 #[tokio::test]
-async fn an_append_that_leaves_a_hole_or_overlaps_is_refused() {
+async fn an_append_that_leaves_a_hole_or_overlaps_is_rejected() {
     let disk = Disk::default();
     let log = open(&disk, tiny()).unwrap();
     append(&log, 1, 0..3).await;

@@ -17,7 +17,7 @@ fn each_voter_but_the_leader_has_a_position() {
 }
 
 #[test]
-fn refuses_a_pre_vote_during_the_lease_and_for_a_shorter_log() {
+fn rejects_a_pre_vote_during_the_lease_and_for_a_shorter_log() {
     virtual_time::run(async || {
         let mut cluster = Cluster::new(3).await;
         let leader = cluster.leader().await;
@@ -158,7 +158,7 @@ fn the_leader_crashes_when_only_the_demoted_voter_knows_of_its_demotion() {
         links.shape(4, |from, to| (Duration::from_millis(if from == 3 || to == 3 { 1 } else { 40 }), 0.0));
         let mut status = cluster.db(3).status_watch();
         tokio::select! {
-            _ = leader.internal().set_voters([1, 2, 4].into()) => panic!("the change was faster than the demoted voter"),
+            _ = leader.internal().set_voters([1, 2, 4].into()) => panic!("the change overtook the demoted voter"),
             _ = status.wait_for(|status| !status.voters.contains(&3)) => links.silence(1, true),
         }
         cluster.kill(1).await;

@@ -83,7 +83,7 @@ impl Backlog {
         let awaits_rebuild = || shared.damage.is_known() && shared.has_shortage();
         let is_full = || self.is_full(*shared.applied.borrow(), known) && !awaits_rebuild();
         if !request.entries.is_empty() && (is_disk_full() || is_full()) {
-            // Raft hears at once from the leader, learns what is committed, and checks whether the entries fit.
+            // Raft hears immediately from the leader, learns what is committed, and checks whether the entries fit.
             let prev_log_id = request.prev_log_id;
             let empty = AppendEntriesRequest { vote, prev_log_id, leader_commit, entries: Vec::new() };
             let response = raft.append_entries(empty).await?.into();

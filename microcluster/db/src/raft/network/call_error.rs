@@ -44,7 +44,7 @@ pub(super) struct OtherNode {
     pub wanted: NodeId,
 }
 
-/// A member answers whose database stems from another recovery. The text says what to do.
+/// The peer's database is from another recovery. The text says what to do.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct OtherRecovery(pub String);

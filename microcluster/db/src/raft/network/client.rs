@@ -22,7 +22,7 @@ use super::recovery_generation::RecoveryGeneration;
 use super::{PeerConnector, PeerStream};
 use crate::entry::NodeId;
 
-/// How long a peer that sends other messages may take to answer a call.
+/// How long a peer that sends other messages may take to respond to a call.
 const RESPONSE_MAX: Duration = Duration::from_secs(3);
 /// How often [`Peers::gone`] pings a peer.
 const PING_INTERVAL: Duration = Duration::from_millis(100);

@@ -65,7 +65,7 @@ struct Sent {
     at: Option<Instant>,
 }
 
-/// How many requests of this member's clients were answered since the last batch was sent, and when the last response
+/// How many requests of this member's clients completed since the last batch was sent, and when the last response
 /// came.
 type Responses = Arc<Mutex<Option<(usize, Instant)>>>;
 

@@ -88,8 +88,8 @@ mod tests {
     fn the_round_trip_time_follows_a_lasting_change_but_not_a_pause() {
         let (link, start) = (Link::default(), Instant::now());
         assert_eq!(link.round_trip(), None);
-        let sample = |sent_ms, answered_ms| {
-            link.note_round_trip(start + Duration::from_millis(sent_ms), start + Duration::from_millis(answered_ms));
+        let sample = |sent_ms, responded_ms| {
+            link.note_round_trip(start + Duration::from_millis(sent_ms), start + Duration::from_millis(responded_ms));
             link.round_trip().map(|time| time.as_millis())
         };
         assert_eq!(sample(0, 2), Some(2));

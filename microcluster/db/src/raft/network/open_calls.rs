@@ -17,7 +17,7 @@ const READ_AFTER_WRITE_MAX: Duration = Duration::from_millis(20);
 #[derive(Default)]
 pub(crate) struct OpenCalls {
     count: AtomicUsize,
-    answered_at: Mutex<Option<Instant>>,
+    responded_at: Mutex<Option<Instant>>,
 }
 
 /// Another member waits for a response for as long as this guard lives.
@@ -32,13 +32,13 @@ impl OpenCalls {
     /// Whether another member waits for a response, or may still read what it wrote.
     pub fn is_commit_urgent(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
-            || self.answered_at.lock().is_some_and(|at| at.elapsed() < READ_AFTER_WRITE_MAX)
+            || self.responded_at.lock().is_some_and(|at| at.elapsed() < READ_AFTER_WRITE_MAX)
     }
 }
 
 impl Drop for OpenCall<'_> {
     fn drop(&mut self) {
-        *self.0.answered_at.lock() = Some(Instant::now());
+        *self.0.responded_at.lock() = Some(Instant::now());
         self.0.count.fetch_sub(1, Ordering::Relaxed);
     }
 }

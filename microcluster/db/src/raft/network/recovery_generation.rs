@@ -19,7 +19,7 @@ use crate::state::Replica;
 pub struct RecoveryGeneration {
     source: Source,
     /// Whether the log already says what to do.
-    is_told: AtomicBool,
+    is_reported: AtomicBool,
 }
 
 /// Where the recovery is known from.
@@ -34,22 +34,22 @@ enum Source {
         /// Whether the state or its log had any content when they were opened.
         has_begun: bool,
     },
-    /// A note beside a lost database.
+    /// A note next to a lost database.
     Noted(RecoveryId),
 }
 
 impl RecoveryGeneration {
     /// For a state. `has_begun` says whether the state or its log has any content.
     pub fn new(state: Arc<Replica>, has_begun: bool) -> RecoveryGeneration {
-        RecoveryGeneration { source: Source::State { state, has_begun }, is_told: AtomicBool::default() }
+        RecoveryGeneration { source: Source::State { state, has_begun }, is_reported: AtomicBool::default() }
     }
 
     /// For a lost database.
     pub fn noted(recovery: RecoveryId) -> RecoveryGeneration {
-        RecoveryGeneration { source: Source::Noted(recovery), is_told: AtomicBool::default() }
+        RecoveryGeneration { source: Source::Noted(recovery), is_reported: AtomicBool::default() }
     }
 
-    /// What other members are told: the last recovery, or all zeros if there was none. `None` for a node that is still
+    /// What this member reports: the last recovery, or all zeros if there was none. `None` for a node that is still
     /// empty, because the member that admits it sends it a state.
     pub fn own(&self) -> Option<RecoveryId> {
         match &self.source {
@@ -65,7 +65,7 @@ impl RecoveryGeneration {
     /// needs attention, the reason is logged too.
     pub fn check(&self, other: Option<RecoveryId>) -> Result<(), String> {
         compare(self.own(), other).map_err(|difference| {
-            if difference.is_own && !self.is_told.swap(true, Ordering::Relaxed) {
+            if difference.is_own && !self.is_reported.swap(true, Ordering::Relaxed) {
                 tracing::error!("{}", difference.reason);
             }
             difference.reason.to_owned()
@@ -88,7 +88,7 @@ impl fmt::Debug for RecoveryGeneration {
 #[derive(Debug, PartialEq)]
 struct Difference {
     reason: &'static str,
-    /// Whether this member needs attention, perhaps beside the other.
+    /// Whether this member needs attention, perhaps in addition to the other.
     is_own: bool,
 }
 
@@ -127,12 +127,12 @@ mod tests {
             assert_eq!(compare(generation, new), Ok(()), "a joiner");
             assert_eq!(compare(new, generation), Ok(()));
         }
-        let refused = |own, other, is_own: bool, hint: &str| {
+        let rejected = |own, other, is_own: bool, hint: &str| {
             let found = compare(own, other);
             assert!(found.as_ref().is_err_and(|d| d.is_own == is_own && d.reason.contains(hint)), "{hint}: {found:?}");
         };
-        refused(before, after, true, "stop this member, copy recovery_db.tar.gz from the member");
-        refused(after, before, false, "its database predates");
-        refused(after, mark(5, 2), true, "more than once");
+        rejected(before, after, true, "stop this member, copy recovery_db.tar.gz from the member");
+        rejected(after, before, false, "its database predates");
+        rejected(after, mark(5, 2), true, "more than once");
     }
 }

@@ -49,7 +49,7 @@ pub(super) struct Pending {
     command: Command,
     /// The position after the entry.
     position: Position,
-    answers: Vec<CompletedWrite>,
+    completed: Vec<CompletedWrite>,
 }
 
 /// How the run of a request ended.
@@ -97,9 +97,9 @@ impl Applier {
         let log_id = LogId::new(LeaderId { term, node_id }, index);
         let mut execution = Execution::default();
         let place = Place { log_id, execution: Some(execution), follows_failure: false };
-        let (mut requests, mut answers, started) = (Vec::new(), Vec::new(), Instant::now());
+        let (mut requests, mut completed, started) = (Vec::new(), Vec::new(), Instant::now());
         // By the rules before the entry: a member that missed an upgrade must be able to decode the entry with it.
-        let (mut is_kept, has_keys) = (true, self.executor.rules() >= Rules::Exact);
+        let (mut is_kept, has_keys) = (true, self.executor.rules() >= Rules::SecureRandom);
         self.savepoints.begin_transaction();
         self.executor.engine_execute("BEGIN IMMEDIATE", [])?;
         operation::check_running()?;
@@ -117,7 +117,7 @@ impl Applier {
             let (ran, is_isolated) = self.try_request(&request, place, requests.is_empty(), &listing.operation)?;
             execution.is_isolated = is_isolated;
             match ran {
-                Ran::Kept(outcome) => answers.push((request.id, index, outcome)),
+                Ran::Kept(outcome) => completed.push((request.id, index, outcome)),
                 Ran::Last => is_kept = false,
                 Ran::NotFirst => {
                     is_kept = false;
@@ -148,7 +148,7 @@ impl Applier {
             "permissions are never logged"
         );
         debug_assert!(
-            !is_kept || answers.len() == requests.len(),
+            !is_kept || completed.len() == requests.len(),
             "a kept transaction has the outcome of each request"
         );
         debug_assert!(!execution.is_isolated || requests.len() == 1, "an isolated request has an entry of its own");
@@ -163,7 +163,7 @@ impl Applier {
         let position = Position { last_applied: Some(log_id), ..self.position.clone() };
         self.sessions.save(&self.executor)?;
         write_position(&self.executor, &self.position, &position)?;
-        self.pending = Some(Pending { command, position, answers });
+        self.pending = Some(Pending { command, position, completed });
         Ok(())
     }
 
@@ -176,7 +176,7 @@ impl Applier {
                     && matches!(&entry.payload, EntryPayload::Normal(command) if *command == pending.command)
             })
         };
-        let Some(Pending { position, answers, .. }) = self.pending.take_if(is_proposed) else {
+        let Some(Pending { position, completed, .. }) = self.pending.take_if(is_proposed) else {
             return self.discard_pending().map(|()| None);
         };
         debug_assert!(self.executor.is_in_transaction(), "the transaction of a proposed entry is still open");
@@ -187,7 +187,7 @@ impl Applier {
             return self.reopen().map(|()| None);
         }
         self.position = position;
-        Ok(Some(answers))
+        Ok(Some(completed))
     }
 
     /// Rolls back the open transaction of a proposed entry, if there is one.

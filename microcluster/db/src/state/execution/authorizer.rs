@@ -29,7 +29,8 @@ pub(crate) use visible_schema::may_query_schema;
 
 /// The names of the replication's own tables begin with this. SQL of requests cannot write to them.
 pub(crate) const BOOKKEEPING_PREFIX: &str = "microcluster_";
-/// Tables that only the cluster's own transactions write, beside those whose names begin with [`CLUSTER_PREFIX`].
+/// Tables that only the cluster's own transactions write, in addition to those whose names begin with
+/// [`CLUSTER_PREFIX`].
 pub(crate) const CLUSTER_TABLES: &[&str] = &["core_schema", "core_token_records", "core_certificates"];
 /// The names of all other tables of the cluster begin with this, also in later versions.
 pub(crate) const CLUSTER_PREFIX: &str = "core_cluster_";
@@ -264,7 +265,7 @@ impl Inner {
             return Authorization::Ignore;
         }
         // Where a table is in the file differs between members, so a write reads NULL there.
-        if self.rules() >= Rules::Frameworks && self.reads_root_page(&context.action) {
+        if self.rules() >= Rules::Savepoints && self.reads_root_page(&context.action) {
             return Authorization::Ignore;
         }
         match self.rejection_of(context) {
@@ -278,7 +279,7 @@ impl Inner {
 
     /// The rules for the statement. Only writes depend on the rules of the cluster.
     fn rules(&self) -> Rules {
-        if matches!(self.mode, Mode::Write(_)) { self.rules } else { Rules::Frameworks }
+        if matches!(self.mode, Mode::Write(_)) { self.rules } else { Rules::Savepoints }
     }
 
     /// Whether a write reads the position of a table in the file, other than SQLite itself does to drop a table.
@@ -300,11 +301,11 @@ impl Inner {
             AuthAction::Transaction { operation: TransactionOperation::Unknown } if may_begin => {
                 Some(Directive::Commit)
             }
-            AuthAction::Pragma { pragma_name, pragma_value } if self.rules() < Rules::Frameworks => {
+            AuthAction::Pragma { pragma_name, pragma_value } if self.rules() < Rules::Savepoints => {
                 Directive::of_older_pragma(pragma_name, pragma_value)
             }
             AuthAction::Pragma { pragma_name, pragma_value } => Directive::of_pragma(pragma_name, pragma_value),
-            AuthAction::Savepoint { .. } if self.rules() >= Rules::Frameworks => Some(Directive::Savepoint),
+            AuthAction::Savepoint { .. } if self.rules() >= Rules::Savepoints => Some(Directive::Savepoint),
             _ => None,
         }
     }
@@ -331,7 +332,7 @@ impl Inner {
             // The number is not in a table. So the write counts as a change of the schema, to conflict with
             // transactions that have read the number.
             AuthAction::Pragma { pragma_name, pragma_value: Some(_) }
-                if self.rules() >= Rules::Sqlite && is_in(WRITTEN_PRAGMAS, pragma_name) =>
+                if self.rules() >= Rules::SqliteCompatibility && is_in(WRITTEN_PRAGMAS, pragma_name) =>
             {
                 self.touched.schema = true;
             }
@@ -362,7 +363,7 @@ fn is_about_last_write(action: &AuthAction<'_>) -> bool {
     matches!(action, AuthAction::Function { function_name } if is_in(&["last_insert_rowid", "changes"], function_name))
 }
 
-/// Whether a table with this name belongs to the cluster, by [`Rules::Sqlite`].
+/// Whether a table with this name belongs to the cluster, by [`Rules::SqliteCompatibility`].
 pub(crate) fn is_cluster_table(table: &str) -> bool {
     is_in(CLUSTER_TABLES, table) || starts_with_ignoring_case(table, CLUSTER_PREFIX)
 }

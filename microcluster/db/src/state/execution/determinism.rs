@@ -160,15 +160,15 @@ pub(crate) fn install_for_schema(connection: &Connection) -> Result<()> {
 }
 
 /// Gives `connection` the functions of `rules`. After the functions of earlier rules, it cannot have those of
-/// [`Rules::Bounded`] again, because SQLite does not give back its own ones.
+/// [`Rules::WorkLimits`] again, because SQLite does not give back its own ones.
 pub(crate) fn set_rules(connection: &Connection, environment: &Arc<Environment>, rules: Rules) -> Result<()> {
-    environment.counts_calls.store(rules >= Rules::Bounded, Ordering::Relaxed);
+    environment.counts_calls.store(rules >= Rules::WorkLimits, Ordering::Relaxed);
     match rules {
         Rules::First => math::remove(connection)?,
         _ => math::install(connection)?,
     }
     let path = connection.path().filter(|path| !path.is_empty());
-    if rules < Rules::Bounded && path.map_or(Ok(true), |path| date_functions::can_read_schema(Path::new(path)))? {
+    if rules < Rules::WorkLimits && path.map_or(Ok(true), |path| date_functions::can_read_schema(Path::new(path)))? {
         date_functions::install(connection, environment)?;
     }
     Ok(())

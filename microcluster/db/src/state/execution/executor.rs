@@ -143,7 +143,7 @@ impl Executor {
             unlisted,
             has_unsafe_statements: Cell::new(false),
             reserved: RefCell::default(),
-            rules: Cell::new(Rules::Bounded),
+            rules: Cell::new(Rules::WorkLimits),
             request_state: RefCell::default(),
             cache_size: CacheSize::default(),
             cache_key: RefCell::new(nonce.clone()),
@@ -155,7 +155,7 @@ impl Executor {
             written_rows: Cell::default(),
             rowids_after: RefCell::default(),
         };
-        executor.install_rules(Rules::Bounded)?;
+        executor.install_rules(Rules::WorkLimits)?;
         Ok(executor)
     }
 
@@ -213,7 +213,7 @@ impl Executor {
 
     /// The text that SQLite gets for a text of a request.
     fn by_rules<'a>(&self, sql: &'a str) -> Cow<'a, str> {
-        if self.rules.get() >= Rules::Bounded { with_clock_in_checks(sql) } else { Cow::Borrowed(sql) }
+        if self.rules.get() >= Rules::WorkLimits { with_clock_in_checks(sql) } else { Cow::Borrowed(sql) }
     }
 
     pub fn rules(&self) -> Rules {
@@ -222,7 +222,8 @@ impl Executor {
 
     /// Whether [`Executor::set_rules`] can give this connection the present rules of the cluster.
     pub fn has_present_rules(&self) -> bool {
-        self.rules.get() >= Rules::Bounded || Rules::of(self.engine()).is_ok_and(|present| present < Rules::Bounded)
+        self.rules.get() >= Rules::WorkLimits
+            || Rules::of(self.engine()).is_ok_and(|present| present < Rules::WorkLimits)
     }
 
     /// Switches to the present rules of the cluster. Must not be called while a statement runs. Returns `false` if only
@@ -230,7 +231,7 @@ impl Executor {
     pub fn set_rules(&self, rules: Rules) -> rusqlite::Result<bool> {
         // Callers set the rules after each change of the schema.
         self.unlisted.forget_schema();
-        if self.rules.get() < Rules::Bounded && rules >= Rules::Bounded {
+        if self.rules.get() < Rules::WorkLimits && rules >= Rules::WorkLimits {
             return Ok(false);
         }
         if self.rules.get() != rules {
@@ -243,10 +244,10 @@ impl Executor {
         let connection = self.engine();
         connection.execute_batch(match rules {
             Rules::First => "PRAGMA recursive_triggers = ON; PRAGMA trusted_schema = OFF",
-            Rules::Sqlite => "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = OFF",
+            Rules::SqliteCompatibility => "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = OFF",
             // With a trusted schema, views can use full-text search. The authorizer rejects what differs between
             // members, also in views and triggers.
-            Rules::Bounded | Rules::Frameworks | Rules::Exact => {
+            Rules::WorkLimits | Rules::Savepoints | Rules::SecureRandom => {
                 "PRAGMA recursive_triggers = OFF; PRAGMA trusted_schema = ON"
             }
         })?;
@@ -338,7 +339,7 @@ impl Executor {
 
     /// Begins to count the work of a request.
     fn begin_work(&self, scope: Scope) {
-        self.work.begin(self.rules.get() >= Rules::Bounded && scope == Scope::User);
+        self.work.begin(self.rules.get() >= Rules::WorkLimits && scope == Scope::User);
     }
 
     /// Runs the database's own SQL between the statements of a request.

@@ -172,7 +172,7 @@ fn may_compile(bytes: c_int) -> bool {
     if with_current(super::faults::stop_now) == Some(true) {
         limits.unchecked_bytes = BYTES_PER_CHECK;
     }
-    // Only nodes are refused. rusqlite panics if it cannot get the text of a column.
+    // Only nodes are rejected. rusqlite panics if it cannot get the text of a column.
     if limits.unchecked_bytes >= BYTES_PER_CHECK && bytes <= NODE_BYTES_MAX {
         let overdue = with_current(|operation| {
             operation.check();

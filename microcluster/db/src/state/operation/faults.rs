@@ -19,7 +19,7 @@ pub(crate) enum Fault {
     FullDisk,
     /// Any file access fails.
     Io,
-    /// The deadline passed long ago, so the allocator refuses too.
+    /// The deadline passed long ago, so the allocator rejects too.
     Deadline,
     Cancellation,
 }

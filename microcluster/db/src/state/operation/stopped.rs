@@ -33,7 +33,7 @@ pub enum Stopped {
     WalLimit(u64),
     MemoryBudget(OverBudget),
     TempFileLimit(OverBudget),
-    /// The system has refused an allocation.
+    /// The system has rejected an allocation.
     NoMemory,
     /// The disk is full, or would be except for its reserve.
     NoSpace,

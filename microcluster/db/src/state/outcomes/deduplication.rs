@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_gets_the_first_outcome_until_it_was_answered() {
+    fn a_retry_gets_the_first_outcome_until_it_was_acknowledged() {
         let mut sessions = Deduplication::default();
         sessions.remember(&request(1, 5, 5, 0), 1, &done(7));
         assert_eq!(sessions.earlier_outcome(RequestId { origin: 1, sequence: 5 }), Some(done(7)));

@@ -61,7 +61,7 @@ impl Waiters {
     }
 
     /// Sends the outcomes of applied requests to their callers on this member.
-    pub fn answer(&self, responded: Vec<CompletedWrite>) {
+    pub fn respond(&self, responded: Vec<CompletedWrite>) {
         let mut waiters = self.0.lock();
         if waiters.is_empty() {
             return;

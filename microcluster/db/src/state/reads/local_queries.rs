@@ -150,10 +150,10 @@ fn read_script(reader: &Reader, sql: &str) -> Result<Read, Error> {
 }
 
 fn unpaired_transaction() -> Error {
-    Error::Refused { message: Rules::Frameworks.transactions().to_owned() }
+    Error::Refused { message: Rules::Savepoints.transactions().to_owned() }
 }
 
-/// A read has no write before it, and `last_insert_rowid()` would answer 0.
+/// A read has no write before it, and `last_insert_rowid()` would return 0.
 fn no_last_write() -> Error {
     Error::Refused { message: NO_LAST_WRITE.to_owned() }
 }
@@ -179,7 +179,7 @@ fn read_each(
     script: &mut Script,
     results: &mut Vec<QueryResult>,
 ) -> Result<bool, Unread> {
-    let refused = || Unread::Ran(unpaired_transaction());
+    let rejected = || Unread::Ran(unpaired_transaction());
     let (mut is_open, mut has_settings, mut size) = (false, false, 0);
     while let Some(mut statement) = script.next(connection).map_err(Unread::Compiled)? {
         let directive = reader.take_directive();
@@ -195,11 +195,11 @@ fn read_each(
             return Err(Unread::Ran(no_last_write()));
         }
         match directive {
-            Some(Directive::Begin) if is_open => return Err(refused()),
+            Some(Directive::Begin) if is_open => return Err(rejected()),
             Some(Directive::Begin) => is_open = true,
-            Some(Directive::Commit) if !is_open => return Err(refused()),
+            Some(Directive::Commit) if !is_open => return Err(rejected()),
             Some(Directive::Commit) => is_open = false,
-            Some(Directive::Answered(by)) => statement = connection.prepare(by).map_err(Unread::Compiled)?,
+            Some(Directive::ReplacedBy(by)) => statement = connection.prepare(by).map_err(Unread::Compiled)?,
             Some(Directive::Nothing) => {
                 if let Some(query) = Pragma::parse(script.sql()).and_then(|pragma| pragma.response()) {
                     statement = connection.prepare(&query).map_err(Unread::Compiled)?;
@@ -348,7 +348,7 @@ mod tests {
 
         #[test]
         #[ignore = "slow"]
-        fn any_text_is_read_sent_on_or_refused(sql in prop_oneof![almost_sql(), any::<String>()]) {
+        fn any_text_is_read_sent_on_or_rejected(sql in prop_oneof![almost_sql(), any::<String>()]) {
             let (_dir, readers) = readers();
             crate::sql::Verb::of(&sql);
             let _ = read(&readers, &sql, &[], &Operation::new(LIMIT));

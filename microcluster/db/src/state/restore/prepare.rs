@@ -171,7 +171,8 @@ fn check_names(connection: &Connection) -> Result<(), ApplicationFileError> {
             return Err(ApplicationFileError::ReservedName { kind, name });
         }
     }
-    rejected_key(connection, Rules::Bounded)?.map_or(Ok(()), |reason| Err(ApplicationFileError::ForeignKey { reason }))
+    rejected_key(connection, Rules::WorkLimits)?
+        .map_or(Ok(()), |reason| Err(ApplicationFileError::ForeignKey { reason }))
 }
 
 /// Statements that write the rows of a table. They name the columns, because a later version may have more.

@@ -166,14 +166,14 @@ proptest! {
     #![proptest_config(cases(60))]
 
     #[test]
-    fn any_text_is_loaded_or_refused(text in almost(Just(TEXT.as_bytes().to_vec()))) {
+    fn any_text_is_loaded_or_rejected(text in almost(Just(TEXT.as_bytes().to_vec()))) {
         let dir = tempfile::tempdir().unwrap();
         let _ = load_sql(text.as_slice(), &dir.path().join("file"));
     }
 
     #[test]
     #[ignore = "slow"]
-    fn any_sqlite_file_is_taken_or_refused(bytes in almost(Just(()).prop_map(|()| {
+    fn any_sqlite_file_is_accepted_or_rejected(bytes in almost(Just(()).prop_map(|()| {
         let file = tempfile::NamedTempFile::new().unwrap();
         Connection::open(file.path()).unwrap().execute_batch(TEXT).unwrap();
         std::fs::read(file.path()).unwrap()

@@ -32,7 +32,7 @@ pub(super) fn find(
         drop(outcome(connection.execute_batch(update))?);
     }
     let guard = Guard::install(&mut connection)?;
-    guard.set_rules(Rules::Frameworks);
+    guard.set_rules(Rules::Savepoints);
     for (table, statements) in probes {
         for (verb, mode, sql) in statements {
             guard.set_mode(mode);

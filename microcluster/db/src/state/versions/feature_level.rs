@@ -56,7 +56,7 @@ impl Level {
     /// New users get an ID that is never reused.
     pub const USER_IDS: u64 = 18;
     /// A write carries a secret key for its random values, and the other rules of
-    /// [`Rules::Exact`](crate::state::Rules::Exact) apply.
+    /// [`Rules::SecureRandom`](crate::state::Rules::SecureRandom) apply.
     pub const SECURE_RANDOM: u64 = 19;
     /// Members have join IDs, under which the cluster records their departures.
     pub const JOIN_IDS: u64 = 19;

@@ -227,7 +227,7 @@ impl WriterThread {
             };
             self.start_digest(last);
             self.publish(last.log_id.index, self.applier.take_written());
-            self.shared.waiters.answer(responded);
+            self.shared.waiters.respond(responded);
             self.follow_new_connection()?;
             self.checkpointer.after_commit(self.applier.connection(), &self.path)?;
             if self.wal_limit.is_due(&self.path) {
@@ -297,7 +297,7 @@ impl WriterThread {
         } else {
             self.publish(index, self.applier.take_written());
         }
-        self.shared.waiters.answer(responded);
+        self.shared.waiters.respond(responded);
         Ok(())
     }
 

@@ -86,7 +86,7 @@ pub fn request(rng: &mut StdRng) -> Vec<String> {
     (0..count).map(|_| statement(rng)).collect()
 }
 
-/// Whether a member cannot answer a text as SQLite alone does, or does by design more than that.
+/// Whether a member cannot run a script as SQLite alone does, or does by design more than that.
 pub fn is_own(text: &str) -> bool {
     ["PRAGMA", "BEGIN", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE", "last_insert_rowid", "VACUUM", "EXPLAIN"]
         .iter()

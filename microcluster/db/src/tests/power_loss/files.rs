@@ -1,4 +1,4 @@
-//! The file operations beside SQLite's. The disk in memory gets them too, if the test has one.
+//! The file operations in addition to SQLite's. The disk in memory gets them too, if the test has one.
 
 use std::fs;
 use std::io::{self, Read, Seek, Write};

@@ -73,7 +73,7 @@ impl<T> From<Error> for Failed<T> {
 
 impl Client {
     /// Makes calls in bursts, so that they overlap with those of others.
-    pub async fn keep_calling(self, pause_max: Duration) {
+    pub async fn call_repeatedly(self, pause_max: Duration) {
         loop {
             let kind = if random_ratio(1, 4) { Kind::Mixed } else { *KINDS.choose(&mut rand::rng()).unwrap() };
             // Concurrent interactive transactions of one member form a group.

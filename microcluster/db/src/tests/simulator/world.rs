@@ -151,7 +151,7 @@ impl World {
             if self.members[&id].clients.is_empty() {
                 // Each user has a client on every member.
                 let start = |user| {
-                    let calls = self.client(id, true).keep_calling(self.pause_max);
+                    let calls = self.client(id, true).call_repeatedly(self.pause_max);
                     let calls =
                         virtual_time::as_task_of(id, Requester::with_key(Some(ClientKey::of(user))).scope(calls));
                     AbortOnDropHandle::new(tokio::spawn(calls))

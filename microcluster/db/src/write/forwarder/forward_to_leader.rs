@@ -72,10 +72,10 @@ impl Forwarder {
     /// Makes one call about a lease to the leader that granted it. `None` if it fails.
     pub(super) async fn tell(&self, leader: &Leader, call: LockCall) -> Option<LockReply> {
         let call = Locking { call, patience: Duration::ZERO };
-        let told = tokio::time::timeout(self.sequencer.lease_time(), async {
+        let reported = tokio::time::timeout(self.sequencer.lease_time(), async {
             self.ask_once(&call, leader, &AtomicBool::new(false)).await
         });
-        Some(told.await.ok()?.ok()?.1)
+        Some(reported.await.ok()?.ok()?.1)
     }
 
     /// Sets `is_sent` as soon as the leader may act on the call.
@@ -96,7 +96,7 @@ impl Forwarder {
                 Err(error) => return Err(Failed::NotDone(no_quorum(error))),
             },
         };
-        A::answer(leader, reply).ok_or_else(|| Failed::MaybeDone(wrong_reply()))?.map_err(|error| match error {
+        A::from_reply(leader, reply).ok_or_else(|| Failed::MaybeDone(wrong_reply()))?.map_err(|error| match error {
             SubmitError::NotLeader { .. } => Failed::NotLeader(no_quorum(error)),
             SubmitError::NoQuorum => Failed::NotDone(no_quorum(error)),
             SubmitError::Conflict => Failed::Rejected(Error::Conflict { attempts: 1 }),
@@ -172,7 +172,7 @@ impl<A: LeaderRequest> LeaderCall for Retrying<'_, A> {
         let (failed, is_failover) = tokio::select! {
             biased;
             response = self.forwarder.ask_once(&*self.ask, &leader, &is_sent) => match response {
-                Ok(response) => return Attempt::Answered(Ok(response)),
+                Ok(response) => return Attempt::Responded(Ok(response)),
                 Err(failed) => {
                     let is_failover = !matches!(failed, Failed::NotDone(_) | Failed::Rejected(_));
                     (failed, is_failover)
@@ -194,7 +194,7 @@ impl<A: LeaderRequest> LeaderCall for Retrying<'_, A> {
         let deadline = self.deadline;
         match failed {
             // "Nothing was changed" is true for this attempt, but not for an earlier one that may have worked.
-            Failed::Rejected(error) if !maybe_done || !self.ask.changes() => Attempt::Answered(Err(error)),
+            Failed::Rejected(error) if !maybe_done || !self.ask.changes() => Attempt::Responded(Err(error)),
             Failed::Disconnected(error) => {
                 self.lost_leaders.insert(leader.id());
                 let is_suspect = self.lost_leaders.len() >= LOST_LEADERS_MAX && self.ask.is_unexecuted();
@@ -275,7 +275,7 @@ pub(super) trait LeaderRequest {
         peer: &Peer,
         is_sent: &AtomicBool,
     ) -> Result<Reply, CallError>;
-    fn answer(leader: &Leader, reply: Reply) -> Option<Result<Self::Response, SubmitError>>;
+    fn from_reply(leader: &Leader, reply: Reply) -> Option<Result<Self::Response, SubmitError>>;
 }
 
 /// A plain write.
@@ -336,7 +336,7 @@ impl LeaderRequest for Submitting {
         forwarder.call(leader, peer, is_sent, call).await
     }
 
-    fn answer(_: &Leader, reply: Reply) -> Option<Result<Self::Response, SubmitError>> {
+    fn from_reply(_: &Leader, reply: Reply) -> Option<Result<Self::Response, SubmitError>> {
         match reply {
             Reply::Submit(Err(SubmitError::Overtaken)) => Some(Ok(None)),
             Reply::Submit(result) => Some(result.map(Some)),
@@ -386,7 +386,7 @@ impl LeaderRequest for Locking {
         forwarder.call(leader, peer, is_sent, Call::Lock(self.call.clone())).await
     }
 
-    fn answer(leader: &Leader, reply: Reply) -> Option<Result<Self::Response, SubmitError>> {
+    fn from_reply(leader: &Leader, reply: Reply) -> Option<Result<Self::Response, SubmitError>> {
         if let Reply::Lock(result) = reply { Some(result.map(|reply| (leader.clone(), reply))) } else { None }
     }
 }
@@ -420,7 +420,7 @@ impl LeaderRequest for ReadingIndex {
         forwarder.read_index_batch.ask(leader, peer).await.map(Reply::ReadIndex)
     }
 
-    fn answer(_: &Leader, reply: Reply) -> Option<Result<u64, SubmitError>> {
+    fn from_reply(_: &Leader, reply: Reply) -> Option<Result<u64, SubmitError>> {
         if let Reply::ReadIndex(result) = reply { Some(result) } else { None }
     }
 }
@@ -471,8 +471,8 @@ mod tests {
             Ok(self.run_locally(forwarder).await)
         }
 
-        fn answer(leader: &Leader, reply: Reply) -> Option<Result<u64, SubmitError>> {
-            ReadingIndex::answer(leader, reply)
+        fn from_reply(leader: &Leader, reply: Reply) -> Option<Result<u64, SubmitError>> {
+            ReadingIndex::from_reply(leader, reply)
         }
     }
 

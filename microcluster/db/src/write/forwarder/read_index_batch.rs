@@ -11,7 +11,7 @@ use crate::raft::{Call, CallError, Follower, Peers, Reply};
 /// How many reads may wait.
 const WAITING_MAX: usize = 4_096;
 
-/// What the leader answered, or why it did not.
+/// The leader's response, or the error.
 type Response = Result<Result<u64, SubmitError>, CallError>;
 
 /// A handle on the task that makes the calls.
@@ -21,7 +21,7 @@ pub(super) struct ReadIndexBatch(mpsc::Sender<WaitingRead>);
 struct WaitingRead {
     leader: NodeId,
     address: String,
-    answer: oneshot::Sender<Response>,
+    responder: oneshot::Sender<Response>,
 }
 
 impl ReadIndexBatch {
@@ -43,9 +43,9 @@ impl ReadIndexBatch {
 
     /// Asks the leader for the log index that a linearizable read must have applied. The call begins after this one.
     pub async fn ask(&self, leader: NodeId, peer: &Peer) -> Response {
-        let (answer, receiver) = oneshot::channel();
-        let question = WaitingRead { leader, address: peer.address.clone(), answer };
-        self.0.try_send(question).map_err(|_| CallError::Full { address: peer.address.clone() })?;
+        let (responder, receiver) = oneshot::channel();
+        let waiting_read = WaitingRead { leader, address: peer.address.clone(), responder };
+        self.0.try_send(waiting_read).map_err(|_| CallError::Full { address: peer.address.clone() })?;
         receiver.await.unwrap_or_else(|_| Err(broken(&peer.address, "another leader is asked")))
     }
 }
@@ -60,7 +60,7 @@ async fn run(peers: &Peers, follower: impl Fn() -> Option<Follower>, mut waiting
             continue;
         };
         // The reads that ask another leader get an error, because their channel is dropped.
-        let questions: Vec<_> = next.drain(..).filter(|question| question.leader == leader).collect();
+        let questions: Vec<_> = next.drain(..).filter(|waiting_read| waiting_read.leader == leader).collect();
         // Read `follower` after all of these reads have begun.
         let mut call = std::pin::pin!(peers.call(leader, &address, Call::ReadIndex(follower())));
         let response = loop {
@@ -70,9 +70,9 @@ async fn run(peers: &Peers, follower: impl Fn() -> Option<Follower>, mut waiting
                     Ok(_) => Err(broken(&address, "it gave an answer of the wrong kind")),
                     Err(error) => Err(error),
                 },
-                Some(question) = waiting.recv() => {
-                    let leader_changed = question.leader != leader;
-                    next.push(question);
+                Some(waiting_read) = waiting.recv() => {
+                    let leader_changed = waiting_read.leader != leader;
+                    next.push(waiting_read);
                     if leader_changed {
                         // The former leader may never respond.
                         break Err(broken(&address, "another leader is asked"));
@@ -81,8 +81,8 @@ async fn run(peers: &Peers, follower: impl Fn() -> Option<Follower>, mut waiting
                 else => return,
             }
         };
-        for question in questions {
-            let _ = question.answer.send(response.clone());
+        for waiting_read in questions {
+            let _ = waiting_read.responder.send(response.clone());
         }
     }
 }
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_leader_that_does_not_answer_does_not_delay_a_call_to_its_successor() {
+    async fn a_leader_that_does_not_respond_does_not_delay_a_call_to_its_successor() {
         let (read_index_batch, asked, task) = read_index_batch();
         tokio::spawn(task);
         let read_index_batch = Arc::new(read_index_batch);

@@ -14,7 +14,7 @@ pub(super) struct RequestNumbers {
     last: AtomicU64,
     in_flight: Mutex<BTreeSet<u64>>,
     /// The highest log index of a request that this member has acknowledged.
-    answered: AtomicU64,
+    acknowledged_index: AtomicU64,
 }
 
 /// The number of a request in flight, until the ticket or any of its clones is dropped.
@@ -27,8 +27,8 @@ pub(super) struct Ticket {
 impl RequestNumbers {
     /// Numbers with a new origin.
     pub fn new() -> Arc<RequestNumbers> {
-        let (last, in_flight, answered) = Default::default();
-        Arc::new(RequestNumbers { origin: rand::random(), last, in_flight, answered })
+        let (last, in_flight, acknowledged_index) = Default::default();
+        Arc::new(RequestNumbers { origin: rand::random(), last, in_flight, acknowledged_index })
     }
 
     /// Gives a write the next request ID.
@@ -47,11 +47,11 @@ impl RequestNumbers {
     }
 
     pub fn note_completed(&self, index: u64) {
-        self.answered.fetch_max(index, Ordering::AcqRel);
+        self.acknowledged_index.fetch_max(index, Ordering::AcqRel);
     }
 
     pub fn completed_index(&self) -> u64 {
-        self.answered.load(Ordering::Acquire)
+        self.acknowledged_index.load(Ordering::Acquire)
     }
 
     #[cfg(test)]

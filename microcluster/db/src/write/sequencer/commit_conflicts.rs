@@ -29,8 +29,8 @@ impl Sequencer {
         }
         requests.iter().try_for_each(|request| self.check_space(request.scope, &request.body))?;
         requests.iter_mut().for_each(|request| request.only_in_term = Some(lease.term));
-        let (answers, receivers): (Vec<_>, Vec<_>) = requests.iter().map(|_| ResponseSender::channel()).unzip();
-        lease.groups.try_send(Group { requests, answers, is_isolated }).map_err(|_| NOT_LEADER)?;
+        let (responders, receivers): (Vec<_>, Vec<_>) = requests.iter().map(|_| ResponseSender::channel()).unzip();
+        lease.groups.try_send(Group { requests, responders, is_isolated }).map_err(|_| NOT_LEADER)?;
         outcomes(receivers.into_iter().map(|response| async { response.await.unwrap_or(Err(SubmitError::Lost)) })).await
     }
 
@@ -49,9 +49,9 @@ impl Sequencer {
 }
 
 async fn outcomes(
-    answers: impl Iterator<Item = impl Future<Output = Result<WriteResponse, SubmitError>>>,
+    responses: impl Iterator<Item = impl Future<Output = Result<WriteResponse, SubmitError>>>,
 ) -> Result<Outcomes, SubmitError> {
-    let answers = futures_util::future::try_join_all(answers).await?;
-    let index = answers.iter().map(|response| response.index).max().unwrap_or_default();
-    Ok(Outcomes { index, outcomes: answers.into_iter().map(|response| response.outcome).collect() })
+    let responses = futures_util::future::try_join_all(responses).await?;
+    let index = responses.iter().map(|response| response.index).max().unwrap_or_default();
+    Ok(Outcomes { index, outcomes: responses.into_iter().map(|response| response.outcome).collect() })
 }

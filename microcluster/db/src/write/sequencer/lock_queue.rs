@@ -61,7 +61,7 @@ pub(super) struct Write {
     pub submission: Submission,
     pub terms: Terms,
     /// `None` once the writer thread has it.
-    answer: Option<ResponseSender>,
+    responder: Option<ResponseSender>,
     pub queued_at: Instant,
     /// Its share of the bytes that may wait, unless it is small.
     _permit: Option<OwnedSemaphorePermit>,
@@ -91,7 +91,7 @@ pub(super) struct Lease {
 /// The transactions of the lease holder, and their callers.
 pub(super) struct Group {
     pub requests: Vec<Request>,
-    pub answers: Vec<ResponseSender>,
+    pub responders: Vec<ResponseSender>,
     pub is_isolated: bool,
 }
 
@@ -329,10 +329,10 @@ impl Write {
     pub fn new(
         submission: Submission,
         terms: Terms,
-        answer: ResponseSender,
+        responder: ResponseSender,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Write {
-        Write { submission, terms, answer: Some(answer), queued_at: Instant::now(), _permit: permit }
+        Write { submission, terms, responder: Some(responder), queued_at: Instant::now(), _permit: permit }
     }
 
     /// A resent write has to keep its id, so it must not be overtaken for long.
@@ -353,15 +353,15 @@ impl Write {
         Candidate { request: Request { body, ..submission.request }, client, premises, timeout: terms.execution }
     }
 
-    /// The caller, for the writer thread to answer.
+    /// The caller, for the writer thread to respond to.
     pub fn take_caller(&mut self) -> Option<(RequestId, ResponseSender)> {
-        Some((self.submission.request.id, self.answer.take()?))
+        Some((self.submission.request.id, self.responder.take()?))
     }
 
     /// Tells the caller that the write was not logged.
     pub fn fail(self, error: SubmitError) {
-        if let Some(answer) = self.answer {
-            answer.send(Err(error));
+        if let Some(response) = self.responder {
+            response.send(Err(error));
         }
     }
 }

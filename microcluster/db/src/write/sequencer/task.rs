@@ -169,17 +169,17 @@ impl SequencerTask {
                 }
                 committed.recv().await
             };
-            let Some(Group { requests, answers, is_isolated }) = self.wait(Awaiting::Sql, next).await? else {
+            let Some(Group { requests, responders, is_isolated }) = self.wait(Awaiting::Sql, next).await? else {
                 return Some(());
             };
             assert!(
                 *shared.applied.borrow() == index || consensus.term() != term,
                 "a group directly follows the state that it ran on"
             );
-            debug_assert!(requests.len() == answers.len(), "each transaction of a group has one caller");
+            debug_assert!(requests.len() == responders.len(), "each transaction of a group has one caller");
             queue.return_overtaken(requests.iter().map(|request| request.id));
             self.sequencer.metrics.requests_per_commit.observe(requests.len() as f64);
-            let callers = ids(&requests).into_iter().zip(answers);
+            let callers = ids(&requests).into_iter().zip(responders);
             let command = Batch { requests }.encode_executed(Execution { is_group: true, is_isolated });
             self.replicate(encoded(command)?, callers).await?;
             index += 1;
@@ -260,7 +260,7 @@ impl SequencerTask {
         self.replicate(encoded(Batch { requests }.encode())?, writes.iter_mut().filter_map(Write::take_caller)).await
     }
 
-    /// Proposes an entry, and returns once it is applied. The writer thread answers the callers.
+    /// Proposes an entry, and returns once it is applied. The writer thread responds to the callers.
     async fn replicate(
         &mut self,
         command: Command,

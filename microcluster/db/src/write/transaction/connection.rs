@@ -150,7 +150,7 @@ impl Connection {
 
     /// A seed of the kind that all members know.
     pub fn new_seed(&self) -> Seed {
-        match self.executor.rules() >= Rules::Exact {
+        match self.executor.rules() >= Rules::SecureRandom {
             true => Seed::Secret(Key::random()),
             false => Seed::Predictable(rand::random()),
         }

@@ -25,7 +25,7 @@ use crate::write::order::{Unsettled, WriteOrder};
 
 /// How many transactions may wait.
 const WAITING_MAX: usize = 4_096;
-/// How many of their claimants the leader is told.
+/// How many of their claimants are reported to the leader.
 const CLAIMANTS_MAX: usize = 32;
 
 /// How often a waiting transaction checks whether the disk hangs.

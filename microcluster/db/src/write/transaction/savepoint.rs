@@ -88,7 +88,7 @@ impl Run {
             TransactionControl::Savepoint(name) => self.start_savepoint(Some(name)).map(drop),
             TransactionControl::Release(name) => self.release(depth(&name)?),
             TransactionControl::RollbackTo(name) => self.roll_back_to(depth(&name)?),
-            _ => Err(Error::Refused { message: Rules::Frameworks.transactions().to_owned() }),
+            _ => Err(Error::Refused { message: Rules::Savepoints.transactions().to_owned() }),
         }
     }
 

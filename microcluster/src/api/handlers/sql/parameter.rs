@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_keep_their_exact_value_or_are_refused() {
+    fn parameters_keep_their_exact_value_or_are_rejected() {
         let good = [
             (json!(null), Value::Null),
             (json!(true), Value::Integer(1)),

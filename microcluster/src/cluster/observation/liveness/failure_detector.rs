@@ -51,7 +51,7 @@ impl FailureDetector {
         self.unreachable(term) != before
     }
 
-    /// Counts a member as unreachable until it answers a heartbeat.
+    /// Counts a member as unreachable until it responds to a heartbeat.
     pub fn note_unresponsive(&mut self, term: u64, id: NodeId, now: Instant) {
         if self.term != term {
             *self = FailureDetector { term, unresponsive: HashMap::new() };

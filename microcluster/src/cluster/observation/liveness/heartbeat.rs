@@ -149,7 +149,7 @@ mod tests {
         };
         let before = roles(&[("c1", Role::Voter), ("c2", Role::StandBy), ("c3", Role::Voter)]);
         let now = roles(&[("c1", Role::Voter), ("c2", Role::Voter), ("c4", Role::StandBy)]);
-        let told: Vec<_> = changes(&before, &now)
+        let reported: Vec<_> = changes(&before, &now)
             .into_iter()
             .map(|(name, status)| (name.to_string(), status.before, status.after))
             .collect();
@@ -159,6 +159,6 @@ mod tests {
             ("c3".to_owned(), Some(Role::Voter), None),
             ("c4".to_owned(), None, Some(Role::StandBy)),
         ];
-        assert_eq!(told, expected);
+        assert_eq!(reported, expected);
     }
 }

@@ -40,12 +40,12 @@ struct Stop {
 
 impl StalledDisks {
     /// Records one round: the leader's last entry, and the progress of the members that have responded.
-    pub fn note(&mut self, term: u64, last: u64, answers: &BTreeMap<NodeId, Progress>, now: Instant) {
+    pub fn note(&mut self, term: u64, last: u64, responses: &BTreeMap<NodeId, Progress>, now: Instant) {
         if self.term != term {
             *self = StalledDisks { term, members: HashMap::new() };
         }
-        self.members.retain(|id, _| answers.contains_key(id));
-        for (id, progress) in answers {
+        self.members.retain(|id, _| responses.contains_key(id));
+        for (id, progress) in responses {
             let begin = || Stop { at: *progress, last, since: now, is_long: false, rounds: 0 };
             let stop = self.members.entry(*id).or_insert_with(begin);
             if stop.at != *progress || stop.at.stored >= stop.last {
@@ -72,8 +72,8 @@ mod tests {
     fn a_member_hangs_that_lacks_entries_and_stores_none() {
         let (mut stalled, start) = (StalledDisks::default(), Instant::now());
         let mut round = |term, seconds, last, stored, applied| {
-            let answers = [(3, Progress { stored, applied })].into();
-            stalled.note(term, last, &answers, start + Duration::from_secs(seconds));
+            let responses = [(3, Progress { stored, applied })].into();
+            stalled.note(term, last, &responses, start + Duration::from_secs(seconds));
             stalled.members(term)
         };
         assert_eq!(round(1, 0, 10, 10, 10), [].into());
@@ -92,8 +92,8 @@ mod tests {
     fn a_silent_member_is_no_case_of_a_disk() {
         let (mut stalled, start) = (StalledDisks::default(), Instant::now());
         for second in [0, 10, 20] {
-            let answers = [(3, Progress { stored: 1, applied: 1 })].into();
-            stalled.note(1, 9, &answers, start + Duration::from_secs(second));
+            let responses = [(3, Progress { stored: 1, applied: 1 })].into();
+            stalled.note(1, 9, &responses, start + Duration::from_secs(second));
         }
         assert_eq!(stalled.members(1), [3].into());
         stalled.note(1, 9, &BTreeMap::new(), start + Duration::from_secs(30));

@@ -81,7 +81,7 @@ impl TrustRefresher {
         self.local.notify_others("the certificate of a member", timeout, tell).await;
     }
 
-    /// Reads the member table again, because a member has told of a joiner, or of its own new certificate.
+    /// Reads the member table again, because a member has announced a joiner, or of its own new certificate.
     pub async fn accept_introduction(&self, member: MemberLocal) -> Result<(), db::Error> {
         let trusted_as = || self.local.trust.trusted_as(&Fingerprint::of_pem(&member.certificate).ok()?);
         if trusted_as().is_none() {
@@ -223,14 +223,14 @@ mod tests {
 
     /// Asks at two addresses, where only the servers in `responding` respond. Returns the servers that were asked, and
     /// the one whose response counts.
-    async fn asked(responding: &[&str], no_answer: NoResponse) -> (Vec<String>, Option<String>) {
+    async fn asked(responding: &[&str], no_response: NoResponse) -> (Vec<String>, Option<String>) {
         let addresses: Vec<Address> = ["10.0.0.1:1", "10.0.0.2:1"].map(|text| text.parse().unwrap()).into();
         let asked = RefCell::new(Vec::new());
         let as_member = |address: Address| Some(format!("member {address}"));
         let as_cluster = |address: Address| Some(format!("cluster {address}"));
         let response = first_response(&addresses, as_member, as_cluster, |server: String| {
             asked.borrow_mut().push(server.clone());
-            async move { if responding.contains(&server.as_str()) { Ok(server) } else { Err(no_answer) } }
+            async move { if responding.contains(&server.as_str()) { Ok(server) } else { Err(no_response) } }
         });
         let response = response.await;
         (asked.into_inner(), response)
@@ -238,14 +238,14 @@ mod tests {
 
     /// A removed member still has the cluster's certificate, and responds at its old address.
     #[tokio::test]
-    async fn the_answer_of_a_member_beats_that_of_a_server_with_the_cluster_certificate() {
+    async fn the_response_of_a_member_beats_that_of_a_server_with_the_cluster_certificate() {
         let (asked, response) = asked(&["cluster 10.0.0.1:1", "member 10.0.0.2:1"], NoResponse::OtherCertificate).await;
         assert_eq!(response.as_deref(), Some("member 10.0.0.2:1"));
         assert_eq!(asked, ["member 10.0.0.1:1", "member 10.0.0.2:1"]);
     }
 
     #[tokio::test]
-    async fn the_cluster_certificate_counts_when_no_member_answers() {
+    async fn the_cluster_certificate_counts_when_no_member_responds() {
         let (servers, response) = asked(&["cluster 10.0.0.2:1"], NoResponse::OtherCertificate).await;
         assert_eq!(response.as_deref(), Some("cluster 10.0.0.2:1"));
         assert_eq!(servers.len(), 4);

@@ -31,7 +31,7 @@ use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
 use crate::tasks::{Tasks, blocking, join_all};
 
-/// Answers with a [`Membership`].
+/// Responds with a [`Membership`].
 const PATH: &str = "/core/internal/membership";
 /// How long this member is without a quorum before it asks. An election takes less.
 const QUIET: Duration = Duration::from_secs(2);
@@ -105,11 +105,11 @@ async fn find_removal(refresher: &TrustRefresher) -> bool {
         let others = known.iter().filter(|member| member.name != refresher.local.name);
         let calls = others
             .map(|member| async { (member.name.clone(), ask(&refresher.local.peers, cluster, member.address).await) });
-        let answers = join_all(calls).await;
-        if is_removed(&answers.iter().map(|(_, response)| response.finding).collect::<Vec<_>>()) {
+        let responses = join_all(calls).await;
+        if is_removed(&responses.iter().map(|(_, response)| response.finding).collect::<Vec<_>>()) {
             return true;
         }
-        let without_way = answers.into_iter().filter(|(_, response)| response.reaches == Some(false));
+        let without_way = responses.into_iter().filter(|(_, response)| response.reaches == Some(false));
         refresher.liveness.set_not_reached_by(without_way.map(|(name, _)| name).collect());
         backoff.wait().await;
     }
@@ -122,8 +122,8 @@ pub(crate) async fn was_removed(
     cluster: Fingerprint,
     others: impl IntoIterator<Item = Address>,
 ) -> bool {
-    let answers = join_all(others.into_iter().map(|address| ask(peers, cluster, address))).await;
-    is_removed(&answers.into_iter().map(|response| response.finding).collect::<Vec<_>>())
+    let responses = join_all(others.into_iter().map(|address| ask(peers, cluster, address))).await;
+    is_removed(&responses.into_iter().map(|response| response.finding).collect::<Vec<_>>())
 }
 
 /// Asks the server at `address` twice. For one question it has to show a member's certificate, for the other the
@@ -147,15 +147,17 @@ async fn ask(peers: &Peers, cluster: Fingerprint, address: Address) -> PeerRespo
 /// cluster certificate. `local` is the recovery that this member's database comes from, which may be
 /// unknown if the database is lost.
 fn finding(local: Option<RecoveryId>, by_member: Option<Membership>, by_cluster: Option<Membership>) -> Finding {
-    let answers: Vec<Membership> = by_member.into_iter().chain(by_cluster).collect();
+    let responses: Vec<Membership> = by_member.into_iter().chain(by_cluster).collect();
     let is_other =
         |response: &Membership| response.recovery.is_some_and(|other| local.is_some_and(|local| local != other));
-    if answers.iter().any(|response| response.is_member) {
+    if responses.iter().any(|response| response.is_member) {
         Finding::Member
-    } else if answers.is_empty() || answers.iter().any(is_other) {
+    } else if responses.is_empty() || responses.iter().any(is_other) {
         Finding::Unknown
     } else {
-        Finding::Removed { is_proven: answers.len() == 2 && answers.iter().all(|response| response.recovery.is_some()) }
+        Finding::Removed {
+            is_proven: responses.len() == 2 && responses.iter().all(|response| response.recovery.is_some()),
+        }
     }
 }
 
@@ -229,7 +231,7 @@ mod tests {
     const CLAIMED: Finding = Finding::Removed { is_proven: false };
 
     #[test]
-    fn an_answer_from_another_recovery_proves_nothing() {
+    fn a_response_from_another_recovery_proves_nothing() {
         let mark = |term| Some(RecoveryId { term, ..RecoveryId::default() });
         let says = |is_member, recovery| Some(Membership { is_member, recovery, reaches: None });
         let (same, other, unresponsive) = (says(false, mark(1)), says(false, mark(2)), says(false, None));
@@ -252,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn one_proven_answer_or_all_answers_prove_a_removal() {
+    fn one_proven_response_or_all_responses_prove_a_removal() {
         assert!(is_removed(&[Finding::Unknown, PROVEN]));
         assert!(is_removed(&[CLAIMED, CLAIMED]));
     }

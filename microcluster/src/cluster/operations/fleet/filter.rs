@@ -12,7 +12,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
 use crate::db;
 
-/// Stands for the time since the heartbeat of a member that has never answered one. CEL has no longer durations.
+/// Stands for the time since the heartbeat of a member that has never responded. CEL has no longer durations.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Why a list was not filtered.
@@ -53,7 +53,7 @@ pub async fn members_where(
     let (responded, now) = (begun.elapsed(), local.now());
     let member = |report: MemberReport| {
         let since = match report.member.status {
-            // These members have answered this request, whatever the time of the stored heartbeat.
+            // These members have responded to this request, whatever the time of the stored heartbeat.
             status if status.is_online() => responded,
             _ => now.since(report.member.last_heartbeat).unwrap_or_default().min(NEVER),
         };
@@ -206,7 +206,7 @@ mod engine {
         }
 
         #[test]
-        fn a_wrong_filter_is_refused_with_the_fields() {
+        fn a_wrong_filter_is_rejected_with_the_fields() {
             let rejected = names("member.rack == 'a1'").unwrap_err();
             assert!(rejected.contains("'rack'") && rejected.contains("labels, never_votes"), "{rejected}");
             assert!(names("member.name").unwrap_err().contains("not bool"));

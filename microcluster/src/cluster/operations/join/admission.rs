@@ -122,7 +122,7 @@ pub(crate) struct Joins {
     hooks: Arc<HookCalls>,
     /// Held while a row is inserted, because concurrent transactions on the table would conflict.
     admitting: Mutex<()>,
-    /// Held from a joiner's `on_new_member` until it is a member, so that it is told of the next one.
+    /// Held from a joiner's `on_new_member` until it is a member, so that it is notified of the next one.
     queue: Mutex<()>,
     queue_places: Semaphore,
     learner_places: Semaphore,
@@ -283,21 +283,22 @@ impl Joins {
         if as_learner {
             return Ok(());
         }
-        let (mut _turn, mut told) = (None, None);
+        let (mut _turn, mut notified) = (None, None);
         if row.role == RowRole::Pending && !votes() {
             let _place = self.queue_places.try_acquire().map_err(|_| in_progress())?;
             _turn = Some(self.queue.lock().await);
-            told = Some(self.run_new_member_hooks(&row).await?);
+            notified = Some(self.run_new_member_hooks(&row).await?);
         }
         let _membership = self.membership.turn.lock().await;
         let roster = self.membership.roster_as_leader().await.map_err(database)?;
         // The row may have been deleted or the token revoked meanwhile.
         let Some(row) = self.joining_row(&name, id, &secret).await? else { return Ok(()) };
         // The reconciler or another leader may have finished another join meanwhile.
-        let is_untold = |told: &[MemberRow], other: &MemberRow| {
-            other.role.is_full() && !told.iter().any(|told| told.join == other.join && told.role != RowRole::Pending)
+        let is_unannounced = |notified: &[MemberRow], other: &MemberRow| {
+            other.role.is_full()
+                && !notified.iter().any(|notified| notified.join == other.join && notified.role != RowRole::Pending)
         };
-        if told.is_some_and(|told| roster.rows.iter().any(|other| is_untold(&told, other))) {
+        if notified.is_some_and(|notified| roster.rows.iter().any(|other| is_unannounced(&notified, other))) {
             return Err(in_progress());
         }
         if !votes() && !self.local.responds(&row).await {

@@ -186,46 +186,49 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_reason() {
-        let refused = |change: &dyn Fn(&mut Fixture)| {
+    fn rejections_name_the_reason() {
+        let rejected = |change: &dyn Fn(&mut Fixture)| {
             let mut f = fixture();
             change(&mut f);
             f.admit().unwrap_err()
         };
-        assert!(matches!(refused(&|f| f.joiner.secret = new_secret()), Rejection::Token(InvalidToken::Unknown { .. })));
-        assert!(matches!(refused(&|f| f.joiner.secret = "".into()), Rejection::Token(InvalidToken::Unknown { .. })));
         assert!(matches!(
-            refused(&|f| f.joiner.secret = f.tokens[1].secret.clone()),
+            rejected(&|f| f.joiner.secret = new_secret()),
+            Rejection::Token(InvalidToken::Unknown { .. })
+        ));
+        assert!(matches!(rejected(&|f| f.joiner.secret = "".into()), Rejection::Token(InvalidToken::Unknown { .. })));
+        assert!(matches!(
+            rejected(&|f| f.joiner.secret = f.tokens[1].secret.clone()),
             Rejection::Token(InvalidToken::ForOther { token_name, .. }) if token_name == "c3"
         ));
         assert!(matches!(
-            refused(&|f| f.tokens[0].expires_at = "2020-01-01T00:00:00Z".parse().unwrap()),
+            rejected(&|f| f.tokens[0].expires_at = "2020-01-01T00:00:00Z".parse().unwrap()),
             Rejection::Token(InvalidToken::Expired { .. })
         ));
         assert!(matches!(
-            refused(&|f| f.members[0].identity.name = "c2".parse().unwrap()),
+            rejected(&|f| f.members[0].identity.name = "c2".parse().unwrap()),
             Rejection::NameTaken { .. }
         ));
         assert!(matches!(
-            refused(&|f| f.joiner.identity.address = f.members[0].identity.address),
+            rejected(&|f| f.joiner.identity.address = f.members[0].identity.address),
             Rejection::AddressTaken { member, .. } if member == "c1"
         ));
         assert!(matches!(
-            refused(&|f| f.joiner.fingerprint = Fingerprint::of_pem(&f.members[0].identity.certificate).unwrap()),
+            rejected(&|f| f.joiner.fingerprint = Fingerprint::of_pem(&f.members[0].identity.certificate).unwrap()),
             Rejection::CertificateTaken { member } if member == "c1"
         ));
-        assert!(matches!(refused(&|f| f.cluster.internal = 0), Rejection::Upgrading));
+        assert!(matches!(rejected(&|f| f.cluster.internal = 0), Rejection::Upgrading));
         assert!(matches!(
-            refused(&|f| f.joiner.versions.schema_internal = 2),
+            rejected(&|f| f.joiner.versions.schema_internal = 2),
             Rejection::VersionDiffers { joiner, cluster, .. } if joiner == "2" && cluster == "1"
         ));
         assert!(matches!(
-            refused(&|f| f.joiner.versions.extensions.clear()),
+            rejected(&|f| f.joiner.versions.extensions.clear()),
             Rejection::VersionDiffers { joiner, cluster, .. } if joiner == "[]" && cluster == "[a]"
         ));
         let modules = |version| std::collections::BTreeMap::from([("inventory".to_owned(), version)]).into();
         assert!(matches!(
-            refused(&|f| f.joiner.versions.modules = modules(Some(2))),
+            rejected(&|f| f.joiner.versions.modules = modules(Some(2))),
             Rejection::VersionDiffers { joiner, cluster, .. } if joiner == "[module inventory 2]" && cluster == "[]"
         ));
         let mut f = fixture();

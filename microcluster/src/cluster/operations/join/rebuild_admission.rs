@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_gets_the_same_answer_until_the_member_uses_it() {
+    fn a_retry_gets_the_same_response_until_the_member_uses_it() {
         assert_eq!(replaced(RowRole::Rebuilding, 2, &[1]).unwrap(), 3, "the first answer was lost");
         let tokens = [8, 9].map(|id| TokenRow {
             id,

@@ -40,7 +40,7 @@ pub(crate) async fn announce_address(announcer: Arc<Announcer>, tasks: Tasks) ->
             if let Err(fatal) = announcer.announce().await {
                 break fatal;
             }
-            announcer.config.address_told();
+            announcer.config.announcement_succeeded();
             let record_host = async {
                 while !matches!(announcer.record_host().await, Ok(true)) {
                     tokio::time::sleep(HOST_PAUSE).await;
@@ -77,7 +77,7 @@ impl Announcer {
     pub async fn check_recorded(&self) -> Result<(), String> {
         let Ok(Some(row)) = self.own_row().await else { return Ok(()) };
         if !self.is_recorded(&row) {
-            let reason = self.config.why_address_not_told().map(|reason| format!(": {reason}")).unwrap_or_default();
+            let reason = self.config.announcement_error().map(|reason| format!(": {reason}")).unwrap_or_default();
             let address = self.local.address;
             return Err(format!("the cluster has not recorded this member's address {address} yet{reason}"));
         }
@@ -143,10 +143,10 @@ impl Announcer {
     }
 
     fn record_outcome(&self, outcome: Result<(), AnnounceError>) {
-        if let Err(not_told) = outcome
-            && self.config.address_not_told(&not_told)
+        if let Err(announce_error) = outcome
+            && self.config.announcement_failed(&announce_error)
         {
-            let (address, reason) = (self.local.address, not_told.reason);
+            let (address, reason) = (self.local.address, announce_error.reason);
             tracing::warn!(%address, reason, "the cluster does not have this member's address yet; trying again");
         }
     }

@@ -164,7 +164,7 @@ impl MembershipChanges {
         })
     }
 
-    /// Whether a new voter is unresponsive or stopping. It is not chosen again until it answers a heartbeat. A new
+    /// Whether a new voter is unresponsive or stopping. It is not chosen again until it responds to a heartbeat. A new
     /// leader has no heartbeats to judge by, and a recovered cluster would lose its quorum again with a dead voter.
     async fn has_unresponsive_new_voter(&self, voters: &BTreeSet<NodeId>, rows: &[MemberRow]) -> bool {
         let present = self.system_db.status().voters;
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_voter_is_replaced_for_good_even_while_a_joiner_catches_up() {
+    fn a_silent_voter_is_replaced_permanently_even_while_a_joiner_catches_up() {
         let rows = [(1, Voter), (2, Voter), (3, Voter), (4, StandBy), (9, Pending)];
         let mut world = World::new(&rows, &[1, 2, 3], &[4, 9]);
         world.unreachable = vec![3];

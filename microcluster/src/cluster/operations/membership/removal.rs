@@ -42,7 +42,7 @@ pub(crate) struct Removal {
     pub address: Option<Address>,
     /// Remove it even if it does not respond.
     pub force: bool,
-    /// Have the member delete its database. It keeps the database otherwise, and if it cannot be told.
+    /// Have the member delete its database. It keeps the database otherwise, and if it is unreachable.
     pub delete_data: bool,
 }
 

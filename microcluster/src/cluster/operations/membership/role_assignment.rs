@@ -44,10 +44,10 @@ pub(crate) fn assign(counts: RoleCounts, leader: NodeId, members: &Candidates) -
     let is_leaving = members.get(&leader).is_some_and(|leader| !leader.may_vote);
     let count = counts.voters + usize::from(is_leaving);
     // A silent member gets no vote, because that would make a majority harder to reach.
-    let voters = Choice { role: FullRole::Voter, count, fixed: Some(leader), needs_answer: true }.among(&eligible);
+    let voters = Choice { role: FullRole::Voter, count, fixed: Some(leader), needs_response: true }.among(&eligible);
     let rest = among(&|id, member| member.may_vote && !voters.contains(&id));
     let stand_bys =
-        Choice { role: FullRole::StandBy, count: counts.stand_bys, fixed: None, needs_answer: false }.among(&rest);
+        Choice { role: FullRole::StandBy, count: counts.stand_bys, fixed: None, needs_response: false }.among(&rest);
     let role = |id: &NodeId| match id {
         id if voters.contains(id) => FullRole::Voter,
         id if stand_bys.contains(id) => FullRole::StandBy,
@@ -100,7 +100,7 @@ struct Choice {
     /// This member always gets the role, if it is a candidate.
     fixed: Option<NodeId>,
     /// Only members that respond get the role.
-    needs_answer: bool,
+    needs_response: bool,
 }
 
 impl Choice {
@@ -151,7 +151,7 @@ impl Choice {
     /// The next member to choose.
     fn best(&self, pool: &Candidates, chosen: &BTreeSet<NodeId>) -> Option<NodeId> {
         // A silent spare stays spare: after a recovery, an operator has given this role to the lost members.
-        let may_be_unresponsive = |member: &Candidate| !self.needs_answer && member.role != Some(FullRole::Spare);
+        let may_be_unresponsive = |member: &Candidate| !self.needs_response && member.role != Some(FullRole::Spare);
         let is_able = |member: &Candidate| member.is_reachable || may_be_unresponsive(member);
         let free = pool.iter().filter(|(id, member)| !chosen.contains(id) && is_able(member));
         free.map(|(id, _)| *id).min_by_key(|id| preference(pool, chosen, *id))
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_voter_is_replaced_by_a_stand_by_that_answers_and_then_by_a_spare() {
+    fn a_silent_voter_is_replaced_by_a_stand_by_that_responds_and_then_by_a_spare() {
         let five = members(&[(1, Voter, 0), (2, Voter, 0), (3, Voter, 0), (4, StandBy, 0), (5, Spare, 0)]);
         assert_eq!(with(&unresponsive(five.clone(), &[2]), Voter), [1, 3, 4]);
         assert_eq!(with(&unresponsive(five.clone(), &[2, 4]), Voter), [1, 3, 5]);
@@ -360,7 +360,7 @@ mod tests {
                 is_lagging: false,
             };
             let mut members: Candidates = (1..).zip(list.into_iter().map(member)).collect();
-            // The leader always votes and answers.
+            // The leader always votes and responds.
             members
                 .entry(1)
                 .and_modify(|leader| *leader = Candidate { role: Some(Voter), is_reachable: true, ..*leader });
@@ -395,7 +395,7 @@ mod tests {
         }
 
         #[test]
-        fn there_are_as_many_voters_as_wanted_if_enough_members_answer(members in candidates(), counts in counts()) {
+        fn there_are_as_many_voters_as_wanted_if_enough_members_respond(members in candidates(), counts in counts()) {
             let assigned = assign(counts, 1, &members);
             let voters: Vec<_> = members.keys().filter(|id| assigned[id] == Voter).collect();
             let useful = members.values().filter(|member| member.is_reachable || member.role == Some(Voter)).count();

@@ -137,7 +137,8 @@ impl MembershipChanges {
         Ok(votes)
     }
 
-    /// Whether a member responds and is not stopping. A stopping member answers pings until its requests have drained.
+    /// Whether a member responds and is not stopping. A stopping member responds to pings until its requests have
+    /// drained.
     pub(super) async fn is_staying_up(&self, row: &MemberRow) -> bool {
         self.local.responds(row).await
             && (!self.system_db.internal().has_version(Level::VOTE_TRANSFERS)

@@ -167,21 +167,21 @@ pub(super) fn accept(
         let values = (fingerprint.to_string(), now.unix_seconds());
         tx.query_optional(sql, values, |row| Ok((parsed::<Name>(row, 0)?, credential(row)?)))
     };
-    let refused = || db::Error::other(UserError::Invitation);
+    let rejected = || db::Error::other(UserError::Invitation);
     let (user, expires_at) = match find(certificate)? {
         Some((user, accepted)) if accepted.made_from == Some(invitation) => (user, accepted.expires_at),
-        Some(_) => return Err(refused()),
+        Some(_) => return Err(rejected()),
         None => {
             let found = find(invitation)?.filter(|(_, row)| row.kind == CredentialKind::Invitation);
             let (user, expires_at) =
-                found.and_then(|(user, row)| Some((user, row.access_until?))).ok_or_else(refused)?;
+                found.and_then(|(user, row)| Some((user, row.access_until?))).ok_or_else(rejected)?;
             revoke(tx, &user, invitation)?;
             let row = CredentialRow::new(CredentialKind::Certificate, certificate, now, expires_at);
             insert(tx, &user, &CredentialRow { made_from: Some(invitation), ..row })?;
             (user, expires_at)
         }
     };
-    let groups = groups_of(tx, &user)?.ok_or_else(refused)?;
+    let groups = groups_of(tx, &user)?.ok_or_else(rejected)?;
     Ok(SignedIn::new(user, groups, expires_at))
 }
 

@@ -27,7 +27,7 @@ fn refused(text: &[u8]) -> String {
 }
 
 #[test]
-fn pieces_of_a_dump_end_with_a_line_and_keep_its_settings() {
+fn chunks_of_a_dump_end_with_a_line_and_keep_its_settings() {
     let mut text = "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE t (a,\n b);\n".to_owned();
     let row = |index: usize| format!("INSERT INTO t VALUES ({index},'{}');", "x".repeat(500));
     for index in 0..5_000 {
@@ -84,7 +84,7 @@ fn remembers_that_foreign_keys_were_off() {
 }
 
 #[test]
-fn refusals_name_the_line() {
+fn rejections_name_the_line() {
     assert!(refused(b"SELECT 1;\n.mode csv\nSELECT 2;").starts_with("line 2: .mode"));
     assert!(refused(b"BEGIN;\nROLLBACK; -- due to errors\n").starts_with("line 2: the script ends with ROLLBACK"));
     let row = format!("INSERT INTO t VALUES ('{}');", "x".repeat(1 << 20));

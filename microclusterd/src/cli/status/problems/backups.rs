@@ -10,7 +10,7 @@ use crate::cli::metrics_sample::Sample;
 use crate::cli::status::evidence::Survey;
 
 /// A gap in the backups cannot be fixed, so it needs attention only for this time. `doc/alerts.yml` has the same.
-const GAP_TOLD_FOR: Duration = Duration::from_secs(3600);
+const GAP_REPORTED_FOR: Duration = Duration::from_secs(3600);
 /// The same for lost objects and foreign writers, whose cause the operator has to find.
 const INCIDENT_REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
@@ -35,7 +35,7 @@ fn of_bucket(report: &DaemonReport, samples: &BTreeMap<Name, Sample>, now: Times
         let reason = failed.map(|(name, _)| format!("run `microctl status` on {name} for the cause"));
         return reason.map(|reason| Problem::Bucket { reason }).into_iter().collect();
     };
-    let gap = bucket.gap.iter().filter(|gap| now.since(gap.until).is_none_or(|age| age < GAP_TOLD_FOR));
+    let gap = bucket.gap.iter().filter(|gap| now.since(gap.until).is_none_or(|age| age < GAP_REPORTED_FOR));
     let gap = gap.map(|gap| Problem::Gap { since: gap.since.to_string(), until: gap.until.to_string() });
     let recent = |incident: &Option<BackupIncident>| {
         let incident =

@@ -50,14 +50,14 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
             problems.push(Problem::DiskHangs { member: member.member.name.to_string() });
         }
         let name = &member.member.name;
-        let is_told = member.disk_hangs || report.slow_writes.iter().any(|write| write.member == name.as_str());
-        let lag = probes::lag(survey, name).filter(|_| !is_told && !is_failing);
+        let is_reported = member.disk_hangs || report.slow_writes.iter().any(|write| write.member == name.as_str());
+        let lag = probes::lag(survey, name).filter(|_| !is_reported && !is_failing);
         problems.extend(lag.map(|lag| Problem::Lagging { member: name.to_string(), lag: lag.clone() }));
         problems.extend(connectivity::of_member(survey, member, waits.is_some()));
     }
-    let is_told = problems.iter().any(|problem| matches!(problem, Problem::TooManyFullDisks { .. }));
+    let is_reported = problems.iter().any(|problem| matches!(problem, Problem::TooManyFullDisks { .. }));
     let disks =
-        samples.iter().filter(|(name, sample)| !is_short(name.as_str()) && (!is_told || sample.disk_full == 0.0));
+        samples.iter().filter(|(name, sample)| !is_short(name.as_str()) && (!is_reported || sample.disk_full == 0.0));
     problems.extend(disks.filter_map(|(name, sample)| disk(name, sample)));
     problems.extend(shortages::large_wals(survey));
     problems.extend(waits.map(|waits| Problem::Upgrade { waits }));

@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_told_before_it_is_full() {
+    fn a_disk_is_reported_before_it_is_full() {
         let problem = |free, size, full| {
             disk(&"k1".parse().unwrap(), &sample(free, size, full)).map(|problem| problem.to_string())
         };

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_and_foreign_versions_are_refused() {
+    fn lost_and_foreign_versions_are_rejected() {
         let (mut known, mut other) = (Known::default(), Known::default());
         let kept = Kept { changes: 2, ..KEPT };
         let versions = ["1", "2", "3", "4"].map(|body| {

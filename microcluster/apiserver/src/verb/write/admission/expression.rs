@@ -19,7 +19,7 @@ use crate::wire::offload;
 const COST_MAX: u64 = 10_000_000;
 /// An expression that costs more leaves the thread of the runtime to other requests.
 const COST_SMALL: u64 = 20_000;
-/// How often an expression runs again after the server has answered its questions to the authorizer.
+/// How often an expression runs again after the server has resolved its calls to the authorizer.
 const ROUNDS_MAX: usize = 32;
 const CONDITIONS_MAX: usize = 64;
 

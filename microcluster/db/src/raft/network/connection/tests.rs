@@ -75,7 +75,7 @@ fn response(number: u64, reply: Reply) -> Vec<u8> {
 
 /// For example of a leader with a slow disk, or for a large write.
 #[test]
-fn waits_for_a_slow_answer_while_the_peer_answers_pings() {
+fn waits_for_a_slow_response_while_the_peer_responds_to_pings() {
     virtual_time::run(async || {
         let (sender, mut far) = mpsc::unbounded_channel();
         let peers = Peers::new(Arc::new(Far(sender)), Arc::default());
@@ -110,7 +110,7 @@ fn submit(script: String) -> Call {
     )
 }
 
-/// The first write of callers that ask again, one after the other, after a leader has answered them together.
+/// The first write of callers that ask again, one after the other, after a leader has responded to them together.
 async fn asked_again(callers: u64) -> Vec<u8> {
     let (sender, mut far) = mpsc::unbounded_channel();
     let peers = Peers::new(Arc::new(Far(sender)), Arc::default());
@@ -141,6 +141,6 @@ async fn asked_again(callers: u64) -> Vec<u8> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn few_callers_that_were_answered_together_are_sent_together() {
+async fn few_callers_that_were_acknowledged_together_are_sent_together() {
     assert_eq!(asked_again(3).await, [kind::WRITE; 3]);
 }

@@ -169,7 +169,7 @@ proptest! {
     }
 
     #[test]
-    fn a_message_that_is_almost_right_is_read_or_refused(
+    fn a_message_that_is_almost_right_is_read_or_rejected(
         bytes in almost((call(), any::<u64>()).prop_map(|(call, number)| {
             let mut buffer = Vec::new();
             put_call(&mut buffer, number, &call).unwrap();
@@ -184,7 +184,7 @@ proptest! {
     }
 
     #[test]
-    fn a_reply_that_is_almost_right_is_read_or_refused(
+    fn a_reply_that_is_almost_right_is_read_or_rejected(
         bytes in almost(reply().prop_map(|reply| {
             let mut buffer = Vec::new();
             put_frame(&mut buffer, kind::REPLY, 1, &reply).unwrap();

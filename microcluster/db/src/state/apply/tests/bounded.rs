@@ -6,7 +6,7 @@ use super::*;
 fn apply_all(applier: &mut Applier, texts: &[&str]) -> Vec<String> {
     let entries = (1..).zip(texts).map(|(index, text)| entry_of(index, Scope::Core, Body::Script((*text).to_owned())));
     let responses = applier.apply(&entries.collect::<Vec<_>>()).unwrap();
-    let told = responses.into_iter().map(|(_, _, outcome)| match outcome {
+    let reported = responses.into_iter().map(|(_, _, outcome)| match outcome {
         Outcome::Done(results) => match results.last() {
             Some(QueryResult::Rows { rows, .. }) => format!("{:?}", rows[0][0]),
             _ => "done".to_owned(),
@@ -15,7 +15,7 @@ fn apply_all(applier: &mut Applier, texts: &[&str]) -> Vec<String> {
         Outcome::Failed(failure) => format!("{failure:?}"),
         Outcome::Committed(_) => unreachable!("the entry is no group"),
     });
-    told.collect()
+    reported.collect()
 }
 
 fn version(version: u64) -> String {
@@ -34,11 +34,11 @@ fn date_functions_in_a_schema_need_the_level() {
     let row = "INSERT INTO t VALUES ('1970-01-02'); SELECT count(*) FROM t WHERE date(at) = '1970-01-02'";
     let texts =
         [&version(Level::WORK_LIMITS - 1), table, row, INDEX, &version(Level::WORK_LIMITS), row, INDEX, row, table];
-    let told = apply_all(&mut applier, &texts);
-    assert_eq!(told[..3], ["done", "done", "Integer(1)"]);
-    assert!(told[3].contains("non-deterministic functions prohibited in index expressions"), "{}", told[3]);
-    assert_eq!(told[4..8], ["done", "Integer(2)", "done", "Integer(3)"], "the check still knows the time");
-    assert!(told[8].contains("already exists"), "{}", told[8]);
+    let reported = apply_all(&mut applier, &texts);
+    assert_eq!(reported[..3], ["done", "done", "Integer(1)"]);
+    assert!(reported[3].contains("non-deterministic functions prohibited in index expressions"), "{}", reported[3]);
+    assert_eq!(reported[4..8], ["done", "Integer(2)", "done", "Integer(3)"], "the check still knows the time");
+    assert!(reported[8].contains("already exists"), "{}", reported[8]);
     let late = "INSERT INTO t VALUES ('1970-01-03')";
     let (_, _, outcome) = applier.apply(&[entry(10, late)]).unwrap().remove(0);
     assert!(matches!(outcome, Outcome::Failed(Failure::Constraint { .. })), "{outcome:?}");

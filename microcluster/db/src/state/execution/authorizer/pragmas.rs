@@ -59,7 +59,7 @@ const PRAGMAS_WITH_ARGUMENT: &[&str] = &[
     "table_list",
     "table_xinfo",
 ];
-/// Reading pragmas with the same result on every member, so they are allowed beside writes.
+/// Reading pragmas with the same result on every member, so they are allowed in a write.
 const SAME_PRAGMAS: &[&str] = &[
     // FTS5 uses it internally. `Executor::run_one` rejects it in requests.
     "data_version",
@@ -75,7 +75,7 @@ const SAME_PRAGMAS: &[&str] = &[
     "table_xinfo",
     "user_version",
 ];
-/// Settings that have the same value on every writing connection, so they too may be read beside writes.
+/// Settings that have the same value on every writing connection, so they too may be read in a write.
 const SAME_SETTINGS: &[&str] = &[
     "automatic_index",
     "defer_foreign_keys",
@@ -108,10 +108,10 @@ pub(super) fn reads_setting(name: &str, value: Option<&str>) -> bool {
 /// Why a pragma is not allowed, if it is not.
 pub(super) fn rejection(name: &str, value: Option<&str>, mode: Mode, rules: Rules) -> Option<String> {
     let is_listed = match mode {
-        Mode::Write(_) => is_in(SAME_PRAGMAS, name) || rules >= Rules::Frameworks && is_in(SAME_SETTINGS, name),
+        Mode::Write(_) => is_in(SAME_PRAGMAS, name) || rules >= Rules::Savepoints && is_in(SAME_SETTINGS, name),
         _ => is_in(PUBLIC_PRAGMAS, name) || is_in(ADMIN_PRAGMAS, name) || reads_setting(name, value),
     };
     let is_allowed = is_listed && (value.is_none() || is_in(PRAGMAS_WITH_ARGUMENT, name));
-    let wording = if matches!(mode, Mode::Write(_)) { rules } else { Rules::Exact };
+    let wording = if matches!(mode, Mode::Write(_)) { rules } else { Rules::SecureRandom };
     (!is_allowed).then(|| format!("PRAGMA {name} {}", wording.worded(Rejection::Pragma)))
 }

@@ -29,7 +29,7 @@ const TEMPORARY: &str =
 
 impl Inner {
     pub(super) fn rejection_of(&mut self, context: &AuthContext<'_>) -> Option<String> {
-        let rejects_temporary = self.rules() < Rules::Frameworks;
+        let rejects_temporary = self.rules() < Rules::Savepoints;
         match context.action {
             AuthAction::Transaction { .. } | AuthAction::Savepoint { .. } => {
                 Some(self.rules().transactions().to_owned())
@@ -55,7 +55,10 @@ impl Inner {
                 if is_altering && pragma_name.eq_ignore_ascii_case("quick_check") {
                     return None;
                 }
-                if self.rules() >= Rules::Sqlite && self.mode != Mode::Read && is_in(WRITTEN_PRAGMAS, pragma_name) {
+                if self.rules() >= Rules::SqliteCompatibility
+                    && self.mode != Mode::Read
+                    && is_in(WRITTEN_PRAGMAS, pragma_name)
+                {
                     return None;
                 }
                 pragmas::rejection(pragma_name, pragma_value, self.mode, self.rules())
@@ -80,7 +83,7 @@ impl Inner {
             | AuthAction::Delete { table_name }
             | AuthAction::Update { table_name, .. }
                 if table_name.eq_ignore_ascii_case(SEQUENCES)
-                    && self.rules() >= Rules::Sqlite
+                    && self.rules() >= Rules::SqliteCompatibility
                     && !self.is_definition
                     && context.accessor.is_none() =>
             {

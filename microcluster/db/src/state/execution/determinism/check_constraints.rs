@@ -1,11 +1,11 @@
 //! Supports CHECK constraints that depend on the current time, such as `CHECK (born <= date('now'))`.
 //!
 //! SQLite rejects every row of such a table, because it marks its date functions as deterministic. Clusters below
-//! [`Rules::Bounded`] accept the rows, so later ones must too. SQLite does allow a function without that mark in a
+//! [`Rules::WorkLimits`] accept the rows, so later ones must too. SQLite does allow a function without that mark in a
 //! CHECK. This module therefore registers `julianday()` without it, and substitutes it for the current time in each
 //! CHECK.
 //!
-//! [`Rules::Bounded`]: crate::state::Rules::Bounded
+//! [`Rules::WorkLimits`]: crate::state::Rules::WorkLimits
 
 use std::borrow::Cow;
 

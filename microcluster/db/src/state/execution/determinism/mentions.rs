@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_are_told_from_tables_and_types() {
+    fn calls_are_distinguished_from_tables_and_types() {
         for (sql, expected) in [
             ("SELECT \"F\" /**/ (1)", true),
             ("SELECT 1 + [f](1)", true),

@@ -196,8 +196,8 @@ fn json_patch(bound: &impl Bound, context: &Context<'_>, sql: &str) -> Result<Op
 
 /// Counts the work for so many bytes.
 fn count(bound: &impl Bound, bytes: usize) -> Result<()> {
-    let may_go_on = bytes < BYTES_PER_STEP || bound.add((bytes / BYTES_PER_STEP) as u64);
-    if may_go_on { Ok(()) } else { Err(failure(ffi::SQLITE_INTERRUPT)) }
+    let may_continue = bytes < BYTES_PER_STEP || bound.add((bytes / BYTES_PER_STEP) as u64);
+    if may_continue { Ok(()) } else { Err(failure(ffi::SQLITE_INTERRUPT)) }
 }
 
 fn failure(code: i32) -> Error {

@@ -7,7 +7,7 @@ use rusqlite::types::Value;
 use super::*;
 use crate::state::execution::executor::time_zones::names_time_zone;
 
-const RULES: [Rules; 2] = [Rules::Sqlite, Rules::Bounded];
+const RULES: [Rules; 2] = [Rules::SqliteCompatibility, Rules::WorkLimits];
 
 fn connection(rules: Rules, time_ms: i64, seed: u64) -> (Connection, Arc<Environment>) {
     let connection = clock::open(":memory:".as_ref(), OpenFlags::default()).unwrap();
@@ -60,7 +60,7 @@ fn a_time_since_1970_is_that_of_sqlite() {
     let (mut generator, end) =
         (crate::state::execution::replay::split_mix::SplitMix::new(7, 0), 253_402_300_800_000_u64);
     let random = std::iter::repeat_with(|| (generator.next() % end).cast_signed()).take(1_000);
-    let (connection, environment) = connection(Rules::Sqlite, 0, 1);
+    let (connection, environment) = connection(Rules::SqliteCompatibility, 0, 1);
     for time_ms in [0, 1, 999, 1_000, end.cast_signed() - 1, end.cast_signed(), -1].into_iter().chain(random) {
         environment.begin_request(time_ms, Seed::Predictable(1), &[]);
         for (short, long) in
@@ -92,7 +92,7 @@ fn column_defaults_use_the_request_time() {
 #[test]
 fn the_same_seed_gives_the_same_numbers() {
     let sql = "random() || hex(randomblob(20))";
-    let numbers = |time_ms, seed| text(&connection(Rules::Bounded, time_ms, seed).0, sql);
+    let numbers = |time_ms, seed| text(&connection(Rules::WorkLimits, time_ms, seed).0, sql);
     assert_eq!(numbers(0, 42), numbers(5, 42));
     assert_ne!(numbers(0, 42), numbers(0, 43));
 }
@@ -100,7 +100,7 @@ fn the_same_seed_gives_the_same_numbers() {
 /// Members of all versions must compute the same values from a logged seed.
 #[test]
 fn the_generators_give_their_known_values() {
-    let (connection, environment) = connection(Rules::Exact, 0, 0);
+    let (connection, environment) = connection(Rules::SecureRandom, 0, 0);
     let values = |seed, streams: &[u64], index| {
         environment.begin_request(0, seed, streams);
         environment.begin_statement(index);
@@ -116,7 +116,7 @@ fn the_generators_give_their_known_values() {
 
 #[test]
 fn an_index_can_use_the_date_of_a_column_but_not_the_present_one() {
-    let (connection, _) = connection(Rules::Bounded, 1_700_000_000_000, 1);
+    let (connection, _) = connection(Rules::WorkLimits, 1_700_000_000_000, 1);
     connection
         .execute_batch(
             "CREATE TABLE t(at, month AS (strftime('%Y-%m', at)) STORED); CREATE INDEX i ON t(date(at)) WHERE at > date(0);
@@ -136,7 +136,7 @@ fn an_index_can_use_the_date_of_a_column_but_not_the_present_one() {
 
 #[test]
 fn the_use_of_a_time_zone_is_noticed() {
-    let (connection, environment) = connection(Rules::Bounded, 1_700_000_000_000, 1);
+    let (connection, environment) = connection(Rules::WorkLimits, 1_700_000_000_000, 1);
     for (sql, expected) in [
         ("datetime('now', 'localtime')", true),
         ("datetime('2024-01-01', CAST('LocalTime' AS BLOB))", true),
@@ -153,7 +153,7 @@ fn the_use_of_a_time_zone_is_noticed() {
 /// With statistics, SQLite looks at the time to choose an index.
 #[test]
 fn a_plan_that_depends_on_the_time_is_noticed() {
-    let (connection, environment) = connection(Rules::Bounded, 1_700_000_000_000, 1);
+    let (connection, environment) = connection(Rules::WorkLimits, 1_700_000_000_000, 1);
     let schema = "CREATE TABLE t(at, b); CREATE INDEX i ON t(at); CREATE INDEX j ON t(b);
         INSERT INTO t SELECT value, value % 9 FROM json_each('[1,2,3,4,5,6,7,8,9,10]'); ANALYZE";
     connection.execute_batch(schema).unwrap();
@@ -188,8 +188,8 @@ fn finds_time_zones_in_definitions() {
 }
 
 #[test]
-fn older_clusters_refuse_time_zones_in_the_function() {
-    let (connection, _) = connection(Rules::Sqlite, 0, 0);
+fn older_clusters_reject_time_zones_in_the_function() {
+    let (connection, _) = connection(Rules::SqliteCompatibility, 0, 0);
     let error = connection.query_row("SELECT datetime('now', 'localtime')", [], |_| Ok(())).unwrap_err();
     assert!(error.to_string().contains("time zones"), "{error}");
 }

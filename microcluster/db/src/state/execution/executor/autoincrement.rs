@@ -1,8 +1,8 @@
 //! Handles writes to `sqlite_sequence`, SQLite's table of AUTOINCREMENT counters. All dumps contain such writes.
 //!
 //! The counters of the cluster's internal tables are left unchanged. A dump deletes all rows before it inserts its own,
-//! so a script that does both gets back the rows of the other tables. Before [`Rules::Exact`], every request that
-//! deleted all rows got them back.
+//! so a script that does both gets back the rows of the other tables. Before [`Rules::SecureRandom`], every request
+//! that deleted all rows got them back.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ impl Executor {
         if let Some(sequences) = &mut request_state.sequences {
             sequences.was_emptied |= is_emptying(sql);
             let is_loading = is_script && Verb::of(sql) == Verb::Insert;
-            sequences.is_dump |= sequences.was_emptied && (is_loading || self.rules.get() < Rules::Exact);
+            sequences.is_dump |= sequences.was_emptied && (is_loading || self.rules.get() < Rules::SecureRandom);
         }
         Ok(())
     }

@@ -275,7 +275,7 @@ impl Executor {
     /// Finds what `sql` would do.
     pub fn analyze(&self, sql: &str) -> Result<Analysis, Error> {
         match self.analyze_in(Mode::Write(self.scope.get()), sql) {
-            Err(rejection @ Error::Refused { .. }) if self.rules.get() >= Rules::Frameworks => {
+            Err(rejection @ Error::Refused { .. }) if self.rules.get() >= Rules::Savepoints => {
                 self.analyze_in(Mode::Read, sql).ok().filter(|analysis| analysis.is_reading).ok_or(rejection)
             }
             analysis => analysis,
@@ -301,7 +301,7 @@ impl Executor {
         // The authorizer sees the pragma behind such a table only when it runs, and hides where tables are in the file.
         let reads_file = touched.reads.iter().any(|table| table.starts_with("pragma_") || table == "sqlite_master");
         let is_local =
-            is_reading && !is_directive && self.rules.get() >= Rules::Frameworks && (mode == Mode::Read || reads_file);
+            is_reading && !is_directive && self.rules.get() >= Rules::Savepoints && (mode == Mode::Read || reads_file);
         // SQLite does not count a statement as reading if it could write, such as `CREATE TABLE IF NOT EXISTS` for an
         // existing table.
         let counts_changes = !is_reading && !touched.schema && !touched.writes.is_empty();

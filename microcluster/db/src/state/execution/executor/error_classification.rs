@@ -49,12 +49,12 @@ impl Executor {
         let extended = error.sqlite_extended_error_code();
         if extended == Some(rusqlite::ffi::SQLITE_CORRUPT_VTAB) {
             let message = match self.rules.get() {
-                Rules::Bounded | Rules::Frameworks | Rules::Exact => {
+                Rules::WorkLimits | Rules::Savepoints | Rules::SecureRandom => {
                     "a full-text index does not match its table: rebuild it with \
                     INSERT INTO name(name) VALUES ('rebuild'), where name is that of the index"
                         .to_owned()
                 }
-                Rules::First | Rules::Sqlite => cut(error.to_string()),
+                Rules::First | Rules::SqliteCompatibility => cut(error.to_string()),
             };
             return Ok(Failure::Sql { message });
         }
@@ -99,7 +99,7 @@ fn is_of_sql(code: ErrorCode) -> bool {
     )
 }
 
-/// Whether the application has set a limit at which SQLite refuses allocations without calling its allocator.
+/// Whether the application has set a limit at which SQLite rejects allocations without calling its allocator.
 #[allow(unsafe_code)]
 fn has_heap_limit() -> bool {
     // SAFETY: a negative value only reads the limit.

@@ -42,7 +42,7 @@ impl Executor {
     /// The present violations, which the request may keep. Earlier rules allow none.
     pub(super) fn orphans(&self) -> rusqlite::Result<Orphans> {
         let mut orphans = Orphans::default();
-        if self.rules.get() < Rules::Frameworks {
+        if self.rules.get() < Rules::Savepoints {
             return Ok(orphans);
         }
         self.as_engine(|connection| {
@@ -65,7 +65,7 @@ impl Executor {
     pub(super) fn check_keys(&self, tables: Option<Vec<String>>, mut known: Orphans) -> Result<(), Stop> {
         let violation = self.as_engine(|connection| {
             let tables = match tables {
-                None if self.rules.get() < Rules::Frameworks => return find_violation(connection, None, None),
+                None if self.rules.get() < Rules::Savepoints => return find_violation(connection, None, None),
                 None => children(connection)?,
                 Some(tables) => tables,
             };

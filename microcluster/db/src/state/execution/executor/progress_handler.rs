@@ -42,11 +42,11 @@ pub(super) fn install(connection: &mut Connection, work: Arc<Work>, guard: Guard
     #[allow(unsafe_code)]
     let raw = RawConnection(unsafe { connection.handle() });
     let must_end = move || {
-        let may_go_on = work.add(STEPS_PER_CHECK.into());
+        let may_continue = work.add(STEPS_PER_CHECK.into());
         if let Some(bytes) = work.recursion_value_bytes_max().filter(|_| guard.is_recursive()) {
             raw.limit_values(i32::try_from(bytes).unwrap_or(i32::MAX).min(VALUE_BYTES_MAX));
         }
-        !may_go_on || operation::should_stop()
+        !may_continue || operation::should_stop()
     };
     connection.progress_handler(STEPS_PER_CHECK.into(), Some(must_end))
 }

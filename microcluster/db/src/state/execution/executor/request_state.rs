@@ -22,7 +22,7 @@ pub(super) struct RequestState {
     is_open: bool,
     /// A statement that writes has run.
     pub has_written: bool,
-    /// The request is a piece of a longer text. A transaction may end in another piece.
+    /// The request is a chunk of a longer text. A transaction may end in another chunk.
     is_piece: bool,
     /// The request may have several statements in one text. No transaction does.
     pub is_script: bool,
@@ -154,7 +154,7 @@ impl Executor {
                 state.defers_keys = true;
                 self.as_engine(|connection| connection.execute_batch("PRAGMA defer_foreign_keys = ON"))?;
             }
-            Directive::DeferForeignKeys(false) if state.defers_keys && self.rules.get() >= Rules::Exact => {
+            Directive::DeferForeignKeys(false) if state.defers_keys && self.rules.get() >= Rules::SecureRandom => {
                 // SQLite forgets its count of violations here. That also counts the children of a table that was
                 // dropped and rebuilt, so only the rows can tell whether a violation is left.
                 if self.violates_deferred_keys() && state.orphans.is_none() {
@@ -168,7 +168,7 @@ impl Executor {
             }
             Directive::WritableSchema(is_on) => state.writes_schema = is_on,
             // Under earlier rules, deferred keys end only with the transaction.
-            Directive::DeferForeignKeys(false) | Directive::Nothing | Directive::Answered(_) => {}
+            Directive::DeferForeignKeys(false) | Directive::Nothing | Directive::ReplacedBy(_) => {}
         }
         Ok(())
     }
@@ -177,7 +177,7 @@ impl Executor {
     pub(super) fn note_old_orphans(&self, sql: &str) -> rusqlite::Result<()> {
         let mut state = self.request_state.borrow_mut();
         let is_needed = state.defers_keys && !state.keys_were_off && state.old_orphans.is_none();
-        if is_needed && self.rules.get() >= Rules::Exact && begins_with(sql, &["DROP", "TABLE"]) {
+        if is_needed && self.rules.get() >= Rules::SecureRandom && begins_with(sql, &["DROP", "TABLE"]) {
             // A pending violation is the request's own.
             let has_own = self.violates_deferred_keys();
             state.old_orphans = Some(if has_own { Orphans::default() } else { self.orphans()? });

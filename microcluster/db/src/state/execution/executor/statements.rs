@@ -208,7 +208,7 @@ impl Executor {
         if self.request_state.borrow().is_unordered && is_replacing(sql) {
             return Err(Stop::refused("what replaces rows has to follow the foreign keys"));
         }
-        let asks_for_last_write = self.rules.get() >= Rules::Bounded && self.guard.take_asks_for_last_write();
+        let asks_for_last_write = self.rules.get() >= Rules::WorkLimits && self.guard.take_asks_for_last_write();
         if asks_for_last_write && !self.request_state.borrow().has_written && names_last_write(sql) {
             return Err(Stop::refused(NO_LAST_WRITE));
         }

@@ -35,7 +35,7 @@ impl Executor {
         })?;
         let Some((kind, name, reason)) = first else { return Ok(()) };
         self.request_state.borrow_mut().has_temporary = true;
-        self.schema_changed.set(self.schema_changed.get() || rules < Rules::Exact);
+        self.schema_changed.set(self.schema_changed.get() || rules < Rules::SecureRandom);
         match reason {
             Some(reason) => Err(Stop::refused(format!("the temporary {kind} {name} is not allowed: {reason}"))),
             None => Ok(()),

@@ -10,7 +10,7 @@ use crate::state::Rules;
 impl Executor {
     /// The version of the schema, if `sql` begins with a definition. Under earlier rules, each definition is a change.
     pub(super) fn version_before(&self, sql: &str) -> rusqlite::Result<Option<i32>> {
-        let is_needed = self.rules.get() >= Rules::Exact && Verb::of(sql) == Verb::Define;
+        let is_needed = self.rules.get() >= Rules::SecureRandom && Verb::of(sql) == Verb::Define;
         is_needed.then(|| self.schema_version()).transpose()
     }
 

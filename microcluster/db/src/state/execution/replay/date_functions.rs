@@ -1,7 +1,7 @@
-//! Replacements for SQLite's date functions in clusters below [`Rules::Bounded`]. Their results must never change,
+//! Replacements for SQLite's date functions in clusters below [`Rules::WorkLimits`]. Their results must never change,
 //! because the entries of that time are replayed with them.
 //!
-//! [`Rules::Bounded`]: crate::state::Rules::Bounded
+//! [`Rules::WorkLimits`]: crate::state::Rules::WorkLimits
 
 use std::cell::OnceCell;
 use std::path::Path;
@@ -56,9 +56,9 @@ pub(crate) fn install(connection: &Connection, environment: &Arc<Environment>) -
 
 /// Whether SQLite can read the schema of the file with the functions of [`install`]. It cannot if the schema uses date
 /// functions in an index or a generated column. Only a restore of an earlier version can have brought such a schema
-/// into a cluster below [`Rules::Bounded`], and no member of that version can read it. So all members agree on this.
+/// into a cluster below [`Rules::WorkLimits`], and no member of that version can read it. So all members agree on this.
 ///
-/// [`Rules::Bounded`]: crate::state::Rules::Bounded
+/// [`Rules::WorkLimits`]: crate::state::Rules::WorkLimits
 pub(crate) fn can_read_schema(path: &Path) -> Result<bool> {
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let other = Connection::open_with_flags(path, flags)?;

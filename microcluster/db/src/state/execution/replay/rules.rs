@@ -1,5 +1,5 @@
 //! The generations of the rules for SQL. The authorizer and the executor compare with them wherever a release has
-//! changed what a statement does. A converted cluster has at least [`Rules::Exact`].
+//! changed what a statement does. A converted cluster has at least [`Rules::SecureRandom`].
 
 use rusqlite::Connection;
 
@@ -12,15 +12,15 @@ pub(crate) enum Rules {
     /// reserved.
     First,
     /// Statements do what they do in `sqlite3`, as far as a replicated database can.
-    Sqlite,
-    /// As [`Rules::Sqlite`], and the work of a request is bounded, also that within a function.
-    Bounded,
-    /// As [`Rules::Bounded`], with savepoints, temporary tables and more pragmas. A request that disables foreign keys
-    /// may keep old violations.
-    Frameworks,
-    /// As [`Rules::Frameworks`]. `DELETE FROM sqlite_sequence` and `PRAGMA defer_foreign_keys = OFF` take effect, and
+    SqliteCompatibility,
+    /// As [`Rules::SqliteCompatibility`], and the work of a request is bounded, also that within a function.
+    WorkLimits,
+    /// As [`Rules::WorkLimits`], with savepoints, temporary tables and more pragmas. A request that disables foreign
+    /// keys may keep old violations.
+    Savepoints,
+    /// As [`Rules::Savepoints`]. `DELETE FROM sqlite_sequence` and `PRAGMA defer_foreign_keys = OFF` take effect, and
     /// new writes get a key for their random values.
-    Exact,
+    SecureRandom,
 }
 
 /// The rejections that earlier versions worded differently.
@@ -36,10 +36,10 @@ impl Rules {
     /// The rules for SQL that is applied to the state behind `connection`.
     pub fn of(connection: &Connection) -> rusqlite::Result<Rules> {
         Ok(match level(connection)?.internal {
-            Level::SECURE_RANDOM.. => Rules::Exact,
-            Level::SAVEPOINTS.. => Rules::Frameworks,
-            Level::WORK_LIMITS.. => Rules::Bounded,
-            Level::SQLITE_COMPATIBILITY.. => Rules::Sqlite,
+            Level::SECURE_RANDOM.. => Rules::SecureRandom,
+            Level::SAVEPOINTS.. => Rules::Savepoints,
+            Level::WORK_LIMITS.. => Rules::WorkLimits,
+            Level::SQLITE_COMPATIBILITY.. => Rules::SqliteCompatibility,
             _ => Rules::First,
         })
     }
@@ -64,12 +64,12 @@ impl Rules {
                 "rowid 9223372036854775807 is not allowed: after it SQLite draws rowids at random, on each member others",
             ),
         };
-        if self < Rules::Exact { earlier } else { present }
+        if self < Rules::SecureRandom { earlier } else { present }
     }
 
     /// The rejection of statements that begin or end a transaction.
     pub fn transactions(self) -> &'static str {
-        if self < Rules::Frameworks {
+        if self < Rules::Savepoints {
             return "BEGIN, COMMIT, ROLLBACK and SAVEPOINT are not allowed: the statements of one request are one \
                     transaction already";
         }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 const STATEMENT_STEPS_MAX: u64 = if cfg!(test) { 3_000_000 } else { 1_000_000_000 };
 /// Version 0.1.1 stops a statement at the next million steps after that limit. All members must stop it there.
 const STATEMENT_STEPS_BEYOND: u64 = 999_999;
-/// The limit of a request of a user by [`Rules::Bounded`](crate::state::Rules::Bounded). Other requests wait
+/// The limit of a request of a user by [`Rules::WorkLimits`](crate::state::Rules::WorkLimits). Other requests wait
 /// meanwhile, so it takes less time than they have.
 const REQUEST_STEPS_MAX: u64 = if cfg!(test) { 3_000_000 } else { 300_000_000 };
 /// In a request with this limit, a changed row counts as so many further steps. It takes about that long to find its

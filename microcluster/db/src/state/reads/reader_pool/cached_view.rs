@@ -94,7 +94,7 @@ mod tests {
         db.execute("CREATE TABLE t(a)", ()).await.unwrap();
         for rows in 0..3 {
             assert!(kept.reader.lock().is_none(), "a write has ended it");
-            // A write is answered before the readers may keep a view again.
+            // A write is acknowledged before the readers may keep a view again.
             until("it has been read often enough", async || {
                 let count = db.query_row(Consistency::Local, "SELECT count(*) FROM t", (), |row| row.get::<_, i64>(0));
                 assert_eq!(count.await.unwrap(), Some(rows));

@@ -70,7 +70,7 @@ mod tests {
     const DAY: Duration = Duration::from_secs(24 * 3600);
 
     #[test]
-    fn a_restart_is_told_from_a_second_machine() {
+    fn a_restart_is_distinguished_from_a_second_machine() {
         let (heard, machine, now) = (Polls::default(), Fingerprint::of_der(b"a"), Instant::now());
         let ask = |run| heard.note(machine, run, now);
         assert_eq!([ask(1), ask(1), ask(2), ask(2), ask(3)], [Ok(()); 5], "restarts");

@@ -4,13 +4,13 @@ use microcluster::axum::http::StatusCode;
 use microcluster::axum::response::{IntoResponse, Response};
 use microcluster::{Error, db};
 
-/// An error that answers a request.
+/// An error response.
 #[derive(Debug)]
-pub(crate) struct Refusal(Error);
+pub(crate) struct ErrorResponse(Error);
 
-pub(crate) type Result<T, E = Refusal> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = ErrorResponse> = std::result::Result<T, E>;
 
-/// How often a change begins anew because another one was faster.
+/// How often a change restarts because another one was faster.
 pub(crate) const TRIES: usize = 8;
 
 /// The error after so many tries.
@@ -18,21 +18,21 @@ pub(crate) fn overtaken(object: &str) -> Error {
     Error::conflict(format!("{object} keeps changing concurrently; try again"))
 }
 
-impl Refusal {
+impl ErrorResponse {
     /// 400: the request is invalid.
-    pub fn bad_request(message: impl Into<String>) -> Refusal {
+    pub fn bad_request(message: impl Into<String>) -> ErrorResponse {
         Error::bad_request(message).into()
     }
 
     /// 403: RBAC denies the request.
-    pub fn forbidden(message: impl Into<String>) -> Refusal {
+    pub fn forbidden(message: impl Into<String>) -> ErrorResponse {
         Error::forbidden(message).into()
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ErrorResponse {
     fn into_response(self) -> Response {
-        let Refusal(error) = self;
+        let ErrorResponse(error) = self;
         if error.status().is_server_error() {
             tracing::error!(error = &error as &dyn std::error::Error, "a request failed");
         }
@@ -40,21 +40,21 @@ impl IntoResponse for Refusal {
     }
 }
 
-impl From<Error> for Refusal {
-    fn from(error: Error) -> Refusal {
-        Refusal(error)
+impl From<Error> for ErrorResponse {
+    fn from(error: Error) -> ErrorResponse {
+        ErrorResponse(error)
     }
 }
 
-impl From<db::Error> for Refusal {
-    fn from(error: db::Error) -> Refusal {
-        Refusal(error.into())
+impl From<db::Error> for ErrorResponse {
+    fn from(error: db::Error) -> ErrorResponse {
+        ErrorResponse(error.into())
     }
 }
 
-impl From<kube::Error> for Refusal {
-    fn from(error: kube::Error) -> Refusal {
-        Refusal(of_kube(error))
+impl From<kube::Error> for ErrorResponse {
+    fn from(error: kube::Error) -> ErrorResponse {
+        ErrorResponse(of_kube(error))
     }
 }
 

@@ -21,7 +21,7 @@ pub(crate) enum Answer {
     Deleted,
 }
 
-/// Why a request was refused.
+/// Why a request was rejected.
 #[derive(Debug)]
 pub(crate) struct Failure {
     code: StatusCode,
