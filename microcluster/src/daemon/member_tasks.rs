@@ -28,6 +28,7 @@ use crate::db::{Database, Options, RaftState, Timings};
 use crate::jobs::run_jobs;
 use crate::listener::Listener;
 use crate::oidc::Issuers;
+use crate::presence::Memory;
 use crate::runtimes::Runtimes;
 use crate::state::{InitError, State};
 use crate::tasks::Tasks;
@@ -169,6 +170,9 @@ impl CoreShared {
         if !self.application.jobs.is_empty() {
             let (jobs, state) = (self.application.jobs.clone(), self.state.clone());
             tasks.spawn("jobs", run_jobs(jobs, state, node.clone(), tasks.clone()));
+        }
+        if let Some(heartbeats) = self.state.shared::<Memory>().filter(|heartbeats| heartbeats.has_groups()) {
+            tasks.spawn_until_stop("presence", heartbeats.track_membership(node.system_db.clone()));
         }
         tasks.spawn_until_stop("feeds", maintain_feeds(node.upgrades.clone()));
         tasks.spawn_until_stop("events", run_event_log(node.events.clone()));

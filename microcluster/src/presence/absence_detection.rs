@@ -1,8 +1,8 @@
 //! Detects a group's absent names. Runs on the job runner.
 //!
-//! A name is absent when no member has received its heartbeat for a whole period. A member that is unresponsive or has
-//! recently restarted may have received a heartbeat and lost it. The name therefore gets one more period, counted from
-//! when such a member was first noticed or, after a leader change, from the start of this task.
+//! A name is absent when no member has received its heartbeat for a whole period. A member that is unresponsive, has
+//! restarted or has left may have received a heartbeat and lost it. The name therefore gets one more period, counted
+//! from when such a member was first noticed or, after a leader change, from the start of this task.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -22,12 +22,12 @@ use crate::tasks::join_all;
 const ROUTE: &str = "/core/internal/presence";
 /// How long a member may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The most names in one question.
-const QUESTION_MAX: usize = 1_000;
+/// The most names in one query.
+const QUERY_NAMES_MAX: usize = 1_000;
 /// How many handlers run at the same time.
 const HANDLERS_MAX: usize = 16;
 /// The interval at which all deadlines are checked together.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The application's handler for one absent name.
 pub(crate) type Handler = dyn Fn(State, String) -> BoxFuture<'static, Result<()>> + Send + Sync;
@@ -74,10 +74,10 @@ pub(crate) async fn watch(state: State, group: &str, handler: &Handler) -> Resul
             changed = changes.changed() => drop(changed?),
             () = next => {}
         }
-        // One look for all that is due, and for many new names.
+        // One check for all that is due, and for many new names.
         tokio::select! {
             () = cancellation.cancelled() => return Ok(()),
-            () = due(LOOK) => {}
+            () = due(CHECK_INTERVAL) => {}
         }
     }
 }
@@ -104,13 +104,13 @@ impl Watcher<'_> {
         let is_due = |(_, deadline): &(&String, &Deadline)| deadline.at <= now;
         let names: Vec<String> = self.deadlines.iter().filter(is_due).map(|(name, _)| name.clone()).collect();
         let mut absent = Vec::new();
-        for names in names.chunks(QUESTION_MAX) {
-            let question = PresenceQuery { group: self.group.to_owned(), names: names.to_vec() };
-            let testimonies = self.ask(&question).await;
+        for names in names.chunks(QUERY_NAMES_MAX) {
+            let query = PresenceQuery { group: self.group.to_owned(), names: names.to_vec() };
+            let reports = self.ask(&query).await;
             let now = Instant::now();
             for name in names {
                 let Some(deadline) = self.deadlines.get_mut(name) else { continue };
-                match time_left(&testimonies, name, deadline.period) {
+                match time_left(&reports, name, deadline.period) {
                     Some(left) => deadline.at = now + left,
                     None => absent.push(name.clone()),
                 }
@@ -120,37 +120,42 @@ impl Watcher<'_> {
     }
 
     /// Asks this member and all others.
-    async fn ask(&mut self, question: &PresenceQuery) -> Vec<PresenceReport> {
+    async fn ask(&mut self, query: &PresenceQuery) -> Vec<PresenceReport> {
         let status = self.db.status();
         let connect = self.state.connect().ok();
         let others = status.nodes.iter().filter(|(id, _)| **id != status.node_id);
-        let questions = others.map(|(id, peer)| {
-            let client = connect.as_ref().and_then(|connect| connect.member(&peer.name).ok());
+        let queries = others.map(|(id, peer)| {
+            let member = connect.as_ref().and_then(|connect| connect.member(&peer.name).ok());
             async move {
-                let client = client?.client.timeout(RESPONSE_TIMEOUT).notification();
-                Some((*id, client.query::<PresenceReport>(Method::POST, ROUTE, question).await))
+                let Some(member) = member else { return (*id, Err("it is not in the member list".to_owned())) };
+                let client = member.client.timeout(RESPONSE_TIMEOUT).notification();
+                (*id, client.query::<PresenceReport>(Method::POST, ROUTE, query).await.map_err(|e| e.to_string()))
             }
         });
-        let responses = join_all(questions).await;
+        let responses = join_all(queries).await;
         let now = Instant::now();
-        let mut testimonies: Vec<PresenceReport> =
-            self.state.shared::<Memory>().iter().map(|memory| memory.testify(question, now)).collect();
-        for (id, response) in responses.into_iter().flatten() {
+        let mut reports = Vec::new();
+        if let Some(memory) = self.state.shared::<Memory>() {
+            // The task that tracks the membership may not have run yet.
+            memory.note_members(&self.db);
+            reports.push(memory.report(query, now));
+        }
+        for (id, response) in responses {
             match response {
-                Ok(testimony) => {
+                Ok(report) => {
                     self.unresponsive.remove(&id);
-                    testimonies.push(testimony);
+                    reports.push(report);
                 }
                 Err(error) => {
                     tracing::debug!(member = id, %error, "cannot query a member for present names");
                     let since = *self.unresponsive.entry(id).or_insert(now);
                     let known_ms = u64::try_from(now.duration_since(since).as_millis()).unwrap_or(u64::MAX);
-                    testimonies.push(PresenceReport { known_ms, ..PresenceReport::default() });
+                    reports.push(PresenceReport { known_ms, ..PresenceReport::default() });
                 }
             }
         }
         self.unresponsive.retain(|id, _| status.nodes.contains_key(id));
-        testimonies
+        reports
     }
 
     /// Calls the handler for each absent name, and removes the names for which it succeeds.
@@ -179,9 +184,9 @@ impl Watcher<'_> {
 }
 
 /// For how long a name still counts as present. `None` if it is absent.
-fn time_left(testimonies: &[PresenceReport], name: &str, period: Duration) -> Option<Duration> {
-    let left = testimonies.iter().filter_map(|testimony| testimony.present.get(name)).max();
-    let known = testimonies.iter().map(|testimony| testimony.known_ms).min().unwrap_or_default();
+fn time_left(reports: &[PresenceReport], name: &str, period: Duration) -> Option<Duration> {
+    let left = reports.iter().filter_map(|report| report.present.get(name)).max();
+    let known = reports.iter().map(|report| report.known_ms).min().unwrap_or_default();
     let unknown = period.saturating_sub(Duration::from_millis(known));
     left.map(|left| Duration::from_millis(*left)).or((!unknown.is_zero()).then_some(unknown))
 }
@@ -196,9 +201,8 @@ mod tests {
             known_ms,
             present: left.map(|left| ("a".to_owned(), left)).into_iter().collect(),
         };
-        let left = |testimonies: &[PresenceReport]| {
-            time_left(testimonies, "a", Duration::from_secs(15)).map(|left| left.as_millis())
-        };
+        let left =
+            |reports: &[PresenceReport]| time_left(reports, "a", Duration::from_secs(15)).map(|left| left.as_millis());
         assert_eq!(left(&[says(60_000, None), says(60_000, Some(4_000))]), Some(4_000), "one member has heard of it");
         assert_eq!(left(&[says(60_000, None), says(60_000, None)]), None);
         assert_eq!(left(&[says(60_000, None), says(0, None)]), Some(15_000), "a member has just died or started");

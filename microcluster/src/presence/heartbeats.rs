@@ -1,19 +1,22 @@
 //! The in-memory record of the heartbeats that this member has received.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::NAMES_MAX;
+use crate::db::{Database, NodeId};
 
 /// The last beats on this member, by group and name.
 #[derive(Debug)]
 pub(crate) struct Memory {
     groups: BTreeMap<String, Mutex<HashMap<String, Beat>>>,
     /// Earlier beats are not known.
-    since: Instant,
+    since: Mutex<Instant>,
+    members: Mutex<Vec<NodeId>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +25,7 @@ struct Beat {
     period: Duration,
 }
 
-/// The question whether some names of a group are there.
+/// The query whether some names of a group are there.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PresenceQuery {
     pub group: String,
@@ -42,7 +45,33 @@ impl Memory {
     /// An empty memory for these groups.
     pub fn new(groups: impl IntoIterator<Item = String>) -> Memory {
         let groups = groups.into_iter().map(|group| (group, Mutex::default())).collect();
-        Memory { groups, since: Instant::now() }
+        Memory { groups, since: Mutex::new(Instant::now()), members: Mutex::default() }
+    }
+
+    /// Calls [`Memory::note_members`] after each change of the membership. Runs on every member, because any of them
+    /// can become the job runner.
+    pub async fn track_membership(self: Arc<Self>, db: Database) {
+        let mut status = db.status_watch();
+        loop {
+            self.note_members(&db);
+            if status.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// A member that leaves takes its heartbeats with it, so every name gets one more period from then on.
+    pub fn note_members(&self, db: &Database) {
+        let (mut members, status) = (self.members.lock(), db.status());
+        if members.iter().any(|id| !status.nodes.contains_key(id)) {
+            *self.since.lock() = Instant::now();
+        }
+        members.clear();
+        members.extend(status.nodes.keys());
+    }
+
+    pub fn has_groups(&self) -> bool {
+        !self.groups.is_empty()
     }
 
     /// Whether the application has declared the group.
@@ -61,8 +90,8 @@ impl Memory {
     }
 
     /// What this member knows of some names.
-    pub fn testify(&self, PresenceQuery { group, names }: &PresenceQuery, now: Instant) -> PresenceReport {
-        let known_ms = millis(now.saturating_duration_since(self.since));
+    pub fn report(&self, PresenceQuery { group, names }: &PresenceQuery, now: Instant) -> PresenceReport {
+        let known_ms = millis(now.saturating_duration_since(*self.since.lock()));
         let Some(beats) = self.beats(group) else { return PresenceReport { known_ms, ..PresenceReport::default() } };
         let left = |name: &String| beats.get(name).and_then(|beat| beat.left(now));
         let present = names.iter().filter_map(|name| Some((name.clone(), millis(left(name)?)))).collect();
@@ -93,17 +122,17 @@ mod tests {
     fn a_name_is_present_for_one_period_after_its_last_beat() {
         let (memory, start) = (Memory::new(["agents".to_owned()]), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
-        let question = PresenceQuery { group: "agents".into(), names: vec!["a".into(), "b".into()] };
+        let query = PresenceQuery { group: "agents".into(), names: vec!["a".into(), "b".into()] };
         memory.note("agents", "a", Duration::from_secs(15), at(0));
         memory.note("agents", "b", Duration::from_secs(5), at(0));
         memory.note("agents", "c", Duration::from_secs(60), at(0));
-        let present = |seconds| memory.testify(&question, at(seconds)).present;
+        let present = |seconds| memory.report(&query, at(seconds)).present;
         assert_eq!(present(4), [("a".into(), 11_000), ("b".into(), 1_000)].into());
         assert_eq!(present(5), [("a".into(), 10_000)].into());
         memory.note("agents", "b", Duration::from_secs(5), at(14));
         assert_eq!(present(15), [("b".into(), 4_000)].into());
         let other = PresenceQuery { group: "others".into(), names: vec!["a".into()] };
-        assert_eq!(memory.testify(&other, at(1)).present, [].into());
-        assert!(memory.testify(&question, at(20)).known_ms >= 19_000);
+        assert_eq!(memory.report(&other, at(1)).present, [].into());
+        assert!(memory.report(&query, at(20)).known_ms >= 19_000);
     }
 }

@@ -84,7 +84,7 @@ pub async fn backup_phase_show(state: State) -> ApiResponse<BackupPhase> {
 /// POST `/core/internal/presence`: which of some names this member has heard of lately.
 pub async fn presence_show(state: State, Body(question): Body<PresenceQuery>) -> ApiResponse<PresenceReport> {
     let memory = state.shared::<Memory>();
-    ApiResponse(memory.map(|memory| memory.testify(&question, Instant::now())).unwrap_or_default())
+    ApiResponse(memory.map(|memory| memory.report(&question, Instant::now())).unwrap_or_default())
 }
 
 /// POST `/core/internal/truststore`: a hint that there is a new member. The member table decides.
