@@ -108,6 +108,13 @@ impl MemoryBudget {
         Charge { budget: self.clone(), client, bytes: 0, is_request: false }
     }
 
+    /// Whether `client` could hold another `bytes`. Unlike a charge that fails, this counts no rejection.
+    pub(crate) fn fits(&self, client: Option<ClientKey>, bytes: usize) -> bool {
+        let usage = self.0.usage.lock();
+        let held = usage.by_client.get(&client).map_or(0, |holding| holding.bytes);
+        held.saturating_add(bytes) <= self.share(client, usage.total - held)
+    }
+
     /// The most that `client` may hold while the other clients hold `others`: half of what they leave.
     fn share(&self, client: Option<ClientKey>, others: usize) -> usize {
         let limit = self.0.limit;

@@ -106,7 +106,7 @@ impl Operation {
 
     /// Whether the operation could use another `bytes` at the moment.
     pub fn has_memory_for(&self, bytes: usize) -> bool {
-        self.account.is_none() || self.charge(bytes).is_some()
+        self.account.as_ref().is_none_or(|account| account.quotas.memory.fits(account.client, bytes))
     }
 
     /// See [`has_spilled`].
