@@ -37,6 +37,7 @@ mod shortage;
 mod simulator;
 mod slow_members;
 mod sqlite_compatibility;
+mod stale_members;
 mod statistics;
 mod storage_faults;
 mod transaction_api;

@@ -13,6 +13,7 @@ mod http;
 mod idempotency;
 mod kubernetes;
 mod languages;
+mod limit_flags;
 mod log;
 mod openapi;
 mod query;

@@ -1,5 +1,7 @@
 //! The write lock: transactions wait for each other, commit in groups, and survive the loss of the lock.
 
+mod expired_lease;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

@@ -3,6 +3,9 @@
 //! Nothing is kept in memory. A write costs one lookup and one insert, and removes up to two expired rows, so the
 //! table shrinks back after a burst.
 
+#[cfg(test)]
+mod documented_limits;
+
 use rusqlite::OptionalExtension;
 
 use super::deduplication::{NUMBER_USED, SESSION_MS_MAX, kept};

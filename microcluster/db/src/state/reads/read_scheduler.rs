@@ -3,6 +3,9 @@
 //! A point read takes less time than a switch to another thread, so it runs on the calling thread. A longer read starts
 //! again on a blocking thread. Each client has its own queue for those, so a burst delays only the client that sent it.
 
+#[cfg(test)]
+mod documented_limits;
+
 use std::collections::HashMap;
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicU64, Ordering};
