@@ -20,7 +20,7 @@ async fn the_smallest_budgets_are_enforced_and_reported() {
     let cluster = start(&["--memory-budget", "32MiB", "--temp-file-limit", "1MiB", "--wal-limit", "8MiB"]).await;
     let daemon = cluster.any();
     assert_eq!(budget_metric(daemon, "bytes").await, 32 << 20);
-    let rejections = budget_metric(daemon, "rejections_total").await;
+    assert_eq!(budget_metric(daemon, "rejections_total").await, 0);
     let rows = format!("{NUMBERS} SELECT zeroblob(1e6) || i FROM n LIMIT 20");
     let distinct = format!("SELECT count(*) FROM (SELECT DISTINCT * FROM ({rows}))");
     for (query, flag, limit) in [(distinct, "--temp-file-limit", " 1 MiB"), (rows, "--memory-budget", " 32 MiB")] {
@@ -28,7 +28,7 @@ async fn the_smallest_budgets_are_enforced_and_reported() {
         let message = error.to_string();
         assert!(error.code() == Some(507) && message.contains(flag) && message.contains(limit), "{error:?}");
     }
-    assert!(budget_metric(daemon, "rejections_total").await > rejections);
+    assert_ne!(budget_metric(daemon, "rejections_total").await, 0);
 }
 
 #[tokio::test]
