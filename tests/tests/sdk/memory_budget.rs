@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_tests::{Answer, Payload, Target};
+use cluster_tests::{Answer, DEADLINE, Payload, Target};
 use futures_util::{StreamExt, stream};
 use microcluster::axum::body::Body;
 use microcluster::axum::extract::ws;
@@ -144,7 +144,7 @@ async fn unread_responses_exhaust_only_the_share_of_their_client() {
     let mut aborted = Vec::new();
     let mut stream = UnixStream::connect(fixture.cluster.member(0).dir().join("control.socket")).await.unwrap();
     stream.write_all(b"GET /1.0/chunk/15 HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
-    stream.read_to_end(&mut aborted).await.unwrap();
+    tokio::time::timeout(DEADLINE, stream.read_to_end(&mut aborted)).await.expect("the stream is aborted").unwrap();
     assert!(aborted.starts_with(b"HTTP/1.1 200"), "the client gets the head");
     assert!(aborted.len() < MIB && !aborted.ends_with(b"0\r\n\r\n"), "the stream must not look complete");
 }

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, RwLock};
 
+use cluster_tests::DEADLINE;
 use http::Method;
 use microcluster::db::Consistency;
 use microcluster::testing::{Cluster, Member, eventually};
@@ -9,6 +10,7 @@ use microcluster::{Access, Endpoint, Resources, Response, Result, Server, State,
 use microcluster_client::{Client, Empty, Error, Name, ServerTrust, UserRequest};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 /// Blocks threads while it is locked for writing, and reports each thread that arrives.
 #[derive(Clone)]
@@ -36,7 +38,7 @@ async fn start(size: usize) -> (Cluster, Closed, mpsc::UnboundedReceiver<()>) {
         keeper.arrived.send(()).ok();
         opened.recv().ok();
     });
-    arrivals.recv().await;
+    timeout(DEADLINE, arrivals.recv()).await.expect("the request starts");
     let cluster = Cluster::start(size, move |builder| {
         let (blocking, reading) = (gate.clone(), gate.clone());
         let block = async move || {
@@ -75,7 +77,7 @@ async fn a_handler_that_blocks_the_runtime_stops_neither_raft_nor_status() {
     let (mut cluster, closed, mut arrivals) = start(3).await;
     let leader = cluster.leader().await;
     let blocked = tokio::spawn(get(cluster.member(leader).client(), "/1.0/block"));
-    arrivals.recv().await;
+    timeout(DEADLINE, arrivals.recv()).await.expect("the request starts");
 
     // With one follower stopped, a write needs the blocked member. The other one has to reconnect to it.
     let (stopped, restarted) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -103,15 +105,15 @@ async fn a_busy_user_waits_or_gets_429_while_a_quiet_one_is_served() {
     busy.who_am_i().await.unwrap();
     // A user gets 16 of the 18 request slots. More than 8 requests also show that the connection counts as a user's.
     let mut reads: JoinSet<_> = (0..17).map(|_| get(busy.clone(), "/1.0/read")).collect();
-    let rejected = reads.join_next().await.unwrap().unwrap().unwrap_err();
+    let rejected = timeout(DEADLINE, reads.join_next()).await.unwrap().unwrap().unwrap().unwrap_err();
     assert!(rejected.to_string().contains("too many concurrent requests"), "{rejected}");
     let threads = std::thread::available_parallelism().unwrap().get().clamp(4, 16);
     for _ in 0..threads {
-        arrivals.recv().await;
+        timeout(DEADLINE, arrivals.recv()).await.expect("the request starts");
     }
 
     reads.spawn(get(quiet, "/1.0/read"));
-    arrivals.recv().await;
+    timeout(DEADLINE, arrivals.recv()).await.expect("the request starts");
     assert!(arrivals.is_empty(), "the other reads of the busy user are queued");
     drop(closed);
     assert!(reads.join_all().await.iter().all(Result::is_ok));

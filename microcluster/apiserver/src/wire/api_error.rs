@@ -343,4 +343,10 @@ mod tests {
         let status = ApiError::from(error).to_status();
         assert_eq!((&status["code"], &status["reason"]), (&json!(504), &json!("Timeout")));
     }
+
+    #[test]
+    fn an_unknown_outcome_has_a_status_that_clients_do_not_retry() {
+        let error = ApiError::from(microcluster::db::Error::OutcomeUnknown { waited: Duration::from_secs(10) });
+        assert_eq!((error.code, error.retry_after), (StatusCode::INTERNAL_SERVER_ERROR, None));
+    }
 }
