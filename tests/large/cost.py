@@ -61,7 +61,8 @@ WORKLOADS = {
     "insert-64": Workload(INSERT, 8, clients=64),
     "literal-64": Workload({"query": f"INSERT INTO t(n, text) VALUES (7, '{TEXT}')"}, 8, clients=64),
     "forwarded-64": Workload(INSERT, 8, clients=64, on_leader=False, noise=3),
-    "transaction": Workload(None, 50, path="/core/control/bench?row=1"),
+    # Each new thread of the blocking pool opens a connection once. Many rounds keep that out of the averages.
+    "transaction": Workload(None, 200, path="/core/control/bench?row=1"),
     "token-insert": Workload(INSERT, 100, with_token=True),
     "read-local": Workload({**READ, "consistency": "local"}, 100, interval_us=0, writes=False),
     "read-linearizable": Workload(READ, 50, interval_us=0, writes=False, noise=3),
