@@ -60,10 +60,11 @@ pub enum EventKind {
     /// copy. Acknowledged writes may be lost.
     MemberDiverged,
     /// The rebuild of a member has started. The detail is the reason.
-    MemberRebuilding,
+    MemberRebuilding = 14,
     /// A kind that was added in a later version.
+    // Serde needs it last, and applications can see its released discriminant through a cast.
     #[serde(other)]
-    Other,
+    Other = 13,
 }
 
 impl ClusterEvent {
