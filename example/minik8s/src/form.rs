@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::kinds::{Kind, Metadata, schema};
 use crate::response::{Failure, Result};
 
-/// What an object has in addition to the fields of its kind.
+/// The fields that all kinds have in common.
 static HEAD: LazyLock<Value> = LazyLock::new(|| json!({"properties": {"kind": {}, "metadata": schema_for!(Metadata)}}));
 
 /// The body of a request about an object.

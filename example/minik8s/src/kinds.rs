@@ -38,7 +38,7 @@ type Column = (&'static str, &'static str, &'static str);
 pub(crate) trait Kind: Resource<DynamicType = ()> + CustomResourceExt + Serialize + DeserializeOwned {
     /// The status; `()` for kinds without one.
     type Status: Default + Serialize;
-    /// What kubectl shows in a list, in addition to the name and the age.
+    /// The columns that kubectl lists, in addition to the name and the age.
     const COLUMNS: &[Column] = &[];
     /// The field of the status with the time of its last write.
     const TIME: Option<&str> = None;

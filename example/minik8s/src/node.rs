@@ -67,7 +67,7 @@ pub async fn run(settings: Settings) -> io::Result<()> {
     Ok(())
 }
 
-/// Reports and follows the API server for ever. Pods continue while no member responds.
+/// Reports to the API server and watches it indefinitely. Pods continue while no member responds.
 async fn follow(settings: &Settings, pods: &mut Pods) {
     let api = Arc::new(Api::new(settings.servers.clone()));
     let (mut jobs, mut load) = (Jobs::new(settings, api.clone()), Load::default());

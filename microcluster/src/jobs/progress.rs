@@ -16,7 +16,7 @@ use crate::db::{AsInternal, Consistency, Database, Error, NodeId, ResponseTimeou
 const ROUTE: &str = "/core/internal/jobs";
 /// How long a member may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a member that does not respond to Raft either is waited for.
+/// The timeout for a member that does not respond to Raft either.
 const UNRESPONSIVE_TIMEOUT: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_millis(250), least: Duration::from_millis(100) };
 

@@ -53,7 +53,7 @@ pub(super) struct IssuerSettings {
     /// Claims that a token must have, with their values.
     #[serde(default, deserialize_with = "yaml::or_empty")]
     pub require: BTreeMap<String, Value>,
-    /// What clients ask for in addition to `openid`.
+    /// The scopes that clients request in addition to `openid`.
     #[serde(default = "scopes")]
     pub scopes: Several<String>,
     pub ca_file: Option<PathBuf>,

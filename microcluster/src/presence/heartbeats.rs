@@ -25,7 +25,7 @@ struct Beat {
     period: Duration,
 }
 
-/// The query whether some names of a group are there.
+/// Asks which of these names are present in a group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct PresenceQuery {
     pub group: String,

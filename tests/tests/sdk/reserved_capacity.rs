@@ -1,4 +1,4 @@
-//! What a busy client leaves to clients at other addresses, and a busy member to health checks and `status`.
+//! The capacity that a busy member reserves for other clients, health checks and `status`.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};

@@ -165,8 +165,8 @@ pub(crate) enum Body {
     Script(String),
     /// No SQL. Every member pins its state here and computes a digest of it. The only request of its entry.
     Mark,
-    /// The writes of a closure that uses `last_insert_rowid()` or `changes()`. These functions return to each
-    /// statement as they did in the closure.
+    /// The writes of a closure that uses `last_insert_rowid()` or `changes()`. These functions return the same
+    /// values as they did in the closure.
     Settled(Vec<Statement>),
     /// Statements with parameters, and texts of several statements without parameters.
     Parts {

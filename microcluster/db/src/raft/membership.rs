@@ -99,7 +99,7 @@ impl Consensus {
     }
 
     /// Waits until a node has the log up to an entry. openraft's own wait ends as soon as the node is at most some
-    /// thousands of entries behind. In a young cluster that is immediately, even if the node was never reached, and as
+    /// thousands of entries behind. In a young cluster that is immediate, even if the node was never reached, and as
     /// a voter such a node can cost the quorum.
     ///
     /// A second round waits for the entries that were written meanwhile, which are many after a large snapshot.

@@ -25,7 +25,7 @@ async fn run(db: &Database, sql: &str) -> Result<Vec<QueryResult>, Error> {
     db.sql(sql, vec![], Consistency::Linearizable).await
 }
 
-/// Each text once ended all members permanently: by an error at COMMIT, as a corrupt schema, or by a panic.
+/// These scripts could crash all members through an error at COMMIT, a corrupt schema or a panic.
 #[test]
 fn a_request_that_fails_on_every_member_changes_nothing() {
     virtual_time::run(async || {

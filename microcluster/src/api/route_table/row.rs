@@ -156,7 +156,7 @@ impl Route {
     }
 }
 
-/// What the description says in addition to the types of the handler.
+/// The parts of the description that do not come from the handler's types.
 impl Route {
     pub(super) fn details(self, details: &'static str) -> Route {
         self.describe(|operation| operation.details = details)

@@ -11,7 +11,7 @@ use crate::wire::field_path::Path;
 use crate::wire::name_syntax::supported_values;
 use crate::{Cause, FieldError};
 
-/// What a value takes in addition to its text.
+/// The overhead of a value, in addition to its text.
 const NODE_BYTES: usize = 32;
 
 /// The root, and what is wrong with the schema.

@@ -81,7 +81,7 @@ impl TrustRefresher {
         self.local.notify_others("the certificate of a member", timeout, tell).await;
     }
 
-    /// Reads the member table again, because a member has announced a joiner, or of its own new certificate.
+    /// Reads the member table again, because a member has announced a joiner or its own new certificate.
     pub async fn accept_introduction(&self, member: MemberLocal) -> Result<(), db::Error> {
         let trusted_as = || self.local.trust.trusted_as(&Fingerprint::of_pem(&member.certificate).ok()?);
         if trusted_as().is_none() {
