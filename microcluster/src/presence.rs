@@ -1,6 +1,6 @@
 //! Presence: heartbeat-based liveness tracking for an application's machines, agents or sessions.
 //!
-//! A heartbeat is kept in memory on the member that receives it. Only a name's arrival and departure are written to the
+//! A heartbeat is kept in memory on the member that receives it. A name's arrival and departure are written to the
 //! log, so every member knows the present names, even after a leader change. The job runner queries all members for
 //! recent heartbeats before it declares a name absent (`absence_detection`).
 
@@ -76,7 +76,8 @@ impl State {
 
 impl Presence {
     /// Records a heartbeat for `name`, whose next heartbeat is due within `period`. Any member accepts any heartbeat. A
-    /// heartbeat is written to the log only if it is the name's first or has a longer period than before.
+    /// heartbeat is written to the log only if it is the name's first or has a longer period than before, or if the
+    /// previous heartbeat may have gone to a member that cannot report it.
     ///
     /// # Errors
     /// 400 if the name is empty or longer than 255 bytes, or the period is under 1 s or over a day. 409 if 10,000 names
@@ -102,6 +103,7 @@ impl Presence {
             return Err(Error::unavailable(message).retry_after(1));
         }
         let period_ms = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
+        // The recorded period of a suspect is negative, so its heartbeat is logged.
         if self.recorded_period(&db, name).await?.is_none_or(|recorded| recorded < period_ms) {
             self.record(&db, name, period_ms).await?;
         }

@@ -1,8 +1,11 @@
 //! Detects a group's absent names. Runs on the job runner.
 //!
 //! A name is absent when no member has received its heartbeat for a whole period. A member that is unresponsive, has
-//! restarted or has left may have received a heartbeat and lost it. The name therefore gets one more period, counted
-//! from when such a member was first noticed or, after a leader change, from the start of this task.
+//! restarted or has left may have received a heartbeat that it cannot report. The runner then marks the name as
+//! *suspect*, by negating its period in the table. Any heartbeat now has a longer period than the table, so its member
+//! writes it to the log, which clears the mark. A name that stays suspect for a whole period is absent.
+//!
+//! The mark needs no cluster level: 0.1.13 also reads the absolute value, and logs a heartbeat with a longer period.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -13,7 +16,7 @@ use http::Method;
 
 use super::heartbeats::{Memory, PresenceQuery, PresenceReport};
 use crate::aligned_timers::due;
-use crate::db::{AsInternal, Consistency, Database, NodeId, Statement};
+use crate::db::{AsInternal, Consistency, Database, Statement};
 use crate::error::{Error, Result};
 use crate::state::State;
 use crate::tasks::join_all;
@@ -38,14 +41,13 @@ struct Watcher<'a> {
     group: &'a str,
     /// When to ask for each name.
     deadlines: HashMap<String, Deadline>,
-    /// Members that do not respond, since when.
-    unresponsive: HashMap<NodeId, Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Deadline {
     at: Instant,
     period: Duration,
+    suspect_since: Option<Instant>,
 }
 
 /// Calls the handler for each name that is absent, until this member has to end its jobs. Returns the first error of
@@ -54,13 +56,14 @@ pub(crate) async fn watch(state: State, group: &str, handler: &Handler) -> Resul
     let db = state.database()?.internal().core();
     let mut changes = db.watch(["core_cluster_presence"]);
     let cancellation = state.cancellation();
-    let mut watcher = Watcher { state: &state, db, group, deadlines: HashMap::new(), unresponsive: HashMap::new() };
+    let mut watcher = Watcher { state: &state, db, group, deadlines: HashMap::new() };
     // At first ask for all names, to learn from the members which are there.
     let mut is_first = true;
     loop {
+        let read_at = Instant::now();
         watcher.read_names(is_first).await?;
         is_first = false;
-        let absent = watcher.absent().await;
+        let absent = watcher.absent(read_at).await?;
         watcher.handle(absent, handler).await?;
         let next = watcher.deadlines.values().map(|deadline| deadline.at).min();
         let next = async {
@@ -86,20 +89,24 @@ impl Watcher<'_> {
     /// Follows the table: a name that has come has its first period.
     async fn read_names(&mut self, is_due: bool) -> Result<()> {
         let sql = "SELECT name, period_ms FROM core_cluster_presence WHERE group_name = ?1";
-        let rows = self.db.query(Consistency::Local, sql, (self.group,), |row| {
-            Ok((row.get::<_, String>(0)?, Duration::from_millis(row.get::<_, i64>(1)?.unsigned_abs())))
-        });
+        // A stale replica could still have a mark that a heartbeat has cleared.
+        let has_suspects = self.deadlines.values().any(|deadline| deadline.suspect_since.is_some());
+        let consistency = if has_suspects { Consistency::Linearizable } else { Consistency::Local };
+        let rows: Vec<(String, i64)> =
+            self.db.query(consistency, sql, (self.group,), |row| Ok((row.get(0)?, row.get(1)?))).await?;
         let (mut before, now) = (std::mem::take(&mut self.deadlines), Instant::now());
-        for (name, period) in rows.await? {
-            let new = Deadline { at: if is_due { now } else { now + period }, period };
-            let deadline = before.remove(&name).map_or(new, |known| Deadline { period, ..known });
-            self.deadlines.insert(name, deadline);
+        for (name, period_ms) in rows {
+            let (known, period) = (before.remove(&name), Duration::from_millis(period_ms.unsigned_abs()));
+            let at = known.map_or(if is_due { now } else { now + period }, |known| known.at);
+            let suspect_since = (period_ms < 0).then(|| known.and_then(|known| known.suspect_since).unwrap_or(now));
+            self.deadlines.insert(name, Deadline { at, period, suspect_since });
         }
         Ok(())
     }
 
-    /// Asks all members for the names that are due, and returns those that are absent.
-    async fn absent(&mut self) -> Vec<String> {
+    /// Asks all members for the names that are due, and returns those that are absent. The marks of suspects are known
+    /// to have lasted until `read_at`.
+    async fn absent(&mut self, read_at: Instant) -> Result<Vec<String>> {
         let now = Instant::now();
         let is_due = |(_, deadline): &(&String, &Deadline)| deadline.at <= now;
         let names: Vec<String> = self.deadlines.iter().filter(is_due).map(|(name, _)| name.clone()).collect();
@@ -107,20 +114,40 @@ impl Watcher<'_> {
         for names in names.chunks(QUERY_NAMES_MAX) {
             let query = PresenceQuery { group: self.group.to_owned(), names: names.to_vec() };
             let reports = self.ask(&query).await;
-            let now = Instant::now();
+            let (now, mut suspects) = (Instant::now(), Vec::new());
             for name in names {
                 let Some(deadline) = self.deadlines.get_mut(name) else { continue };
-                match time_left(&reports, name, deadline.period) {
-                    Some(left) => deadline.at = now + left,
-                    None => absent.push(name.clone()),
+                let suspect_for = deadline.suspect_since.map(|since| read_at.saturating_duration_since(since));
+                match verdict(&reports, name, deadline.period, suspect_for.unwrap_or_default()) {
+                    Verdict::Unknown(left) if suspect_for.is_none() => suspects.push((name.as_str(), left)),
+                    Verdict::Present(left) | Verdict::Unknown(left) => deadline.at = now + left,
+                    Verdict::Absent => absent.push(name.clone()),
                 }
             }
+            self.mark_as_suspect(&suspects).await?;
         }
-        absent
+        Ok(absent)
     }
 
-    /// Asks this member and all others.
-    async fn ask(&mut self, query: &PresenceQuery) -> Vec<PresenceReport> {
+    /// Marks each name, and schedules its next check after the given time.
+    async fn mark_as_suspect(&mut self, suspects: &[(&str, Duration)]) -> Result<()> {
+        if suspects.is_empty() {
+            return Ok(());
+        }
+        let sql = "UPDATE core_cluster_presence SET period_ms = -abs(period_ms) WHERE group_name = ?1 AND name = ?2";
+        let marks: Vec<_> = suspects.iter().map(|(name, _)| Statement::new(sql).bind(self.group).bind(*name)).collect();
+        self.db.batch(marks).await?;
+        let now = Instant::now();
+        for (name, left) in suspects {
+            if let Some(deadline) = self.deadlines.get_mut(*name) {
+                *deadline = Deadline { at: now + *left, suspect_since: Some(now), ..*deadline };
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks this member and all others. A member that does not respond counts as one that remembers nothing.
+    async fn ask(&self, query: &PresenceQuery) -> Vec<PresenceReport> {
         let status = self.db.status();
         let connect = self.state.connect().ok();
         let others = status.nodes.iter().filter(|(id, _)| **id != status.node_id);
@@ -141,20 +168,11 @@ impl Watcher<'_> {
             reports.push(memory.report(query, now));
         }
         for (id, response) in responses {
-            match response {
-                Ok(report) => {
-                    self.unresponsive.remove(&id);
-                    reports.push(report);
-                }
-                Err(error) => {
-                    tracing::debug!(member = id, %error, "cannot query a member for present names");
-                    let since = *self.unresponsive.entry(id).or_insert(now);
-                    let known_ms = u64::try_from(now.duration_since(since).as_millis()).unwrap_or(u64::MAX);
-                    reports.push(PresenceReport { known_ms, ..PresenceReport::default() });
-                }
-            }
+            reports.push(response.unwrap_or_else(|error| {
+                tracing::debug!(member = id, %error, "cannot query a member for present names");
+                PresenceReport::default()
+            }));
         }
-        self.unresponsive.retain(|id, _| status.nodes.contains_key(id));
         reports
     }
 
@@ -183,31 +201,47 @@ impl Watcher<'_> {
     }
 }
 
-/// For how long a name still counts as present. `None` if it is absent.
-fn time_left(reports: &[PresenceReport], name: &str, period: Duration) -> Option<Duration> {
-    let left = reports.iter().filter_map(|report| report.present.get(name)).max();
-    let known = reports.iter().map(|report| report.known_ms).min().unwrap_or_default();
-    let unknown = period.saturating_sub(Duration::from_millis(known));
-    left.map(|left| Duration::from_millis(*left)).or((!unknown.is_zero()).then_some(unknown))
+/// The result of a check, with the time until the name can be absent.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Present(Duration),
+    /// No member has reported a heartbeat, but the evidence covers less than a period.
+    Unknown(Duration),
+    Absent,
+}
+
+fn verdict(reports: &[PresenceReport], name: &str, period: Duration, suspect_for: Duration) -> Verdict {
+    if let Some(left_ms) = reports.iter().filter_map(|report| report.present.get(name)).max() {
+        return Verdict::Present(Duration::from_millis(*left_ms));
+    }
+    let known = Duration::from_millis(reports.iter().map(|report| report.known_ms).min().unwrap_or_default());
+    let left = period.saturating_sub(known.max(suspect_for));
+    if left.is_zero() { Verdict::Absent } else { Verdict::Unknown(left) }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Verdict::{Absent, Present, Unknown};
     use super::*;
 
     #[test]
-    fn a_name_is_absent_only_if_all_members_know_a_whole_period() {
+    fn a_name_is_absent_only_if_all_reports_or_its_mark_cover_a_whole_period() {
         let says = |known_ms, left: Option<u64>| PresenceReport {
             known_ms,
             present: left.map(|left| ("a".to_owned(), left)).into_iter().collect(),
         };
-        let left =
-            |reports: &[PresenceReport]| time_left(reports, "a", Duration::from_secs(15)).map(|left| left.as_millis());
-        assert_eq!(left(&[says(60_000, None), says(60_000, Some(4_000))]), Some(4_000), "one member has heard of it");
-        assert_eq!(left(&[says(60_000, None), says(60_000, None)]), None);
-        assert_eq!(left(&[says(60_000, None), says(0, None)]), Some(15_000), "a member has just died or started");
-        assert_eq!(left(&[says(60_000, None), says(14_000, None)]), Some(1_000));
-        assert_eq!(left(&[says(60_000, None), says(15_000, None)]), None);
-        assert_eq!(left(&[says(60_000, Some(2_000)), says(0, None)]), Some(2_000));
+        let seconds = Duration::from_secs;
+        for (reports, suspect_for, expected) in [
+            ([says(60_000, None), says(60_000, Some(4_000))], 0, Present(seconds(4))),
+            ([says(60_000, None), says(60_000, None)], 0, Absent),
+            ([says(60_000, None), says(0, None)], 0, Unknown(seconds(15))),
+            ([says(60_000, None), says(14_000, None)], 0, Unknown(seconds(1))),
+            ([says(60_000, None), says(15_000, None)], 0, Absent),
+            ([says(60_000, None), says(0, None)], 14, Unknown(seconds(1))),
+            ([says(60_000, None), says(0, None)], 15, Absent),
+            ([says(60_000, Some(2_000)), says(0, None)], 15, Present(seconds(2))),
+        ] {
+            assert_eq!(verdict(&reports, "a", seconds(15), seconds(suspect_for)), expected, "{reports:?}");
+        }
     }
 }

@@ -95,7 +95,8 @@ ALTER TABLE core_cluster_members ADD COLUMN sqlite_since INTEGER NOT NULL DEFAUL
 /// `core_cluster_jobs` has the jobs that have failed at least once. `cut_off` counts the runs that were dropped before
 /// their end. `error` is NULL while the job works.
 ///
-/// `core_cluster_presence` has the names that are present, with the time in which the next beat must come.
+/// `core_cluster_presence` has the names that are present, with the time in which the next beat must come. That
+/// time is negative while the name is suspected to be absent.
 const JOBS: &str = "
 CREATE TABLE core_cluster_runner (
     id INTEGER PRIMARY KEY CHECK (id = 1),
