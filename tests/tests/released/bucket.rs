@@ -52,6 +52,11 @@ async fn bucket_of_0_1_13_restores_to_each_point_in_time() {
     restore_each_point_in_time("f2af619").await;
 }
 
+#[tokio::test]
+async fn bucket_of_0_1_14_restores_to_each_point_in_time() {
+    restore_each_point_in_time("aa50baa").await;
+}
+
 async fn restore_each_point_in_time(commit: &str) {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(commit);
     let read = |file: &str| fs::read(released.join(file)).unwrap();

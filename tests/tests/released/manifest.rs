@@ -137,6 +137,14 @@ async fn state_of_0_1_13_opens_completely() {
     }
 }
 
+/// This state has the cluster level 20, and page checksums.
+#[tokio::test]
+async fn state_of_0_1_14_opens_completely() {
+    if !ran_in_own_network("manifest::state_of_0_1_14_opens_completely") {
+        open_state("aa50baa").await;
+    }
+}
+
 /// The state has three members, and may have one member of each of the examples `kv`, `inventory`, `minik8s` and
 /// `hypercloud`. All were killed with SIGKILL.
 async fn open_state(commit: &str) {

@@ -4,8 +4,8 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Version 0.1.13.
-pub const PREVIOUS_RELEASE: &str = "f2af619";
+/// Version 0.1.14.
+pub const PREVIOUS_RELEASE: &str = "aa50baa";
 /// The last version below the version floor.
 pub const VERSION_0_1_12: &str = "735678b";
 

@@ -259,7 +259,7 @@ async fn open(dir: &std::path::Path, raft: &tokio::runtime::Handle) -> Database 
         node_id: 1,
         is_member: false,
         connector: Arc::new(Nobody),
-        internal_schema: vec![""; crate::Level::ACCESS_CHECKS as usize],
+        internal_schema: vec![""; crate::Level::VOTE_PLACEMENT as usize],
         timings: crate::Timings::default(),
         budgets: crate::Budgets::default(),
         runtime: raft.clone(),

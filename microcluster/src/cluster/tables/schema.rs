@@ -27,6 +27,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     USER_IDS,
     JOIN_IDS,
     ACCESS_CHECKS,
+    VOTE_PLACEMENT,
 ];
 
 /// `id` is the Raft node id. AUTOINCREMENT gives no id twice, because a member that lost its log must not vote again
@@ -362,6 +363,12 @@ CREATE TABLE core_cluster_abandoned_joins (
 );
 ";
 
+/// [`Level::VOTE_PLACEMENT`](crate::db::Level::VOTE_PLACEMENT). It must change the schema, like [`SAVEPOINTS`].
+const VOTE_PLACEMENT: &str = "
+CREATE TABLE core_cluster_vote_placement (unused);
+DROP TABLE core_cluster_vote_placement;
+";
+
 /// Why a call needs an upgrade first.
 pub(crate) const UPGRADING: &str =
     "this is available once all members have this version; `microctl cluster list` shows those that need the upgrade";
@@ -409,6 +416,7 @@ mod tests {
             (USER_IDS, Level::USER_IDS),
             (JOIN_IDS, Level::JOIN_IDS),
             (ACCESS_CHECKS, Level::ACCESS_CHECKS),
+            (VOTE_PLACEMENT, Level::VOTE_PLACEMENT),
         ] {
             assert_eq!(version_of(update), level, "{update}");
         }

@@ -73,6 +73,9 @@ impl Level {
     pub const SKIPPED_HOOK_REPORTS: u64 = 20;
     /// Members report the certificates of their additional servers, and such a certificate can be removed.
     pub const SERVER_CERTIFICATES: u64 = 20;
+
+    /// One rule places the votes, also for a member that stops.
+    pub const VOTE_PLACEMENT: u64 = 21;
 }
 
 #[allow(missing_docs)]
