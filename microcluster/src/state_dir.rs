@@ -5,6 +5,7 @@ mod exclusive_lock;
 mod files;
 mod reset;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -17,11 +18,11 @@ use crate::config::MemberConfig;
 use crate::error::Chain;
 
 pub(crate) use exclusive_lock::{GO_ADVICE, OpenError, reject_go_directory};
-use files::stems;
 pub(crate) use files::{
-    FileError, MODE_PUBLIC, MODE_SECRET, failed, ignore_missing, read_file, remove_directory, remove_file,
-    sync_directory, sync_name, write_file,
+    FileError, Links, MODE_PUBLIC, MODE_SECRET, StagedFile, failed, ignore_missing, read_file, remove_directory,
+    remove_file, sync_directory, sync_name, write_file,
 };
+use files::{check_replaceable, stems};
 pub(crate) use reset::kept_database;
 
 /// Extension of the file that holds a new key pair until it is in its own files.
@@ -61,13 +62,28 @@ pub(crate) struct KeyPairPaths {
     pub pending: PathBuf,
     /// Marks a pair of the cluster: a reset removes it.
     pub shared: PathBuf,
+    /// Whether the pair is that of an additional server, whose files may be links to another program's.
+    pub is_additional: bool,
 }
 
 impl KeyPairPaths {
     /// Removes the files. The mark goes last, so that a removal that was interrupted finds the other files again.
     pub fn remove(&self) -> Result<(), FileError> {
-        let KeyPairPaths { certificate, key, authority, pending, shared } = self;
-        [pending, certificate, key, authority, shared].into_iter().try_for_each(|file| remove_file(file))
+        let removed = [&self.pending, &self.certificate, &self.key, &self.authority].map(|file| remove_file(file));
+        removed.into_iter().collect::<Result<(), _>>().and_then(|()| remove_file(&self.shared))
+    }
+
+    /// Fails if a file of an additional server can be neither replaced nor removed.
+    pub fn check_replaceable(&self) -> Result<(), FileError> {
+        let files = [&self.pending, &self.certificate, &self.key, &self.authority, &self.shared];
+        files.into_iter().filter(|_| self.is_additional).try_for_each(|file| check_replaceable(file))
+    }
+
+    /// The files of an additional server that are symbolic links, with their targets.
+    pub fn links(&self) -> BTreeMap<String, String> {
+        let files = [&self.certificate, &self.key, &self.authority].into_iter().filter(|_| self.is_additional);
+        let link = |file: &PathBuf| Some((file.display().to_string(), file.read_link().ok()?.display().to_string()));
+        files.filter_map(link).collect()
     }
 }
 
@@ -191,10 +207,8 @@ impl StateDir {
 
     /// The files of the key pair of that name: `server`, `server_next`, `cluster`, or that of an additional server.
     pub fn key_pair(&self, name: &str) -> KeyPairPaths {
-        let directory = match name {
-            "server" | "server_next" | SERVER_TRUSTED | "cluster" => self.path.to_path_buf(),
-            _ => self.certificates(),
-        };
+        let is_additional = !matches!(name, "server" | "server_next" | SERVER_TRUSTED | "cluster");
+        let directory = if is_additional { self.certificates() } else { self.path.to_path_buf() };
         let file = |extension: &str| directory.join(format!("{name}.{extension}"));
         KeyPairPaths {
             certificate: file("crt"),
@@ -202,14 +216,13 @@ impl StateDir {
             authority: file("ca"),
             pending: file(PENDING),
             shared: file(SHARED),
+            is_additional,
         }
     }
 
-    /// The names of the key pairs whose replacement a crash interrupted.
+    /// The names of the member's and the cluster's key pairs whose replacement a crash interrupted.
     pub fn pending_key_pairs(&self) -> Result<Vec<String>, FileError> {
-        let mut names = stems(&self.certificates(), PENDING)?;
-        names.extend(stems(&self.path, PENDING)?);
-        Ok(names)
+        stems(&self.path, PENDING)
     }
 
     /// Keeps other tasks from reading or replacing a key pair.

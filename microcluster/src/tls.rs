@@ -10,7 +10,9 @@ mod sni;
 
 pub(crate) use former_pairs::FormerPairs;
 pub(crate) use key_pair::{Certificate, CertificateError, DateError, Generate, KeyPair, KeyPairError, SharedPair};
-pub(crate) use key_pair_files::{LoadError, finish_installs, install, load, load_with_origin, remove};
+pub(crate) use key_pair_files::{
+    LoadError, check_changeable, finish_installs, install, load, load_with_origin, remove,
+};
 pub(crate) use key_pair_validation::{PairError, check};
 pub use server::TlsVersion;
 pub(crate) use server::{

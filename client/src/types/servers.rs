@@ -1,5 +1,7 @@
 //! The status of additional servers, and of the certificates that listeners present.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::timestamp::Timestamp;
@@ -30,6 +32,9 @@ pub struct ServerReport {
     /// Why a member's server is not listening, or why its certificate files cannot be used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The server's certificate files that are symbolic links, with their targets.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub links: BTreeMap<String, String>,
 }
 
 /// Which certificate an additional server presents.
@@ -76,6 +81,7 @@ impl ServerReport {
             names: Vec::new(),
             mismatch: None,
             error: None,
+            links: BTreeMap::new(),
         }
     }
 }

@@ -295,7 +295,7 @@ async fn replace_tables(
         })?;
     // Before the response, because the caller's next join token pins the installed certificate.
     if takeover == Takeover::Users
-        && let Err(error) = node.certificates.install_everywhere().await
+        && let Err(error) = node.certificates.install_everywhere(None).await
     {
         warnings.push(format!("{}; once that is fixed, take join tokens from `microctl tokens list`", Chain(&error)));
     }

@@ -125,7 +125,7 @@ impl CoreShared {
         let names = listener_names::of_member(request.address, request.host.as_ref());
         self.state.server_certificates().set_membership(names, None);
         // Without a member the servers reject requests. This only shows that they can be opened.
-        self.servers.open_all(&self.state.servers()).await?;
+        self.servers.open_all(&self.state.servers()).await.or_else(|closed| closed.except_certificates())?;
         ensure_server_carries(&self.state, &request.name).await
     }
 

@@ -98,6 +98,12 @@ impl NotOpened {
         format!("; to use another address, run `microctl servers set {}`", moves.join(" "))
     }
 
+    /// Ignores unusable certificate files, which keep only their own server closed.
+    pub fn except_certificates(mut self) -> Result<(), NotOpened> {
+        self.0.retain(|_, error| !matches!(error, OpenServerError::Certificate { .. }));
+        if self.0.is_empty() { Ok(()) } else { Err(self) }
+    }
+
     /// The errors as text.
     fn reasons(&self) -> BTreeMap<Name, String> {
         self.0.iter().map(|(name, e)| (name.clone(), Chain(e).to_string())).collect()

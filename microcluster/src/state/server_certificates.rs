@@ -42,6 +42,8 @@ pub(super) struct TlsServer {
     is_shared: bool,
     /// Why its files cannot be used.
     pub error: Option<String>,
+    /// Its files that are symbolic links, with their targets.
+    pub links: BTreeMap<String, String>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -155,6 +157,12 @@ impl ServerCertificates {
         Ok((replaced, self.generate(name, address, names).await?))
     }
 
+    /// Fails if this member could not follow a change of a server's certificate. Call it before the change is committed.
+    pub async fn check_changeable(&self, name: &Name) -> Result<()> {
+        let (dir, name) = (self.dir.clone(), name.clone());
+        Ok(blocking("server certificate", move || tls::check_changeable(&dir, name.as_str())).await??)
+    }
+
     /// Returns a server to its default, after the cluster has removed its row. Files that an operator has copied into
     /// this state directory are removed too.
     pub async fn unset(&self, name: &Name, address: Option<Address>) -> Result<()> {
@@ -185,8 +193,10 @@ impl ServerCertificates {
 
     async fn read_files(&self, name: &Name, address: Option<Address>) -> Result<()> {
         let (server, dir, file_name) = (self.server(name)?, self.dir.clone(), name.clone());
-        let load = move || tls::load_with_origin(&dir, file_name.as_str());
-        let (pair, is_shared) = blocking("server certificate", load).await??;
+        let load = move || (tls::load_with_origin(&dir, file_name.as_str()), dir.key_pair(file_name.as_str()).links());
+        let (loaded, links) = blocking("server certificate", load).await?;
+        self.servers.write().entry(name.clone()).and_modify(|server| server.links = links);
+        let (pair, is_shared) = loaded?;
         if pair.is_none() && server.pair.is_some() && server.is_dedicated {
             match (server.is_shared, is_shared) {
                 (false, _) => return Err(ServerCertificateError::Missing(name.clone())),

@@ -47,6 +47,7 @@ impl State {
         let (certificates, mut report) = (self.server_certificates(), ServerReport::new(address));
         let closed = self.node().ok().and_then(|node| node.config.closed_servers().remove(name));
         report.error = closed.or_else(|| certificates.server(name).ok()?.error);
+        report.links = certificates.server(name).map(|server| server.links).unwrap_or_default();
         let Some((kind, pair)) = certificates.selected(name) else { return report };
         report.certificate = Some(kind);
         let Some(KeyPair { certificate, .. }) = pair else { return report };

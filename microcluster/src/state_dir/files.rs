@@ -1,7 +1,6 @@
 //! Atomic file replacement, and I/O errors that name the file.
 
 pub(crate) use microcluster_db::internal::support::errors::ignore_missing;
-use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
@@ -40,23 +39,69 @@ pub(crate) fn failed(action: &'static str, path: &Path) -> impl Fn(io::Error) ->
 /// Replaces a file atomically: after a crash it has either the old or the new content. A link stays, and the file that
 /// it leads to is replaced.
 pub(crate) fn write_file(path: &Path, content: &[u8], mode: u32) -> Result<(), FileError> {
-    let linked = fs::read_link(path).and_then(|_| fs::canonicalize(path));
-    let path = linked.as_deref().unwrap_or(path);
-    let name = path.file_name().unwrap_or_else(|| OsStr::new("file"));
-    let mut temporary_name = OsStr::new(".").to_owned();
-    temporary_name.push(name);
-    temporary_name.push(".new");
-    let temporary = path.with_file_name(temporary_name);
-    let write = || {
-        // A crash may have left this file, with another mode.
-        ignore_missing(fs::remove_file(&temporary))?;
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
+    StagedFile::write(path, content, mode, Links::Follow)?.commit()
+}
+
+/// What a write does to a symbolic link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Links {
+    Follow,
+    /// The link's target may belong to another program.
+    Replace,
+}
+
+/// The new content of a file, synced under a temporary name. Dropping it changes nothing.
+pub(crate) struct StagedFile {
+    path: PathBuf,
+    temporary: Option<PathBuf>,
+}
+
+impl StagedFile {
+    pub fn write(path: &Path, content: &[u8], mode: u32, links: Links) -> Result<StagedFile, FileError> {
+        let target = (links == Links::Follow && path.is_symlink()).then(|| fs::canonicalize(path).ok()).flatten();
+        let target = target.unwrap_or_else(|| path.to_owned());
+        let temporary = target.with_file_name(temporary_name(path));
+        let staged = StagedFile { path: target, temporary: Some(temporary.clone()) };
+        let write = || {
+            // A crash may have left this file, with another mode.
+            ignore_missing(fs::remove_file(&temporary))?;
+            let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
+            file.write_all(content)?;
+            file.sync_all()
+        };
+        write().map_err(failed("write", &staged.path))?;
+        Ok(staged)
+    }
+
+    pub fn commit(mut self) -> Result<(), FileError> {
+        self.temporary.iter().try_for_each(|from| fs::rename(from, &self.path)).map_err(failed("write", &self.path))?;
+        self.temporary = None;
+        sync_directory(self.path.parent().unwrap_or(Path::new(".")))
+    }
+}
+
+impl Drop for StagedFile {
+    fn drop(&mut self) {
+        // Otherwise the next write or the next start removes it.
+        drop(self.temporary.take().map(fs::remove_file));
+    }
+}
+
+fn temporary_name(path: &Path) -> String {
+    format!(".{}.new", path.file_name().unwrap_or_default().display())
+}
+
+/// Fails for a directory or a mount point, which no file can replace.
+pub(super) fn check_replaceable(path: &Path) -> Result<(), FileError> {
+    let probe = path.with_file_name(temporary_name(path));
+    let obstacle = match fs::hard_link(path, &probe) {
+        Ok(()) => return remove_file(&probe),
+        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => "it is a mount point; unmount it",
+        Err(_) if path.is_dir() && !path.is_symlink() => "it is a directory; remove it",
+        // The file is missing, or may not have a second name.
+        Err(_) => return Ok(()),
     };
-    write().map_err(failed("write", path))?;
-    sync_directory(path.parent().unwrap_or(Path::new(".")))
+    Err(failed("replace", path)(io::Error::other(obstacle)))
 }
 
 /// The file's text with LF line endings, `None` when there is no such file. An operator may have saved it.

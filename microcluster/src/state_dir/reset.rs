@@ -9,6 +9,7 @@ use super::files::{
     stems, sync_directory, write_file,
 };
 use super::{BACKUP, BACKUP_PREFIX, SERVER_TRUSTED, StateDir};
+use crate::error::Chain;
 use crate::test_breakpoints;
 
 /// Exists while a reset is decided and not finished.
@@ -118,11 +119,17 @@ impl StateDir {
     }
 
     fn remove_cluster_key_pairs(&self) -> Result<(), FileError> {
-        let shared = self.shared_key_pairs()?;
-        for name in shared.iter().map(String::as_str).chain(["cluster", SERVER_TRUSTED]) {
-            self.key_pair(name).remove()?;
+        for server in self.shared_key_pairs()? {
+            let paths = self.key_pair(&server);
+            match paths.remove() {
+                // No later start could finish the reset. The server reports the files that remain.
+                Err(error) if paths.check_replaceable().is_err() => {
+                    tracing::error!(server, error = %Chain(&error), "a reset has left a file; remove it by hand");
+                }
+                removed => removed?,
+            }
         }
-        Ok(())
+        ["cluster", SERVER_TRUSTED].into_iter().try_for_each(|name| self.key_pair(name).remove())
     }
 
     /// Where the next reset leaves the database that it keeps.

@@ -2,15 +2,15 @@
 //! two pairs.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use microcluster_client::Secret;
 use serde::{Deserialize, Serialize};
 
 use super::key_pair::{KeyPair, KeyPairError, SharedPair};
 use crate::state_dir::{
-    FileError, KeyPairPaths, MODE_PUBLIC, MODE_SECRET, StateDir, failed, read_file, remove_file, sync_directory,
-    write_file,
+    FileError, KeyPairPaths, Links, MODE_PUBLIC, MODE_SECRET, StagedFile, StateDir, failed, read_file, remove_file,
+    sync_directory,
 };
 
 /// A key pair cannot be read.
@@ -44,7 +44,12 @@ pub(crate) fn load(dir: &StateDir, name: &str) -> Result<Option<KeyPair>, LoadEr
 /// Like [`load`], and returns whether the pair came from the cluster.
 pub(crate) fn load_with_origin(dir: &StateDir, name: &str) -> Result<(Option<KeyPair>, bool), LoadError> {
     let _locked = dir.lock_key_pairs();
-    Ok((read(dir.key_pair(name))?, dir.key_pair(name).shared.exists()))
+    let paths = dir.key_pair(name);
+    // Here instead of at the start of the daemon, so that a failure affects only this server.
+    if paths.is_additional {
+        finish_install(&paths)?;
+    }
+    Ok((read(paths.clone())?, paths.shared.exists()))
 }
 
 fn read(KeyPairPaths { certificate, key, .. }: KeyPairPaths) -> Result<Option<KeyPair>, LoadError> {
@@ -77,34 +82,50 @@ pub(crate) fn install(dir: &StateDir, name: &str, new: &SharedPair, from_cluster
         return Ok(false);
     }
     let json = serde_json::to_vec(&replacement).map_err(|e| failed("write", &paths.pending)(e.into()))?;
-    write_file(&paths.pending, &json, MODE_SECRET)?;
-    replacement.carry_out(&paths)?;
+    let staged = replacement.stage(&paths)?;
+    StagedFile::write(&paths.pending, &json, MODE_SECRET, Links::Replace)?.commit()?;
+    replacement.carry_out(staged, &paths)?;
     Ok(true)
+}
+
+/// Fails if the files of an additional server cannot be changed. Changes nothing.
+pub(crate) fn check_changeable(dir: &StateDir, name: &str) -> Result<(), FileError> {
+    let _locked = dir.lock_key_pairs();
+    let paths = dir.key_pair(name);
+    paths.check_replaceable()?;
+    StagedFile::write(&paths.key, b"\n", MODE_SECRET, Links::Replace).map(drop)
 }
 
 /// Removes the key pair of an additional server.
 pub(crate) fn remove(dir: &StateDir, name: &str) -> Result<(), FileError> {
     let _locked = dir.lock_key_pairs();
-    dir.key_pair(name).remove()?;
+    let paths = dir.key_pair(name);
+    paths.check_replaceable()?;
+    log_links(&paths);
+    paths.remove()?;
     sync_directory(&dir.certificates())
 }
 
-/// Finishes the replacements that a crash interrupted.
+/// Finishes the replacements of the member's and the cluster's pairs that a crash interrupted.
 pub(crate) fn finish_installs(dir: &StateDir) -> Result<(), FileError> {
-    for name in dir.pending_key_pairs()? {
-        let paths = dir.key_pair(&name);
-        let Some(json) = read_file(&paths.pending)? else { continue };
-        let unreadable = |e: serde_json::Error| FileError {
-            action: "use",
-            path: paths.pending.clone(),
-            // Without the parser's message, because it may quote the key.
-            source: std::io::Error::other(format!("it is corrupt at column {}", e.column())),
-        };
-        let replacement: Replacement = serde_json::from_str(&json).map_err(unreadable)?;
-        tracing::info!(name, "finishing an interrupted certificate replacement");
-        replacement.carry_out(&paths)?;
-    }
+    dir.pending_key_pairs()?.iter().try_for_each(|name| finish_install(&dir.key_pair(name)))
+}
+
+fn finish_install(paths: &KeyPairPaths) -> Result<(), FileError> {
+    let Some(json) = read_file(&paths.pending)? else { return Ok(()) };
+    // Without the parser's message, because it may quote the key.
+    let corrupt = |e: serde_json::Error| std::io::Error::other(format!("it is corrupt at column {}", e.column()));
+    let replacement: Replacement =
+        serde_json::from_str(&json).map_err(corrupt).map_err(failed("use", &paths.pending))?;
+    replacement.carry_out(replacement.stage(paths)?, paths)?;
+    tracing::info!(file = %paths.certificate.display(), "finished an interrupted certificate replacement");
     Ok(())
+}
+
+fn log_links(paths: &KeyPairPaths) {
+    for (link, file) in paths.links() {
+        tracing::warn!(link, file, "removing a link to a certificate file; that file stays unchanged");
+    }
 }
 
 impl Replacement {
@@ -118,20 +139,30 @@ impl Replacement {
             && holds(&paths.authority, &self.authority)
     }
 
-    fn carry_out(&self, paths: &KeyPairPaths) -> Result<(), FileError> {
-        // The mark comes first. After a crash a mark without its pair does no harm, but a pair without its mark would
-        // stay after a reset.
-        if self.is_shared {
-            write_file(&paths.shared, b"", MODE_PUBLIC)?;
-        } else {
+    /// Writes all new files under temporary names, so that a full disk cannot leave half a pair.
+    fn stage(&self, paths: &KeyPairPaths) -> Result<Vec<StagedFile>, FileError> {
+        paths.check_replaceable()?;
+        let links = if paths.is_additional { Links::Replace } else { Links::Follow };
+        let stage = |path: &Path, text: &str, mode| StagedFile::write(path, text.as_bytes(), mode, links);
+        let files = [
+            // The mark comes first. After a crash a mark without its pair does no harm, but a pair without its mark
+            // would stay after a reset.
+            self.is_shared.then(|| stage(&paths.shared, "", MODE_PUBLIC)),
+            Some(stage(&paths.key, self.key.expose(), MODE_SECRET)),
+            Some(stage(&paths.certificate, &self.certificate, MODE_PUBLIC)),
+            (!self.authority.is_empty()).then(|| stage(&paths.authority, &self.authority, MODE_PUBLIC)),
+        ];
+        files.into_iter().flatten().collect()
+    }
+
+    fn carry_out(&self, staged: Vec<StagedFile>, paths: &KeyPairPaths) -> Result<(), FileError> {
+        log_links(paths);
+        if !self.is_shared {
             remove_file(&paths.shared)?;
         }
-        write_file(&paths.key, self.key.expose().as_bytes(), MODE_SECRET)?;
-        write_file(&paths.certificate, self.certificate.as_bytes(), MODE_PUBLIC)?;
+        staged.into_iter().try_for_each(StagedFile::commit)?;
         if self.authority.is_empty() {
             remove_file(&paths.authority)?;
-        } else {
-            write_file(&paths.authority, self.authority.as_bytes(), MODE_PUBLIC)?;
         }
         remove_file(&paths.pending)?;
         paths.pending.parent().map_or(Ok(()), sync_directory)

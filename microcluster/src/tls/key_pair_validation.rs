@@ -5,6 +5,7 @@ use microcluster_client::{Secret, Timestamp, verify_server_certificate};
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::key_pair::{DateError, KeyPair, KeyPairError, SharedPair, only_certificates};
 
@@ -42,7 +43,33 @@ pub(crate) fn check(certificate: &str, key: &Secret, authority: &str, now: Times
         return Ok(SharedPair { pair, authority: String::new() });
     }
     verify(&pair, authority, now)?;
+    let pair = match missing_intermediates(&pair, authority).join("\n") {
+        missing if missing.is_empty() => pair,
+        missing => KeyPair::parse(&format!("{}\n{missing}\n", certificate.trim_end()), key)?,
+    };
     Ok(SharedPair { pair, authority: format!("{authority}\n") })
+}
+
+/// The certificates of `authority` that continue the pair's chain, without the root. Clients that trust only the root
+/// need them.
+fn missing_intermediates<'a>(pair: &KeyPair, authority: &'a str) -> Vec<&'a str> {
+    let names = |der: &[u8]| {
+        let (_, parsed) = X509Certificate::from_der(der).ok()?;
+        Some((parsed.subject().to_string(), parsed.issuer().to_string())).filter(|_| parsed.validity().is_valid())
+    };
+    let intermediate = |pem: &'a str| {
+        let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok().filter(|der| !pair.chain().contains(der))?;
+        let (subject, issuer) = names(&der)?;
+        (subject != issuer).then_some((subject, issuer, pem.trim()))
+    };
+    let mut unused: Vec<_> = authority.split_inclusive("-----END CERTIFICATE-----").filter_map(intermediate).collect();
+    let mut issuers: Vec<String> = pair.chain().iter().filter_map(|der| Some(names(der)?.1)).collect();
+    let next = || {
+        let (_, issuer, pem) = unused.remove(unused.iter().position(|(subject, ..)| issuers.contains(subject))?);
+        issuers.push(issuer);
+        Some(pem)
+    };
+    std::iter::from_fn(next).collect()
 }
 
 /// Verifies the certificate as a client does that trusts the authority.

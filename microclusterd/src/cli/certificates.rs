@@ -2,6 +2,7 @@
 
 pub(super) mod mismatches;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -67,6 +68,20 @@ pub enum Command {
 
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
+        let (Command::Set { name, .. } | Command::Unset { name } | Command::Renew { name, .. }) = &self;
+        let (name, before) = (name.clone(), links(client, name).await.unwrap_or_default());
+        self.change(client).await?;
+        if !before.is_empty()
+            && let Some(after) = links(client, &name).await
+        {
+            for (link, target) in before.iter().filter(|(link, _)| !after.contains_key(*link)) {
+                note(&format!("{link} is no longer a link to {target}. That file is unchanged."));
+            }
+        }
+        Ok(())
+    }
+
+    async fn change(self, client: &Client) -> anyhow::Result<()> {
         match self {
             Command::Set { name, cert, key, ca } => {
                 let (cert, key) = (read(&cert)?, Secret::new(read(&key)?));
@@ -92,6 +107,14 @@ impl Command {
             Command::Renew { name, cert_names } => renew(client, &name, cert_names).await,
         }
     }
+}
+
+/// The files of an additional server that are links. The command itself reports a daemon that does not respond.
+async fn links(client: &Client, name: &Name) -> Option<BTreeMap<String, String>> {
+    if matches!(name.as_str(), "cluster" | "server" | "service-accounts") {
+        return None;
+    }
+    Some(client.server_reports().await.ok()?.remove(name)?.links)
 }
 
 async fn unset(client: &Client, name: &Name) -> anyhow::Result<()> {

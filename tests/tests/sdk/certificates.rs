@@ -1,6 +1,7 @@
 //! The lifecycle of certificates, driven by `microctl` and verified by `curl` and `openssl`.
 
 mod explanations;
+mod files;
 mod matrix;
 mod remotes;
 mod servers;

@@ -34,7 +34,11 @@ pub async fn certificate_set(
     match (name.as_str(), state.node()) {
         (SERVER, Ok(node)) => node.certificates.set_own(shared).await?,
         (SERVER, Err(_)) => state.set_server_certificate(shared).await?,
-        (name, node) => node?.certificates.set(name, &shared).await?,
+        (CLUSTER, node) => node?.certificates.set(CLUSTER, &shared).await?,
+        (server, node) => {
+            state.server_certificates().check_changeable(&name).await?;
+            node?.certificates.set(server, &shared).await?;
+        }
     }
     state.reload_server_certificates().await;
     Ok(EMPTY)
@@ -48,6 +52,7 @@ pub async fn certificate_unset(state: State, PathName(name): PathName) -> Result
         CLUSTER => node.certificates.unset_cluster(state.fallback_names()).await?,
         SERVER => node.certificates.unset_own().await?,
         server => {
+            state.server_certificates().check_changeable(&name).await?;
             node.certificates.unset(server).await?;
             state.server_certificates().unset(&name, state.servers().remove(&name)).await?;
         }
@@ -87,9 +92,9 @@ pub async fn certificate_renew(
 pub async fn certificates_nudge(state: State) -> Result<ApiResponse<Empty>> {
     let node = state.node()?;
     node.system_db.linearize().await?;
-    node.certificates.install_all().await?;
-    node.certificates.remove_unset().await?;
+    let followed = node.certificates.install_all().await.and(node.certificates.remove_unset(None).await);
     state.reload_server_certificates().await;
+    followed?;
     Ok(EMPTY)
 }
 

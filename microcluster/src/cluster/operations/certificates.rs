@@ -164,24 +164,28 @@ impl Certificates {
         let values = (row.name, row.certificate, row.key.into_string(), row.authority);
         self.system_db.execute(PUT, values).await?;
         tracing::info!(name, fingerprint = %shared.pair.fingerprint(), "a certificate was replaced");
-        self.install_everywhere().await
+        self.install_everywhere(Some(name)).await
     }
 
-    /// Installs the committed certificates here, and on the members that respond in time.
-    pub async fn install_everywhere(&self) -> Result<(), InstallError> {
+    /// Installs the committed certificates here, and on the members that respond in time. With `only`, the files of
+    /// other certificates cannot fail the call.
+    pub async fn install_everywhere(&self, only: Option<&str>) -> Result<(), InstallError> {
         self.system_db.linearize().await?;
-        let (installed, ()) = tokio::join!(self.install_all(), self.notify_members());
-        installed?;
-        self.remove_unset().await
+        let (installed, ()) = tokio::join!(self.install_rows(only), self.notify_members());
+        installed.and(self.remove_unset(only).await)
     }
 
     /// Installs the certificates in the table that are not installed yet; returns whether a file changed.
     pub async fn install_all(&self) -> Result<bool, InstallError> {
+        self.install_rows(None).await
+    }
+
+    async fn install_rows(&self, only: Option<&str>) -> Result<bool, InstallError> {
         let mut installed = self.installed.lock().await;
         let rows = self.system_db.read(Consistency::Local, all).await?;
         let (mut changed, mut failed) = (false, None);
         for row in rows {
-            if installed.contains(&row) {
+            if installed.contains(&row) || only.is_some_and(|name| name != row.name) {
                 continue;
             }
             match self.install(&row).await {

@@ -19,7 +19,7 @@ pub(crate) async fn install_certificates(certificates: Arc<Certificates>) {
     loop {
         let installed = certificates.install_all().await;
         certificates.system_db.internal().disk().note("install a cluster-wide certificate", &installed);
-        let removed = certificates.remove_unset().await;
+        let removed = certificates.remove_unset(None).await;
         // A missing quorum is no storage fault, and the status reports it anyway.
         if !matches!(removed, Err(InstallError::Database(_))) {
             certificates.system_db.internal().disk().note("remove a cluster-wide certificate", &removed);
