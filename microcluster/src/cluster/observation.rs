@@ -2,4 +2,5 @@
 
 pub mod fan_out;
 pub mod liveness;
+pub mod peer_rotation;
 pub mod trust;

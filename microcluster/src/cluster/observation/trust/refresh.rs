@@ -8,6 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use http::Method;
 use microcluster_client::{Address, Client, Error, Fingerprint, Member, MemberLocal, Role};
 
+use crate::cluster::observation::peer_rotation::PeerRotation;
 use crate::cluster::observation::trust::TrustRefresher;
 use crate::db;
 use crate::db::AsInternal;
@@ -32,13 +33,14 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Follows the member table until the tasks are stopped.
 ///
 /// While a member was down, a new member may have joined and become the leader. The log would tell of that leader, but
-/// only the leader sends the log. So when a client shows an unknown certificate, this member asks the members that it
-/// knows for the list.
+/// only the leader sends the log. So when a client shows an unknown certificate, this member asks some members that
+/// it knows for the list.
 pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>) {
     let (mut changes, mut trusted) =
         (refresher.system_db.watch(["core_cluster_members"]), refresher.local.trust.watch());
     // The members that are trusted at the start may not be on disk yet.
     trusted.mark_changed();
+    let mut rotation = PeerRotation::random();
     loop {
         let is_behind = !refresher.catch_up_with_table().await;
         if let Err(e) = refresher.refresh().await {
@@ -61,7 +63,7 @@ pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>) {
             }
             () = tokio::time::sleep(STORE_RETRY_PAUSE), if refresher.system_db.internal().disk().is_failing(STORE) => {}
             () = refresher.unauthenticated.notified() => {
-                refresher.fetch_members().await;
+                refresher.fetch_members(&rotation.advance(&refresher.local)).await;
                 tokio::time::sleep(ASK_INTERVAL).await;
             }
         }
@@ -114,10 +116,8 @@ impl TrustRefresher {
         current.is_empty()
     }
 
-    /// Asks the other members for the list of members, and trusts those too.
-    async fn fetch_members(&self) {
-        let known = self.local.trust.current();
-        let others: Vec<_> = known.iter().filter(|member| member.name != self.local.name).collect();
+    /// Asks these members for the list of members, and trusts those too.
+    async fn fetch_members(&self, others: &[TrustedMember]) {
         let mut addresses: Vec<Address> = others.iter().map(|member| member.address).collect();
         addresses.extend(self.token_addresses.lock().iter());
         let cluster = self.local.cluster_certificate.current().fingerprint();

@@ -1,7 +1,8 @@
 //! Announces this member's address until the cluster has recorded it, and then records its DNS name.
 //!
 //! The announcement goes to all other members: each needs the address, and one of them leads. Their responses say where
-//! they see the others, so a member that reaches any one member finds the rest.
+//! they see the others, so a member that reaches any one member finds the rest. A member whose address has not changed
+//! only lacks a leader, as all do after a power failure, and announces itself to a few peers at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use microcluster_client::{Backoff, Error, Name};
 
 use super::address_change::{DUPLICATE, Move, Moved};
 use crate::cluster::local::LocalMember;
+use crate::cluster::observation::peer_rotation::PeerRotation;
 use crate::cluster::operations::member_config::AnnounceErrorKind::{Failed, Queued, Rejected};
 use crate::cluster::operations::member_config::{AnnounceError, CurrentConfig};
 use crate::cluster::operations::membership::MembershipChanges;
@@ -20,7 +22,7 @@ use crate::cluster::tables::members::{self, MemberRow};
 use crate::db::{self, AsInternal, Consistency, Database, Level};
 use crate::error::{Chain, Fatal};
 use crate::tasks::Tasks;
-use crate::trust_store::TrustSet;
+use crate::trust_store::{TrustSet, TrustedAs, TrustedMember};
 
 /// How long a member waits for contact with a leader before it sends its address. An election takes less.
 const QUIET: Duration = Duration::from_secs(2);
@@ -90,10 +92,11 @@ impl Announcer {
     /// Returns when the cluster has this member's address.
     async fn announce(&self) -> Result<(), Fatal> {
         let (mut changes, mut backoff) = (self.system_db.applied_index_watch(), Backoff::new(PAUSE.0, PAUSE.1));
+        let mut rotation = PeerRotation::random();
         loop {
             changes.mark_unchanged();
             let news = self.news();
-            match self.own_row().await {
+            let peers = match self.own_row().await {
                 Ok(Some(row)) if self.is_recorded(&row) && self.is_confirmed().await => return Ok(()),
                 // This replica does not have the joiner's row yet.
                 Ok(None) => {
@@ -101,8 +104,9 @@ impl Announcer {
                     continue;
                 }
                 // Also with the right address, because the replica may be older than the last change.
-                Ok(Some(_)) | Err(_) => {}
-            }
+                Ok(Some(row)) if self.is_recorded(&row) => rotation.advance(&self.local),
+                Ok(Some(_)) | Err(_) => self.local.trust.current().iter().cloned().collect(),
+            };
             if backoff.limit() == PAUSE.0 {
                 // The others may have moved too, and a connection to a vacated address takes long to fail.
                 let LocalMember { trust, peers, .. } = &*self.local;
@@ -115,7 +119,7 @@ impl Announcer {
             let pause = backoff.next_delay();
             let attempt = async {
                 if !leads {
-                    self.record_outcome(self.send_address().await?);
+                    self.record_outcome(self.send_address(&peers).await?);
                 }
                 tokio::time::sleep(pause).await;
                 Ok::<(), Fatal>(())
@@ -218,11 +222,11 @@ impl Announcer {
         moved.map_err(|e| AnnounceError { reason: Chain(&e).to_string(), kind: Failed })
     }
 
-    /// Sends this member's address to all other members. The outer error means that this daemon is a duplicate.
-    async fn send_address(&self) -> Result<Result<(), AnnounceError>, Fatal> {
+    /// Sends this member's address to these peers. The outer error means that this daemon is a duplicate.
+    async fn send_address(&self, peers: &[TrustedMember]) -> Result<Result<(), AnnounceError>, Fatal> {
         let (trusted, path) =
             (self.local.trust.current(), format!("/core/internal/cluster/{}/address", self.local.name));
-        let others = trusted.members().filter(|member| member.name != self.local.name);
+        let others = peers.iter().filter(|peer| peer.trusted_as == TrustedAs::Member && peer.name != self.local.name);
         let request = Move { member_id: self.local.id, address: self.local.address };
         let mut calls: FuturesUnordered<_> = others
             .map(|member| {
