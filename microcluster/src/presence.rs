@@ -1,8 +1,8 @@
 //! Presence: heartbeat-based liveness tracking for an application's machines, agents or sessions.
 //!
-//! A heartbeat is kept in memory on the member that receives it. A name's arrival and departure are written to the
-//! log, so every member knows the present names, even after a leader change. The job runner queries all members for
-//! recent heartbeats before it declares a name absent (`absence_detection`).
+//! A heartbeat is acknowledged once the leader has it in memory. A name is absent when one leader could accept
+//! heartbeats for a whole period, and has received none. Only a name's arrival and departure are written to the log, so
+//! every member knows the present names.
 
 mod absence_detection;
 mod heartbeats;
@@ -10,12 +10,15 @@ mod heartbeats;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::db::{AsInternal, Consistency, Database};
+use http::Method;
+
+use crate::db::{AsInternal, Consistency, Database, Level};
 use crate::error::{Error, Result};
 use crate::jobs::Job;
 use crate::state::State;
 
 use absence_detection::{Handler, watch};
+use heartbeats::ROUTE;
 pub(crate) use heartbeats::{Memory, PresenceQuery, PresenceReport};
 
 /// The most names in a group.
@@ -25,6 +28,10 @@ const NAME_BYTES_MAX: usize = 255;
 /// The shortest and the longest time between two beats.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 const PERIOD_MAX: Duration = Duration::from_secs(24 * 3600);
+/// How long a heartbeat may take to reach a leader, on a LAN. A failover takes less.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The delay before another attempt, unless the leader changes.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A group of names, each of which is present as long as it sends heartbeats. Returned by [`State::presence`]. Declare
 /// the group with [`Builder::on_absent`](crate::Builder::on_absent) or [`Builder::presence`](crate::Builder::presence).
@@ -75,9 +82,9 @@ impl State {
 }
 
 impl Presence {
-    /// Records a heartbeat for `name`, whose next heartbeat is due within `period`. Any member accepts any heartbeat. A
-    /// heartbeat is written to the log only if it is the name's first or has a longer period than before, or if the
-    /// previous heartbeat may have gone to a member that cannot report it.
+    /// Records a heartbeat for `name`, whose next heartbeat is due within `period`. Any member accepts it, and
+    /// passes it to the leader. It is written to the log only if it is the name's first or has a longer period than
+    /// before.
     ///
     /// # Errors
     /// 400 if the name is empty or longer than 255 bytes, or the period is under 1 s or over a day. 409 if 10,000 names
@@ -98,17 +105,56 @@ impl Presence {
                 PERIOD_MAX.as_secs() / 3600
             )));
         }
-        if !db.status().has_quorum {
+        let recorded = self.recorded_period(&db, name).await?;
+        // Even a rejected heartbeat is a sign of life. The rows bound the memory.
+        if recorded.is_some() {
+            memory.note(&self.group, name, period, Instant::now());
+        }
+        let no_contact = || {
             let message = "this member has no contact with its cluster; send the heartbeat to another member";
-            return Err(Error::unavailable(message).retry_after(1));
+            Error::unavailable(message).retry_after(1)
+        };
+        if !db.status().has_quorum {
+            return Err(no_contact());
         }
         let period_ms = i64::try_from(period.as_millis()).unwrap_or(i64::MAX);
         // The recorded period of a suspect is negative, so its heartbeat is logged.
-        if self.recorded_period(&db, name).await?.is_none_or(|recorded| recorded < period_ms) {
+        if recorded.is_none_or(|recorded| recorded < period_ms) {
             self.record(&db, name, period_ms).await?;
+            memory.note(&self.group, name, period, Instant::now());
         }
-        memory.note(&self.group, name, period, Instant::now());
-        Ok(())
+        if !db.internal().has_version(Level::LEADER_PRESENCE) {
+            return Ok(());
+        }
+        let (group, names) = (self.group.clone(), vec![name.to_owned()]);
+        let beat = PresenceQuery { group, names, beat_period_ms: Some(period_ms.unsigned_abs()) };
+        let delivery = Box::pin(self.deliver(&memory, &beat));
+        tokio::time::timeout(db.internal().extend_timeout(DELIVERY_TIMEOUT), delivery)
+            .await
+            .map_err(|_| no_contact())?
+    }
+
+    /// Returns when a leader has confirmed the heartbeat.
+    async fn deliver(&self, memory: &Memory, beat: &PresenceQuery) -> Result<()> {
+        let node = self.state.joined_node()?;
+        let mut changes = node.system_db.status_watch();
+        loop {
+            let leader = node.leader_client(&changes.borrow_and_update());
+            let attempt = async {
+                let report: PresenceReport = match leader {
+                    Some(leader) => leader.notification().query(Method::POST, ROUTE, beat).await.unwrap_or_default(),
+                    None => memory.respond(&node.system_db, beat).await,
+                };
+                if !report.is_complete {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+                report.is_complete
+            };
+            tokio::select! {
+                is_confirmed = attempt => if is_confirmed { return Ok(()) },
+                Ok(()) = changes.changed() => {}
+            }
+        }
     }
 
     /// Returns the present names in sorted order, according to the local replica.

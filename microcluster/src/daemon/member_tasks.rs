@@ -171,8 +171,8 @@ impl CoreShared {
             let (jobs, state) = (self.application.jobs.clone(), self.state.clone());
             tasks.spawn("jobs", run_jobs(jobs, state, node.clone(), tasks.clone()));
         }
-        if let Some(heartbeats) = self.state.shared::<Memory>().filter(|heartbeats| heartbeats.has_groups()) {
-            tasks.spawn_until_stop("presence", heartbeats.track_membership(node.system_db.clone()));
+        if let Some(heartbeats) = self.state.shared::<Memory>() {
+            tasks.spawn_until_stop("presence", heartbeats.track_uptime(node.system_db.clone()));
         }
         tasks.spawn_until_stop("feeds", maintain_feeds(node.upgrades.clone()));
         tasks.spawn_until_stop("events", run_event_log(node.events.clone()));

@@ -1,11 +1,10 @@
 //! Detects a group's absent names. Runs on the job runner.
 //!
-//! A name is absent when no member has received its heartbeat for a whole period. A member that is unresponsive, has
-//! restarted or has left may have received a heartbeat that it cannot report. The runner then marks the name as
-//! *suspect*, by negating its period in the table. Any heartbeat now has a longer period than the table, so its member
-//! writes it to the log, which clears the mark. A name that stays suspect for a whole period is absent.
+//! The leader's report decides. The other members can only add heartbeats that they could not deliver.
 //!
-//! The mark needs no cluster level: 0.1.13 also reads the absolute value, and logs a heartbeat with a longer period.
+//! Below [`Level::LEADER_PRESENCE`], each member keeps its own heartbeats, so all reports must cover a period. If one
+//! does not, the runner marks the name as *suspect* by negating its period in the table, which makes the next heartbeat
+//! a write that clears the mark. A name that stays suspect for a whole period is absent. 0.1.16 can remove suspects.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -14,15 +13,13 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use http::Method;
 
-use super::heartbeats::{Memory, PresenceQuery, PresenceReport};
+use super::heartbeats::{Memory, PresenceQuery, PresenceReport, ROUTE};
 use crate::aligned_timers::due;
-use crate::db::{AsInternal, Consistency, Database, Statement};
+use crate::db::{AsInternal, Consistency, Database, Level, Statement};
 use crate::error::{Error, Result};
 use crate::state::State;
 use crate::tasks::join_all;
 
-/// The route at which members ask each other.
-const ROUTE: &str = "/core/internal/presence";
 /// How long a member may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most names in one query.
@@ -112,14 +109,17 @@ impl Watcher<'_> {
         let names: Vec<String> = self.deadlines.iter().filter(is_due).map(|(name, _)| name.clone()).collect();
         let mut absent = Vec::new();
         for names in names.chunks(QUERY_NAMES_MAX) {
-            let query = PresenceQuery { group: self.group.to_owned(), names: names.to_vec() };
+            let query = PresenceQuery { group: self.group.to_owned(), names: names.to_vec(), beat_period_ms: None };
+            let has_suspects = !self.db.internal().has_version(Level::LEADER_PRESENCE);
             let reports = self.ask(&query).await;
             let (now, mut suspects) = (Instant::now(), Vec::new());
             for name in names {
                 let Some(deadline) = self.deadlines.get_mut(name) else { continue };
                 let suspect_for = deadline.suspect_since.map(|since| read_at.saturating_duration_since(since));
-                match verdict(&reports, name, deadline.period, suspect_for.unwrap_or_default()) {
-                    Verdict::Unknown(left) if suspect_for.is_none() => suspects.push((name.as_str(), left)),
+                match verdict(&reports, name, deadline.period, has_suspects.then(|| suspect_for.unwrap_or_default())) {
+                    Verdict::Unknown(left) if has_suspects && suspect_for.is_none() => {
+                        suspects.push((name.as_str(), left))
+                    }
                     Verdict::Present(left) | Verdict::Unknown(left) => deadline.at = now + left,
                     Verdict::Absent => absent.push(name.clone()),
                 }
@@ -149,23 +149,21 @@ impl Watcher<'_> {
     /// Asks this member and all others. A member that does not respond counts as one that remembers nothing.
     async fn ask(&self, query: &PresenceQuery) -> Vec<PresenceReport> {
         let status = self.db.status();
+        let timeout = self.db.internal().extend_timeout(RESPONSE_TIMEOUT);
         let connect = self.state.connect().ok();
         let others = status.nodes.iter().filter(|(id, _)| **id != status.node_id);
         let queries = others.map(|(id, peer)| {
             let member = connect.as_ref().and_then(|connect| connect.member(&peer.name).ok());
             async move {
                 let Some(member) = member else { return (*id, Err("it is not in the member list".to_owned())) };
-                let client = member.client.timeout(RESPONSE_TIMEOUT).notification();
+                let client = member.client.timeout(timeout).notification();
                 (*id, client.query::<PresenceReport>(Method::POST, ROUTE, query).await.map_err(|e| e.to_string()))
             }
         });
         let responses = join_all(queries).await;
-        let now = Instant::now();
         let mut reports = Vec::new();
         if let Some(memory) = self.state.shared::<Memory>() {
-            // The task that tracks the membership may not have run yet.
-            memory.note_members(&self.db);
-            reports.push(memory.report(query, now));
+            reports.push(memory.respond(&self.db, query).await);
         }
         for (id, response) in responses {
             reports.push(response.unwrap_or_else(|error| {
@@ -210,12 +208,17 @@ enum Verdict {
     Absent,
 }
 
-fn verdict(reports: &[PresenceReport], name: &str, period: Duration, suspect_for: Duration) -> Verdict {
+/// `suspect_for` is `None` if the leader receives all heartbeats.
+fn verdict(reports: &[PresenceReport], name: &str, period: Duration, suspect_for: Option<Duration>) -> Verdict {
     if let Some(left_ms) = reports.iter().filter_map(|report| report.present.get(name)).max() {
         return Verdict::Present(Duration::from_millis(*left_ms));
     }
-    let known = Duration::from_millis(reports.iter().map(|report| report.known_ms).min().unwrap_or_default());
-    let left = period.saturating_sub(known.max(suspect_for));
+    let known = |report: &PresenceReport| Duration::from_millis(report.known_ms);
+    let covered = match suspect_for {
+        Some(_) => reports.iter().map(known).min().max(suspect_for),
+        None => reports.iter().filter(|report| report.is_complete).map(known).min(),
+    };
+    let left = covered.map_or(CHECK_INTERVAL, |covered| period.saturating_sub(covered));
     if left.is_zero() { Verdict::Absent } else { Verdict::Unknown(left) }
 }
 
@@ -225,9 +228,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_the_uptime_of_a_confirmed_leader_counts() {
+        let with = |known_ms, is_complete| {
+            let leader = PresenceReport { known_ms, is_complete, ..PresenceReport::default() };
+            verdict(&[PresenceReport::default(), leader], "a", Duration::from_secs(15), None)
+        };
+        assert_eq!(with(15_000, true), Absent);
+        assert_eq!(with(5_000, true), Unknown(Duration::from_secs(10)));
+        assert_eq!(with(60_000, false), Unknown(CHECK_INTERVAL));
+    }
+
+    #[test]
     fn a_name_is_absent_only_if_all_reports_or_its_mark_cover_a_whole_period() {
         let says = |known_ms, left: Option<u64>| PresenceReport {
             known_ms,
+            is_complete: false,
             present: left.map(|left| ("a".to_owned(), left)).into_iter().collect(),
         };
         let seconds = Duration::from_secs;
@@ -241,7 +256,7 @@ mod tests {
             ([says(60_000, None), says(0, None)], 15, Absent),
             ([says(60_000, Some(2_000)), says(0, None)], 15, Present(seconds(2))),
         ] {
-            assert_eq!(verdict(&reports, "a", seconds(15), seconds(suspect_for)), expected, "{reports:?}");
+            assert_eq!(verdict(&reports, "a", seconds(15), Some(seconds(suspect_for))), expected, "{reports:?}");
         }
     }
 }

@@ -1,22 +1,43 @@
-//! The in-memory record of the heartbeats that this member has received.
+//! The in-memory record of the heartbeats that this member has received, and of how long it could receive them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 use super::NAMES_MAX;
-use crate::db::{Database, NodeId};
+use crate::aligned_timers::due;
+use crate::db::{AsInternal, Database, Level, NodeId, Status};
 
-/// The last beats on this member, by group and name.
+/// The route at which members send each other a [`PresenceQuery`].
+pub(super) const ROUTE: &str = "/core/internal/presence";
+/// How often a member notes that it is running.
+const TICK: Duration = Duration::from_millis(500);
+/// After a longer gap between two ticks, the process was suspended or its runtime was blocked.
+const GAP_MAX: Duration = Duration::from_millis(1500);
+
+/// The last beats on this member.
 #[derive(Debug)]
 pub(crate) struct Memory {
-    groups: BTreeMap<String, Mutex<HashMap<String, Beat>>>,
-    /// Earlier beats are not known.
-    since: Mutex<Instant>,
-    members: Mutex<Vec<NodeId>>,
+    /// The groups of the application. During an upgrade, a leader also receives the beats of others.
+    declared: Vec<String>,
+    /// By group and name.
+    beats: Mutex<HashMap<String, HashMap<String, Beat>>>,
+    uptime: Mutex<Option<Uptime>>,
+    queried: Notify,
+}
+
+/// An uninterrupted time in which this member could accept heartbeats.
+#[derive(Debug)]
+struct Uptime {
+    since: Instant,
+    until: Instant,
+    term: u64,
+    /// The members, while each keeps its own heartbeats and takes them along if it leaves. 0.1.16 can remove this.
+    holders: Vec<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -30,58 +51,87 @@ struct Beat {
 pub(crate) struct PresenceQuery {
     pub group: String,
     pub names: Vec<String>,
+    /// If set, the names have just sent a heartbeat with this period.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub beat_period_ms: Option<u64>,
 }
 
 /// What one member knows of these names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PresenceReport {
-    /// How far the member's memory goes back, in milliseconds.
+    /// How long the member has been able to accept heartbeats, in milliseconds.
     pub known_ms: u64,
     /// The names that are there, and in how many milliseconds their next beats must come.
     pub present: HashMap<String, u64>,
+    /// The member has all acknowledged heartbeats of that time, because a quorum has since confirmed that it leads.
+    #[serde(default)]
+    pub is_complete: bool,
 }
 
 impl Memory {
     /// An empty memory for these groups.
     pub fn new(groups: impl IntoIterator<Item = String>) -> Memory {
-        let groups = groups.into_iter().map(|group| (group, Mutex::default())).collect();
-        Memory { groups, since: Mutex::new(Instant::now()), members: Mutex::default() }
+        let declared = groups.into_iter().collect();
+        Memory { declared, beats: Mutex::default(), uptime: Mutex::default(), queried: Notify::new() }
     }
 
-    /// Calls [`Memory::note_members`] after each change of the membership. Runs on every member, because any of them
-    /// can become the job runner.
-    pub async fn track_membership(self: Arc<Self>, db: Database) {
+    /// Measures how long this member has been able to accept heartbeats, until the database closes.
+    pub async fn track_uptime(self: Arc<Self>, db: Database) {
+        if self.declared.is_empty() {
+            self.queried.notified().await;
+        }
         let mut status = db.status_watch();
         loop {
-            self.note_members(&db);
-            if status.changed().await.is_err() {
-                return;
+            self.tick(&db);
+            tokio::select! {
+                changed = status.changed() => if changed.is_err() { return },
+                () = due(TICK) => {}
             }
         }
     }
 
-    /// A member that leaves takes its heartbeats with it, so every name gets one more period from then on.
-    pub fn note_members(&self, db: &Database) {
-        let (mut members, status) = (self.members.lock(), db.status());
-        if members.iter().any(|id| !status.nodes.contains_key(id)) {
-            *self.since.lock() = Instant::now();
+    /// Responds to another member, or to this one.
+    pub async fn respond(&self, db: &Database, query: &PresenceQuery) -> PresenceReport {
+        self.queried.notify_one();
+        let (status, known) = self.tick(db);
+        let now = Instant::now();
+        if let Some(period_ms) = query.beat_period_ms {
+            query.names.iter().for_each(|name| self.note(&query.group, name, Duration::from_millis(period_ms), now));
         }
-        members.clear();
-        members.extend(status.nodes.keys());
+        let present = self.present(query, now);
+        let leads = |current: &Status| current.is_leader() && current.term == status.term;
+        let is_complete = leads(&status)
+            && db.internal().has_version(Level::LEADER_PRESENCE)
+            && db.internal().read_index().await.is_ok()
+            && leads(&db.status());
+        PresenceReport { known_ms: millis(known), present, is_complete }
     }
 
-    pub fn has_groups(&self) -> bool {
-        !self.groups.is_empty()
+    /// Extends or restarts the uptime, and returns it with the status that it is valid for.
+    fn tick(&self, db: &Database) -> (Status, Duration) {
+        let (mut uptime, status, now) = (self.uptime.lock(), db.status(), Instant::now());
+        let is_central = db.internal().has_version(Level::LEADER_PRESENCE);
+        let holders: Vec<NodeId> = if is_central { Vec::new() } else { status.nodes.keys().copied().collect() };
+        let continues = |last: &Uptime| {
+            status.has_quorum
+                && last.term == status.term
+                && now.saturating_duration_since(last.until) <= GAP_MAX
+                && last.holders.iter().all(|id| holders.contains(id))
+        };
+        let since = uptime.take().filter(continues).map_or(now, |last| last.since);
+        *uptime = status.has_quorum.then_some(Uptime { since, until: now, term: status.term, holders });
+        (status, now.saturating_duration_since(since))
     }
 
     /// Whether the application has declared the group.
     pub fn has_group(&self, group: &str) -> bool {
-        self.groups.contains_key(group)
+        self.declared.iter().any(|declared| declared == group)
     }
 
     /// Notes a beat.
     pub fn note(&self, group: &str, name: &str, period: Duration, now: Instant) {
-        let Some(mut beats) = self.beats(group) else { return };
+        let mut groups = self.beats.lock();
+        let beats = groups.entry(group.to_owned()).or_default();
         if beats.len() >= NAMES_MAX && !beats.contains_key(name) {
             // The names are bounded by their rows. What is over is of names that have gone.
             beats.retain(|_, beat| beat.left(now).is_some());
@@ -89,17 +139,10 @@ impl Memory {
         beats.insert(name.to_owned(), Beat { at: now, period });
     }
 
-    /// What this member knows of some names.
-    pub fn report(&self, PresenceQuery { group, names }: &PresenceQuery, now: Instant) -> PresenceReport {
-        let known_ms = millis(now.saturating_duration_since(*self.since.lock()));
-        let Some(beats) = self.beats(group) else { return PresenceReport { known_ms, ..PresenceReport::default() } };
-        let left = |name: &String| beats.get(name).and_then(|beat| beat.left(now));
-        let present = names.iter().filter_map(|name| Some((name.clone(), millis(left(name)?)))).collect();
-        PresenceReport { known_ms, present }
-    }
-
-    fn beats(&self, group: &str) -> Option<MutexGuard<'_, HashMap<String, Beat>>> {
-        Some(self.groups.get(group)?.lock())
+    fn present(&self, PresenceQuery { group, names, .. }: &PresenceQuery, now: Instant) -> HashMap<String, u64> {
+        let groups = self.beats.lock();
+        let left = |name: &String| groups.get(group)?.get(name)?.left(now);
+        names.iter().filter_map(|name| Some((name.clone(), millis(left(name)?)))).collect()
     }
 }
 
@@ -122,17 +165,16 @@ mod tests {
     fn a_name_is_present_for_one_period_after_its_last_beat() {
         let (memory, start) = (Memory::new(["agents".to_owned()]), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
-        let query = PresenceQuery { group: "agents".into(), names: vec!["a".into(), "b".into()] };
+        let query = PresenceQuery { group: "agents".into(), names: vec!["a".into(), "b".into()], beat_period_ms: None };
         memory.note("agents", "a", Duration::from_secs(15), at(0));
         memory.note("agents", "b", Duration::from_secs(5), at(0));
         memory.note("agents", "c", Duration::from_secs(60), at(0));
-        let present = |seconds| memory.report(&query, at(seconds)).present;
+        let present = |seconds| memory.present(&query, at(seconds));
         assert_eq!(present(4), [("a".into(), 11_000), ("b".into(), 1_000)].into());
         assert_eq!(present(5), [("a".into(), 10_000)].into());
         memory.note("agents", "b", Duration::from_secs(5), at(14));
         assert_eq!(present(15), [("b".into(), 4_000)].into());
-        let other = PresenceQuery { group: "others".into(), names: vec!["a".into()] };
-        assert_eq!(memory.report(&other, at(1)).present, [].into());
-        assert!(memory.report(&query, at(20)).known_ms >= 19_000);
+        let other = PresenceQuery { group: "others".into(), names: vec!["a".into()], beat_period_ms: None };
+        assert_eq!(memory.present(&other, at(1)), [].into());
     }
 }

@@ -9,6 +9,7 @@ use microcluster_client::StatementKind;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
+use crate::histories::clients::Span;
 use crate::histories::setting;
 use crate::histories::test_bed::Bed;
 
@@ -28,6 +29,8 @@ enum Fault {
     Restart,
     Suspend,
     CutOff,
+    /// See [`Bed::interrupt_all`].
+    Outage,
     /// The others cannot connect to the member, but its own connections work.
     Firewall,
     /// All packets to the member are lost, or all packets from it.
@@ -68,7 +71,8 @@ const ROUND: [(Fault, Victim); 14] = [
 ];
 
 /// Further faults of each round in a long run, and with five voters.
-const LONG_ROUND: [(Fault, Victim); 6] = [
+const LONG_ROUND: [(Fault, Victim); 7] = [
+    (Fault::Outage, Victim::Any),
     (Fault::Firewall, Victim::Leader),
     (Fault::Firewall, Victim::LockHolder),
     (Fault::OneWay, Victim::Leader),
@@ -121,6 +125,26 @@ impl Bed {
         println!("{} faults, {holders} aimed at a lock holder: {counts:?}", counts.values().sum::<u64>());
     }
 
+    /// Disconnects or suspends all members, for longer than the period of an agent's heartbeats.
+    pub async fn interrupt_all(&mut self) {
+        let is_partition = self.random.random();
+        for (host, member) in self.cluster.members.iter().enumerate() {
+            match self.network.as_ref().filter(|_| is_partition) {
+                Some(network) => network.cut_off(host),
+                None => member.suspend().await,
+            }
+        }
+        let begun = self.run.now();
+        self.pause(4.5, 6.0).await;
+        self.outages.push(Span { begun, ended: self.run.now() });
+        for (host, member) in self.cluster.members.iter().enumerate() {
+            match self.network.as_ref().filter(|_| is_partition) {
+                Some(network) => network.heal(host),
+                None => member.resume(),
+            }
+        }
+    }
+
     async fn lock_holder(&self) -> Option<usize> {
         let client = self.cluster.any().client();
         for _ in 0..HOLDER_POLLS {
@@ -162,7 +186,9 @@ impl Bed {
                     machine.set(Setting::ClockAhead, if member == victim { seconds } else { 0 });
                 }
             }
+            Fault::Outage => self.interrupt_all().await,
             Fault::ClockDrift => {
+                self.first_drift_at = self.first_drift_at.min(self.run.now());
                 self.machines[victim].set(Setting::ClockSpeed, self.random.random_range(50..=CLOCK_SPEED_MAX));
                 self.cluster.members[victim].kill();
             }

@@ -14,8 +14,11 @@ type Step = (u64, u64);
 async fn writes_of_jobs_do_not_mix_and_only_silent_agents_are_absent() {
     let mut bed = Bed::start(|daemon, _| daemon.run_program(env!("CARGO_BIN_EXE_witness-daemon"))).await;
     let agents = presence::Agents::start(&mut bed);
+    bed.run.advance(20).await;
+    bed.interrupt_all().await;
+    bed.run.advance(60).await;
     bed.disturb().await;
-    agents.check(bed.cluster.any()).await;
+    agents.check(&bed).await;
 
     let rows = bed.cluster.any().sql("SELECT run, step FROM steps ORDER BY rowid").await;
     let mut steps: Vec<Step> = rows.iter().map(|row| (row[0].as_u64().unwrap(), row[1].as_u64().unwrap())).collect();

@@ -11,7 +11,7 @@ use cluster_tests::{Daemon, Network, Seed, TestCluster, address_free};
 use microcluster_client::{Address, Client};
 use rand::rngs::StdRng;
 
-use crate::histories::clients::Run;
+use crate::histories::clients::{Run, Span};
 use crate::histories::setting;
 
 pub const MEMBERS: usize = 3;
@@ -25,6 +25,10 @@ pub struct Bed {
     pub machines: Vec<Machine>,
     pub run: Arc<Run>,
     pub random: StdRng,
+    /// The times in which no member could reach another.
+    pub outages: Vec<Span>,
+    /// All clocks had the true speed until then.
+    pub first_drift_at: u64,
     relays: Vec<Child>,
 }
 
@@ -68,7 +72,16 @@ impl Bed {
             daemons.push(daemon);
         }
         let (cluster, random) = (TestCluster::of(daemons).await, Seed::new().random);
-        Bed { cluster, network, machines, run: Run::begin(), random, relays: Vec::new() }
+        Bed {
+            cluster,
+            network,
+            machines,
+            run: Run::begin(),
+            random,
+            outages: Vec::new(),
+            first_drift_at: u64::MAX,
+            relays: Vec::new(),
+        }
     }
 
     /// Clients for the control sockets, which no fault of the network touches.

@@ -1,12 +1,11 @@
-//! Presence tracking when the member that has received an agent's heartbeats is removed or crashes.
+//! Presence tracking when the member that has received an agent's heartbeats is removed or crashes, and in an outage.
 
 use std::time::Duration;
 
 use cluster_tests::DEADLINE;
-use microcluster::db::Consistency;
-use microcluster::testing::{Cluster, Member, eventually};
+use microcluster::testing::Cluster;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const PERIOD: Duration = Duration::from_secs(5);
 
@@ -25,39 +24,24 @@ async fn a_heartbeat_counts_for_its_whole_period_after_its_member_crashes() {
 }
 
 #[tokio::test]
-async fn a_heartbeat_counts_although_its_member_misses_the_checks_before_and_after_it() {
-    let (mut cluster, mut absences) = start(3).await;
-    let leader = cluster.leader().await;
-    let follower = (leader + 1) % 3;
-    cluster.member_mut(follower).kill();
-    let first = Instant::now();
-    cluster.member(leader).state().presence("agents").beat("agent", PERIOD).await.unwrap();
-    wait_for_mark(cluster.member(leader)).await;
-
-    cluster.member_mut(follower).start().await;
-    wait_for_mark(cluster.member(follower)).await;
-    sleep_until(first + PERIOD * 9 / 5).await;
-    let second = Instant::now();
-    cluster.member(follower).state().presence("agents").beat("agent", PERIOD).await.unwrap();
-    // The mark expires two periods after the first heartbeat, or later.
-    let earliest = if first.elapsed() < PERIOD * 2 { second + PERIOD } else { first + PERIOD * 2 };
-    cluster.member_mut(follower).kill();
-
-    let absent_at = timeout(DEADLINE, absences.recv()).await.expect("the agent is reported absent").unwrap();
-    assert!(absent_at >= earliest, "the agent was reported absent {:?} too early", earliest - absent_at);
+async fn a_partition_of_the_cluster_does_not_count() {
+    assert_period_restarts(2, |cluster| cluster.partition(&[0]), Cluster::heal).await;
 }
 
-/// Waits until the member knows that the agent is suspect or absent.
-async fn wait_for_mark(member: &Member) {
-    eventually("the agent is suspect", async || {
-        let db = member.state().database().map_err(|error| error.to_string())?;
-        let sql = "SELECT name FROM core_cluster_presence WHERE period_ms > 0";
-        match db.query_as::<String>(Consistency::Linearizable, sql, ()).await {
-            Ok(names) if names.is_empty() => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
-    })
-    .await;
+#[tokio::test]
+async fn a_suspension_of_the_only_member_does_not_count() {
+    assert_period_restarts(1, |cluster| cluster.member_mut(0).pause(), |cluster| cluster.member_mut(0).resume()).await;
+}
+
+async fn assert_period_restarts(size: usize, interrupt: fn(&mut Cluster), resume: fn(&mut Cluster)) {
+    let (mut cluster, mut absences) = start(size).await;
+    cluster.member(0).state().presence("agents").beat("agent", PERIOD).await.unwrap();
+    interrupt(&mut cluster);
+    sleep(PERIOD).await;
+    let resumed_at = Instant::now();
+    resume(&mut cluster);
+    let absent_at = timeout(DEADLINE, absences.recv()).await.expect("the agent is reported absent").unwrap();
+    assert!(absent_at >= resumed_at + PERIOD, "the agent had only {:?}", absent_at - resumed_at);
 }
 
 /// Returns the cluster, and the times at which it reports absences.
@@ -81,7 +65,7 @@ async fn assert_full_period(size: usize, lose_member: impl AsyncFnOnce(&mut Clus
 
     let first = Instant::now();
     agents.beat("agent", PERIOD).await.unwrap();
-    // The leader learns of this heartbeat only if it queries the follower when the first one expires.
+    // This heartbeat is not written to the log.
     let second = first + PERIOD * 3 / 5;
     sleep_until(second).await;
     agents.beat("agent", PERIOD).await.unwrap();

@@ -1,7 +1,5 @@
 //! Handlers for calls between members other than Raft.
 
-use std::time::Instant;
-
 use axum::extract::{FromRequest, Path, Request};
 use axum::response::{IntoResponse, Response};
 use microcluster_client::{Empty, HeartbeatInfo, Hook, MemberLocal};
@@ -81,10 +79,10 @@ pub async fn backup_phase_show(state: State) -> ApiResponse<BackupPhase> {
     ApiResponse(state.shared::<Backups>().map(|backups| backups.phase()).unwrap_or_default())
 }
 
-/// POST `/core/internal/presence`: which of some names this member has heard of lately.
-pub async fn presence_show(state: State, Body(question): Body<PresenceQuery>) -> ApiResponse<PresenceReport> {
-    let memory = state.shared::<Memory>();
-    ApiResponse(memory.map(|memory| memory.report(&question, Instant::now())).unwrap_or_default())
+/// POST `/core/internal/presence`: which of some names this member has heard of lately, or a heartbeat for the leader.
+pub async fn presence_show(state: State, Body(query): Body<PresenceQuery>) -> Result<ApiResponse<PresenceReport>> {
+    let Some(memory) = state.shared::<Memory>() else { return Ok(ApiResponse(PresenceReport::default())) };
+    Ok(ApiResponse(memory.respond(&state.node()?.system_db, &query).await))
 }
 
 /// POST `/core/internal/truststore`: a hint that there is a new member. The member table decides.

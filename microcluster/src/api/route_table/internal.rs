@@ -38,7 +38,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::POST, "/core/internal/votes", internal::votes_transfer).leader(),
         Route::new(Method::GET, "/core/internal/jobs", internal::jobs_show),
         Route::new(Method::GET, "/core/internal/backup", internal::backup_phase_show),
-        Route::new(Method::POST, "/core/internal/presence", internal::presence_show),
+        Route::new(Method::POST, "/core/internal/presence", internal::presence_show).untraced().attached(),
         Route::new(Method::POST, "/core/internal/truststore", internal::trust_nudge),
         Route::new(Method::DELETE, "/core/internal/truststore/{name}", internal::trust_nudge_removed),
         Route::new(Method::POST, "/core/internal/users", users::users_nudge).on(TLS),

@@ -1,9 +1,10 @@
 //! Agents that beat for a while and then stop. An agent is absent only after a period of silence, and is absent then.
+//! An outage of the cluster is no silence.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use cluster_tests::{Daemon, eventually};
+use cluster_tests::eventually;
 use http::Method;
 use microcluster_client::SqlRequest;
 use rand::RngExt;
@@ -42,17 +43,20 @@ impl Agents {
     }
 
     /// Checks the absences, once the run has ended.
-    pub async fn check(self, member: &Daemon) {
+    pub async fn check(self, bed: &Bed) {
         let beats: Beats = self.beats.join_all().await.into_iter().flatten().collect();
         let absences = self.absences.join_all().await.remove(0);
         let count = beats.values().map(Vec::len).sum::<usize>();
         println!("presence: {count} beats of {} names, {} checked absences", beats.len(), absences.len());
         let is_wrong = |(name, beats): &(&String, &Vec<Span>)| {
-            absences.get(*name).is_some_and(|absent_at| !has_silence(beats, *absent_at))
+            absences.get(*name).is_some_and(|absent_at| {
+                let period = if *absent_at < bed.first_drift_at { PERIOD_MS * 1_000_000 } else { SILENCE_MIN_NS };
+                longest_silence(beats, &bed.outages, *absent_at) < period
+            })
         };
         assert_none(&beats.iter().filter(is_wrong).collect::<Vec<_>>());
         eventually("all agents are absent in the end", async || {
-            let rows = member.try_sql(ABSENT).await.map_err(|error| error.to_string())?;
+            let rows = bed.cluster.any().try_sql(ABSENT).await.map_err(|error| error.to_string())?;
             let present = beats.keys().find(|name| !rows.iter().any(|row| row[0] == **name));
             present.map_or(Ok(()), |name| Err(format!("{name} is not")))
         })
@@ -60,11 +64,16 @@ impl Agents {
     }
 }
 
-/// Whether a whole period without a beat can have passed between the first beat and `absent_at`. A beat counts at some
-/// moment between its request and its response.
-fn has_silence(beats: &[Span], absent_at: u64) -> bool {
+/// The longest time without a beat and without an outage that can have passed between the first beat and `absent_at`. A
+/// beat counts at some moment between its request and its response.
+fn longest_silence(beats: &[Span], outages: &[Span], absent_at: u64) -> u64 {
     let next_beats = beats[1..].iter().map(|beat| beat.ended).chain([u64::MAX]);
-    beats.iter().zip(next_beats).any(|(beat, next_at)| beat.begun + SILENCE_MIN_NS <= next_at.min(absent_at))
+    let silences = beats.iter().zip(next_beats).map(|(beat, next_at)| {
+        let (begun, ended) = (beat.begun, next_at.min(absent_at));
+        let overlap = |outage: &Span| outage.ended.min(ended).saturating_sub(outage.begun.max(begun));
+        ended.saturating_sub(begun) - outages.iter().map(overlap).sum::<u64>()
+    });
+    silences.max().unwrap_or_default()
 }
 
 /// Beats under one name after the other.
@@ -101,6 +110,8 @@ async fn note_absences(mut session: Session) -> Absences {
 #[test]
 fn an_absence_without_a_silence_is_found() {
     let beat = |halves: u64| Span { begun: halves * SILENCE_MIN_NS / 2, ended: halves * SILENCE_MIN_NS / 2 + 1 };
+    let has_silence = |beats: &[Span], absent_at| longest_silence(beats, &[], absent_at) >= SILENCE_MIN_NS;
+    assert_eq!(longest_silence(&[beat(0)], &[Span { begun: 10, ended: 90 }], 100), 20);
     assert!(!has_silence(&[0, 1, 2, 3].map(beat), beat(4).ended), "it beats all the time");
     assert!(has_silence(&[0, 1, 2, 3].map(beat), beat(5).ended), "it has stopped");
     assert!(has_silence(&[0, 2, 3].map(beat), beat(3).ended), "it has paused");
