@@ -1,6 +1,7 @@
 //! The request and response types of the Core API. Field names match the wire format.
 
 mod activity;
+mod availability;
 mod backup;
 mod certificates;
 mod change;
@@ -33,6 +34,7 @@ mod upgrade;
 mod users;
 
 pub use activity::{RunningStatement, StatementKind};
+pub use availability::{FaultTolerance, ShutdownReport, ShutdownRequest};
 pub use backup::{
     BackupDescription, BackupGap, BackupIncident, BackupRange, BucketSettings, BucketStatus, RestoreReport,
 };

@@ -232,6 +232,13 @@ impl Builder {
         self
     }
 
+    /// Makes this member keep its vote at every graceful shutdown, so that restarts and full shutdowns do not change
+    /// the voters. The leader still replaces a voter that stays down. Default: the vote passes to another member.
+    pub fn keep_vote(mut self, keep: bool) -> Self {
+        self.application.settings.keeps_vote = keep;
+        self
+    }
+
     /// Adds lifecycle [`Hooks`], which run when the daemon or its cluster changes. If this is called several times, the
     /// hooks for an event run sequentially.
     pub fn hooks(mut self, hooks: impl Hooks) -> Self {

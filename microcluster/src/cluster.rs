@@ -39,8 +39,8 @@ pub(crate) use operations::join::{AdmitError, ConfirmError, JoinerState};
 pub(crate) use operations::leader_preference::{LeaderError, make_leader};
 pub(crate) use operations::member_config::{ConfigError, publish_failure_domain};
 pub(crate) use operations::membership::{
-    Candidacy, DUPLICATE, Move, MoveError, Moved, QUEUE_TIMEOUT, Removal, RemoveError, Votes, already_running,
-    announce_address, reconcile_membership,
+    Candidacy, DUPLICATE, Move, MoveError, Moved, QUEUE_TIMEOUT, Removal, RemoveError, StopIntent, Votes,
+    already_running, announce_address, reconcile_membership,
 };
 pub(crate) use operations::recovery_counters::{jump_ahead, record_recovery_counters};
 pub use operations::recovery_members::{MembersError, RaftMember};

@@ -109,6 +109,8 @@ pub(crate) struct Settings {
     pub drain_timeout: Duration,
     /// How long a member that is asked to stop keeps serving first.
     pub shutdown_delay: Duration,
+    /// A voter does not pass its vote on when it stops.
+    pub keeps_vote: bool,
     /// How long a hook of the application may take.
     pub hook_timeout: Duration,
     /// How long `on_start` may take, if that differs.

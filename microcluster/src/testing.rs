@@ -156,6 +156,13 @@ impl Cluster {
         partition::divide(self.divided.iter().copied());
     }
 
+    /// Drops the packets between two members only, until [`Cluster::heal`] or the next partition.
+    pub fn cut_link(&mut self, one: usize, other: usize) {
+        let (one, other) = (&self.members[one], &self.members[other]);
+        self.divided.extend([one.way_to(other), other.way_to(one)]);
+        partition::divide(self.divided.iter().copied());
+    }
+
     /// Heals the partition. Data sent during the partition is delivered, unless its sender has given up.
     pub fn heal(&mut self) {
         partition::heal(self.divided.drain(..));

@@ -65,6 +65,9 @@ pub struct Options {
     /// For an existing cluster, use `microctl cluster settings`.
     #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_STAND_BYS", help_heading = CLUSTER)]
     stand_bys: Option<usize>,
+    /// Keep this member's vote at every shutdown, instead of passing it to another member
+    #[arg(long, env = "MICROCLUSTERD_KEEP_VOTE", value_parser = SWITCH, help_heading = CLUSTER)]
+    keep_vote: bool,
     /// Address to listen on, as IP:PORT, if it differs from the address that the other members connect to
     ///
     /// Use this behind NAT, or in a container with a published port. By default, the daemon listens on the address
@@ -228,7 +231,7 @@ impl Options {
         let mut builder = builder.heartbeat_interval(self.heartbeat).allow_plain_http(self.allow_plain_http);
         builder = self.proxy_protocol_from.into_iter().fold(builder, Builder::proxy_protocol_from);
         builder = self.voters.into_iter().fold(builder, Builder::voters);
-        builder = self.stand_bys.into_iter().fold(builder, Builder::stand_bys);
+        builder = self.stand_bys.into_iter().fold(builder, Builder::stand_bys).keep_vote(self.keep_vote);
         builder = self.listen.iter().map(Address::to_string).fold(builder, Builder::listen);
         builder = self.socket_group.into_iter().fold(builder, Builder::socket_group);
         builder = self.pre_init_listen.iter().map(Address::to_string).fold(builder, Builder::pre_init_listen);

@@ -9,7 +9,8 @@ use super::{Client, TIMEOUT_DEFAULT, TIMEOUT_INIT};
 use crate::{
     Backoff, ClusterSettings, ClusterSettingsUpdate, ControlRequest, DaemonConfig, DaemonConfigUpdate, DaemonReport,
     DaemonStatus, Empty, Error, Hook, KeyPair, Member, MemberReport, Name, RepairProgress, Secret, Server,
-    ServerConfig, ServerStatus, SqlDump, SqlRequest, SqlResults, TokenRecord, TokenRequest, Verification,
+    ServerConfig, ServerStatus, ShutdownReport, ShutdownRequest, SqlDump, SqlRequest, SqlResults, TokenRecord,
+    TokenRequest, Verification,
 };
 
 /// The size limit of a dump, which holds the whole database in one response.
@@ -136,6 +137,15 @@ impl Client {
     /// See [`Error`].
     pub async fn shutdown(&self) -> Result<(), Error> {
         self.empty(Method::POST, "/core/control/shutdown", ()).await
+    }
+
+    /// Like [`Client::shutdown`], but with options. The daemon responds once it has passed its vote on or kept it.
+    ///
+    /// # Errors
+    /// See [`Error`]; 409 if a required quorum would not remain, and 404 before version 0.1.15. The daemon then keeps
+    /// running.
+    pub async fn shutdown_with(&self, request: &ShutdownRequest) -> Result<ShutdownReport, Error> {
+        self.with_hook_timeout().query(Method::POST, "/core/control/stop", request).await
     }
 
     /// Lists the cluster's members with their live status.

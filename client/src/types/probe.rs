@@ -52,6 +52,9 @@ pub struct MemberProbe {
     /// The hook that is blocking its thread, if that stalls the application or has outlasted the hook's timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked_hook: Option<String>,
+    /// The failures that the cluster would survive. Only the leader reports them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fault_tolerance: Option<crate::FaultTolerance>,
 }
 
 /// The result of a test write or a ping.

@@ -81,6 +81,9 @@ pub struct DaemonReport {
     /// The membership changes in progress, by member: "joining", "being rebuilt" or "being removed".
     #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub operations: BTreeMap<Name, String>,
+    /// The cluster has a leader that joined while this member was down, and that this member therefore does not trust.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unknown_leader: bool,
 }
 
 /// The status of a member's scheduled backups.
@@ -165,6 +168,7 @@ impl DaemonReport {
             failed_hooks: BTreeMap::new(),
             blocked_hook: None,
             operations: BTreeMap::new(),
+            has_unknown_leader: false,
         }
     }
 }

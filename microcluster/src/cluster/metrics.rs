@@ -109,6 +109,15 @@ async fn measure_tables(node: &Node, status: &Status, into: &Metrics) -> Result<
         let help = "Members that respond to this leader but whose disk is stalled";
         into.gauge("microcluster_members_hanging", help).set(number(node.liveness.stalled().len() as u64));
     }
+    if let Some(tolerance) = node.membership.fault_tolerance(&BTreeMap::new()).await? {
+        let help = "On the leader: how many more members can fail without a loss of the quorum";
+        into.gauge("microcluster_tolerated_member_failures", help).set(number(tolerance.members));
+        let help = "On the leader: 1 if the failure domain can fail without a loss of the quorum, otherwise 0";
+        for domain in tolerance.domains.iter().chain(&tolerance.critical_domains) {
+            let gauge = into.gauge("microcluster_tolerates_domain_failure", help).with("domain", domain.to_string());
+            gauge.set(number(tolerance.domains.contains(domain).into()));
+        }
+    }
     let valid = tokens.iter().filter(|token| !token.is_expired(node.now())).count();
     into.gauge("microcluster_join_tokens", "Usable join tokens").set(number(valid as u64));
     let help = "User certificates and tokens that expire soon or have expired, with no replacement";

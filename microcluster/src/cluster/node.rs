@@ -13,6 +13,7 @@ use crate::cluster::observation::trust::TrustRefresher;
 use crate::cluster::operations::certificates::Certificates;
 use crate::cluster::operations::events::Events;
 use crate::cluster::operations::fleet::Fleet;
+use crate::cluster::operations::graceful_stop::GracefulStop;
 use crate::cluster::operations::health_probe::HealthProbe;
 use crate::cluster::operations::join::admission::Joins;
 use crate::cluster::operations::join::rebuild_turns::RebuildTurns;
@@ -47,6 +48,7 @@ pub(crate) struct Node {
     pub trust_refresher: Arc<TrustRefresher>,
     pub settings: Arc<SettingsStore>,
     pub membership: Arc<MembershipChanges>,
+    pub graceful_stop: GracefulStop,
     pub announcer: Arc<Announcer>,
     pub certificates: Arc<Certificates>,
     pub tokens: Arc<JoinTokens>,
@@ -113,6 +115,7 @@ impl Node {
             rebuild_turns: RebuildTurns::new(local.clone(), source_check.clone()),
             source_check,
             health_probe: HealthProbe::new(local.clone(), parts.app_db.clone(), upgrades.clone()),
+            graceful_stop: GracefulStop::new(membership.clone(), upgrades.clone()),
             known_members: KnownMembers::new(local.clone()),
             events: Arc::new(Events::new(local.clone())),
             fleet: Arc::new(Fleet::new(local.clone(), tokens.clone())),

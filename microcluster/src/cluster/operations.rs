@@ -4,6 +4,7 @@ pub mod certificates;
 pub mod divergence_check;
 pub mod events;
 pub mod fleet;
+pub mod graceful_stop;
 pub mod health_probe;
 pub mod join;
 pub mod leader_preference;

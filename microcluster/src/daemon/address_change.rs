@@ -14,7 +14,6 @@ use tracing::{Instrument, Span};
 
 use super::identity_check::StoredMember;
 use super::rebuild::CorruptMember;
-use super::shutdown::transfer_leadership;
 use super::{Core, CoreShared, StartError};
 use crate::cluster::dns::Advertised;
 use crate::cluster::{Node, QUEUE_TIMEOUT, was_removed};
@@ -134,7 +133,7 @@ impl CoreShared {
         let (cluster, trusted) = (node.cluster_certificate.current(), (*node.trust.current()).clone());
         let running = self.running.lock().await.as_ref().map(|running| running.node.clone());
         if let Some(running) = running {
-            transfer_leadership(&running).await;
+            running.graceful_stop.transfer_leadership().await;
         }
         self.state.set_lifecycle(Lifecycle::Initialising(None));
         self.stop_member(self.state.settings().drain_timeout).await;

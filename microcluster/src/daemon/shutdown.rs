@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::{Core, CoreShared};
 use crate::backup::Shipping;
-use crate::cluster::Node;
+use crate::cluster::StopIntent;
 use crate::db::AsInternal;
 use crate::error::Chain;
 use crate::hooks::Event;
@@ -12,10 +12,6 @@ use crate::jobs::Progress;
 use crate::state::Lifecycle;
 use crate::tasks::blocking;
 
-/// How long a leader tries to hand over before it stops.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause before another attempt to transfer the vote.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How long a stop waits for a bootstrap or a join to reach a step at which it can be interrupted.
 const INIT_STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -29,6 +25,7 @@ impl Core {
         // Ends running hooks, and so the tasks that wait for them.
         shared.state.stopping().cancel();
         if let Ok(node) = shared.state.joined_node() {
+            node.membership.announce_stop(StopIntent::new(shared.state.settings().keeps_vote));
             node.system_db.internal().cancel_slow_writes();
         }
         shared.changes.shutdown(INIT_STOP_TIMEOUT).await;
@@ -40,8 +37,7 @@ impl Core {
             if let Some(shipping) = &shipping {
                 shipping.flush_before_stop(&node).await;
             }
-            transfer_vote(&node).await;
-            transfer_leadership(&node).await;
+            node.graceful_stop.step_down().await;
         }
         // The drain time counts once for all listeners, not once for each.
         let deadline = Instant::now() + drain;
@@ -88,42 +84,5 @@ impl CoreShared {
         if let Err(e) = self.application.hooks.run_within(&self.state, None, Event::OnStop, limit).await {
             tracing::error!(error = %Chain(&e), "a hook failed during shutdown");
         }
-    }
-}
-
-/// If this member votes and another can take over, has the leader swap them. A failure does not prevent the shutdown.
-async fn transfer_vote(node: &Node) {
-    let membership = &node.membership;
-    let transfer = async {
-        while membership.has_successor().await {
-            if node.system_db.status().is_leader() {
-                // First the others that are stopping, so that the next leader is a member that stays.
-                if let Err(e) = membership.replace_stopping_voters().await {
-                    tracing::debug!(error = %e, "cannot replace the other stopping voters");
-                }
-                transfer_leadership(node).await;
-            }
-            if membership.request_vote_transfer().await {
-                return;
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-    };
-    if tokio::time::timeout(membership.vote_transfer_timeout(), Box::pin(transfer)).await.is_err() {
-        tracing::warn!("this member may stop with its vote, because the leader has not replaced it in time");
-    }
-}
-
-/// If this member leads, lets another voter take over before it stops.
-pub(super) async fn transfer_leadership(node: &Node) {
-    let status = node.system_db.status();
-    if !status.is_leader() || status.voters.len() < 2 {
-        return;
-    }
-    let timeout = node.system_db.internal().extend_timeout(TRANSFER_TIMEOUT);
-    match tokio::time::timeout(timeout, node.upgrades.transfer_leadership()).await {
-        Ok(Ok(())) => {}
-        Ok(Err(e)) => tracing::warn!(error = %e, "cannot transfer leadership"),
-        Err(_) => tracing::warn!("the leadership transfer timed out"),
     }
 }

@@ -7,6 +7,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::systemd;
+use crate::cluster::StopIntent;
 use crate::db::AsInternal;
 use crate::readiness::Health;
 use crate::state::State;
@@ -24,6 +25,7 @@ pub(super) async fn run(state: State, asked: CancellationToken) {
     }
     tracing::info!(?delay, "draining: /readyz fails, and requests are still served");
     systemd::stopping();
+    node.membership.announce_stop(StopIntent::new(state.settings().keeps_vote));
     health.is_draining.store(true, Ordering::Relaxed);
     // Until the load balancer has noticed, a client that reconnects could come back.
     sleep(delay / 2).await;

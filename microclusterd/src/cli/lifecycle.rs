@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use microcluster::Forgotten;
-use microcluster_client::{Client, Error, Name, ResetRequest, Server};
+use microcluster_client::{Client, Error, Name, ResetRequest, Server, ShutdownReport, ShutdownRequest};
 use tokio::net::UnixStream;
 
 use super::Context;
@@ -62,6 +62,12 @@ pub enum End {
         /// Maximum time to wait for the daemon to exit, in seconds
         #[arg(short, long, value_name = "SECONDS", default_value = "120", value_parser = seconds)]
         timeout: Duration,
+        /// Do not pass this member's vote to another member; use this to shut down the whole cluster
+        #[arg(long)]
+        keep_vote: bool,
+        /// Fail, and keep the daemon running, if the cluster would have no quorum without its vote
+        #[arg(long)]
+        require_quorum: bool,
     },
     /// Reset the daemon so that it can join or bootstrap a cluster again; also works while the daemon is stopped
     #[command(long_about = RESET_ABOUT)]
@@ -85,7 +91,11 @@ list this member, run `microctl cluster remove NAME --force` on one of them.";
 impl End {
     pub async fn run(self, context: &Context) -> anyhow::Result<()> {
         match self {
-            End::Shutdown { timeout } => shut_down(&context.app()?.local_client(), timeout).await,
+            End::Shutdown { timeout, keep_vote, require_quorum } => {
+                let mut request = ShutdownRequest::default();
+                (request.keep_vote, request.require_quorum) = (keep_vote, require_quorum);
+                shut_down(&context.app()?.local_client(), request, timeout).await
+            }
             End::Reset { delete_data, force } => {
                 let request = ResetRequest::default().delete_data(delete_data).force(force);
                 advise(&forgotten(&context.app()?.reset(request).await?))
@@ -108,12 +118,26 @@ fn forgotten(Forgotten { name, kept, .. }: &Forgotten) -> String {
     text
 }
 
-async fn shut_down(client: &Client, timeout: Duration) -> anyhow::Result<()> {
+async fn shut_down(client: &Client, request: ShutdownRequest, timeout: Duration) -> anyhow::Result<()> {
     let deadline = Instant::now() + timeout;
     let process = Process::behind(client.server()).await;
-    match client.timeout(timeout).shutdown().await {
-        // The daemon may end before its response arrives.
-        Ok(()) | Err(Error::Interrupted { .. }) => {}
+    let response = match client.timeout(timeout).shutdown_with(&request).await {
+        Err(Error::Status { code: 404, .. }) if request == ShutdownRequest::default() => {
+            client.timeout(timeout).shutdown().await.map(|()| ShutdownReport::default())
+        }
+        Err(Error::Status { code: 404, .. }) => {
+            bail!("the daemon is too old for --keep-vote and --require-quorum, and keeps running; omit these flags")
+        }
+        response => response,
+    };
+    match response {
+        Ok(report) if report.loses_quorum && !report.missing_voters.is_empty() => {
+            let voters = report.missing_voters.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
+            note(&format!("The cluster has no quorum without this member. To resume writes, start: {voters}"));
+        }
+        Ok(_) => {}
+        // The daemon may exit before its response arrives, or take longer than the timeout.
+        Err(error) if error.outcome_unknown() => note("The daemon has not reported whether a quorum remains."),
         Err(error) => return Err(error.into()),
     }
     loop {

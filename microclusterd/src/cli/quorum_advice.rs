@@ -16,9 +16,13 @@ pub(super) async fn added(client: impl FnOnce() -> Option<Client>, outcome: anyh
     let Err(mut error) = outcome else { return Ok(()) };
     if let Some(Error::Status { code: 503 | 504, message, .. }) = error.downcast_mut()
         && let Some(client) = client()
-        && client.timeout(PROBE_TIMEOUT).daemon_status().await.is_ok_and(|status| !status.quorum)
+        && let Ok(report) = client.timeout(PROBE_TIMEOUT).daemon_report().await
+        && !report.status.quorum
     {
-        *message += &format!(". `microctl status` shows which members to start. {LOCAL_READS} {RECOVERY}");
+        *message += &match report.has_unknown_leader {
+            true => format!(". `microctl status` shows how this member can rejoin its cluster. {LOCAL_READS}"),
+            false => format!(". `microctl status` shows which members to start. {LOCAL_READS} {RECOVERY}"),
+        };
     }
     Err(error)
 }

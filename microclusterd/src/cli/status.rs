@@ -3,6 +3,7 @@
 mod cluster_health;
 mod details;
 pub(super) mod evidence;
+mod fault_tolerance;
 mod problem_metric;
 pub(super) mod problems;
 
@@ -49,7 +50,9 @@ impl Arguments {
                 let problems = problems::of(&survey, now);
                 // They would distract from an outage.
                 let is_outage = problems.iter().any(Problem::stops_writes);
-                let warnings = if is_outage { Vec::new() } else { mismatches::of_cluster(&survey.probes) };
+                let mut warnings = if is_outage { Vec::new() } else { mismatches::of_cluster(&survey.probes) };
+                let tolerance = fault_tolerance::of(&survey, &problems);
+                warnings.extend(tolerance.and_then(fault_tolerance::warning));
                 let text = match format {
                     Some(format) => {
                         cluster_health::ways_out(&problems).iter().for_each(|line| tell(line));
@@ -63,7 +66,8 @@ impl Arguments {
                             survey.report.operations.iter().map(|(name, doing)| format!("{name} is {doing}\n"));
                         let steps: String = running.map(|step| format!("{step}\n")).chain(operations).collect();
                         let warnings: String = warnings.iter().map(|warning| named(warning) + "\n").collect();
-                        Rendered::message(&(named(&verdict(&survey, &problems)) + &steps + &warnings))
+                        let tolerance = tolerance.map(|it| fault_tolerance::summary(it) + "\n").unwrap_or_default();
+                        Rendered::message(&(named(&verdict(&survey, &problems)) + &tolerance + &steps + &warnings))
                     }
                 };
                 (text, problems.is_empty())

@@ -87,6 +87,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("POST /core/control", "{}", [409, 404, 404, 404, 404, 400]),
     ("POST /core/control/restore", "", [400, 404, 404, 404, 404, 400]),
     ("PUT /core/control/shutdown", "", [405, 404, 404, 404, 404, 405]),
+    ("POST /core/control/stop", "[", [400, 404, 404, 404, 404, 400]),
     ("POST /core/control/reset", "{}", [409, 404, 404, 404, 404, 200]),
     ("POST /core/control/address", "{}", [400, 404, 404, 404, 404, 503]),
     ("GET /core/control/tokens", "", [200, 404, 404, 404, 404, 503]),

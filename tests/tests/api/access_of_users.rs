@@ -77,6 +77,7 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("POST /core/control", [404, 404, 404, 404, 404]),
     ("POST /core/control/restore", [404, 404, 404, 404, 404]),
     ("PUT /core/control/shutdown", [404, 404, 404, 404, 404]),
+    ("POST /core/control/stop", [404, 404, 404, 404, 404]),
     ("POST /core/control/reset", [404, 404, 404, 404, 404]),
     ("POST /core/control/address", [404, 404, 404, 404, 404]),
     ("GET /core/control/tokens", [404, 404, 404, 404, 404]),

@@ -25,6 +25,18 @@ async fn a_daemon_stops_cleanly_on_a_signal_and_on_request() {
     assert_eq!(daemon.sql("SELECT a FROM t").await.len(), 1);
 }
 
+#[tokio::test]
+async fn a_shutdown_that_costs_the_quorum_is_reported_or_rejected() {
+    let mut cluster = TestCluster::start(2).await;
+    let rejected = cluster_tests::microctl(&cluster.members[1], &["shutdown", "--require-quorum"]).await.failed();
+    assert!(rejected.contains("c2 keeps running, because the cluster would have no quorum"), "{rejected}");
+    cluster.members[1].sql("CREATE TABLE t (a)").await;
+    let stopped = cluster_tests::microctl(&cluster.members[0], &["shutdown", "--keep-vote"]).await;
+    assert!(stopped.stderr.contains("no quorum without this member. To resume writes, start: c1"), "{stopped:?}");
+    stopped.done();
+    assert_eq!(cluster.members[0].ended().await.code(), Some(0));
+}
+
 /// Clients lose no write when members stop, not even when the leader does.
 #[tokio::test]
 async fn no_write_is_lost_when_leaders_stop() {

@@ -9,6 +9,8 @@ mod init_hooks;
 mod init_restore;
 mod journal;
 mod late_hooks;
+mod outages;
+mod placement;
 mod search;
 mod stops;
 mod upgrades;

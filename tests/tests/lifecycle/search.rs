@@ -2,7 +2,8 @@
 //! the faults end, and the cluster has to settle in a state that agrees with the hooks and the commands' results.
 //!
 //! The commands are joins, removals, changes of role, leader, address and certificate, and restores. The faults are
-//! crashes, graceful stops, pauses, partitions and waits for an upgrade. Quorum recoveries run between the rounds.
+//! crashes, graceful stops, pauses, partitions, broken links and waits for an upgrade. Quorum recoveries run between
+//! the rounds. The machines have random failure domains, and the votes must return to their best placement.
 //!
 //! `LIFECYCLE_OPERATIONS` sets the number of commands, and `TEST_SEED` the choices. The timing is not reproducible.
 //!

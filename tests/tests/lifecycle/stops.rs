@@ -11,17 +11,18 @@ use rand::seq::SliceRandom;
 
 use crate::lifecycle::journal::{Journal, join, names, status_shows, token};
 
-/// Without heartbeats, so that the failure detector replaces no voter.
-async fn cluster(size: usize) -> Cluster {
-    let (cluster, _) =
-        Journal::cluster_with(size, |_, builder| builder.heartbeat_interval(Duration::from_secs(3600))).await;
+/// An interval with which the failure detector replaces no voter.
+pub const NO_HEARTBEATS: Duration = Duration::from_secs(3600);
+
+pub async fn cluster(size: usize) -> Cluster {
+    let (cluster, _) = Journal::cluster_with(size, |_, builder| builder.heartbeat_interval(NO_HEARTBEATS)).await;
     // A stopping member looks for a successor in its own replica.
     join_all(cluster.members().map(names)).await;
     cluster
 }
 
 /// The Raft IDs of the voters, which are the numbers in their names. Needs a quorum.
-async fn voters(member: &Member) -> BTreeSet<u64> {
+pub async fn voters(member: &Member) -> BTreeSet<u64> {
     names(member).await;
     let database = member.state().database().unwrap();
     eventually("the change is complete", async || Some(database.status()).filter(|it| !it.is_joint).ok_or("joint"))
@@ -29,7 +30,7 @@ async fn voters(member: &Member) -> BTreeSet<u64> {
         .voters
 }
 
-async fn stop_together(cluster: &mut Cluster, indices: &[usize]) {
+pub async fn stop_together(cluster: &mut Cluster, indices: &[usize]) {
     for asked in join_all(indices.iter().map(async |index| cluster.member(*index).client().shutdown().await)).await {
         asked.unwrap();
     }

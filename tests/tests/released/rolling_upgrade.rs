@@ -104,3 +104,31 @@ async fn both_versions_join_restart_and_leave_during_an_upgrade() {
     }
     cluster.all_same(2).await;
 }
+
+/// With stand-bys, each version passes votes to the other, under leaders of both.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
+async fn a_mixed_cluster_with_stand_bys_restarts_without_a_failed_request() {
+    let (old, new) = (released_program(PREVIOUS_RELEASE, "microclusterd", "microclusterd"), binary("microclusterd"));
+    let mut daemons = Vec::from(["c1", "c2", "c3", "c4", "c5"].map(Daemon::new));
+    daemons.iter_mut().for_each(|daemon| daemon.run_program(&old));
+    let mut cluster = TestCluster::of(daemons).await;
+    cluster.any().sql("CREATE TABLE notes (id INTEGER PRIMARY KEY)").await;
+    let clients = Unretried::start(&cluster.members, Requests::Sql);
+    for upgraded in [&[0, 3][..], &[0, 2, 3], &[0, 1, 2, 3, 4]] {
+        for (index, member) in cluster.members.iter_mut().enumerate() {
+            let name = member.name().to_string();
+            let restart = async {
+                microctl(member, &["shutdown"]).await.done();
+                assert!(member.ended().await.success());
+                member.run_program(if upgraded.contains(&index) { &new } else { &old });
+                member.start_again().await;
+            };
+            clients.during_restart(&name, false, restart).await;
+            clients.advance().await;
+        }
+    }
+    let transfers: usize = cluster.members.iter().map(|it| it.log().matches("transferred the vote").count()).sum();
+    println!("{:?}; {transfers} vote transfers", clients.stop().await);
+    assert!(transfers > 0);
+}

@@ -1,6 +1,7 @@
 //! Upgrades that continue without an absent member.
 
-use cluster_tests::{eventually, microctl};
+use cluster_tests::machine::{Machine, Setting};
+use cluster_tests::{Daemon, eventually, microctl};
 use serde_json::json;
 
 use crate::upgrade::{assert_has, cluster_of, install, restart};
@@ -53,4 +54,27 @@ async fn only_a_member_that_is_old_and_silent_is_left_out() {
     cluster.members[2].start_again().await;
     let printed = restart(&mut cluster.members[1], 2).await;
     assert_has(&printed, &["An upgrade is in progress", "Next: install the new version on c3"]);
+}
+
+#[tokio::test]
+async fn an_outage_of_the_cluster_is_no_absence_of_a_member() {
+    let mut cluster = cluster_of(3, 1).await;
+    microctl(cluster.any(), &["cluster", "settings", "--upgrade-without-after", "1h"]).await.done();
+    let query = "SELECT count(*) FROM core_cluster_members WHERE unixepoch(last_heartbeat) > unixepoch() - 600";
+    let wait_for = async |daemon: &Daemon, query: &str, count: u64| {
+        eventually(query, async || match daemon.try_sql(query).await {
+            Ok(rows) if rows == [[json!(count)]] => Ok(()),
+            other => Err(format!("{other:?}")),
+        })
+        .await;
+    };
+    wait_for(cluster.any(), query, 3).await;
+    cluster.members.iter_mut().for_each(Daemon::kill);
+    let _late = cluster.members.pop();
+    let machines: Vec<_> = cluster.members.iter_mut().map(Machine::under).collect();
+    machines.iter().for_each(|machine| machine.set(Setting::ClockAhead, 7200));
+    cluster.members.iter_mut().for_each(|member| install(member, 2));
+    cluster.start_all().await;
+    wait_for(cluster.any(), query, 2).await;
+    assert_has(&microctl(cluster.any(), &["cluster", "upgrade"]).await.done(), &["c3 is unreachable and blocks"]);
 }

@@ -88,6 +88,19 @@ impl Consensus {
         }
     }
 
+    /// The pairs of members in which the first has failed its last probe of the second, as far as this member knows.
+    pub fn broken_links(&self) -> BTreeSet<(NodeId, NodeId)> {
+        let mut links = BTreeSet::new();
+        for (id, probed) in &*self.connectivity.0.lock() {
+            match probed {
+                Probed::Unreachable => links.extend([(self.node_id, *id)]),
+                Probed::Reachable(Some((report, _))) => links.extend(report.unreachable.iter().map(|to| (*id, *to))),
+                Probed::Reachable(None) => {}
+            }
+        }
+        links
+    }
+
     /// How many voters, including itself, this voter is connected to in both directions.
     pub(super) fn connected_voters(&self) -> usize {
         self.connectivity.mutual(self.node_id).len() + 1

@@ -3,14 +3,14 @@
 mod initial_restore;
 mod repeated_init;
 
-use microcluster_client::{BootstrapOptions, ControlRequest, Empty};
+use microcluster_client::{BootstrapOptions, ControlRequest, Empty, Name, ShutdownReport, ShutdownRequest};
 
 pub use self::initial_restore::daemon_restore;
 use self::repeated_init::{in_progress, wait_until_free};
 use crate::api::envelope::{ApiResponse, EMPTY};
-use crate::api::extract::BothBodies;
-use crate::cluster::Owner;
+use crate::api::extract::{Body, BothBodies};
 use crate::cluster::dns::Advertised;
+use crate::cluster::{Owner, StopIntent};
 use crate::error::{Error, Result};
 use crate::join_token::JoinToken;
 use crate::state::{InitError, InitRequest, InitialRestore, LifecycleError, State};
@@ -59,6 +59,38 @@ async fn initialise(
 pub async fn daemon_shutdown(state: State) -> Result<ApiResponse<Empty>> {
     state.shut_down().await?;
     Ok(EMPTY)
+}
+
+/// POST `/core/control/stop`: the daemon responds when it has stepped down. Earlier versions would ignore options on
+/// the other route, and stop regardless.
+pub async fn daemon_stop(state: State, Body(request): Body<ShutdownRequest>) -> Result<ApiResponse<ShutdownReport>> {
+    let mut reports = None;
+    if let Ok(node) = state.node() {
+        let intent = StopIntent::new(request.keep_vote || state.settings().keeps_vote);
+        if !request.require_quorum {
+            node.membership.announce_stop(intent);
+        } else if let ShutdownReport { loses_quorum: true, missing_voters, .. } =
+            node.graceful_stop.secure_quorum(intent).await?
+        {
+            let others: Vec<_> = missing_voters.iter().filter(|name| **name != node.name).map(Name::as_str).collect();
+            let remedy = if others.is_empty() {
+                "see `microctl status`".to_owned()
+            } else {
+                format!("first start {}", others.join(", "))
+            };
+            return Err(Error::conflict(format!(
+                "{} keeps running, because the cluster would have no quorum without its vote; {remedy}, or omit \
+                 --require-quorum",
+                node.name
+            )));
+        }
+        reports = Some(node.graceful_stop.report.subscribe());
+    }
+    state.shut_down().await?;
+    let report = async { reports?.wait_for(Option::is_some).await.ok()?.clone() }.await;
+    // The daemon stops in any case, so this must not look like a rejection.
+    let unknown = |reason| Error::new(http::StatusCode::GATEWAY_TIMEOUT, format!("cannot check the quorum: {reason}"));
+    Ok(ApiResponse(report.transpose().map_err(unknown)?.unwrap_or_default()))
 }
 
 /// Checks that the request is complete and that its parts fit each other.

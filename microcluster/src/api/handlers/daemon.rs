@@ -172,6 +172,7 @@ pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<Dae
         report.operations = node.system_db.read(Consistency::Local, Roster::read).await?.operations();
     }
     report.not_reached_by = node.liveness.not_reached_by();
+    report.has_unknown_leader = node.liveness.has_unknown_leader(state.settings().heartbeat_interval);
     report.cluster_name = node.settings.cluster_name().await?;
     report.backups = state.shared::<Backups>().and_then(|backups| backups.status(&state));
     report.bucket = state.shared::<Shipping>().map(|shipping| shipping.status(node.now()));

@@ -24,6 +24,8 @@ pub async fn probe_run(state: State) -> Result<ApiResponse<MemberProbe>> {
     let (write, links) = tokio::join!(node.health_probe.test_write(), node.health_probe.ping_peers());
     let mut probe = MemberProbe::default();
     (probe.write, probe.links) = (write, links?);
+    // An unreadable table must not hide its cause, which the fields below report.
+    probe.fault_tolerance = node.membership.fault_tolerance(&probe.links).await.unwrap_or_default();
     (probe.failed_hooks, probe.blocked_hook) =
         (node.known_members.failures.lock().clone(), node.hooks.runner.blocked());
     (probe.settings, probe.renewal_error) = (uniform_settings(&state), node.certificates.renewal_error());

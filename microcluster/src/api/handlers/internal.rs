@@ -57,11 +57,14 @@ pub async fn hook_run(
     Ok(EMPTY)
 }
 
-/// GET `/core/internal/votes`: whether this member can take a vote. With `index`, it first waits for that entry.
+/// GET `/core/internal/votes`: whether this member can take a vote. With `index`, it first waits for that entry. With
+/// `peers`, it pings those members.
 pub async fn candidacy_show(state: State, flags: Flags) -> Result<ApiResponse<Candidacy>> {
     let node = state.joined_node()?;
-    let is_serving = state.is_member() && node.upgrades.check_serving().is_ok();
-    Ok(ApiResponse(node.membership.own_candidacy(is_serving, flags.number("index")?).await))
+    let peers = flags.text("peers")?.unwrap_or_default();
+    let peers = peers.split_terminator(',').map(str::parse).collect::<Result<_, _>>();
+    let peers = peers.map_err(|_| Error::bad_request("query parameter peers is not a list of member IDs"))?;
+    Ok(ApiResponse(node.membership.own_candidacy(flags.number("index")?, &peers).await))
 }
 
 /// POST `/core/internal/votes`: the leader replaces the voters that are stopping.

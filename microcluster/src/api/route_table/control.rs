@@ -51,6 +51,13 @@ pub(super) fn routes() -> Vec<Route> {
             .on_socket()
             .phase(Phase::Always)
             .details("The daemon responds, shuts down gracefully and exits."),
+        post("/core/control/stop", "Stop the daemon, and report on the quorum", control::daemon_stop)
+            .on_socket()
+            .phase(Phase::Always)
+            .body_max(CONTROL_BODY_MAX)
+            .details("The daemon shuts down gracefully. It responds once it has passed its vote on or kept it.")
+            .fails(409, "A quorum is required, and would not remain. The daemon keeps running.")
+            .fails(504, "The daemon stops, but it is unknown whether a quorum remains."),
         post("/core/control/reset", "Reset the daemon's cluster state", repair::daemon_reset)
             .on_socket()
             .phase(Phase::Always)

@@ -86,6 +86,7 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/control", "POST", "u", Access::Socket, Phase::Always, Done::Here),
     ("/core/control/restore", "POST", "u", Access::Socket, Phase::Always, Done::Here),
     ("/core/control/shutdown", "POST", "u", Access::Socket, Phase::Always, Done::Here),
+    ("/core/control/stop", "POST", "u", Access::Socket, Phase::Always, Done::Here),
     ("/core/control/reset", "POST", "u", Access::Socket, Phase::Always, Done::Here),
     ("/core/control/address", "POST", "u", Access::Socket, Phase::Member, Done::Here),
     ("/core/control/tokens", "GET", "u", Access::Socket, Phase::Member, Done::Here),

@@ -6,6 +6,7 @@ mod failure_detector;
 mod heartbeat;
 mod member_status;
 mod stalled_disk;
+mod unknown_leader;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use self::failure_detector::FailureDetector;
 pub(crate) use self::heartbeat::RoleChanges;
 pub use self::heartbeat::RoleStatus;
 use self::stalled_disk::{Progress, StalledDisks};
+pub(crate) use self::unknown_leader::MEMBERSHIP_PATH;
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::fan_out::ALIVE;
 use crate::cluster::tables::members::MemberRow;
@@ -48,6 +50,10 @@ pub(crate) struct Liveness {
     wrong_clocks: Mutex<BTreeSet<NodeId>>,
     /// The roles in this leader's last heartbeat round.
     last_roles: Mutex<BTreeMap<Name, Role>>,
+    /// The last term in which this leader has recorded heartbeats.
+    recorded_term: Mutex<u64>,
+    /// This member's last log index and the time, when a leader that it does not trust last called.
+    unknown_leader: Mutex<Option<(u64, Instant)>>,
     /// Wakes those that compare times after the time of the cluster was corrected.
     pub time_changed: Notify,
 }
@@ -65,6 +71,8 @@ impl Liveness {
             not_reached_by: Mutex::default(),
             wrong_clocks: Mutex::default(),
             last_roles: Mutex::default(),
+            recorded_term: Mutex::default(),
+            unknown_leader: Mutex::default(),
             time_changed: Notify::new(),
         }
     }
@@ -109,11 +117,6 @@ impl Liveness {
     /// Members that were slow or behind at this leader's last heartbeat.
     pub fn lagging(&self) -> BTreeSet<NodeId> {
         self.lagging.lock().clone()
-    }
-
-    /// Members that cannot do the work of a voter.
-    pub fn unfit(&self) -> BTreeSet<NodeId> {
-        self.unreachable().union(&self.stalled()).copied().collect()
     }
 
     /// A member has connected to this one.

@@ -3,11 +3,13 @@
 
 mod address_change;
 mod announce;
+mod candidacy;
 mod departure;
+mod fault_tolerance;
+mod placement;
 mod quorum;
 mod reconcile;
 mod removal;
-pub mod role_assignment;
 mod vote_transfer;
 
 use std::collections::{BTreeSet, HashSet};
@@ -19,15 +21,15 @@ use parking_lot::Mutex;
 
 pub(crate) use self::address_change::{DUPLICATE, Move, MoveError, Moved, already_running};
 pub(crate) use self::announce::{Announcer, announce_address};
+pub(crate) use self::candidacy::Candidacy;
 pub(crate) use self::reconcile::reconcile_membership;
 use self::removal::RunningRemovals;
 pub(crate) use self::removal::{Removal, RemoveError};
-pub(crate) use self::vote_transfer::{Candidacy, Votes};
+pub(crate) use self::vote_transfer::Votes;
 use crate::cluster::hooks::calls::HookCalls;
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::observation::trust::TrustRefresher;
-use crate::cluster::operations::membership::role_assignment::{Candidate, Candidates, FullRole};
 use crate::cluster::operations::settings::SettingsStore;
 use crate::cluster::tables::members::{self, MemberRow, RowRole};
 use crate::cluster::tables::tokens;
@@ -35,6 +37,19 @@ use crate::db::{self, AsInternal, Database, NodeId};
 
 /// How long a join, a removal or an address change may wait for others, or for the write lock.
 pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// What a stopping member does with its vote. The later variant overrides the earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum StopIntent {
+    PassVote,
+    KeepVote,
+}
+
+impl StopIntent {
+    pub fn new(keeps_vote: bool) -> StopIntent {
+        if keeps_vote { StopIntent::KeepVote } else { StopIntent::PassVote }
+    }
+}
 
 /// Adds, moves and removes members and assigns their roles, on the leader.
 pub(crate) struct MembershipChanges {
@@ -56,6 +71,8 @@ pub(crate) struct MembershipChanges {
     queued_moves: Mutex<HashSet<(NodeId, Address)>>,
     /// When a leader last considered this member for a vote.
     vote_offered_at: Mutex<Option<Instant>>,
+    /// One for each request to stop this member.
+    stop_intents: Mutex<Vec<StopIntent>>,
     /// How long an admitted joiner may take to ask for its confirmation while this member leads.
     pending_timeout: Duration,
 }
@@ -86,8 +103,26 @@ impl MembershipChanges {
             removals: RunningRemovals::default(),
             queued_moves: Mutex::default(),
             vote_offered_at: Mutex::default(),
+            stop_intents: Mutex::default(),
             pending_timeout,
         }
+    }
+
+    /// Makes this member respond that it is stopping, so that no other counts on it.
+    pub fn announce_stop(&self, intent: StopIntent) {
+        self.stop_intents.lock().push(intent);
+    }
+
+    /// Reverts one call of [`MembershipChanges::announce_stop`].
+    pub fn withdraw_stop(&self, intent: StopIntent) {
+        let mut intents = self.stop_intents.lock();
+        if let Some(index) = intents.iter().position(|announced| *announced == intent) {
+            intents.remove(index);
+        }
+    }
+
+    fn stop_intent(&self) -> Option<StopIntent> {
+        self.stop_intents.lock().iter().max().copied()
     }
 
     /// Makes these nodes the voters, and finishes an interrupted change.
@@ -102,29 +137,25 @@ impl MembershipChanges {
     /// Gives a joiner that has caught up its role. The role in the row changes last, so that a retry finds the row of a
     /// joiner until everything is done.
     pub async fn make_member(&self, row: &MemberRow) -> Result<(), db::Error> {
-        let rows = self.local.member_rows().await?;
-        let raft = self.system_db.status();
-        let (unreachable, lagging) = (self.liveness.unfit(), self.liveness.lagging());
-        let full = rows.iter().filter(|row| row.role.is_full());
-        let mut members: Candidates =
-            full.map(|row| (row.id, row.candidate(&raft.voters, &unreachable, &lagging))).collect();
-        let is_voter = raft.voters.contains(&row.id);
-        // The joiner has just caught up, so it is reachable.
-        let joiner =
-            Candidate { is_reachable: true, is_lagging: false, ..row.candidate(&raft.voters, &unreachable, &lagging) };
-        members.insert(row.id, Candidate { role: is_voter.then_some(FullRole::Voter), ..joiner });
-        let assigned = role_assignment::assign(self.settings.role_counts().await, self.local.id, &members);
-        let role = assigned.get(&row.id).copied().unwrap_or(FullRole::Spare);
-        if role == FullRole::Voter {
-            let mut wanted = role_assignment::voters(&assigned);
-            // The reconciler adds other voters, after it has checked whether they respond.
-            wanted.retain(|id| *id == row.id || raft.voters.contains(id));
-            let next =
-                if is_voter { raft.voters } else { role_assignment::next_voters(&raft.voters, &wanted, &members) };
-            self.ensure_voters(next).await?;
+        self.system_db.linearize().await?;
+        let (roster, mut layout) = self.layout().await?;
+        layout.members.insert(row.id, candidacy::candidate(row));
+        let mut voters = layout.voters.clone();
+        if !voters.contains(&row.id) && layout.steps().iter().any(|step| step.contains(&row.id)) {
+            let steps = self.confirmed_steps(&roster.rows, &mut layout).await;
+            // The reconciler takes the steps after the joiner's.
+            let count = steps.iter().position(|step| step.contains(&row.id)).map_or(0, |index| index + 1);
+            for step in steps.into_iter().take(count) {
+                self.ensure_voters(step.clone()).await?;
+                voters = step;
+            }
+        } else if voters.contains(&row.id) {
+            self.ensure_voters(voters.clone()).await?;
+        }
+        let role = candidacy::roles(&layout, &voters)(row.id);
+        if role == RowRole::Voter {
             self.local.reached("voter");
         }
-        let role = RowRole::from(role);
         let (id, from) = (row.id, row.role);
         // A joiner spends its token itself, after `post_join`. The token of a member that is rebuilt is spent here.
         let (token_id, spends_token) = (row.token_id, from == RowRole::Rebuilding);

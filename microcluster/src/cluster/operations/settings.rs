@@ -15,8 +15,8 @@ use microcluster_client::{ClusterName, ClusterSettings, ClusterSettingsUpdate};
 use crate::cluster::local::LocalMember;
 use crate::cluster::tables::members;
 use crate::cluster::tables::settings::{
-    LEADER_DOMAIN, PUT, SELECT, STAND_BYS, Stored, UPGRADE_WITHOUT_AFTER, VOTERS, all, leader_domain, role_counts,
-    set_first, stored, upgrade_without_after,
+    LEADER_DOMAIN, PUT, SELECT, STAND_BYS, Stored, UPGRADE_WITHOUT_AFTER, VOTERS, all, leader_domain, set_first,
+    stored, upgrade_without_after,
 };
 use crate::config::{RoleCounts, RoleFlags};
 use crate::db::{self, AsInternal, Consistency, Database, Level};
@@ -55,14 +55,6 @@ pub(crate) struct SettingsStore {
 impl SettingsStore {
     pub fn new(local: Arc<LocalMember>, role_flags: RoleFlags) -> SettingsStore {
         SettingsStore { system_db: local.system_db.clone(), local, role_flags }
-    }
-
-    /// How many members vote and stand by, from the local replica.
-    pub async fn role_counts(&self) -> RoleCounts {
-        let flags = self.role_flags;
-        let read = self.system_db.read(Consistency::Local, move |db| role_counts(db, flags)).await;
-        // A read fails only while the database closes, and then the result is not used any more.
-        read.unwrap_or_else(|_| flags.counts())
     }
 
     /// The settings of the cluster.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use microcluster_client::Timestamp;
 use rusqlite::Connection;
 
 use super::schema;
@@ -63,6 +64,17 @@ pub fn all(db: &Connection) -> rusqlite::Result<Option<BTreeMap<String, String>>
 /// How long a member must be unresponsive before an upgrade skips it; `None` if the upgrade waits.
 pub fn upgrade_without_after(rows: &BTreeMap<String, String>) -> Option<Duration> {
     rows.get(UPGRADE_WITHOUT_AFTER)?.parse().ok().filter(|seconds| *seconds > 0).map(Duration::from_secs)
+}
+
+/// The name of the row with a member's last heartbeat, moved forward by the cluster's outages since then.
+pub fn absence_note(id: db::NodeId) -> String {
+    format!("absent_since_{id}")
+}
+
+/// When a member's absence would have begun if the cluster had had no outage.
+pub fn absent_since(rows: &BTreeMap<String, String>, id: db::NodeId, last_heartbeat: Timestamp) -> Timestamp {
+    let noted = rows.get(&absence_note(id)).and_then(|seconds| Timestamp::from_unix_seconds(seconds.parse().ok()?));
+    noted.map_or(last_heartbeat, |noted| noted.max(last_heartbeat))
 }
 
 /// The failure domain in which the leader should be; 0 for any.

@@ -18,7 +18,9 @@ pub(in crate::cli) fn headline(problems: &[Problem]) -> &'static str {
             "The cluster has no quorum and cannot accept writes:"
         }
         Some(Problem::Damaged { .. }) => "The cluster's only database is unusable:",
-        Some(Problem::NotReached { .. } | Problem::CutOff) => "This member has no quorum and cannot accept writes:",
+        Some(Problem::NotReached { .. } | Problem::CutOff | Problem::UnknownLeader { .. }) => {
+            "This member has no quorum and cannot accept writes:"
+        }
         Some(Problem::TooManyFullDisks { .. }) => "The cluster is out of disk space and cannot accept writes:",
         Some(Problem::NoneApplies) => "The cluster cannot apply a committed write, and accepts no others:",
         Some(Problem::NoWrites { .. }) => "The cluster is not accepting writes:",
@@ -32,7 +34,7 @@ pub(in crate::cli) fn headline(problems: &[Problem]) -> &'static str {
 pub(super) fn ways_out(problems: &[Problem]) -> &'static [&'static str] {
     match problems.first() {
         Some(Problem::NoQuorum { .. } | Problem::MajorityWithoutData { .. }) => &[LOCAL_READS, RECOVERY],
-        Some(Problem::NotReached { .. } | Problem::CutOff) => &[LOCAL_READS],
+        Some(Problem::NotReached { .. } | Problem::CutOff | Problem::UnknownLeader { .. }) => &[LOCAL_READS],
         _ => &[],
     }
 }

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use microcluster_client::{
-    DaemonReport, DatabaseStatus, Error, JobStatus, MemberProbe, Name, ServerStatus, Timestamp, UpgradeStatus,
+    DaemonReport, DatabaseStatus, Error, FaultTolerance, JobStatus, MemberProbe, Name, ServerStatus, Timestamp,
+    UpgradeStatus,
 };
 use serde::Serialize;
 
 use super::evidence::{Survey, round_trip};
+use super::fault_tolerance;
 use super::problems::Problem;
 use crate::cli::output::{Field, Listing};
 use crate::cli::program_name::named;
@@ -32,17 +34,22 @@ pub(super) struct Details<'a> {
     report: &'a DaemonReport,
     probes: &'a BTreeMap<Name, MemberProbe>,
     problems: Vec<String>,
+    fault_tolerance: Option<&'a FaultTolerance>,
 }
 
 impl<'a> Details<'a> {
     pub fn new(survey: &'a Survey, problems: &[Problem]) -> Self {
+        let fault_tolerance = fault_tolerance::of(survey, problems);
         let problems = problems.iter().map(|problem| named(&problem.to_string())).collect();
-        Details { report: &survey.report, probes: &survey.probes, problems }
+        Details { report: &survey.report, probes: &survey.probes, problems, fault_tolerance }
     }
 
     pub fn listing(&self, now: Timestamp) -> Listing {
         let mut listing = member(self.report, now);
         let mut row = |name: String, value: Field| listing.row([Field::new(name), value]);
+        if let Some(tolerance) = self.fault_tolerance {
+            row("fault tolerance".to_owned(), Field::new(fault_tolerance::summary(tolerance)));
+        }
         for (name, probe) in self.probes {
             let write = round_trip(&probe.write).map_err(|error| format!("failed: {error}"));
             row(format!("write via {name}"), write.map_or_else(Field::bad, Field::new));

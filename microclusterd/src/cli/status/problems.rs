@@ -49,6 +49,12 @@ pub(in crate::cli) enum Problem {
     /// The other members have a quorum.
     #[error("This member cannot reach the leader. Other members still accept writes.")]
     CutOff,
+    #[error(
+        "The cluster is running, but its leader joined while this member was down. Start a member that knows both. If \
+         none is left, rejoin: run on the leader: microctl cluster remove {member} --force, and here: microctl reset \
+         --force, and microctl init with a new token."
+    )]
+    UnknownLeader { member: String },
     #[error("A test write failed on every reachable member: {reason}. Check the leader's log.")]
     NoWrites { reason: String },
     #[error("A test write through {members} failed: {reason}. Check the log there.")]
@@ -109,7 +115,10 @@ pub(in crate::cli) enum Problem {
     UnresponsiveAfterRecovery { member: String },
     #[error("{member} is unreachable. Start it with the new version.")]
     UnresponsiveInUpgrade { member: String },
-    #[error("{member} does not trust this member. Check its log.")]
+    #[error(
+        "{member} does not trust this member. If all members that it knows were replaced while it was down, it must \
+         rejoin: run microctl cluster remove {member} --force, reset it, and join it again. Otherwise check its log."
+    )]
     NotTrusted { member: String },
     #[error(
         "Another daemon is using the address of {member}. Run there: microctl cluster readdress IP:PORT. If it is an \
@@ -204,6 +213,7 @@ impl Problem {
                 | Problem::MajorityWithoutData { .. }
                 | Problem::Damaged { .. }
                 | Problem::CutOff
+                | Problem::UnknownLeader { .. }
                 | Problem::NoWrites { .. }
                 | Problem::NotReached { .. }
                 | Problem::TooManyFullDisks { .. }
@@ -242,6 +252,7 @@ mod tests {
             Problem::Storage { member: text(), failure: "write its Raft log: …".to_owned() },
             Problem::PossibleVoters { members: text() },
             Problem::CutOff,
+            Problem::UnknownLeader { member: text() },
             Problem::NoWrites { reason: text() },
             Problem::Unconfirmed { members: text(), reason: text() },
             Problem::Link { from: text(), to: text() },

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use microcluster::Name;
 use microcluster::db::Consistency;
 use microcluster::testing::eventually;
-use microcluster_client::{Error, Fingerprint, MemberStatus, RegistrationState, Role};
+use microcluster_client::{DaemonConfigUpdate, Error, Fingerprint, MemberStatus, RegistrationState, Role};
 
 use super::application::{Call, Peer, Peers, peers};
 use super::plan::{Action, Round};
@@ -106,6 +106,7 @@ async fn settled(site: &Site) -> Result<Members, String> {
     if voters != members.values().filter(|member| !member.never_votes).count().min(3) {
         return Err(wrong("the number of voters is wrong"));
     }
+    check_placement(site, &members).await.map_err(|error| wrong(&error))?;
     for machine in members.keys() {
         let others = members.iter().filter(|(other, _)| *other != machine);
         let expected: Peers = others.map(|(_, other)| (other.name.to_string(), other.peer)).collect();
@@ -116,6 +117,35 @@ async fn settled(site: &Site) -> Result<Members, String> {
     }
     is_idle().await?;
     Ok(members)
+}
+
+/// Gives new members their failure domains, and fails while a swap would place the votes better.
+async fn check_placement(site: &Site, members: &Members) -> Result<(), String> {
+    for machine in members.keys() {
+        let (client, domain) = (site.cluster.member(*machine).client(), site.domains[*machine]);
+        if client.daemon_config().await.map_err(|e| e.to_string())?.failure_domain != domain {
+            let update = DaemonConfigUpdate { failure_domain: Some(domain), ..Default::default() };
+            client.change_daemon_config(&update).await.map_err(|e| e.to_string())?;
+            return Err(format!("machine {machine} has just got its failure domain"));
+        }
+    }
+    let domains = |is_voter: bool| {
+        let chosen = members.iter().filter(move |(_, member)| member.is_voter == is_voter && !member.never_votes);
+        chosen.map(|(machine, _)| site.domains[*machine])
+    };
+    let grade = |voters: &[u64]| {
+        let votes = |domain: u64| voters.iter().filter(|other| domain != 0 && **other == domain).count();
+        ((1..=3).map(votes).fold(1, usize::max), std::cmp::Reverse(votes(site.leader_domain)))
+    };
+    let voters: Vec<u64> = domains(true).collect();
+    for (index, domain) in (0..voters.len()).flat_map(|index| domains(false).map(move |domain| (index, domain))) {
+        let mut swapped = voters.clone();
+        swapped[index] = domain;
+        if grade(&swapped) < grade(&voters) {
+            return Err(format!("the votes are in the domains {voters:?} instead of {swapped:?}"));
+        }
+    }
+    Ok(())
 }
 
 /// Compares the results and the hooks of a round with the members before and after it.

@@ -67,6 +67,8 @@ pub enum FaultKind {
     Crash,
     Pause,
     Partition,
+    /// Two machines lose only their link to each other.
+    BrokenLink,
     /// A graceful shutdown.
     Stop,
     /// The member runs a newer version, so it waits for the others. It is then rolled back.
@@ -169,6 +171,7 @@ impl Round {
             FaultKind::Crash,
             FaultKind::Pause,
             FaultKind::Partition,
+            FaultKind::BrokenLink,
             FaultKind::Stop,
             FaultKind::Stop,
             FaultKind::Upgrade,
@@ -181,9 +184,13 @@ impl Round {
             // With the extra response time, a paused or partitioned member never counts as down.
             let is_silent = matches!(kind, FaultKind::Pause | FaultKind::Partition);
             let kind = if are_faults_early && is_silent && faults.is_empty() { FaultKind::Crash } else { kind };
-            let count = if kind == FaultKind::Partition { random.random_range(1..=2) } else { 1 };
+            let count = match kind {
+                FaultKind::Partition => random.random_range(1..=2),
+                FaultKind::BrokenLink => 2,
+                _ => 1,
+            };
             let (delay_ms, duration_ms) = (random.random_range(0..1000), random.random_range(durations_ms.clone()));
-            if faults.is_empty() || random.random_bool(0.4) {
+            if faults.is_empty() || count <= machines.len() && random.random_bool(0.4) {
                 faults.push(Fault {
                     kind,
                     machines: machines.split_off(machines.len() - count),

@@ -7,8 +7,13 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use cluster_tests::address_free;
 use futures_util::future::join_all;
-use microcluster::testing::Cluster;
-use microcluster_client::{Address, Approval, Client, Error, RegistrationState, RoleWish, Secret, TicketRequest};
+use microcluster::testing::{Cluster, eventually};
+use microcluster_client::{
+    Address, Approval, Client, ClusterSettingsUpdate, DaemonConfigUpdate, Error, RegistrationState, RoleWish, Secret,
+    TicketRequest,
+};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
@@ -25,6 +30,9 @@ pub struct Site {
     pub cluster: Cluster,
     pub observer: Observer,
     pub reconciles: bool,
+    /// The failure domain of each machine, which it gets when a round settles.
+    pub domains: Vec<u64>,
+    pub leader_domain: u64,
     /// The address at which each machine joins.
     pub addresses: Vec<Address>,
     /// The second address of each machine that joins by token. The ticket lists both.
@@ -86,7 +94,28 @@ impl Site {
         for _ in by_token..size {
             cluster.add_uninitialised().await;
         }
-        Site { cluster, observer, reconciles, addresses, second_addresses, ticket_ports, _ticket: ticket_dir }
+        let mut random = StdRng::seed_from_u64(seed);
+        let choices = random.random_range(0..=1)..=random.random_range(2..=3);
+        let domains: Vec<u64> = (0..size).map(|_| random.random_range(choices.clone())).collect();
+        // Without the option, a change of the leader can lose a hook.
+        let leader_domain = if reconciles && random.random_bool(0.7) { domains[0] } else { 0 };
+        println!("domains {domains:?}, leader domain {leader_domain}");
+        let settings = ClusterSettingsUpdate::default().leader_domain(leader_domain);
+        let (first, update) =
+            (cluster.member(0).client(), DaemonConfigUpdate { failure_domain: Some(domains[0]), ..Default::default() });
+        first.change_daemon_config(&update).await.unwrap();
+        eventually("the leader domain has a member", async || first.change_cluster_settings(&settings).await).await;
+        Site {
+            cluster,
+            observer,
+            reconciles,
+            domains,
+            leader_domain,
+            addresses,
+            second_addresses,
+            ticket_ports,
+            _ticket: ticket_dir,
+        }
     }
 
     pub fn size(&self) -> usize {
@@ -136,7 +165,8 @@ impl Site {
                 (FaultKind::Pause, true) => self.cluster.member_mut(fault.machines[0]).pause(),
                 (FaultKind::Pause, false) => self.cluster.member_mut(fault.machines[0]).resume(),
                 (FaultKind::Partition, true) => self.cluster.partition(&fault.machines),
-                (FaultKind::Partition, false) => self.cluster.heal(),
+                (FaultKind::BrokenLink, true) => self.cluster.cut_link(fault.machines[0], fault.machines[1]),
+                (FaultKind::Partition | FaultKind::BrokenLink, false) => self.cluster.heal(),
             }
         }
         outcomes.extend(finish(&mut running, begun).await);

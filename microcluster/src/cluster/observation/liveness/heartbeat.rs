@@ -10,7 +10,8 @@ use crate::cluster::observation::fan_out::ALIVE;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::observation::liveness::stalled_disk::Progress;
 use crate::cluster::tables::members::{self, MemberRow};
-use crate::db::{self, AsInternal, Consistency, DiskSpace, Lag, Level, NodeId, Statement};
+use crate::cluster::tables::settings;
+use crate::db::{self, AsInternal, Consistency, DiskSpace, Lag, Level, NodeId, PingError, Statement};
 
 /// How long a periodic round waits for its write. A transaction may hold the write lock for a minute.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,18 +43,22 @@ impl Liveness {
         let (stored, last) = (self.system_db.internal().stored(), self.system_db.status().last_log_index);
         let time_limit = self.local.lengthened(ALIVE);
         let applied_index = async |row: &MemberRow| {
-            Some(
-                self.system_db
-                    .internal()
-                    .ping(row.id, &row.identity.address.to_string(), time_limit)
-                    .await
-                    .ok()?
-                    .applied_index,
-            )
+            let pong = self.system_db.internal().ping(row.id, &row.identity.address.to_string(), time_limit).await;
+            if matches!(pong, Err(PingError::NotTrusted { .. }))
+                && row.role.is_full()
+                && self.system_db.status().has_quorum
+            {
+                self.call_as_cluster(row).await;
+            }
+            Some(pong.ok()?.applied_index)
         };
         let applied = fan_out::each(&rows, applied_index).await;
         let alive: Vec<NodeId> = applied.keys().copied().collect();
-        self.record_pings(&rows.iter().map(|row| row.id).collect::<Vec<_>>(), &alive);
+        // Without a majority, the fault may be this member's own, so the round counts against no further member.
+        let (voters, unreachable) = (self.system_db.status().voters, self.unreachable());
+        let has_majority = 2 * alive.iter().filter(|id| voters.contains(id)).count() > voters.len();
+        let judged = rows.iter().map(|row| row.id).filter(|id| has_majority || unreachable.contains(id));
+        self.record_pings(&judged.collect::<Vec<_>>(), &alive);
         let progress =
             |(id, stored): (&NodeId, &u64)| Some((*id, Progress { stored: *stored, applied: *applied.get(id)? }));
         let responding: Vec<MemberRow> = rows.iter().filter(|row| alive.contains(&row.id)).cloned().collect();
@@ -72,6 +77,7 @@ impl Liveness {
         // Without disk space for the log, the write would block Raft.
         let has_space = *self.system_db.internal().space().borrow() > DiskSpace::None;
         if has_space && !alive.is_empty() {
+            self.discount_outage(&rows, &alive).await?;
             let ids: Vec<String> = alive.iter().map(ToString::to_string).collect();
             let sql = format!("UPDATE core_cluster_members SET last_heartbeat = ?1 WHERE id IN ({})", ids.join(", "));
             let mut write = std::pin::pin!(self.system_db.execute(&sql, [self.local.now().to_string()]));
@@ -88,6 +94,32 @@ impl Liveness {
             rows.into_iter().map(|row| (row.identity.name.clone(), row.role(&voters))).collect();
         let before = std::mem::replace(&mut *self.last_roles.lock(), now.clone());
         Ok(changes(&before, &now))
+    }
+
+    /// In a leader's first round: the time since the last round does not count towards the absence after which an
+    /// upgrade skips a member.
+    async fn discount_outage(&self, rows: &[MemberRow], alive: &[NodeId]) -> Result<(), db::Error> {
+        let term = self.system_db.status().term;
+        if *self.recorded_term.lock() == term {
+            return Ok(());
+        }
+        let stored = self.system_db.read(Consistency::Local, settings::all).await?.unwrap_or_default();
+        let (now, last_round) = (self.local.now(), rows.iter().map(|row| row.last_heartbeat).max());
+        let outage = last_round.and_then(|last| now.since(last)).unwrap_or_default();
+        let notes = rows.iter().filter(|row| !alive.contains(&row.id)).map(|row| {
+            let since = settings::absent_since(&stored, row.id, row.last_heartbeat).unix_seconds();
+            let since = since.saturating_add_unsigned(outage.as_secs()).min(now.unix_seconds());
+            Statement::new(settings::PUT).bind(settings::absence_note(row.id)).bind(since.to_string())
+        });
+        let notes: Vec<Statement> = notes.collect();
+        if !notes.is_empty()
+            && settings::upgrade_without_after(&stored).is_some()
+            && self.system_db.internal().has_version(Level::DISCOUNTED_OUTAGES)
+        {
+            self.system_db.batch(notes).await?;
+        }
+        *self.recorded_term.lock() = term;
+        Ok(())
     }
 
     /// Notes which members are silent, as far as that is new. Triggers make events of it.

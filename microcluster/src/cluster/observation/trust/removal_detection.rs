@@ -1,5 +1,6 @@
 //! Detects whether this member was removed from its cluster. A member that was down or partitioned
-//! during its removal was not notified, so it asks the other members.
+//! during its removal was not notified, so it asks the other members: a few at a time, and all
+//! of them only before it concludes that it was removed.
 //!
 //! Missing responses and a missing quorum prove nothing. The only proof is that another member has
 //! applied all committed entries and does not find this member's certificate in the table. That
@@ -18,11 +19,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
-use microcluster_client::{Address, Backoff, Client, Fingerprint};
+use microcluster_client::{Address, Backoff, Client, Error, Fingerprint};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::local::Peers;
 use crate::cluster::observation::fan_out::NEWS;
+use crate::cluster::observation::liveness::MEMBERSHIP_PATH;
+use crate::cluster::observation::peer_rotation::PeerRotation;
 use crate::cluster::observation::trust::TrustRefresher;
 use crate::cluster::tables::members;
 use crate::db::offline_recovery::RecoveryId;
@@ -31,8 +34,6 @@ use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
 use crate::tasks::{Tasks, blocking, join_all};
 
-/// Responds with a [`Membership`].
-const PATH: &str = "/core/internal/membership";
 /// How long this member is without a quorum before it asks. An election takes less.
 const QUIET: Duration = Duration::from_secs(2);
 /// Timeout of a question. The other member asks a majority before it responds.
@@ -86,6 +87,7 @@ pub(crate) async fn removal_found(refresher: Arc<TrustRefresher>, tasks: Tasks) 
 
 async fn find_removal(refresher: &TrustRefresher) -> bool {
     let (mut status, mut backoff) = (refresher.system_db.status_watch(), BACKOFF);
+    let mut rotation = PeerRotation::random();
     loop {
         if status.borrow().has_quorum {
             refresher.liveness.set_not_reached_by(Vec::new());
@@ -102,15 +104,21 @@ async fn find_removal(refresher: &TrustRefresher) -> bool {
         }
         let (known, cluster) =
             (refresher.local.trust.current(), refresher.local.cluster_certificate.current().fingerprint());
-        let others = known.iter().filter(|member| member.name != refresher.local.name);
-        let calls = others
-            .map(|member| async { (member.name.clone(), ask(&refresher.local.peers, cluster, member.address).await) });
-        let responses = join_all(calls).await;
-        if is_removed(&responses.iter().map(|(_, response)| response.finding).collect::<Vec<_>>()) {
+        let (peers, sample) = (&refresher.local.peers, rotation.advance(&refresher.local));
+        let responses = join_all(sample.iter().map(|member| ask(peers, cluster, member.address))).await;
+        let others: Vec<_> = known.iter().filter(|it| it.name != refresher.local.name).map(|it| it.address).collect();
+        if is_removed(&responses.iter().map(|response| response.finding).collect::<Vec<_>>())
+            && was_removed(peers, cluster, others).await
+        {
             return true;
         }
-        let without_way = responses.into_iter().filter(|(_, response)| response.reaches == Some(false));
-        refresher.liveness.set_not_reached_by(without_way.map(|(name, _)| name).collect());
+        let mut not_reached_by = refresher.liveness.not_reached_by();
+        for (member, response) in sample.into_iter().zip(responses) {
+            not_reached_by.retain(|name| *name != member.name);
+            not_reached_by.extend((response.reaches == Some(false)).then_some(member.name));
+        }
+        not_reached_by.sort();
+        refresher.liveness.set_not_reached_by(not_reached_by);
         backoff.wait().await;
     }
 }
@@ -126,19 +134,23 @@ pub(crate) async fn was_removed(
     is_removed(&responses.into_iter().map(|response| response.finding).collect::<Vec<_>>())
 }
 
-/// Asks the server at `address` twice. For one question it has to show a member's certificate, for the other the
-/// cluster's.
+/// Asks the server at `address`, which has to show a member's certificate. If it reports a removal or has another
+/// certificate, asks again on a new connection, on which it has to show the cluster's.
 async fn ask(peers: &Peers, cluster: Fingerprint, address: Address) -> PeerResponse {
-    let ask = |client: Option<Client>| async move {
-        let client = client?.timeout(ASK_TIMEOUT);
-        let response = client.query::<Membership>(Method::GET, PATH, ()).await;
+    let ask = |client: Client| async move {
+        let response = client.timeout(ASK_TIMEOUT).query::<Membership>(Method::GET, MEMBERSHIP_PATH, ()).await;
         if let Err(e) = &response {
             tracing::debug!(%address, error = %Chain(e), "cannot check whether this daemon is still a member");
         }
-        response.ok()
+        response
     };
-    let (by_member, by_cluster) =
-        tokio::join!(ask(Some(peers.client(address))), ask(peers.pinned_client(address, cluster).ok()));
+    let (by_member, mut by_cluster) = (ask(peers.client(address)).await, None);
+    if matches!(by_member, Ok(Membership { is_member: false, .. }) | Err(Error::Tls { .. }))
+        && let Ok(client) = peers.pinned_client(address, cluster)
+    {
+        by_cluster = ask(client).await.ok();
+    }
+    let by_member = by_member.ok();
     let reaches = by_member.and_then(|response| response.reaches);
     PeerResponse { finding: finding(peers.recovery(), by_member, by_cluster), reaches }
 }
@@ -175,6 +187,7 @@ fn is_removed(findings: &[Finding]) -> bool {
 impl TrustRefresher {
     /// Whether the owner of a certificate has a row in the member table.
     pub async fn membership(&self, certificate: Fingerprint) -> Result<Membership, db::Error> {
+        self.liveness.note_caller(certificate);
         let rows = self.system_db.read(Consistency::Linearizable, members::all).await?;
         let row = rows.iter().find(|row| row.has_certificate(certificate));
         let reaches = match row {

@@ -8,9 +8,9 @@ use microcluster_client::Name;
 
 use crate::cluster::observation::fan_out;
 use crate::cluster::operations::membership::MembershipChanges;
-use crate::cluster::operations::membership::role_assignment::{self, Candidate, Candidates, FullRole};
+use crate::cluster::operations::membership::candidacy::among;
 use crate::cluster::tables::departures::Roster;
-use crate::cluster::tables::members::{MemberRow, RowRole};
+use crate::cluster::tables::members::MemberRow;
 use crate::db::{self, AsInternal, Consistency, NodeId};
 
 impl MembershipChanges {
@@ -19,7 +19,7 @@ impl MembershipChanges {
         let raft = self.system_db.status();
         if raft.voters.contains(&id) {
             let roster = self.system_db.read(Consistency::Linearizable, Roster::read).await?;
-            let mut voters = self.voters_without(&[id].into(), &roster).await;
+            let mut voters = self.voters_without(&[id].into()).await?;
             let unresponsive = self.unresponsive_among(&voters, &roster.rows).await;
             if !is_majority(voters.len() - unresponsive.len(), voters.len()) {
                 // These voters would have no quorum. The silent ones become voters again once they respond.
@@ -42,28 +42,31 @@ impl MembershipChanges {
     }
 
     /// The voters that do not respond, if the cluster would have no quorum without the members in `gone`.
-    pub(super) async fn missing_for_majority(&self, gone: &BTreeSet<NodeId>, roster: &Roster) -> Vec<Name> {
+    pub(super) async fn missing_for_majority(
+        &self,
+        gone: &BTreeSet<NodeId>,
+        roster: &Roster,
+    ) -> Result<Vec<Name>, db::Error> {
         if self.system_db.status().voters.is_disjoint(gone) {
-            return Vec::new();
+            return Ok(Vec::new());
         }
-        let voters = self.voters_without(gone, roster).await;
+        let voters = self.voters_without(gone).await?;
         let unresponsive = self.unresponsive_among(&voters, &roster.rows).await;
         if is_majority(voters.len() - unresponsive.len(), voters.len()) {
-            return Vec::new();
+            return Ok(Vec::new());
         }
-        roster.rows.iter().filter(|row| unresponsive.contains(&row.id)).map(|row| row.identity.name.clone()).collect()
+        Ok(among(&roster.rows, &unresponsive).into_iter().map(|row| row.identity.name.clone()).collect())
     }
 
     /// The voters without the members in `gone`. A member that is being removed replaces none of them.
-    async fn voters_without(&self, gone: &BTreeSet<NodeId>, roster: &Roster) -> BTreeSet<NodeId> {
-        let (raft, unreachable) = (self.system_db.status(), self.liveness.unreachable());
-        let lagging = self.liveness.lagging();
-        let remaining: Candidates = (roster.rows.iter())
-            .filter(|row| row.role.is_full() && !gone.contains(&row.id) && raft.nodes.contains_key(&row.id))
-            .filter(|row| raft.voters.contains(&row.id) || !roster.is_reserved(row))
-            .map(|row| (row.id, row.candidate(&raft.voters, &unreachable, &lagging)))
-            .collect();
-        role_assignment::voters(&role_assignment::assign(self.settings.role_counts().await, self.local.id, &remaining))
+    async fn voters_without(&self, gone: &BTreeSet<NodeId>) -> Result<BTreeSet<NodeId>, db::Error> {
+        let (roster, mut layout) = self.layout().await?;
+        for row in &roster.rows {
+            if gone.contains(&row.id) || roster.is_reserved(row) && !layout.voters.contains(&row.id) {
+                layout.members.remove(&row.id);
+            }
+        }
+        Ok(self.confirmed_steps(&roster.rows, &mut layout).await.pop().unwrap_or(layout.voters))
     }
 
     /// The members among `ids` that do not respond. Stops as soon as a majority has responded.
@@ -86,35 +89,4 @@ impl MembershipChanges {
 
 fn is_majority(part: usize, all: usize) -> bool {
     2 * part > all
-}
-
-impl MemberRow {
-    /// The member as a candidate for a role.
-    pub fn candidate(
-        &self,
-        voters: &BTreeSet<NodeId>,
-        unreachable: &BTreeSet<NodeId>,
-        lagging: &BTreeSet<NodeId>,
-    ) -> Candidate {
-        let role = match self.role {
-            // Only Raft decides which members vote.
-            _ if voters.contains(&self.id) => FullRole::Voter,
-            RowRole::Voter | RowRole::StandBy => FullRole::StandBy,
-            RowRole::Spare | RowRole::Pending | RowRole::Rebuilding | RowRole::Leaving => FullRole::Spare,
-        };
-        let is_reachable = !unreachable.contains(&self.id);
-        let may_vote = !self.marks.never_votes;
-        let is_lagging = lagging.contains(&self.id);
-        Candidate { role: Some(role), failure_domain: self.failure_domain, is_reachable, is_lagging, may_vote }
-    }
-}
-
-impl From<FullRole> for RowRole {
-    fn from(role: FullRole) -> Self {
-        match role {
-            FullRole::Voter => RowRole::Voter,
-            FullRole::StandBy => RowRole::StandBy,
-            FullRole::Spare => RowRole::Spare,
-        }
-    }
 }

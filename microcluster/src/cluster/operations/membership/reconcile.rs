@@ -7,15 +7,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::cluster::observation::fan_out;
 use crate::cluster::operations::leader_preference;
 use crate::cluster::operations::membership::MembershipChanges;
-use crate::cluster::operations::membership::role_assignment::{self, Candidates};
+use crate::cluster::operations::membership::candidacy;
+use crate::cluster::operations::membership::placement::{Availability, Layout};
 use crate::cluster::operations::settings::Remarks;
 use crate::cluster::tables::members::{self, MemberRow, RowRole};
-use crate::cluster::tables::settings;
 use crate::cluster::tables::tokens::{self, TokenRow};
-use crate::config::RoleCounts;
 use crate::db::{self, AsInternal, Consistency, NodeId};
 use crate::tasks::Tasks;
 
@@ -51,7 +49,7 @@ enum Action {
 struct View<'a> {
     rows: &'a [MemberRow],
     tokens: &'a [TokenRow],
-    voters: &'a BTreeSet<NodeId>,
+    layout: &'a Layout,
     /// A change of the voters is not finished.
     is_joint: bool,
     learners: &'a BTreeSet<NodeId>,
@@ -59,20 +57,13 @@ struct View<'a> {
     confirming: &'a HashSet<NodeId>,
     /// Joiners whose timeout is over.
     overdue: &'a HashSet<NodeId>,
-    /// Members that do not respond, or store nothing.
-    unreachable: &'a BTreeSet<NodeId>,
-    /// Members that are slow or behind.
-    lagging: &'a BTreeSet<NodeId>,
-    /// This member.
-    leader: NodeId,
-    role_counts: RoleCounts,
 }
 
 /// Reconciles the membership while this member leads, until the tasks are stopped.
 pub(crate) async fn reconcile_membership(membership: Arc<MembershipChanges>, tasks: Tasks) {
     let mut changes = membership.system_db.watch(DECIDING_TABLES);
     let mut raft = membership.system_db.status_watch();
-    let (mut pending_since, mut remarks) = (HashMap::new(), Remarks::default());
+    let (mut pending_since, mut remarks, mut term) = (HashMap::new(), Remarks::default(), 0);
     loop {
         if let Err(e) = membership.settings.check(&mut remarks).await {
             tracing::debug!(error = %e, "cannot check the cluster settings now");
@@ -80,13 +71,16 @@ pub(crate) async fn reconcile_membership(membership: Arc<MembershipChanges>, tas
         if let Err(e) = leader_preference::update_preferred_leaders(&membership.local).await {
             tracing::debug!(error = %e, "cannot read the preferred failure domain now");
         }
-        if membership.system_db.status().is_leader() {
+        let status = membership.system_db.status();
+        // A joiner cannot ask for its confirmation during an outage.
+        if std::mem::replace(&mut term, status.term) != status.term || !status.has_quorum {
+            pending_since.clear();
+        }
+        if status.is_leader() {
             let reconciled = membership.reconcile(&mut pending_since, &tasks).await;
             if let Err(e) = reconciled.and(membership.resume_removals(&tasks).await) {
                 tracing::warn!(error = %e, "cannot reconcile the cluster's membership; trying again");
             }
-        } else {
-            pending_since.clear();
         }
         tokio::select! {
             () = tasks.stopping() => return,
@@ -104,13 +98,12 @@ pub(crate) async fn reconcile_membership(membership: Arc<MembershipChanges>, tas
 
 impl MembershipChanges {
     async fn reconcile(&self, pending_since: &mut HashMap<NodeId, Instant>, tasks: &Tasks) -> Result<(), db::Error> {
-        let flags = self.settings.role_flags;
-        let read = move |db: &rusqlite::Connection| {
+        let read = |db: &rusqlite::Connection| {
             let rows = members::all(db)?;
             let tokens = if rows.is_empty() { Vec::new() } else { tokens::all(db)? };
-            Ok((rows, tokens, settings::role_counts(db, flags)?))
+            Ok((rows, tokens))
         };
-        let (rows, token_rows, counts) = self.system_db.read(Consistency::Local, read).await?;
+        let (rows, token_rows) = self.system_db.read(Consistency::Local, read).await?;
         if !rows.iter().any(|row| row.id == self.local.id) {
             // The cluster is being bootstrapped.
             return Ok(());
@@ -120,24 +113,25 @@ impl MembershipChanges {
         pending_since.extend(self.confirming.lock().iter().map(|id| (*id, now)));
         pending_since.extend(self.waiting.lock().drain().map(|id| (id, now)));
         let overdue = overdue(&rows, pending_since, now, self.pending_timeout);
-        if self.actions(&rows, &token_rows, &overdue, counts).is_empty() {
+        let (_, layout) = self.layout().await?;
+        if self.actions(&rows, &token_rows, &overdue, &layout).is_empty() {
             return Ok(());
         }
         // Decide again with all committed entries, and with the lock.
         let _membership = self.turn.lock().await;
-        let (rows, token_rows, counts) = self.system_db.read(Consistency::Linearizable, read).await?;
-        let actions = self.actions(&rows, &token_rows, &overdue, counts);
-        for action in &actions {
-            if let Action::SetVoters(voters) = action
-                && self.has_unresponsive_new_voter(voters, &rows).await
-            {
-                break;
-            }
-            tracing::info!(?action, "reconciling the membership");
-            self.apply(action.clone(), &rows, tasks).await?;
+        let (rows, token_rows) = self.system_db.read(Consistency::Linearizable, read).await?;
+        let (_, mut layout) = self.layout().await?;
+        let mut actions = self.actions(&rows, &token_rows, &overdue, &layout);
+        if matches!(actions.first(), Some(Action::SetVoters(_))) {
+            self.confirm(&rows, &mut layout).await;
+            actions = self.actions(&rows, &token_rows, &overdue, &layout);
         }
-        // There may be a next step.
-        self.local.wake_reconciler();
+        for action in actions {
+            tracing::info!(?action, "reconciling the membership");
+            self.apply(action, &rows, tasks).await?;
+            // There may be a next step.
+            self.local.wake_reconciler();
+        }
         Ok(())
     }
 
@@ -146,32 +140,34 @@ impl MembershipChanges {
         rows: &[MemberRow],
         tokens: &[TokenRow],
         overdue: &HashSet<NodeId>,
-        role_counts: RoleCounts,
+        layout: &Layout,
     ) -> Vec<Action> {
         let raft = self.system_db.status();
+        // Such a change wakes the reconciler again.
+        if raft.voters != layout.voters || !raft.is_leader() || layout.leader != self.local.id {
+            return Vec::new();
+        }
         plan(&View {
             rows,
             tokens,
-            voters: &raft.voters,
+            layout,
             is_joint: raft.is_joint,
             learners: &raft.learners,
             confirming: &self.confirming.lock(),
             overdue,
-            unreachable: &self.liveness.unfit(),
-            lagging: &self.liveness.lagging(),
-            leader: self.local.id,
-            role_counts,
         })
     }
 
-    /// Whether a new voter is unresponsive or stopping. It is not chosen again until it responds to a heartbeat. A new
-    /// leader has no heartbeats to judge by, and a recovered cluster would lose its quorum again with a dead voter.
-    async fn has_unresponsive_new_voter(&self, voters: &BTreeSet<NodeId>, rows: &[MemberRow]) -> bool {
-        let present = self.system_db.status().voters;
-        let new_voters = rows.iter().filter(|row| voters.contains(&row.id) && !present.contains(&row.id));
-        let unresponsive = fan_out::each(new_voters, async |row| (!self.is_staying_up(row).await).then_some(())).await;
-        unresponsive.keys().for_each(|id| self.liveness.mark_unreachable(*id));
-        !unresponsive.is_empty()
+    /// Asks the members concerned. A new leader has no heartbeats to judge by, and a recovered cluster would
+    /// lose its quorum again with a dead voter. A receiver that is not up is skipped until it responds to a heartbeat.
+    async fn confirm(&self, rows: &[MemberRow], layout: &mut Layout) {
+        self.confirmed_steps(rows, layout).await;
+        for (id, member) in layout.members.iter_mut().filter(|(id, _)| !layout.voters.contains(id)) {
+            if matches!(member.availability, Availability::Stopping | Availability::Down) {
+                member.availability = Availability::Dead;
+                self.liveness.mark_unreachable(*id);
+            }
+        }
     }
 
     async fn apply(&self, action: Action, rows: &[MemberRow], tasks: &Tasks) -> Result<(), db::Error> {
@@ -234,7 +230,9 @@ fn plan(view: &View<'_>) -> Vec<Action> {
         match row.role {
             RowRole::Leaving => actions.push(Action::FinishRemoval(row.id)),
             role if role.is_joining() && view.confirming.contains(&row.id) => {}
-            role if role.is_joining() && view.voters.contains(&row.id) => actions.push(Action::MakeMember(row.id)),
+            role if role.is_joining() && view.layout.voters.contains(&row.id) => {
+                actions.push(Action::MakeMember(row.id))
+            }
             RowRole::Pending | RowRole::Rebuilding => {
                 let has_token = view.tokens.iter().any(|token| Some(token.id) == row.token_id);
                 if !has_token || view.overdue.contains(&row.id) {
@@ -245,12 +243,12 @@ fn plan(view: &View<'_>) -> Vec<Action> {
         }
     }
     let known: BTreeSet<NodeId> = view.rows.iter().map(|row| row.id).collect();
-    let nodes = view.voters.union(view.learners);
+    let nodes = view.layout.voters.union(view.learners);
     actions.extend(nodes.filter(|id| !known.contains(id)).map(|id| Action::DropOrphan(*id)));
-    let is_in_raft = |row: &MemberRow| view.voters.contains(&row.id) || view.learners.contains(&row.id);
+    let is_in_raft = |row: &MemberRow| view.layout.voters.contains(&row.id) || view.learners.contains(&row.id);
     let lost = view.rows.iter().filter(|row| row.role.is_full() && !is_in_raft(row));
     actions.extend(lost.map(|row| Action::RestoreNode(row.id)));
-    let is_voting_joiner = |row: &MemberRow| row.role.is_joining() && view.voters.contains(&row.id);
+    let is_voting_joiner = |row: &MemberRow| row.role.is_joining() && view.layout.voters.contains(&row.id);
     if actions.is_empty() && !view.rows.iter().any(is_voting_joiner) {
         // Not while a joiner votes that has no role yet: it would lose its vote.
         actions.extend(plan_roles(view));
@@ -259,27 +257,18 @@ fn plan(view: &View<'_>) -> Vec<Action> {
 }
 
 fn plan_roles(view: &View<'_>) -> Vec<Action> {
-    let is_candidate =
-        |row: &&MemberRow| row.role.is_full() && (view.voters.contains(&row.id) || view.learners.contains(&row.id));
-    let takes_over = |row: &MemberRow| {
-        row.id != view.leader && row.may_vote() && view.voters.contains(&row.id) && !view.unreachable.contains(&row.id)
-    };
-    let is_leaving = view.rows.iter().any(|row| row.id == view.leader && row.marks.never_votes);
-    if is_leaving && !view.is_joint && view.rows.iter().any(takes_over) {
+    let Layout { members, voters, leader, .. } = view.layout;
+    let is_leaving = members.get(leader).is_some_and(|leader| leader.never_votes);
+    if is_leaving && !view.is_joint && view.layout.with(voters, Availability::Up).any(|id| !members[&id].never_votes) {
         return vec![Action::TransferLeadership];
     }
-    let candidate = |row: &MemberRow| (row.id, row.candidate(view.voters, view.unreachable, view.lagging));
-    let members: Candidates = view.rows.iter().filter(is_candidate).map(candidate).collect();
-    let assigned = role_assignment::assign(view.role_counts, view.leader, &members);
-    let voters = role_assignment::voters(&assigned);
-    let mut actions = Vec::new();
-    if !voters.is_empty() && (voters != *view.voters || view.is_joint) {
-        actions.push(Action::SetVoters(role_assignment::next_voters(view.voters, &voters, &members)));
+    let (steps, mut actions) = (view.layout.steps(), Vec::new());
+    if !steps.is_empty() || view.is_joint {
+        actions.push(Action::SetVoters(steps.first().unwrap_or(voters).clone()));
     }
-    let change = |row: &MemberRow| {
-        let to = RowRole::from(*assigned.get(&row.id)?);
-        (row.role != to).then_some((row.id, (row.role, to)))
-    };
+    let role = candidacy::roles(view.layout, steps.last().unwrap_or(voters));
+    let change =
+        |row: &MemberRow| (row.role.is_full() && row.role != role(row.id)).then(|| (row.id, (row.role, role(row.id))));
     let changes: BTreeMap<_, _> = view.rows.iter().filter_map(change).collect();
     if !changes.is_empty() {
         actions.push(Action::SetRoles(changes));
@@ -293,6 +282,8 @@ mod tests {
 
     use super::RowRole::{Leaving, Pending, StandBy, Voter};
     use super::*;
+    use crate::cluster::operations::membership::placement::Candidate;
+    use crate::config::RoleCounts;
     use crate::join_token::new_secret;
 
     /// A row whose member, if it joins, has the first token.
@@ -330,18 +321,26 @@ mod tests {
         }
 
         fn plan(&self) -> Vec<Action> {
+            let member = |row: &MemberRow| {
+                let availability =
+                    if self.unreachable.contains(&row.id) { Availability::Dead } else { Availability::Up };
+                row.role.is_full().then(|| (row.id, Candidate { availability, ..candidacy::candidate(row) }))
+            };
             plan(&View {
                 rows: &self.rows,
                 tokens: &self.tokens,
-                voters: &self.voters.iter().copied().collect(),
+                layout: &Layout {
+                    members: self.rows.iter().filter_map(member).collect(),
+                    voters: self.voters.iter().copied().collect(),
+                    broken_links: BTreeSet::new(),
+                    leader: 1,
+                    leader_domain: 0,
+                    counts: RoleCounts::default(),
+                },
                 is_joint: self.is_joint,
                 learners: &self.learners.iter().copied().collect(),
                 confirming: &self.confirming.iter().copied().collect(),
                 overdue: &self.overdue.iter().copied().collect(),
-                unreachable: &self.unreachable.iter().copied().collect(),
-                lagging: &BTreeSet::new(),
-                leader: 1,
-                role_counts: RoleCounts::default(),
             })
         }
     }

@@ -245,7 +245,7 @@ impl Attempt<'_> {
                 return Err(RemoveError::Unreachable { name: name.clone() });
             }
             let gone = membership.gone_at_worst(row, &roster).await;
-            let unresponsive = membership.missing_for_majority(&gone, &roster).await;
+            let unresponsive = membership.missing_for_majority(&gone, &roster).await.map_err(|e| self.failure(e))?;
             if !unresponsive.is_empty() {
                 return Err(RemoveError::NoMajority { name: name.clone(), unresponsive });
             }
@@ -301,7 +301,8 @@ impl Attempt<'_> {
     async fn check_quorum(&self, row: &MemberRow, roster: &Roster) -> Result<(), RemoveError> {
         let mut checks = 0;
         loop {
-            let unresponsive = self.membership.missing_for_majority(&[row.id].into(), roster).await;
+            let unresponsive =
+                self.membership.missing_for_majority(&[row.id].into(), roster).await.map_err(|e| self.failure(e))?;
             checks += 1;
             if unresponsive.is_empty() {
                 return Ok(());

@@ -1,180 +1,151 @@
-//! Passes the vote of a stopping voter to a member that has caught up, so that planned stops do not cost the quorum.
+//! Passes the vote of a stopping voter on as far as the placement permits, and finds out whether a quorum remains.
 //!
-//! The leader only swaps: without a successor, the voter keeps its vote. Nothing is stored, and any leader finishes an
-//! interrupted swap as it does every joint configuration.
+//! Nothing is stored, and any leader finishes an interrupted swap as it does every joint configuration.
 
-use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
+use futures_util::future::BoxFuture;
 use http::Method;
+use microcluster_client::ShutdownReport;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::MembershipChanges;
-use super::role_assignment::{self, Candidates};
-use crate::cluster::observation::fan_out::{self, ALIVE};
-use crate::cluster::tables::departures::Roster;
+use super::candidacy::{PATH, among};
+use super::placement::{Availability, Health, Layout, Voters};
+use super::{MembershipChanges, StopIntent};
 use crate::cluster::tables::members::MemberRow;
-use crate::cluster::tables::settings;
-use crate::db::{self, AsInternal, Consistency, DiskSpace, Level, NodeId};
+use crate::db::{self, AsInternal, Level};
 use crate::error::Chain;
 
-/// GET responds with a [`Candidacy`]. POST asks the leader to replace the stopping voters, and responds with [`Votes`].
-const PATH: &str = "/core/internal/votes";
-/// How long a stopping member tries to pass its vote on, on a LAN.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a successor may take to apply what the leader has applied.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
-/// How many possible successors are asked concurrently.
-const CONCURRENT_REQUESTS: usize = 4;
-
-/// A member's own statement on whether it should vote.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Candidacy {
-    is_stopping: bool,
-    /// It serves, has the resources for writes, and has applied the requested entry.
-    is_fit: bool,
-}
+/// How long a stopping member tries to pass its vote on, on a LAN. A swap waits for the write lock, which a write may
+/// hold for 5 s by default.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The leader's response to a stopping member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Votes {
     /// The voters of a committed configuration that is not joint.
-    voters: BTreeSet<NodeId>,
+    voters: Voters,
     /// The leader makes no swap, because that would restart the transfer.
     is_sending_snapshot: bool,
 }
 
 /// The stopping member's side.
 impl MembershipChanges {
-    /// How long a stopping member may try to pass its vote on.
-    pub fn vote_transfer_timeout(&self) -> Duration {
-        self.system_db.internal().extend_timeout(TRANSFER_TIMEOUT) + self.local.extra_response_time
+    /// Has the leader replace this voter, after [`MembershipChanges::announce_stop`]. Returns whether the leader has
+    /// confirmed that this member has no vote.
+    pub async fn transfer_vote<'a>(&self, transfer_leadership: &(dyn Fn() -> BoxFuture<'a, ()> + Sync)) -> bool {
+        let transfer = async {
+            while let Some(is_replaced) = self.pending_swap().await {
+                match self.request_swaps().await {
+                    Some(votes) if !votes.voters.contains(&self.local.id) => return true,
+                    Some(Votes { is_sending_snapshot: true, .. }) => {
+                        tracing::warn!("this member stops with its vote, because the leader is sending a snapshot");
+                        break;
+                    }
+                    // The other stopping voters were replaced first, so that the next leader is a member that stays.
+                    _ if is_replaced => transfer_leadership().await,
+                    _ => {}
+                }
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            false
+        };
+        timeout(self.extended(TRANSFER_TIMEOUT), Box::pin(transfer)).await.unwrap_or_else(|_| {
+            tracing::warn!("this member may stop with its vote, because the leader has not replaced it in time");
+            false
+        })
     }
 
-    /// Whether this member has a vote, or is about to get one, that another member could take.
-    pub async fn has_successor(&self) -> bool {
+    /// Asks the voters whether they have a quorum without this stopping member.
+    pub async fn shutdown_report(&self) -> Result<ShutdownReport, db::Error> {
+        let mut report = ShutdownReport::default();
+        if self.system_db.status().voters.contains(&self.local.id) {
+            let (rows, layout) = self.layout_for_stop().await?;
+            report.loses_quorum = !layout.has_quorum(&layout.voters);
+            let missing = &layout.voters - &layout.with(&layout.voters, Availability::Up).collect();
+            if rows.len() > 1 {
+                report.missing_voters =
+                    among(&rows, &missing).into_iter().map(|row| row.identity.name.clone()).collect();
+            }
+        }
+        Ok(report)
+    }
+
+    /// `Some` while this member has to wait for a swap, with whether that replaces it. The swap of another stopping
+    /// voter may be the reason why it can keep its vote.
+    async fn pending_swap(&self) -> Option<bool> {
         let raft = self.system_db.status();
-        let has_offered = self.vote_offered_at.lock().is_some_and(|at| at.elapsed() < self.vote_transfer_timeout());
-        // A single voter leads, and a leader cannot replace itself.
-        let may_swap = raft.voters.len() > 1
-            && !raft.learners.is_empty()
-            && self.system_db.internal().has_version(Level::VOTE_TRANSFERS);
-        may_swap
-            && (has_offered || raft.voters.contains(&self.local.id))
-            && matches!(self.find_successor(self.local.id, None).await, Ok(Some(_)))
+        let votes = raft.voters.contains(&self.local.id);
+        let has_offer = self.vote_offered_at.lock().is_some_and(|at| at.elapsed() < self.extended(TRANSFER_TIMEOUT));
+        if !(votes || has_offer)
+            || raft.learners.is_empty() && !raft.is_joint
+            || votes && self.stop_intent() != Some(StopIntent::PassVote)
+            || !self.system_db.internal().has_version(Level::VOTE_TRANSFERS)
+        {
+            return None;
+        }
+        let (rows, mut layout) = self.layout_for_stop().await.ok()?;
+        let stopping: Voters = layout.with(&layout.voters, Availability::Stopping).collect();
+        let running = stopping.len() + layout.with(&layout.voters, Availability::Up).count();
+        if 2 * running <= layout.voters.len() && !self.system_db.status().has_quorum {
+            return None;
+        }
+        let wanted = self.examine_receivers(&rows, &mut layout, false).await.pop().unwrap_or(layout.voters);
+        (!votes || raft.is_joint || !stopping.is_subset(&wanted)).then(|| !wanted.contains(&self.local.id))
     }
 
-    /// Asks the leader to replace the stopping voters. Returns false if another request could help.
-    pub async fn request_vote_transfer(&self) -> bool {
-        let Some(leader) = self.local.leader_client(&self.system_db.status()) else { return false };
-        match leader.query::<Votes>(Method::POST, PATH, ()).await {
-            Ok(votes) if !votes.voters.contains(&self.local.id) => true,
-            Ok(Votes { is_sending_snapshot: true, .. }) => {
-                tracing::warn!("this member stops with its vote, because the leader is sending a snapshot");
-                true
-            }
-            Ok(_) => false,
-            Err(e) => {
-                tracing::debug!(error = %Chain(&e), "the leader cannot replace this voter now");
-                false
-            }
-        }
+    async fn request_swaps(&self) -> Option<Votes> {
+        let raft = self.system_db.status();
+        let votes = if raft.is_leader() {
+            self.replace_stopping_voters().await.map_err(|e| Chain(&e).to_string())
+        } else {
+            self.local.leader_client(&raft)?.query(Method::POST, PATH, ()).await.map_err(|e| Chain(&e).to_string())
+        };
+        votes.inspect_err(|error| tracing::debug!(%error, "the leader cannot replace the stopping voters now")).ok()
     }
-}
 
-/// The successor's side.
-impl MembershipChanges {
-    /// This member's candidacy. A leader that is about to give it a vote names the entry that it must have applied.
-    pub async fn own_candidacy(&self, is_serving: bool, index: Option<u64>) -> Candidacy {
-        let has_space = *self.system_db.internal().space().borrow() > DiskSpace::None;
-        let mut is_fit = is_serving && has_space && self.local.shortage().or(self.local.damage()).is_none();
-        if let Some(index) = index {
-            // Before `is_stopping` is read, so that a shutdown either shows in the response or finds the offer.
-            *self.vote_offered_at.lock() = Some(Instant::now());
-            let mut applied = self.system_db.applied_index_watch();
-            let caught_up = async { applied.wait_for(|applied| *applied >= index).await.is_ok() };
-            let limit = self.system_db.internal().extend_timeout(CATCH_UP_TIMEOUT) + self.local.extra_response_time;
-            is_fit &= timeout(limit, caught_up).await.unwrap_or(false);
+    /// A stop cannot wait for the next heartbeat to show that a member has returned, so it asks those too, but last.
+    async fn layout_for_stop(&self) -> Result<(Vec<MemberRow>, Layout), db::Error> {
+        let (roster, mut layout) = self.layout().await?;
+        for id in self.liveness.unreachable() {
+            layout.members.entry(id).and_modify(|member| {
+                (member.availability, member.health) = (Availability::Up, member.health.max(Health::Slow));
+            });
         }
-        Candidacy { is_stopping: self.hooks.runner.is_stopping(), is_fit }
+        self.examine_voters(&roster.rows, &mut layout).await;
+        Ok((roster.rows, layout))
     }
 }
 
 /// The leader's side.
 impl MembershipChanges {
-    /// Swaps each stopping voter other than this leader for a successor, if it has one.
+    /// Takes the steps of the placement while a voter is stopping, up to one that would replace this leader.
     pub async fn replace_stopping_voters(&self) -> Result<Votes, db::Error> {
         let busy = || db::Error::Busy { detail: "another membership change is in progress" };
-        let _membership = timeout(self.vote_transfer_timeout(), self.turn.lock()).await.map_err(|_| busy())?;
-        let (rows, raft) = (self.roster_as_leader().await?.rows, self.system_db.status());
-        if raft.is_joint {
+        let _membership = timeout(self.extended(TRANSFER_TIMEOUT), self.turn.lock()).await.map_err(|_| busy())?;
+        self.roster_as_leader().await?;
+        if self.system_db.status().is_joint {
             return Err(busy());
         }
-        let mut votes =
-            Votes { voters: raft.voters, is_sending_snapshot: self.system_db.internal().is_sending_snapshot() };
-        if votes.is_sending_snapshot {
-            return Ok(votes);
+        let (rows, mut layout) = self.layout_for_stop().await?;
+        let mut voters = layout.voters.clone();
+        if self.system_db.internal().is_sending_snapshot() && layout.has_quorum(&voters) {
+            return Ok(Votes { voters, is_sending_snapshot: true });
         }
-        let others = rows.iter().filter(|row| row.id != self.local.id && votes.voters.contains(&row.id));
-        let stopping =
-            fan_out::each(others, async |row| self.candidacy(row, None).await?.is_stopping.then_some(())).await;
-        for voter in stopping.into_keys() {
-            let applied = *self.system_db.applied_index_watch().borrow();
-            let Some(successor) = self.find_successor(voter, Some(applied)).await? else { continue };
-            // The status can lag behind the previous swap.
-            if !votes.voters.insert(successor) {
-                continue;
+        for next in self.examine_receivers(&rows, &mut layout, true).await {
+            if !next.contains(&self.local.id) || layout.with(&voters, Availability::Stopping).next().is_none() {
+                break;
             }
-            votes.voters.remove(&voter);
             self.local.reached("successor chosen");
-            self.ensure_voters(votes.voters.clone()).await?;
+            self.ensure_voters(next.clone()).await?;
             self.local.reached("vote transferred");
-            tracing::info!(from = voter, to = successor, "transferred the vote of a stopping member");
+            let (from, to) = (&voters - &next, &next - &voters);
+            tracing::info!(?from, ?to, "transferred the vote of a stopping member");
             self.local.wake_reconciler();
+            voters = next;
         }
-        Ok(votes)
-    }
-
-    /// Whether a member responds and is not stopping. A stopping member responds to pings until its requests have
-    /// drained.
-    pub(super) async fn is_staying_up(&self, row: &MemberRow) -> bool {
-        self.local.responds(row).await
-            && (!self.system_db.internal().has_version(Level::VOTE_TRANSFERS)
-                || self.candidacy(row, Some(0)).await.is_some_and(|candidacy| !candidacy.is_stopping))
-    }
-
-    /// The best member that confirms that it can take the vote of `voter`, and has applied the entry `index`.
-    async fn find_successor(&self, voter: NodeId, index: Option<u64>) -> Result<Option<NodeId>, db::Error> {
-        let read = |db: &rusqlite::Connection| Ok((Roster::read(db)?, settings::all(db)?.unwrap_or_default()));
-        let (roster, stored) = self.system_db.read(Consistency::Local, read).await?;
-        let row = |id: NodeId| roster.rows.iter().find(|row| row.id == id);
-        let Some(stopping) = row(voter) else { return Ok(None) };
-        let (raft, unfit, lagging) = (self.system_db.status(), self.liveness.unfit(), self.liveness.lagging());
-        let members: Candidates = (roster.staying_without(stopping).chain([stopping]))
-            .filter(|row| raft.nodes.contains_key(&row.id))
-            .map(|row| (row.id, row.candidate(&raft.voters, &unfit, &lagging)))
-            .collect();
-        let confirm = |id: NodeId| async move {
-            let candidacy = self.candidacy(row(id).filter(|_| id != voter)?, index).await?;
-            (candidacy.is_fit && !candidacy.is_stopping).then_some(id)
-        };
-        let successors = role_assignment::successors(&members, voter, settings::leader_domain(&stored));
-        let mut confirmed = stream::iter(successors).map(confirm).buffered(CONCURRENT_REQUESTS);
-        while let Some(successor) = confirmed.next().await {
-            if successor.is_some() {
-                return Ok(successor);
-            }
-        }
-        Ok(None)
-    }
-
-    /// `None` if the member does not respond.
-    async fn candidacy(&self, row: &MemberRow, index: Option<u64>) -> Option<Candidacy> {
-        let path = index.map_or_else(|| PATH.to_owned(), |index| format!("{PATH}?index={index}"));
-        let client = self.local.peers.client_of(&row.identity.name, row.identity.address);
-        let client = client.timeout(self.vote_transfer_timeout());
-        self.local.while_responsive(row, ALIVE, client.query(Method::GET, &path, ())).await?.ok()
+        Ok(Votes { voters, is_sending_snapshot: false })
     }
 }

@@ -59,7 +59,8 @@ pub(super) fn find(
     let absence = |row: &&MemberRow| {
         // The note is for one upgrade, and not for a later one.
         let is_named = settings.get(&note(row.id)) == Some(&target.to_string());
-        Some((row.id, absence(row, cluster, is_named, idle_timeout, now)?))
+        let silence = now.since(settings::absent_since(&settings, row.id, row.last_heartbeat));
+        Some((row.id, absence(row, cluster, is_named, idle_timeout, silence)?))
     };
     Ok(behind.iter().filter_map(absence).collect())
 }
@@ -69,9 +70,9 @@ fn absence(
     cluster: &Level,
     is_named: bool,
     idle_timeout: Option<Duration>,
-    now: Timestamp,
+    silence: Option<Duration>,
 ) -> Option<Absence> {
-    let is_unresponsive = idle_timeout.zip(now.since(row.last_heartbeat)).is_some_and(|(max, silence)| silence >= max);
+    let is_unresponsive = idle_timeout.zip(silence).is_some_and(|(max, silence)| silence >= max);
     if row.level().is_behind(cluster) {
         Some(Absence::LeftBehind)
     } else if is_named {
@@ -158,11 +159,9 @@ mod tests {
 
     #[test]
     fn a_member_is_absent_by_name_by_silence_or_since_an_earlier_upgrade() {
-        let mut row = view(1, &[(1, RowRole::Voter, 1)], &[]).rows.remove(0);
-        row.last_heartbeat = Timestamp::from_unix_seconds(1_000).unwrap();
-        let now = Timestamp::from_unix_seconds(1_060).unwrap();
+        let row = view(1, &[(1, RowRole::Voter, 1)], &[]).rows.remove(0);
         let absence = |cluster, is_named, seconds: Option<u64>| {
-            absence(&row, &level_of(cluster), is_named, seconds.map(Duration::from_secs), now)
+            absence(&row, &level_of(cluster), is_named, seconds.map(Duration::from_secs), Some(Duration::from_secs(60)))
         };
         assert_eq!(absence(1, false, None), None, "without the setting, the upgrade waits for ever");
         assert_eq!(absence(1, false, Some(61)), None);

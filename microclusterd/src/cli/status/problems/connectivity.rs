@@ -16,6 +16,9 @@ pub(super) fn has_quorum(survey: &Survey) -> bool {
 /// Why the contacted member has no quorum.
 pub(super) fn of_quorum(survey: &Survey) -> Vec<Problem> {
     let (report, mut problems) = (&survey.report, Vec::new());
+    if report.has_unknown_leader {
+        return vec![Problem::UnknownLeader { member: report.status.name.to_string() }];
+    }
     let is_not_reached = !report.not_reached_by.is_empty();
     if is_not_reached {
         let (by, address) = (list(&report.not_reached_by), report.status.address.to_string());
@@ -55,6 +58,8 @@ pub(super) fn of_member(survey: &Survey, report: &MemberReport, is_upgrading: bo
     let is_leader_failing = survey.report.status.leader.as_ref().is_some_and(|leader| failing.contains(&&leader.name));
     let member = name.to_string();
     match report.member.status {
+        // The list of members is outdated.
+        _ if survey.report.has_unknown_leader => None,
         MemberStatus::NotTrusted => Some(Problem::NotTrusted { member }),
         MemberStatus::NotFound => Some(Problem::OtherDaemon { member }),
         _ if failing.is_empty() || name == contact && !survey.report.not_reached_by.is_empty() => None,

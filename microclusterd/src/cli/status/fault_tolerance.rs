@@ -1,0 +1,41 @@
+//! Says which failures the cluster would survive. This is information, and never counts as a problem.
+
+use microcluster_client::FaultTolerance;
+
+use super::evidence::Survey;
+use super::problems::Problem;
+
+/// The leader's report, unless the cluster has an outage already.
+pub(super) fn of<'a>(survey: &'a Survey, problems: &[Problem]) -> Option<&'a FaultTolerance> {
+    let tolerance = survey.probes.values().find_map(|probe| probe.fault_tolerance.as_ref());
+    tolerance.filter(|_| !problems.iter().any(Problem::stops_writes))
+}
+
+pub(super) fn summary(tolerance: &FaultTolerance) -> String {
+    let mut text = match tolerance.members {
+        0 => "The failure of one voter can cost the quorum.".to_owned(),
+        1 => "Any 1 member can fail.".to_owned(),
+        count => format!("Any {count} members can fail."),
+    };
+    if !tolerance.domains.is_empty() {
+        text += &format!(" Failure domain {} can fail.", joined(&tolerance.domains, " or "));
+    }
+    if !tolerance.critical_domains.is_empty() {
+        text += &format!(" The quorum depends on failure domain {}.", joined(&tolerance.critical_domains, " and "));
+    }
+    text
+}
+
+pub(super) fn warning(tolerance: &FaultTolerance) -> Option<String> {
+    let voters = joined(&tolerance.better_voters, ", ");
+    (!voters.is_empty()).then(|| {
+        format!(
+            "Warning: the votes would be placed better on {voters}. They move when these members are healthy and reach \
+             each other."
+        )
+    })
+}
+
+fn joined(items: &[impl ToString], separator: &str) -> String {
+    items.iter().map(ToString::to_string).collect::<Vec<_>>().join(separator)
+}
