@@ -198,8 +198,11 @@ impl App {
     /// Makes a stopped member accept its database as it is, including any wrong values. Other members are then rebuilt
     /// from it. Use this only if no member has a sound database, and call [`App::inspect_database`] first.
     ///
+    /// The only member of a cluster also replaces a corrupt Raft log. That is a recovery, and loses the writes that the
+    /// database lacks.
+    ///
     /// # Errors
-    /// Fails if the daemon is running, or if the files cannot be changed.
+    /// Fails if the daemon is running or could not start afterwards, or if the files cannot be changed.
     pub async fn salvage_database(&self) -> Result<(), AppError> {
         Ok(self.offline(recovery::salvage_database).await?)
     }

@@ -10,6 +10,7 @@ mod error;
 mod import;
 mod missing_files;
 mod offline_repair;
+mod salvage;
 mod staging;
 mod two_members;
 
@@ -21,7 +22,8 @@ use crate::cluster::members::{self, MemberRow};
 use crate::cluster::recovery_members::{check, listed, membership, rewrite};
 use crate::cluster::{MembersError, RaftMember, jump_ahead};
 use crate::config::MemberConfig;
-use crate::db::offline_recovery::{Draft, Outline, look};
+use crate::db::NodeId;
+use crate::db::offline_recovery::{Draft, OfflineError, Outline, look};
 use crate::state_dir::{FileError, StateDir, read_file, reject_go_directory};
 use crate::tasks::blocking;
 
@@ -32,7 +34,8 @@ pub use error::RecoverError;
 pub(crate) use import::{ImportError, take};
 pub(crate) use missing_files::{RegenerateError, regenerate_missing_files};
 pub use offline_repair::{Forgotten, Readdressed};
-pub(crate) use offline_repair::{inspect_database, readdress, reset, salvage_database};
+pub(crate) use offline_repair::{readdress, reset};
+pub(crate) use salvage::{inspect_database, salvage_database, way_out};
 pub(crate) use staging::finish;
 pub(crate) use two_members::without;
 
@@ -117,6 +120,13 @@ impl PreparedRecovery {
 
     /// The same for a locked state directory whose database is closed.
     fn of(dir: StateDir) -> Result<PreparedRecovery, RecoverError> {
+        Self::with_copy(dir, Draft::copy)
+    }
+
+    fn with_copy(
+        dir: StateDir,
+        copy: impl FnOnce(&Path, NodeId, &Path) -> Result<(Draft, Outline), OfflineError>,
+    ) -> Result<PreparedRecovery, RecoverError> {
         let path = &dir.path().to_owned();
         if dir.is_resetting() {
             let reason = "it was removed from its cluster".to_owned();
@@ -127,7 +137,7 @@ impl PreparedRecovery {
         regenerate_missing_files(&dir)?;
         let config = member_config(path)?;
         let staging = Staging::begin(&dir)?;
-        let (draft, outline) = Draft::copy(&dir.database(), config.id, &staging.database())?;
+        let (draft, outline) = copy(&dir.database(), config.id, &staging.database())?;
         let rows = draft.read(members::all)?;
         let present = listed(&rows, &outline);
         if !present.iter().any(|member| member.id == config.id) {

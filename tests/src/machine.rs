@@ -12,7 +12,7 @@ pub use disk::{Fault, Plan};
 const SOURCE: &str =
     concat!(include_str!("machine/settings.c"), include_str!("machine/clocks.c"), include_str!("machine/disk.c"));
 /// Where the [`Plan`] starts in the shared file, after the last [`Setting`].
-const PLAN_OFFSET: u64 = 8 * (Setting::WalBytesMax as u64 + 1);
+const PLAN_OFFSET: u64 = 8 * (Setting::BadSector as u64 + 1);
 
 /// The first fields of the file that the test shares with the library, in their order.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +27,10 @@ pub enum Setting {
     DiskHung,
     /// Unless it is 0, the size at which the disk has no more space for a write-ahead log.
     WalBytesMax,
+    /// The file that has the [`Setting::BadSector`].
+    BadInode,
+    /// Unless it is 0, the offset at which reads of that file fail.
+    BadSector,
 }
 
 /// Controls a daemon's machine. The settings stay in effect when this is dropped.

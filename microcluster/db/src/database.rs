@@ -42,6 +42,8 @@ use super::log::LogStore;
 use super::raft::{Consensus, PeerStream, RecoveryGeneration, Status};
 use super::rpc_server::{self, Service};
 use super::state::activity::{Kind, Listing};
+use super::state::disk::damage::Fault;
+use super::state::disk::free_space::RESERVE_BYTES;
 use super::state::operation::Operation;
 use super::state::{Damage, DiskSpace, ReadScheduler, Reader, Readers, Replica, Shortage, Watch, Writer, level};
 use super::timeouts::{Timings, WriteTimeouts};
@@ -426,6 +428,20 @@ impl Internal<Database> {
             Ok(missing) => missing.map_or(Ok(()), |message| Err(Error::Damaged { message })),
             Err(error) => Err(Error::Fatal(error.to_string())),
         }
+    }
+
+    /// Whether the damage is still there at this moment, and no pending check could end it.
+    pub async fn confirm_damage(&self) -> bool {
+        matches!(file_watch::unreadable_page(&self.inner.shared).await, Ok(Some(_)))
+            || matches!(self.check_files().await, Err(Error::Damaged { .. }))
+            || self.damage().is_certain()
+            || self.damage().fault(Fault::CorruptLog).is_some()
+    }
+
+    /// How much free disk space the sender and the receiver of a snapshot of this replica need.
+    pub async fn space_for_snapshot(&self) -> u64 {
+        let file_bytes = self.inner.shared.state_bytes();
+        self.state_size().await.map_or(file_bytes, |size| size.bytes.max(file_bytes)) + RESERVE_BYTES
     }
 
     /// Marks this member for a rebuild: persists the reason and disables elections.

@@ -150,7 +150,7 @@ pub fn scratch_dir() -> TempDir {
 
 /// Whether a file of the state is a temporary copy.
 pub fn is_copy(name: &str) -> bool {
-    name.starts_with("snapshot-") && !name.starts_with("snapshot-sums-")
+    name.starts_with("snapshot-") && !name.starts_with("snapshot-sums-") && !name.starts_with("snapshot-damage-")
 }
 
 pub fn address(id: NodeId) -> String {

@@ -14,7 +14,8 @@ pub use crate::raft::{
 };
 pub use crate::sql::{Pragma, Verb, created_tables, identifier, tokens};
 pub use crate::state::activity;
-pub use crate::state::disk::corruption::DIVERGENCE_NOTE;
+pub use crate::state::disk::corruption::{DIVERGENCE_NOTE, condemn_for_damage};
+pub use crate::state::disk::free_space::free_bytes;
 pub use crate::state::dump::DUMP_BYTES_MAX;
 pub use crate::state::execution::authorizer::is_reserved;
 pub use crate::state::operation::{check_hooks, without_depth_limit};

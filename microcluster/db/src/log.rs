@@ -440,6 +440,15 @@ impl LogReader {
         }
     }
 
+    /// Reads everything that has been synced, and verifies its checksums. Blocks.
+    pub(crate) fn verify(&self) -> Result<(), LogError> {
+        let synced = |segment: &index::Segment| (segment.sequence, Arc::clone(&segment.file), segment.bytes);
+        let segments: Vec<_> = self.shared.lock().index().segments().iter().map(synced).collect();
+        segments
+            .into_iter()
+            .try_for_each(|(segment, file, bytes)| read::verify_segment(self.shared.storage(), segment, &*file, bytes))
+    }
+
     /// A segment whose file is no longer in the directory. Blocks.
     pub(crate) fn missing_segment(&self) -> std::io::Result<Option<PathBuf>> {
         let segments = self.shared.lock().index().segments().iter().map(|segment| segment.sequence).collect::<Vec<_>>();

@@ -21,13 +21,14 @@ use super::entry::{
 };
 use super::log::{LogError, LogOptions, LogStore, LogView};
 use super::state::{
-    Applier, ApplyError, Damage, PinnedSnapshot, Position, Readers, SnapshotError, open_read_only, put_position,
-    read_position, recovery_history, restore, state_file,
+    Applier, ApplyError, Damage, Findings, PinnedSnapshot, Position, Readers, SnapshotError, open_read_only,
+    put_position, read_position, recovery_history, restore, state_file,
 };
 use super::support::files;
 use super::support::progress::Meter;
 use crate::state::disk::corruption;
-use crate::state::disk::page_checksums::PageChecksums;
+use crate::state::disk::damage::verdict_of;
+use crate::state::disk::page_checksums::{PageChecksums, sidecar_of};
 
 pub use super::entry::RecoveryId;
 pub use super::state::recovery_history::recoveries;
@@ -116,17 +117,47 @@ impl Outline {
 }
 
 /// Reads the outline of the database in `dir`, and `read` from its state. A daemon may be using the database.
-pub fn look<T>(
-    dir: &Path,
-    read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
-) -> Result<(Outline, T), OfflineError> {
+pub fn look<T>(dir: &Path, read: impl Fn(&Connection) -> rusqlite::Result<T>) -> Result<(Outline, T), OfflineError> {
     let log = open_log(dir)?;
-    let state_dir = dir.join("state");
-    let state = |source| OfflineError::State { dir: state_dir.clone(), source };
-    let connection = open_read_only(&current(dir)?).map_err(|e| state(e.into()))?;
-    let position = read_position(&connection).map_err(state)?;
-    let read_value = read(&connection).map_err(|e| state(e.into()))?;
-    Ok((outline(dir, &log, &position)?, read_value))
+    let (position, value) = read_verified(&current(dir)?, |state| Ok((read_position(state)?, read(state)?)))?;
+    Ok((outline(dir, &log, &position)?, value))
+}
+
+/// Fails if `file` is a member's state file, and has a page that does not match its checksum.
+pub fn verify_if_state(file: &Path) -> Result<(), OfflineError> {
+    let is_state = file.file_name().and_then(|name| name.to_str()).is_some_and(state_file::is_state);
+    if !is_state || !sidecar_of(file).exists() && !verdict_of(file).exists() {
+        return Ok(());
+    }
+    read_verified(file, |state| Ok(Findings::of_file(state).map(drop)?))
+}
+
+/// Reads a state file with its checksums. A daemon may be using it.
+fn read_verified<T>(
+    path: &Path,
+    mut read: impl FnMut(&Connection) -> Result<T, ApplyError>,
+) -> Result<T, OfflineError> {
+    let dir = path.parent().unwrap_or(path);
+    let failed = |source| OfflineError::State { dir: dir.to_owned(), source };
+    // This transaction keeps a daemon from checkpointing pages that are newer than the loaded checksums.
+    let pin = open_read_only(path).and_then(|pin| pin.execute_batch("BEGIN; PRAGMA schema_version").map(|()| pin));
+    let _pin = pin.map_err(|error| failed(error.into()))?;
+    let mut attempt = || {
+        let damage = Arc::<Damage>::default();
+        let _checksums = PageChecksums::attach_as_guest(path, &damage).map_err(file_error("read", path))?;
+        let result = open_read_only(path).map_err(ApplyError::from).and_then(|state| read(&state));
+        match damage.verdict().filter(|_| damage.reports() > 0) {
+            Some(reason) => Err(needs_salvage(dir, &reason)),
+            None => result.map_err(failed),
+        }
+    };
+    // The daemon can still reset its write-ahead log once.
+    attempt().or_else(|_| attempt())
+}
+
+fn needs_salvage(dir: &Path, reason: &str) -> OfflineError {
+    let reason = format!("{reason}; use another member, or run `microctl cluster salvage` first");
+    OfflineError::Corrupt { dir: dir.to_owned(), reason }
 }
 
 /// The state file of a database folder that is not complete yet: a copy, or from an archive.
@@ -153,23 +184,16 @@ impl Draft {
         if let Some(reason) = condemned {
             return Err(corrupt(reason));
         }
-        let state_dir = create_state_dir(dir)?;
         let (path, damage) = (current(from)?, Arc::<Damage>::default());
         let _checksums = PageChecksums::attach(&path, &damage).map_err(file_error("read", &path))?;
-        let copy = |source| match damage.reason() {
-            Some(reason) => corrupt(format!("{reason}; use another member, or run `microctl cluster salvage` first")),
-            None => OfflineError::Copy { dir: from.join("state"), source },
-        };
-        let readers = Readers::new(path, Arc::clone(&damage));
-        let pinned = PinnedSnapshot::take(&readers).map_err(copy)?;
-        let draft = Draft { dir: dir.to_owned(), file: pinned.copy_to(&state_dir, &Meter::default()).map_err(copy)? };
+        let copied = Draft::of_state(from, dir);
+        // The copy would get new checksums, and no verdict.
+        let draft = damage.verdict().map_or(copied, |reason| Err(needs_salvage(from, &reason)))?;
 
         let mut applier = Applier::open(draft.path()).map_err(draft.state_error())?;
         let position = applier.position().clone();
-        let snapshot = state_file::snapshot_index(&from.join("state")).map_err(file_error("read", from))?;
-        let (purged, last) = log.ends();
-        let applied = position.last_applied;
-        corruption::Standing { vote: log.vote(), purged, last, applied, snapshot }.check().map_err(corrupt)?;
+        let (last, applied) = (log.ends().1, position.last_applied);
+        standing(from, &log, applied)?.check().map_err(corrupt)?;
         let outline = outline(from, &log, &position)?;
         let mut next = applied.map_or(0, |applied| applied.index + 1);
         while last.is_some_and(|last| next <= last.index) {
@@ -186,6 +210,13 @@ impl Draft {
             }
         }
         Ok((draft, outline))
+    }
+
+    fn of_state(from: &Path, dir: &Path) -> Result<Draft, OfflineError> {
+        let (state_dir, readers) = (create_state_dir(dir)?, Readers::new(current(from)?, Arc::default()));
+        let file = PinnedSnapshot::take(&readers).and_then(|pinned| pinned.copy_to(&state_dir, &Meter::default()));
+        let file = file.map_err(|source| OfflineError::Copy { dir: from.join("state"), source })?;
+        Ok(Draft { dir: dir.to_owned(), file })
     }
 
     /// Applies a restore that `from` has not applied yet, with a copy of its file.
@@ -245,7 +276,7 @@ impl Draft {
             .map_err(|error| OfflineError::Corrupt { dir: self.dir.clone(), reason: error.to_string() })?;
         let membership = StoredMembership::new(Some(log_id), membership);
         let write = || -> Result<(), ApplyError> {
-            let connection = Connection::open(self.path())?;
+            let connection = state_file::connect(self.path())?;
             // Without a write-ahead log, the file has all of the state.
             state_file::set_journal_mode(&connection, "delete")?;
             connection.execute_batch("PRAGMA foreign_keys = ON; BEGIN IMMEDIATE")?;
@@ -321,6 +352,12 @@ fn outline(dir: &Path, log: &LogView, position: &Position) -> Result<Outline, Of
     let nodes = membership.nodes().map(|(id, peer)| (*id, peer.clone())).collect();
     let voters = membership.voter_ids().collect();
     Ok(Outline { last: last.max(position.last_applied), vote: log.vote(), voters, nodes })
+}
+
+fn standing(dir: &Path, log: &LogView, applied: Option<LogId>) -> Result<corruption::Standing, OfflineError> {
+    let snapshot = state_file::snapshot_index(&dir.join("state")).map_err(file_error("read", dir))?;
+    let (purged, last) = log.ends();
+    Ok(corruption::Standing { vote: log.vote(), purged, last, applied, snapshot })
 }
 
 fn open_log(dir: &Path) -> Result<LogView, OfflineError> {

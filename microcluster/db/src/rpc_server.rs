@@ -224,7 +224,7 @@ async fn run(
         Call::Digest(index) => Reply::Digest(service.shared.digest(index)),
         Call::Findings(index) => Reply::Findings(service.shared.digests.findings(index)),
         Call::Damaged(reason) => {
-            service.shared.damage.report(reason);
+            service.shared.damage.report_comparison(reason);
             Reply::Done
         }
         Call::Progress => Reply::Progress(service.shared.steps.list()),

@@ -51,7 +51,7 @@ pub(super) async fn check_source(node: &Node) -> Result<(), CreateError> {
 pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<CreatedBackup, CreateError> {
     if !is_local {
         // `--local` may rescue a last copy whose indexes are corrupt. Checksums are verified in either case.
-        node.system_db.internal().damage().reason().map_or(Ok(()), |reason| Err(CreateError::Unsound(reason)))?;
+        node.system_db.internal().damage().of_state().map_or(Ok(()), |reason| Err(CreateError::Unsound(reason)))?;
         node.system_db.linearize().await.map_err(CreateError::NoQuorum)?;
     }
     // A cluster that cannot write, for example with a full disk, still needs its backup.
@@ -64,7 +64,7 @@ pub(crate) async fn take(state: &State, node: &Node, is_local: bool) -> Result<C
         Err(error) => {
             let is_disk_full = Need::of(&error) == Some(Need::DiskSpace)
                 || matches!(error, CopyError::Snapshot(SnapshotError::DiskFull { .. }));
-            let damage = node.system_db.internal().damage().reason().filter(|_| !is_disk_full);
+            let damage = node.system_db.internal().damage().of_state().filter(|_| !is_disk_full);
             let cause = damage.unwrap_or_else(|| node.system_db.internal().disk().explain(&error));
             let cause = match storage_fault(node).await {
                 Some(fault) if !cause.contains(&fault.to_string()) => format!("{cause}: {fault}"),

@@ -92,8 +92,12 @@ fn path_of(source: &Path) -> rusqlite::Result<PathBuf> {
 /// Copies an SQLite database, including the changes in its write-ahead log, to a single new file.
 ///
 /// # Errors
-/// Fails if `from` is not an SQLite database, or another process keeps it locked.
+/// Fails if `from` is not an SQLite database, another process keeps it locked, or it is a member's
+/// database and has a corrupt page.
 pub fn copy_sqlite_file(from: &Path, to: &Path) -> rusqlite::Result<()> {
+    crate::db::offline_recovery::verify_if_state(from).map_err(|error| {
+        rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_IOERR_DATA), Some(crate::error::chain(&error)))
+    })?;
     // SQLite reads the log only if it may write next to it. The file itself stays as it is.
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let (source, mut target) = (Connection::open_with_flags(from, flags)?, Connection::open(to)?);

@@ -5,8 +5,7 @@ mod schema_compatibility;
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::StatusCode;
@@ -240,8 +239,19 @@ async fn replace_tables(
     };
     // The task owns the file, so that it is removed only after the work if the caller is cancelled.
     let db = node.system_db.clone();
-    let (file, prepared) =
-        blocking("restore file", move || (file, db.internal().prepare_file(fill_and_prepare))).await?;
+    let prepare_file = move || {
+        let mut corrupt = None;
+        let prepared = db.internal().prepare_file(|| {
+            fill_and_prepare().inspect_err(|error| {
+                if let RestoreError::Replaced(SnapshotError::Damaged { reason }) = error {
+                    corrupt = Some(SnapshotError::Damaged { reason: reason.clone() });
+                }
+            })
+        });
+        // The operation's own error would blame the present database.
+        (file, corrupt.map_or(prepared, |corrupt| Ok(Err(corrupt.into()))))
+    };
+    let (file, prepared) = blocking("restore file", prepare_file).await?;
     let (backup, (prepared, mut access)) = prepared??;
     let PreparedFile { level: file_level, rows: mut then, mut warnings } = prepared;
     // A dump has no credentials to take over.
@@ -273,17 +283,11 @@ async fn replace_tables(
     counters.extend(replaced.guards);
 
     let dropped = file.path().with_file_name(DROPPED_CREDENTIALS);
-    let is_held = AtomicBool::new(false);
+    let held = OnceLock::new();
     let reached = |step: &str| {
         if step == "restore sent" {
             // As late as possible, because the current state file can be replaced at any time.
-            let hold = node
-                .system_db
-                .internal()
-                .hold_state()
-                .and_then(|()| std::fs::write(&dropped, replaced.dropped.join("\n")));
-            let hold = hold.inspect_err(|e| tracing::warn!(error = %e, "cannot keep the current tables"));
-            is_held.store(hold.is_ok(), Ordering::Relaxed);
+            held.get_or_init(|| node.system_db.internal().hold_state());
         }
         node.reached(step);
     };
@@ -303,14 +307,21 @@ async fn replace_tables(
     (report.log_index, report.late_members) = (index, without_file);
     (report.backup, report.is_upgrading, report.schema_version) = (backup, is_upgrading, schema_version);
     (report.warnings, report.restored_access) = (bounded(warnings), bounded(access.beyond(&current)));
-    if is_held.into_inner() {
-        let db = node.system_db.clone();
-        report.is_kept =
-            blocking("replaced tables", move || db.internal().has_replaced(index)).await?.unwrap_or_else(|e| {
-                tracing::warn!(error = %Chain(&e), "cannot keep the replaced tables");
-                false
-            });
-    }
+    let db = node.system_db.clone();
+    let keep = move || {
+        // First, so that no error leaves the tables of an earlier restore to be brought back.
+        db.internal().forget_replaced()?;
+        let Some(held) = held.into_inner().transpose()? else { return Ok(false) };
+        std::fs::write(&dropped, replaced.dropped.join("\n"))?;
+        db.internal().keep_replaced(held, index)
+    };
+    report.is_kept = blocking("replaced tables", keep).await?.unwrap_or_else(|error| {
+        tracing::warn!(error = %Chain(&error), "cannot keep the replaced tables");
+        report.warnings.push(format!("this restore cannot be undone: {}", Chain(&error)));
+        // Otherwise the next start removes it.
+        let _ = node.system_db.internal().forget_unreplaced();
+        false
+    });
     Ok(report)
 }
 
@@ -404,6 +415,10 @@ impl From<RestoreError> for Error {
             | RestoreError::Migration { .. } => Error::bad_request(message),
             RestoreError::TooNew { .. } | RestoreError::Module { .. } => Error::conflict(message),
             RestoreError::NothingReplaced { .. } => Error::not_found(message),
+            RestoreError::Replaced(SnapshotError::Damaged { reason }) => Error::conflict(format!(
+                "the database that the last restore replaced is corrupt ({reason}); nothing was changed, restore a \
+                 backup instead"
+            )),
             RestoreError::Replaced(SnapshotError::DiskFull { .. }) => {
                 Error::new(StatusCode::INSUFFICIENT_STORAGE, message)
             }

@@ -10,10 +10,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::Method;
-use microcluster_client::{Address, Backoff, Error, Fingerprint, Name};
+use microcluster_client::{Address, Backoff, Empty, Error, Fingerprint, Name};
+use serde::de::DeserializeOwned;
 
 use super::hedged_calls::HedgedCalls;
 use super::join::Step;
+use super::rebuild_turn::{space_for_rebuild, turn_request};
 use super::{Core, CoreShared};
 use crate::cluster::join::JoinRecord;
 use crate::cluster::join::rebuild_admission::{Readmission, RebuildRequest};
@@ -21,7 +23,7 @@ use crate::cluster::{Node, Peers, was_removed};
 use crate::db::offline_recovery::RecoveryId;
 use crate::db::{AsInternal, NodeId, RecoveryGeneration};
 use crate::error::{Chain, Fatal};
-use crate::state::{InitError, Lifecycle, LifecycleError};
+use crate::state::{InitError, Lifecycle, LifecycleError, State};
 use crate::state_dir::read_file;
 use crate::tasks::blocking;
 
@@ -185,7 +187,11 @@ impl CorruptMember {
         }
     }
 
-    async fn ask_one(&self, address: Address, damage: &str) -> (Address, Result<Readmission, Error>) {
+    async fn ask_one<T: DeserializeOwned>(
+        &self,
+        address: Address,
+        request: RebuildRequest,
+    ) -> (Address, Result<T, Error>) {
         let client = self.peers.client(address);
         // A quick check first: the long timeout is only for members that are up.
         if let Err(e) = client.timeout(REACH_TIMEOUT).status().await
@@ -193,8 +199,20 @@ impl CorruptMember {
         {
             return (address, Err(e));
         }
-        let request = RebuildRequest { member_id: self.id, reason: Some(damage.to_owned()), asks_for_turn: false };
         (address, client.timeout(ASK_TIMEOUT).query(Method::POST, &RebuildRequest::path(&self.name), request).await)
+    }
+
+    /// Whether a leader with a sound database lets this member be rebuilt now. Asks each member once.
+    pub async fn has_turn(&self, state: &State) -> bool {
+        let Ok(free_bytes) = space_for_rebuild(state).await else { return false };
+        let request = RebuildRequest { free_bytes: Some(free_bytes), ..turn_request(self.id) };
+        for address in &self.others {
+            match self.ask_one(*address, request.clone()).await.1 {
+                Ok(Empty {}) => return true,
+                Err(e) => tracing::warn!(%address, error = %Chain(&e), "cannot rebuild from this member yet"),
+            }
+        }
+        false
     }
 
     /// Asks the other members in turn to admit this one again, until one agrees or the cluster says that it was
@@ -204,9 +222,17 @@ impl CorruptMember {
         while !core.changes.is_stopping() {
             self.transfer_leadership().await;
             let (mut is_unknown, mut obstacle) = (false, None);
+            // Only a member that runs has a vote to keep. A failing disk is reported when the files are moved.
+            let free_bytes = if self.node.is_some() { space_for_rebuild(&core.state).await.ok() } else { None };
+            let request = RebuildRequest {
+                member_id: self.id,
+                reason: Some(damage.to_owned()),
+                free_bytes,
+                ..RebuildRequest::default()
+            };
             // Members that are asked at the same time give the same response.
             let mut calls = HedgedCalls::new(self.others.iter().copied());
-            while let Some((address, response)) = calls.next(|address| self.ask_one(address, damage)).await {
+            while let Some((address, response)) = calls.next(|address| self.ask_one(address, request.clone())).await {
                 match response {
                     Ok(readmission) => return Ok(readmission),
                     Err(e) => {

@@ -11,8 +11,9 @@ use super::TaskMessage;
 use crate::cluster::Node;
 use crate::cluster::join::rebuild_admission::RebuildRequest;
 use crate::cluster::join::rebuild_turns::Obstacle;
-use crate::db::{AsInternal, Level, ResponseTimeout};
+use crate::db::{AsInternal, Level, NodeId, ResponseTimeout};
 use crate::state::State;
+use crate::tasks::blocking;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 /// The leader reads its whole database first. A check that takes longer continues, and serves a later request.
@@ -21,57 +22,82 @@ const PING: ResponseTimeout = ResponseTimeout { silence: Duration::from_secs(1),
 
 /// Waits until the replica is corrupt and its turn has come, and then starts the rebuild.
 pub(super) async fn rebuild_in_turn(state: State, node: Arc<Node>, control: mpsc::Sender<TaskMessage>) {
-    let mut damage = node.system_db.internal().damage().subscribe();
-    while damage.wait_for(Option::is_some).await.is_ok() {
+    let database = node.system_db.internal();
+    loop {
+        database.damage().found().await;
         let mut backoff = BACKOFF;
         loop {
             // First, so that a comparison that has found the damage through this member can finish.
             backoff.wait().await;
-            let turn = ask_for_turn(&node).await;
+            let turn = ask_for_turn(&state, &node).await;
+            // A fault that all members have shared may have ended, and the leader may have noticed that first.
+            let may_start = turn.is_ok() && database.confirm_damage().await;
             // A snapshot or a restore may have replaced the file.
-            let Some(reason) = node.system_db.internal().damage().reason() else { break };
-            if files_have_returned(&node, &reason).await {
-                continue;
-            }
-            state.set_rebuild_obstacle(turn.clone().err());
-            if turn.is_ok() {
+            let Some(reason) = database.damage().reason() else { break };
+            state.set_rebuild_obstacle(turn.err());
+            if may_start {
                 control.send(TaskMessage::Rebuild(reason)).await.ok();
                 return;
             }
         }
         state.set_rebuild_obstacle(None);
+        // Also after an error, because only the response may have been lost.
+        if database.has_version(Level::REBUILD_CHECKS)
+            && !node.system_db.status().is_leader()
+            && let Err(error) = ask_leader(&node, RebuildRequest { returns_turn: true, ..turn_request(node.id) }).await
+        {
+            tracing::debug!(error, "cannot return the turn for a rebuild; it expires instead");
+        }
     }
 }
 
-/// Each member notices within a second that its files are back, so the leader may be sound again before this member.
-async fn files_have_returned(node: &Node, reason: &str) -> bool {
-    let database = node.system_db.internal();
-    let is_lost_file = database.disk().lost_file().is_some_and(|lost| lost == reason);
-    is_lost_file && database.check_files().await.is_ok() || !database.damage().is_known()
+/// The disk space for the new database, or why the disk cannot take one.
+pub(super) async fn space_for_rebuild(state: &State) -> Result<u64, String> {
+    let dir = state.dir().clone();
+    let measured = blocking("space for a rebuild", move || dir.space_for_rebuild()).await;
+    measured.map_err(|lost| lost.to_string())?.map_err(|error| Obstacle::Disk(error).to_string())
 }
 
-async fn ask_for_turn(node: &Node) -> Result<(), String> {
-    let status = node.system_db.status();
-    let Some((id, leader)) = status.leader.zip(status.leader_peer()).filter(|_| status.has_quorum) else {
-        return Err(Obstacle::NoLeader.to_string());
-    };
+pub(super) fn turn_request(member_id: NodeId) -> RebuildRequest {
+    RebuildRequest { member_id, asks_for_turn: true, ..RebuildRequest::default() }
+}
+
+async fn ask_for_turn(state: &State, node: &Node) -> Result<(), String> {
+    let (database, (id, address)) = (node.system_db.internal(), leader(node)?);
     // This member has offered its leadership to any sound voter.
     if id == node.id {
-        return Err(Obstacle::NoSource.to_string());
+        return Err(database.damage().of_state().map_or(Obstacle::OwnLog, |_| Obstacle::NoSource).to_string());
+    }
+    let free_bytes = space_for_rebuild(state).await?;
+    // A leader of 0.1.14 does not check it. Its replica has about the size of this one.
+    if !database.has_version(Level::REBUILD_CHECKS)
+        && let missing @ 1.. = database.space_for_snapshot().await.saturating_sub(free_bytes)
+    {
+        return Err(Obstacle::NoSpace(missing).to_string());
     }
     // A leader of 0.1.13 would take the question for the request itself.
-    if !node.system_db.internal().has_version(Level::INTEGRITY_CHECKS) {
-        let is_fit =
-            node.system_db.internal().lag_of(id, &leader.address, PING).await.is_some_and(|(is_fit, _)| is_fit);
+    if !database.has_version(Level::INTEGRITY_CHECKS) {
+        let is_fit = database.lag_of(id, &address, PING).await.is_some_and(|(is_fit, _)| is_fit);
         // Before a conversion, even a sound leader reports that it is unfit.
-        let is_converting = !node.system_db.internal().has_version(Level::FLOOR);
+        let is_converting = !database.has_version(Level::FLOOR);
         return if is_fit || is_converting { Ok(()) } else { Err(Obstacle::NoSource.to_string()) };
     }
-    let address = leader.address.parse().map_err(|_| Obstacle::NoLeader.to_string())?;
-    let request = RebuildRequest { member_id: node.id, reason: None, asks_for_turn: true };
+    ask_leader(node, RebuildRequest { free_bytes: Some(free_bytes), ..turn_request(node.id) }).await
+}
+
+async fn ask_leader(node: &Node, request: RebuildRequest) -> Result<(), String> {
+    let (id, leader) = leader(node)?;
+    let address = leader.parse().map_err(|_| Obstacle::NoLeader.to_string())?;
     let (client, path) = (node.peers.client(address).timeout(ASK_TIMEOUT), RebuildRequest::path(&node.name));
     tokio::select! {
         granted = client.query(Method::POST, &path, request) => granted.map(|Empty {}| ()).map_err(|e| e.to_string()),
-        () = node.system_db.internal().gone(id, &leader.address, PING) => Err(Obstacle::NoLeader.to_string()),
+        () = node.system_db.internal().gone(id, &leader, PING) => Err(Obstacle::NoLeader.to_string()),
     }
+}
+
+/// The leader's id and address.
+fn leader(node: &Node) -> Result<(NodeId, String), String> {
+    let status = node.system_db.status();
+    let leader = status.leader.zip(status.leader_peer()).filter(|_| status.has_quorum);
+    leader.map(|(id, peer)| (id, peer.address.clone())).ok_or_else(|| Obstacle::NoLeader.to_string())
 }

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use microcluster_client::Address;
 use tokio::net::TcpListener;
@@ -25,7 +26,7 @@ use crate::api::{Api, Description, HeldSessions, ListenerKind};
 use crate::audit::AuditLog;
 use crate::backup::{Backups, Restores};
 use crate::changes::Feeds;
-use crate::cluster::{ModuleTables, Peers, Standing};
+use crate::cluster::{ModuleTables, Node, Peers, Standing};
 use crate::config::{MemberConfig, Settings};
 use crate::db;
 use crate::db::AsInternal;
@@ -37,11 +38,15 @@ use crate::listener::{self, Listener, Proxies, group_id, raise_files_max};
 use crate::memory_release::release_free_memory;
 use crate::presence::Memory;
 use crate::readiness::Health;
+use crate::recovery;
 use crate::runtimes::Runtimes;
 use crate::state::{InitError, Lifecycle, Measurements, PendingRebuild, State};
 use crate::tasks::{Tasks, blocking};
 use crate::tls::CertificateCell;
 use crate::trust_store::Trust;
+
+/// How long a page must stay unreadable at the start to count as damage.
+const READ_RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Starts a daemon, and returns when it is up.
 pub(super) async fn start(application: Application) -> Result<Handle, StartError> {
@@ -249,13 +254,14 @@ impl CoreShared {
                 Err(source) => return self.cannot_listen(&corrupt, socket, source).await,
             },
         };
-        let identity = Identity { config, is_member: true, trust, cluster };
+        let identity =
+            || Identity { config: config.clone(), is_member: true, trust: trust.clone(), cluster: cluster.clone() };
         let path = self.state.dir().database();
         let failed = |e| match e {
             InitError::Open(source) => StartError::Database { path: path.clone(), source },
             other => StartError::Tls { reason: other.to_string() },
         };
-        let node = match self.open_node(identity).await {
+        let node = match self.open_stored(identity, &corrupt).await {
             Err(InitError::Open(e @ db::OpenError::Damaged { .. })) if !corrupt.others.is_empty() => {
                 tracing::error!(error = %e, "rebuilding this member from the others");
                 drop(tcp);
@@ -265,10 +271,9 @@ impl CoreShared {
                 return Ok(());
             }
             Err(InitError::Open(db::OpenError::Damaged { dir, message })) => {
-                let message = format!(
-                    "{message}. No other member can rebuild it: bootstrap a new cluster from a backup, or accept a \
-                     changed page with `microctl cluster salvage`"
-                );
+                let state_dir = self.state.dir().clone();
+                let way_out = blocking("way out", move || recovery::way_out(&state_dir)).await?;
+                let message = format!("{message}. No other member can rebuild it; {way_out}");
                 return Err(failed(InitError::Open(db::OpenError::Damaged { dir, message })));
             }
             opened => opened.map_err(failed)?,
@@ -299,6 +304,33 @@ impl CoreShared {
         self.become_member(&node).await;
         tracing::info!(member = %node.name, address = %node.address, listens_on = %socket, "started as a member");
         Ok(())
+    }
+
+    /// Opens the member's database. A page that stays unreadable counts as damage if the rebuild can start now.
+    /// Otherwise the start fails, because all members may share a fault that passes.
+    async fn open_stored(
+        &self,
+        identity: impl Fn() -> Identity,
+        member: &CorruptMember,
+    ) -> Result<Arc<Node>, InitError> {
+        let mut has_waited = false;
+        let (dir, message) = loop {
+            match self.open_node(identity()).await {
+                Err(InitError::Open(db::OpenError::Unreadable { dir, message })) if has_waited => break (dir, message),
+                Err(InitError::Open(db::OpenError::Unreadable { .. })) => tokio::time::sleep(READ_RETRY_PAUSE).await,
+                opened => return opened,
+            }
+            has_waited = true;
+        };
+        if !member.has_turn(&self.state).await {
+            return Err(InitError::Open(db::OpenError::State { dir, message }));
+        }
+        // The page may be readable at the next start, when this id is no longer valid.
+        let (path, id, reason) = (dir.clone(), member.id, message.clone());
+        Err(InitError::Open(match blocking("marker", move || db::condemn_for_damage(&path, id, &reason)).await? {
+            Ok(()) => db::OpenError::Damaged { dir, message },
+            Err(source) => db::OpenError::Folder { dir, source },
+        }))
     }
 
     /// Starts the tasks that run until the daemon stops.

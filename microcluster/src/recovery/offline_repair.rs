@@ -1,4 +1,4 @@
-//! Offline repairs to the state directory of a stopped daemon: reset, address change and salvage.
+//! Offline repairs to the state directory of a stopped daemon: reset and address change.
 
 use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt;
@@ -8,7 +8,6 @@ use std::time::Duration;
 use microcluster_client::{Address, HostAddress, Name, ResetRequest};
 
 use super::{MembersError, RecoverError, finish, local, member_config, regenerate_missing_files};
-use crate::db::offline_recovery::salvage::{self, DamageReport};
 use crate::state_dir::{StateDir, failed};
 
 /// Timeout of the check whether another member still listens at its address.
@@ -83,17 +82,7 @@ pub(crate) fn readdress(path: &Path, to: HostAddress) -> Result<Readdressed, Rec
     Ok(Readdressed { name: config.name, before, is_running: false })
 }
 
-/// Names the tables that corruption has affected.
-pub(crate) fn inspect_database(path: &Path) -> Result<DamageReport, RecoverError> {
-    Ok(salvage::inspect(&hold_member(path)?.database())?)
-}
-
-/// Accepts the database file as it is.
-pub(crate) fn salvage_database(path: &Path) -> Result<(), RecoverError> {
-    Ok(salvage::accept(&hold_member(path)?.database())?)
-}
-
-fn hold_member(path: &Path) -> Result<StateDir, RecoverError> {
+pub(super) fn hold_member(path: &Path) -> Result<StateDir, RecoverError> {
     let dir = hold(path)?;
     finish(&dir)?;
     member_config(dir.path()).map(|_| dir)

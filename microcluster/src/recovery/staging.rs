@@ -59,6 +59,7 @@ impl Staging {
     /// Decides the recovery. All files in the folder must be complete and on stable storage. The caller then runs
     /// [`finish`]. After an error nothing is decided.
     pub fn decide(self, dir: &StateDir) -> Result<(), FileError> {
+        dir.check_space_to_replace(&self.database())?;
         sync_directory(&self.0)?;
         fs::rename(&self.0, dir.recovered()).map_err(failed("rename", &self.0))
     }

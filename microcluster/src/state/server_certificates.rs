@@ -157,7 +157,7 @@ impl ServerCertificates {
         Ok((replaced, self.generate(name, address, names).await?))
     }
 
-    /// Fails if this member could not follow a change of a server's certificate. Call it before the change is committed.
+    /// Fails if this member could not follow a change of a server's certificate. Call it before the commit.
     pub async fn check_changeable(&self, name: &Name) -> Result<()> {
         let (dir, name) = (self.dir.clone(), name.clone());
         Ok(blocking("server certificate", move || tls::check_changeable(&dir, name.as_str())).await??)

@@ -6,8 +6,10 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use microcluster_db::internal::free_bytes;
+
 use super::StateDir;
-use super::files::{FileError, failed, remove_directory, remove_file, sync_directory};
+use super::files::{FileError, Links, MODE_PUBLIC, StagedFile, failed, remove_directory, remove_file, sync_directory};
 
 /// Collects the content of a volume, until one rename completes the move.
 const MOVING: &str = "database.moving";
@@ -60,6 +62,34 @@ impl StateDir {
         sync_directory(&database)
     }
 
+    /// Fails unless [`StateDir::replace_database`] has space for `new`. On a volume, it removes the old database first.
+    pub fn check_space_to_replace(&self, new: &Path) -> Result<(), FileError> {
+        let database = self.database();
+        if !is_volume(&self.path) {
+            return Ok(());
+        }
+        let freed: u64 = content(&database)?.into_iter().map(|name| bytes_in(&database.join(name))).sum();
+        match self.free_database_bytes()?.saturating_add(freed) >= bytes_in(new) {
+            true => Ok(()),
+            false => Err(failed("copy the new database to", &database)(io::ErrorKind::StorageFull.into())),
+        }
+    }
+
+    /// The free space on the disk of the database.
+    pub fn free_database_bytes(&self) -> Result<u64, FileError> {
+        let disk = former_databases(&self.path);
+        free_bytes(&self.database().join("state")).or_else(|_| free_bytes(&disk)).map_err(failed("measure", &disk))
+    }
+
+    /// The space that a rebuild would have, after it has removed the files of the last one. Fails if the disk rejects
+    /// writes for another reason than space.
+    pub fn space_for_rebuild(&self) -> Result<u64, FileError> {
+        match StagedFile::write(&former_databases(&self.path).join("probe"), b"\n", MODE_PUBLIC, Links::Replace) {
+            Err(error) if error.source.kind() != io::ErrorKind::StorageFull => Err(error),
+            _ => Ok(self.free_database_bytes()?.saturating_add(bytes_in(&self.corrupt_database()))),
+        }
+    }
+
     /// Puts the directory `new` in place of the database. `trash` is a free path next to `new`, which the caller
     /// removes. After an interruption, call this again if `new` still exists.
     pub fn replace_database(&self, new: &Path, trash: &Path) -> Result<(), FileError> {
@@ -99,6 +129,16 @@ fn is_volume(state_dir: &Path) -> bool {
 fn content(volume: &Path) -> Result<Vec<&'static str>, FileError> {
     let existing = |name| volume.join(name).try_exists().map(|exists| exists.then_some(name)).transpose();
     CONTENT.into_iter().filter_map(existing).collect::<io::Result<_>>().map_err(failed("read", volume))
+}
+
+/// The size of a file or of a directory's content, without what cannot be measured.
+fn bytes_in(path: &Path) -> u64 {
+    match path.symlink_metadata() {
+        Ok(found) if found.is_dir() => {
+            fs::read_dir(path).into_iter().flatten().flatten().map(|it| bytes_in(&it.path())).sum()
+        }
+        found => found.map_or(0, |file| file.len()),
+    }
 }
 
 fn remove(path: &Path) -> Result<(), FileError> {

@@ -217,6 +217,29 @@ fn no_module_of_the_database_uses_one_above_it() {
     assert!(wrong.is_empty(), "imports in the wrong direction:\n{}", wrong.join("\n"));
 }
 
+/// Only connections of the database's own VFS verify pages.
+#[test]
+fn no_state_file_is_opened_without_verification() {
+    let (root, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")), Vec::new());
+    ["src", "db/src"].iter().for_each(|source| collect(&root.join(source), &mut files));
+    let opens_directly = |name: &&str| {
+        let text = fs::read_to_string(root.join(name)).expect("a source file");
+        let code = text.split("\nmod tests {").next().unwrap_or_default().replace("::open_in_memory", "");
+        code.contains("Connection::open") && !name.contains("/tests") && !name.contains("/harness")
+    };
+    let names = files.iter().filter_map(|file| file.strip_prefix(root).ok()?.to_str());
+    let allowed = [
+        "db/src/state/operation/vfs.rs",
+        // Backups, and files that are about to be restored.
+        "db/src/point_in_time_replay.rs",
+        "src/backup/import.rs",
+        "src/backup/restore.rs",
+        "src/backup/restore/credentials.rs",
+        "src/backup/restore/schema_compatibility.rs",
+    ];
+    assert_eq!(names.filter(opens_directly).collect::<BTreeSet<_>>(), allowed.into(), "use `vfs::open`");
+}
+
 /// Besides `raft`, only the modules that implement openraft's storage, or read its entries, know its types.
 #[test]
 fn openraft_stays_in_its_modules() {

@@ -77,7 +77,11 @@ impl Arguments {
                 let status = client.status().await?;
                 // It may be joining or rebuilding.
                 let steps = client.progress().await.unwrap_or_default();
-                let damage = problems::of_pending_rebuild(&steps).map(|damage| named(&damage.to_string()));
+                let damage = match problems::of_pending_rebuild(&steps) {
+                    None if status.address.is_some() => corruption(client, &status).await,
+                    pending => pending,
+                };
+                let damage = damage.map(|damage| named(&damage.to_string()));
                 if damage.is_none() {
                     steps.iter().for_each(|step| note(&step.to_string()));
                     if status.address.is_some() {
@@ -102,6 +106,13 @@ impl Arguments {
         }
         Ok(())
     }
+}
+
+/// The problem of a member that has no report, because the damage is in the cluster's own tables.
+async fn corruption(client: &Client, status: &ServerStatus) -> Option<Problem> {
+    let probe = client.probe().await.ok()?;
+    let obstacle = probe.rebuild_obstacle.unwrap_or_else(|| "the leader has not agreed yet".to_owned());
+    Some(Problem::Corrupt { member: status.name.to_string(), reason: probe.corruption?, obstacle })
 }
 
 fn without_cluster(status: &ServerStatus, error: &Error) -> String {

@@ -70,6 +70,13 @@ ssize_t read(int file, void *bytes, size_t count) {
 }
 
 ssize_t pread64(int file, void *bytes, size_t count, off64_t offset) {
+    struct stat status;
+    begin();
+    if (offset > 0 && offset == machine->bad_sector && fstat(file, &status) == 0 &&
+        (int64_t)status.st_ino == machine->bad_inode) {
+        errno = EIO;
+        return -1;
+    }
     return file_fails(READ, file) ? -1 : syscall(SYS_pread64, file, bytes, count, offset);
 }
 

@@ -1,6 +1,7 @@
 //! Corrupt and missing files: the daemon detects them and rebuilds the member from the other members.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use cluster_tests::{Daemon, TestCluster, Writers, eventually, microctl, status_says};
@@ -253,18 +254,17 @@ pub fn file(dir: &Path, ending: &str) -> PathBuf {
     files.filter(|path| path.to_str().unwrap().ends_with(ending)).max().expect("a file")
 }
 
-fn cut_log(database: &Path) {
+pub fn cut_log(database: &Path) {
     let segment = file(&database.join("log"), ".log");
     let used = used(&segment);
     fs::File::options().write(true).open(&segment).unwrap().set_len(used / 2).unwrap();
 }
 
-fn flip_log_bit(database: &Path) {
+pub fn flip_log_bit(database: &Path) {
     let segment = file(&database.join("log"), ".log");
     let middle = used(&segment) / 2;
-    let mut bytes = fs::read(&segment).unwrap();
-    bytes[usize::try_from(middle).unwrap()] ^= 0x10;
-    fs::write(&segment, bytes).unwrap();
+    let byte = fs::read(&segment).unwrap()[usize::try_from(middle).unwrap()];
+    fs::File::options().write(true).open(&segment).unwrap().write_all_at(&[byte ^ 0x10], middle).unwrap();
 }
 
 /// The length of a segment without the zeros that fill its end.
@@ -273,7 +273,7 @@ fn used(segment: &Path) -> u64 {
     bytes.iter().rposition(|byte| *byte != 0).unwrap() as u64
 }
 
-fn overwrite_state_header(database: &Path) {
+pub fn overwrite_state_header(database: &Path) {
     let state = file(&database.join("state"), ".db");
     let mut bytes = fs::read(&state).unwrap();
     bytes[..100].fill(0xA5);

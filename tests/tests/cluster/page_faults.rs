@@ -1,6 +1,8 @@
 //! Pages that change on disk: no client sees them, the cluster repairs them, and operators are told.
 
+mod preconditions;
 mod search;
+mod ways_out;
 
 use std::fs;
 
@@ -40,6 +42,12 @@ async fn corrupt(member: &mut Daemon, old: &[u8], new: &[u8]) {
     let offset = bytes.windows(old.len()).position(|window| window == old).unwrap();
     bytes[offset..][..new.len()].copy_from_slice(new);
     fs::write(state, bytes).unwrap();
+}
+
+/// Does what an operator does with `sqlite3`. After a kill, that deletes the write-ahead log.
+fn read_from_outside(member: &Daemon) {
+    let state = rusqlite::Connection::open(file(&member.dir().join("database/state"), ".db")).unwrap();
+    drop(state.execute_batch("PRAGMA integrity_check"));
 }
 
 async fn metrics_have(member: &Daemon, series: &str) {

@@ -137,7 +137,7 @@ async fn a_daemon_without_its_address_names_the_commands_that_help() {
     daemon.bootstrap().await;
     assert_eq!(daemon.stop().await.code(), Some(0));
     let config = daemon.read("daemon.yaml").replace(&daemon.address().to_string(), "192.0.2.1:9000");
-    fs::write(daemon.dir().join("daemon.yaml"), config).unwrap();
+    fs::write(daemon.dir().join("daemon.yaml"), &config).unwrap();
     let said = daemon.fail_to_start().await;
     for expected in
         ["no longer has the address 192.0.2.1", "cluster readdress", "reset`", daemon.dir().to_str().unwrap()]
@@ -147,6 +147,12 @@ async fn a_daemon_without_its_address_names_the_commands_that_help() {
     microctl(&daemon, &["cluster", "readdress", &daemon.address().to_string()]).await.done();
     daemon.start_again().await;
     assert_eq!(daemon.member_names().await.unwrap(), ["c1"]);
+
+    daemon.kill();
+    fs::write(daemon.dir().join("daemon.yaml"), config).unwrap();
+    microctl(&daemon, &["reset"]).await.done();
+    daemon.start_again().await;
+    daemon.is_uninitialised().await.unwrap();
 }
 
 #[tokio::test]

@@ -1,11 +1,14 @@
 //! Notices when files of the log or the state are deleted or replaced. The open descriptors keep working, so the member
-//! would acknowledge writes that a restart loses. Also repeats a failed checkpoint, which no write may trigger.
+//! would acknowledge writes that a restart loses. Also repeats failed reads, and a failed checkpoint, which no
+//! request may trigger.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::log::LogStore;
+use crate::state::disk::damage::{Fault, SAVE};
+use crate::state::verification::scrub;
 use crate::state::{CHECKPOINT, Replica, Writer};
 use crate::support::aligned_timers::due;
 use crate::support::tasks;
@@ -14,28 +17,30 @@ use crate::support::tasks;
 const INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Reports a lost file as damage, until it returns.
+/// Reports a lost file or an unreadable page as damage, for as long as that lasts.
 pub(super) async fn watch_files(log: LogStore, shared: Arc<Replica>, writer: Arc<Writer>) {
     let (mut applied, mut suspect) = (shared.applied.subscribe(), None);
+    let (mut was_unreadable, mut log_start) = (false, None);
     loop {
         tokio::time::sleep(INTERVAL).await;
         // Whatever needs the files reports other errors.
+        if let Ok(unreadable) = unreadable_page(&shared).await {
+            // Twice, because a short fault is no reason for a rebuild.
+            let is_lasting = std::mem::replace(&mut was_unreadable, unreadable.is_some());
+            shared.damage.set_fault(Fault::UnreadablePage, unreadable.filter(|_| is_lasting));
+        }
+        // A compaction may have removed the corrupt segment.
+        if shared.damage.fault(Fault::CorruptLog).is_some() {
+            let (start, shared) = ((log.ends().0, log.stats().segments), Arc::clone(&shared));
+            if log_start.replace(start) != Some(start) {
+                drop(tasks::caught(move || scrub::check_log(&shared)).await);
+            }
+        }
         let Ok(missing) = missing_file(&log, &shared).await else { continue };
-        match &missing {
-            // Twice, because a snapshot or a compaction may have removed the file during the check.
-            Some(reason) if missing == suspect && shared.disk.lost_file().is_none() => {
-                shared.disk.set_lost_file(Some(reason.clone()));
-                shared.damage.report(reason.clone());
-            }
-            Some(_) => {}
-            None => {
-                if shared.disk.lost_file().is_some_and(|lost| shared.damage.reason() == Some(lost)) {
-                    tracing::info!("the files of the database are back");
-                    shared.damage.clear();
-                }
-                // Last, because damage without a lost file means a corrupt page, which starts a rebuild.
-                shared.disk.set_lost_file(None);
-            }
+        // Twice, because a snapshot or a compaction may have removed the file during the check.
+        if missing.is_none() || missing == suspect {
+            shared.disk.set_lost_file(missing.clone());
+            shared.damage.set_fault(Fault::LostFile, missing.clone());
         }
         suspect = missing;
         if shared.disk.is_failing(CHECKPOINT) {
@@ -45,6 +50,7 @@ pub(super) async fn watch_files(log: LogStore, shared: Arc<Replica>, writer: Arc
             tokio::select! {
                 // The sender lives as long as `shared`.
                 _ = applied.changed() => {}
+                () = shared.damage.read_failed() => {}
                 () = due(IDLE_INTERVAL) => {}
             }
         }
@@ -57,4 +63,18 @@ pub(super) async fn missing_file(log: &LogStore, shared: &Arc<Replica>) -> io::R
     let missing =
         tasks::io(move || shared.live_files.missing().map_or_else(|| files.missing_segment(), |path| Ok(Some(path))));
     Ok(missing.await?.map(|path| format!("{} was deleted or replaced while the daemon ran", path.display())))
+}
+
+/// Says which page cannot be read at this moment. Also repeats a failed write of the verdict.
+pub(super) async fn unreadable_page(shared: &Arc<Replica>) -> io::Result<Option<String>> {
+    if shared.damage.failed_reads().is_empty() && !shared.disk.is_failing(SAVE) {
+        return Ok(None);
+    }
+    let shared = Arc::clone(shared);
+    tasks::io(move || {
+        let unreadable = scrub::repeat_failed_reads(&shared);
+        shared.damage.save();
+        unreadable.map_err(io::Error::other)
+    })
+    .await
 }

@@ -18,7 +18,9 @@ use crate::raft::{Consensus, Options, Start};
 use crate::rpc_server::Service;
 use crate::state::activity::SHUTDOWN_GRACE;
 use crate::state::disk::corruption;
-use crate::state::{Budgets, Level, ReadScheduler, Standing, StateMachine, means_corruption, state_file, watch_space};
+use crate::state::{
+    Budgets, Level, ReadScheduler, Standing, StateMachine, WriterError, means_corruption, state_file, watch_space,
+};
 use crate::support::errors::chain;
 use crate::support::internal_handle::Internal;
 use crate::support::opaque::Opaque;
@@ -65,6 +67,14 @@ pub enum OpenError {
     /// Raft failed to start.
     #[error("cannot start Raft: {0}")]
     Raft(String),
+    /// The operating system has failed the read of a page of the state file.
+    #[error("cannot open the state file in {dir}: {message}")]
+    Unreadable {
+        /// The database directory.
+        dir: PathBuf,
+        /// The cause.
+        message: String,
+    },
 }
 
 impl Database {
@@ -223,8 +233,17 @@ fn open_files(
     let disk = log.disk();
     let state_machine = StateMachine::open(&state_dir, budgets, Arc::clone(disk)).map_err(|error| {
         let message = disk.failed_sync().map_or_else(|| disk.explain(&error), str::to_owned);
-        if means_corruption(&error) { corrupt(message) } else { OpenError::State { dir: dir.clone(), message } }
+        match error {
+            // Its rebuild has started.
+            WriterError::Unreadable(_) if matches!(corruption::condemned(&dir, node_id), Ok(Some(_))) => {
+                corrupt(message)
+            }
+            WriterError::Unreadable(_) => OpenError::Unreadable { dir: dir.clone(), message },
+            _ if means_corruption(&error) => corrupt(message),
+            _ => OpenError::State { dir: dir.clone(), message },
+        }
     })?;
+    state_machine.shared().log.get_or_init(|| log.reader());
     if is_member {
         let snapshot = state_file::snapshot_index(&state_dir).map_err(folder)?;
         let (vote, (purged, last), applied) = (log.vote(), log.ends(), state_machine.applied_at_start());

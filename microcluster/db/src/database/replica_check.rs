@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::entry::Error;
+use crate::state::disk::damage::Fault;
 use crate::state::verification::scrub;
 use crate::state::{Findings, Replica};
 use crate::support::tasks::{blocking, io};
@@ -42,7 +43,7 @@ impl ReplicaCheck {
     pub async fn run(&self) -> Result<Findings, Error> {
         let mut latest = self.latest.subscribe();
         let is_recent = latest.borrow().as_ref().is_some_and(|checked| Instant::now() < checked.valid_until);
-        if !is_recent && !self.shared.damage.is_known() {
+        if !is_recent && self.shared.damage.of_state().is_none() {
             self.shared.damage.request_check();
             self.cancelled
                 .run_until_cancelled(latest.changed())
@@ -50,7 +51,7 @@ impl ReplicaCheck {
                 .and_then(Result::ok)
                 .ok_or(Error::ShuttingDown)?;
         }
-        if let Some(message) = self.shared.damage.reason() {
+        if let Some(message) = self.shared.damage.of_state() {
             return Err(Error::Damaged { message });
         }
         let findings = latest.borrow().as_ref().map(|checked| checked.findings.clone());
@@ -80,13 +81,16 @@ impl ReplicaCheck {
                 () = shared.damage.check_requested() => {}
                 () = tokio::time::sleep(retry.unwrap_or_default()), if retry.is_some() => {}
             }
-            let (started, path) = (Instant::now(), shared.readers.path());
+            let (started, path, reports) = (Instant::now(), shared.readers.path(), shared.damage.reports());
             let Some(findings) = self.check().await else { return };
             // The new file has requested its own check.
             if path != shared.readers.path() {
                 continue;
             }
-            let failure = findings.as_ref().err().filter(|_| !shared.damage.is_known());
+            // The end of a fault requests its own check.
+            let has_fault =
+                [Fault::LostFile, Fault::UnreadablePage].iter().any(|it| shared.damage.fault(*it).is_some());
+            let failure = findings.as_ref().err().filter(|_| !has_fault && shared.damage.reports() == reports);
             retry = failure.map(|_| started.elapsed().max(RETRY_PAUSE));
             shared.disk.note(ACTION, &failure.map_or(Ok(()), |cause| Err(std::io::Error::other(cause.clone()))));
             let validity = if findings.is_ok() { started.elapsed() } else { Duration::ZERO };

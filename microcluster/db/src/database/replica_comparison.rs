@@ -145,8 +145,8 @@ impl Digests {
 }
 
 impl Database {
-    /// Compares the state of all members at one log index. Each member also verifies its page checksums, and runs
-    /// SQLite's integrity check. Reads and writes continue meanwhile.
+    /// Compares the state of all members at one log index. Each member also verifies its page checksums and its
+    /// Raft log, and runs SQLite's integrity check. Reads and writes continue meanwhile.
     ///
     /// # Errors
     /// [`Error::NoQuorum`] and [`Error::OutcomeUnknown`] if the mark for the comparison cannot be committed.
@@ -184,16 +184,6 @@ impl Database {
             Ok(Reply::Findings(Some(findings))) => Ok(Some(findings)),
             Ok(_) => Err("it no longer has the result of its integrity check".to_owned()),
             Err(error) => Err(error.to_string()),
-        }
-    }
-
-    /// Tells a member that its replica is corrupt. It then asks the leader for its turn to be rebuilt.
-    async fn report_damage(&self, id: NodeId, peer: &Peer, reason: String) {
-        if id == self.inner.service.node_id {
-            return self.inner.shared.damage.report(reason);
-        }
-        if let Err(error) = self.inner.consensus.peers.ask(id, &peer.address, Call::Damaged(reason), PATIENCE).await {
-            tracing::warn!(member = %peer, %error, "cannot tell the member that its database is corrupt");
         }
     }
 
@@ -289,6 +279,16 @@ impl Internal<Database> {
             });
         }
         join_all(calls).await;
+    }
+
+    /// Tells a member that its replica is corrupt. It then asks the leader for its turn to be rebuilt.
+    pub async fn report_damage(&self, id: NodeId, peer: &Peer, reason: String) {
+        if id == self.inner.service.node_id {
+            return self.inner.shared.damage.report_comparison(reason);
+        }
+        if let Err(error) = self.inner.consensus.peers.ask(id, &peer.address, Call::Damaged(reason), PATIENCE).await {
+            tracing::warn!(member = %peer, %error, "cannot tell the member that its database is corrupt");
+        }
     }
 
     /// Tells one member to move its database aside and rebuild it from the others.

@@ -1,24 +1,37 @@
 //! Retains the state file that the last restore replaced. No copy is needed: the file gets a second name before the
-//! restore removes the first.
+//! restore removes the first. Its checksums are kept with it, so an undo never copies a corrupt page.
 
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use rusqlite::Connection;
 use rusqlite::backup::Backup;
 
 use super::Database;
-use crate::state::{SnapshotError, check_space, read_position, state_file};
+use crate::state::disk::page_checksums::PageChecksums;
+use crate::state::operation::vfs::{self, MainFile};
+use crate::state::{Damage, SnapshotError, check_space, open_read_only, read_position, state_file};
 use crate::support::errors::ignore_missing;
 use crate::support::internal_handle::Internal;
 
-const NAME: &str = "replaced.db";
-/// Exists once it is certain that a restore has replaced this state.
+/// The state during a restore, which may still fail and must then leave the earlier [`REPLACED`] alone.
+const HELD: &str = "replacing.db";
+const REPLACED: &str = "replaced.db";
+/// Exists once it is certain that a restore has replaced that state. It has the checksums; 0.1.14 left it empty.
 const MARK: &str = "replaced.done";
-/// The extension of its write-ahead log.
+/// In place of [`MARK`], the verdict of a corrupt state. That file is kept only for an operator to examine.
+const VERDICT: &str = "replaced.damage";
+/// The extension of a write-ahead log.
 const LOG: &str = "db-wal";
+
+/// A state that a restore is about to replace.
+pub struct HeldState {
+    checksums: Arc<PageChecksums>,
+    verdict: Option<String>,
+}
 
 impl Database {
     /// Whether a file is the present state by another name: then the restore has failed on all members.
@@ -26,65 +39,106 @@ impl Database {
         let state = state_file::existing(&self.state_dir())?.ok_or(io::ErrorKind::NotFound)?;
         Ok(fs::metadata(state)?.ino() == fs::metadata(held)?.ino())
     }
+
+    /// Reads the replaced state with its checksums.
+    fn read_replaced<T>(
+        &self,
+        read: impl FnOnce(&Connection, &PageChecksums) -> Result<T, SnapshotError>,
+    ) -> Result<T, SnapshotError> {
+        let (dir, damage) = (self.state_dir(), Arc::<Damage>::default());
+        let corrupt = |reason| SnapshotError::Damaged { reason };
+        if dir.join(VERDICT).try_exists()? {
+            return Err(corrupt(fs::read_to_string(dir.join(VERDICT))?));
+        }
+        let checksums = match PageChecksums::attach_final(&dir.join(REPLACED), &dir.join(MARK), &damage) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(corrupt(error.to_string())),
+            attached => attached?,
+        };
+        let result = open_read_only(&dir.join(REPLACED)).map_err(Into::into).and_then(|file| read(&file, &checksums));
+        damage.verdict().map_or(result, |reason| Err(corrupt(reason)))
+    }
+
+    fn keeps_replaced(&self) -> bool {
+        [MARK, VERDICT].iter().any(|name| self.state_dir().join(name).exists())
+    }
 }
 
 /// Keeps the state that a restore has replaced.
 impl Internal<Database> {
     /// Gives the present state a second name. Until a restore removes its first name, both are the same file.
-    pub fn hold_state(&self) -> io::Result<()> {
-        let dir = self.state_dir();
-        self.forget_replaced()?;
-        let held = dir.join(NAME);
-        let state = state_file::existing(&dir)?.ok_or(io::ErrorKind::NotFound)?;
+    pub fn hold_state(&self) -> io::Result<HeldState> {
+        let (state, held) = (self.inner.shared.readers.path(), self.state_dir().join(HELD));
+        let checksums = PageChecksums::of(&state.canonicalize()?).ok_or(io::ErrorKind::NotFound)?;
+        state_file::remove(&held)?;
         fs::hard_link(&state, &held)?;
         // The newest transactions are in SQLite's write-ahead log.
-        ignore_missing(fs::hard_link(state.with_extension(LOG), held.with_extension(LOG)))
+        ignore_missing(fs::hard_link(state.with_extension(LOG), held.with_extension(LOG)))?;
+        Ok(HeldState { checksums, verdict: self.damage().verdict() })
     }
 
-    /// Whether the held state is the one that the log entry `restored` has replaced. Otherwise it is given up.
-    pub fn has_replaced(&self, restored: u64) -> Result<bool, SnapshotError> {
-        let held = self.state_dir().join(NAME);
+    /// Keeps the held state if the log entry `restored` has replaced it, and returns whether it did.
+    ///
+    /// # Errors
+    /// [`SnapshotError::Damaged`] if that state is corrupt, so that the restore cannot be undone.
+    pub fn keep_replaced(&self, state: HeldState, restored: u64) -> Result<bool, SnapshotError> {
+        let dir = self.state_dir();
+        let (held, replaced) = (dir.join(HELD), dir.join(REPLACED));
+        self.forget_replaced()?;
         if self.is_present(&held)? {
+            return Ok(state_file::remove(&held).map(|()| false)?);
+        }
+        ignore_missing(fs::rename(held.with_extension(LOG), replaced.with_extension(LOG)))?;
+        fs::rename(&held, &replaced)?;
+        if let Some(reason) = state.verdict {
+            fs::write(dir.join(VERDICT), &reason)?;
+            return Err(SnapshotError::Damaged { reason });
+        }
+        state.checksums.store_final(&dir.join(MARK), &self.inner.shared.disk)?;
+        let step = self.steps().start("checking the replaced tables", state_file::bytes(&replaced));
+        let is_kept = self.read_replaced(|connection, checksums| {
+            let (position, file) = (read_position(connection)?, MainFile::of(connection)?);
+            checksums.read_file(|page, offset| file.read(page, offset).map(|()| step.advance(page.len() as u64)))?;
+            Ok(position.last_applied.is_some_and(|last| last.index + 1 == restored))
+        });
+        if !matches!(is_kept, Ok(true) | Err(SnapshotError::Damaged { .. })) {
             self.forget_replaced()?;
-            return Ok(false);
         }
-        let position = read_position(&Connection::open(&held)?)?;
-        let is_last = position.last_applied.is_some_and(|last| last.index + 1 == restored);
-        match is_last {
-            true => fs::write(self.state_dir().join(MARK), "")?,
-            false => drop(self.forget_replaced()?),
-        }
-        Ok(is_last)
+        is_kept
     }
 
     /// Removes the files of an unfinished restore, which would otherwise use disk space permanently.
     pub fn forget_unreplaced(&self) -> io::Result<()> {
-        if self.state_dir().join(MARK).exists() { Ok(()) } else { self.forget_replaced().map(drop) }
+        let held = self.state_dir().join(HELD);
+        // If that restore was applied after all, the replaced state is not that of the last one.
+        if !self.keeps_replaced() || held.exists() && !self.is_present(&held)? {
+            self.forget_replaced()?;
+        }
+        state_file::remove(&held)
     }
 
     /// Copies the replaced state to a new file; returns whether there is one.
     pub fn copy_replaced(&self, to: &Path) -> Result<bool, SnapshotError> {
-        let dir = self.state_dir();
-        let held = dir.join(NAME);
-        if !held.exists() || !dir.join(MARK).exists() {
+        let replaced = self.state_dir().join(REPLACED);
+        if !replaced.exists() || !self.keeps_replaced() {
             return Ok(false);
         }
-        check_space(&dir, fs::metadata(&held)?.len())?;
-        let (source, mut target) = (Connection::open(&held)?, Connection::open(to)?);
-        // All pages at once.
-        Backup::new(&source, &mut target)?.step(-1)?;
-        state_file::set_journal_mode(&target, "delete")?;
-        Ok(true)
+        self.read_replaced(|source, _| {
+            check_space(&self.state_dir(), state_file::bytes(&replaced) + state_file::wal_bytes(&replaced))?;
+            let mut target = vfs::open(to, Default::default(), None)?;
+            // The restore syncs the file, and a failure is then not taken for one of the state.
+            target.execute_batch("PRAGMA synchronous = OFF")?;
+            // All pages at once.
+            Backup::new(source, &mut target)?.step(-1)?;
+            state_file::set_journal_mode(&target, "delete")?;
+            Ok(true)
+        })
     }
 
     /// Removes the replaced state; returns whether there was one.
     pub fn forget_replaced(&self) -> io::Result<bool> {
-        let dir = self.state_dir();
-        let is_held = dir.join(MARK).exists();
-        if is_held {
-            fs::remove_file(dir.join(MARK))?;
-        }
-        state_file::remove(&dir.join(NAME))?;
-        Ok(is_held)
+        let (dir, was_kept) = (self.state_dir(), self.keeps_replaced());
+        [MARK, VERDICT].iter().try_for_each(|name| ignore_missing(fs::remove_file(dir.join(name))))?;
+        state_file::remove(&dir.join(REPLACED))?;
+        Ok(was_kept)
     }
 }

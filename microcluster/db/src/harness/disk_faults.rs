@@ -35,9 +35,10 @@ impl Target {
     pub const ALL: [Target; 4] = [Target::Database, Target::Wal, Target::Checksums, Target::Log];
 
     fn includes(self, file: &Path) -> bool {
+        let is_state = file.to_string_lossy().contains("state-");
         match self {
-            Target::Database => file.extension() == Some("db".as_ref()),
-            Target::Wal => file.extension() == Some("db-wal".as_ref()),
+            Target::Database => is_state && file.extension() == Some("db".as_ref()),
+            Target::Wal => is_state && file.extension() == Some("db-wal".as_ref()),
             Target::Checksums => file.to_string_lossy().contains("snapshot-sums-"),
             Target::Log => file.extension() == Some("log".as_ref()),
         }

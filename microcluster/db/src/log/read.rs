@@ -104,3 +104,21 @@ impl Stretch {
         }
     }
 }
+
+/// Fails unless the first `synced` bytes of a segment consist of intact groups.
+pub(super) fn verify_segment(
+    storage: &dyn Storage,
+    segment: u64,
+    file: &dyn LogFile,
+    synced: u64,
+) -> Result<(), LogError> {
+    let path = storage.path(&segment_name(segment));
+    let mut bytes = vec![0; file.len().map_err(LogError::io("measure", &path))?.min(synced) as usize];
+    file.read_at(&mut bytes, 0).map_err(LogError::io("read", &path))?;
+    let start = format::check_prologue(segment, &bytes).ok().map(|()| format::PROLOGUE_BYTES);
+    let ends = std::iter::successors(start, |offset| Some(format::group_at(segment, &bytes, *offset)?.end()));
+    match ends.last().unwrap_or(0) as u64 {
+        end if end == synced => Ok(()),
+        offset => Err(LogError::Corrupt { file: path, offset, what: "a synced group is not intact".to_owned() }),
+    }
+}

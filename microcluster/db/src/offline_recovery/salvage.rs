@@ -1,18 +1,21 @@
-//! Accepts the state file of a stopped member as it is, for a cluster that has no sound replica left.
+//! Accepts the state file of a stopped member as it is, for a cluster that has no sound replica left. Only this
+//! module reads a state file without its checksums.
 
 use std::path::Path;
 use std::sync::Arc;
 
+use microcluster_client::Timestamp;
 use rusqlite::Connection;
 
-use super::{OfflineError, current, file_error};
+use super::{Draft, OfflineError, Outline, current, file_error, open_log, standing};
 use crate::entry::{is_checksum_mismatch, is_corruption};
 use crate::state::disk::corruption;
+use crate::state::disk::damage::verdict_of;
 use crate::state::disk::page_checksums::{PageChecksums, sidecar_of};
-use crate::state::open_read_only;
 use crate::state::operation::attempt;
 use crate::state::verification::integrity::{Findings, table_names};
-use crate::support::errors::ignore_missing;
+use crate::state::{ApplyError, open_read_only, read_position};
+use crate::support::errors::{chain, ignore_missing};
 use crate::support::files;
 
 /// What is wrong with the database of a stopped member.
@@ -24,6 +27,53 @@ pub struct DamageReport {
     pub changed_tables: Vec<String>,
     /// The tables that fail SQLite's integrity check. Accepting the file does not repair them.
     pub malformed_tables: Vec<String>,
+    /// Why the Raft log cannot be used. A salvage then starts a new one, and loses the writes after `applied_index`.
+    pub log_damage: Option<String>,
+    /// The last log entry that the database contains.
+    pub applied_index: u64,
+    /// The last heartbeat in the database, if there is one. The database contains all writes before it.
+    pub complete_until: Option<Timestamp>,
+}
+
+/// Reads the outline of the state in `dir` without its log, and `read` from it.
+///
+/// # Errors
+/// If no daemon could start from this state.
+pub fn look<T>(
+    dir: &Path,
+    read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+) -> Result<(Outline, T), OfflineError> {
+    let path = current(dir)?;
+    let look = || -> Result<_, ApplyError> {
+        let state = open_read_only(&path)?;
+        let mut malformed = None;
+        for table in table_names(&state)?.iter().filter(|table| table.starts_with("microcluster_")) {
+            malformed = malformed.or(Findings::of_table(&state, table)?.suspicion());
+        }
+        Ok((read_position(&state)?, read(&state)?, malformed))
+    };
+    let (position, value, malformed) =
+        look().map_err(|source| OfflineError::State { dir: dir.join("state"), source })?;
+    if let Some(reason) = malformed {
+        return Err(OfflineError::Corrupt { dir: dir.to_owned(), reason });
+    }
+    let membership = position.membership.membership();
+    let nodes = membership.nodes().map(|(id, peer)| (*id, peer.clone())).collect();
+    Ok((Outline { last: position.last_applied, vote: None, voters: membership.voter_ids().collect(), nodes }, value))
+}
+
+/// Why the log in `dir` cannot continue the state that [`look`] has described.
+pub fn log_damage(dir: &Path, state: &Outline) -> Result<Option<String>, OfflineError> {
+    match open_log(dir) {
+        Ok(log) => Ok(standing(dir, &log, state.last)?.check().err()),
+        Err(error) if error.means_corruption() => Ok(Some(chain(&error))),
+        Err(error) => Err(error),
+    }
+}
+
+/// Copies the state in `from` as it is, for a recovery without the log.
+pub fn copy(from: &Path, dir: &Path) -> Result<Draft, OfflineError> {
+    Draft::of_state(from, dir)
 }
 
 /// Reads all tables of the database in `dir`, and changes nothing.
@@ -48,7 +98,13 @@ pub fn inspect(dir: &Path) -> Result<DamageReport, OfflineError> {
         }
     }
     drop(unverified);
-    let _checksums = PageChecksums::attach(&path, &Arc::default()).map_err(file_error("read", &path))?;
+    let _checksums = match PageChecksums::attach(&path, &Arc::default()) {
+        // It is unknown which pages have changed.
+        Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+            return Ok(DamageReport { changed_tables: tables, ..report });
+        }
+        attached => attached.map_err(file_error("read", &path))?,
+    };
     match attempt(|| open_read_only(&path).and_then(|file| table_names(&file).map(|_| file))) {
         Err(error) if is_checksum_mismatch(&error) => report.changed_tables.push("sqlite_schema".to_owned()),
         verified => {
@@ -61,13 +117,15 @@ pub fn inspect(dir: &Path) -> Result<DamageReport, OfflineError> {
     Ok(report)
 }
 
-/// Makes the next start compute the checksums of the database in `dir` again, and cancels a rebuild that corruption
-/// has caused.
+/// Ends the verdict of the database in `dir`, makes the next start compute its checksums again, and cancels a rebuild
+/// that corruption has caused.
 pub fn accept(dir: &Path) -> Result<(), OfflineError> {
-    let sidecar = sidecar_of(&current(dir)?);
-    ignore_missing(files::remove_file(sidecar.as_path()))
-        .and_then(|()| files::sync(&dir.join("state")))
-        .map_err(file_error("remove", &sidecar))?;
+    let state = current(dir)?;
+    for file in [verdict_of(&state), sidecar_of(&state)] {
+        ignore_missing(files::remove_file(file.as_path()))
+            .and_then(|()| files::sync(&dir.join("state")))
+            .map_err(file_error("remove", &file))?;
+    }
     corruption::pardon(dir).map_err(file_error("cancel the rebuild of", dir))
 }
 

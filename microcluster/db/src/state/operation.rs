@@ -24,7 +24,7 @@ mod hook_check;
 mod overcommit;
 mod stack;
 mod stopped;
-pub(super) mod vfs;
+pub(crate) mod vfs;
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags, ffi};
 
 use super::apply::read_position;
+use super::disk::damage::verdict_of;
 use super::disk::page_checksums::sidecar_of;
 use super::operation::vfs;
 use super::writer::WriterError;
@@ -160,13 +161,14 @@ pub(crate) fn cut_wal(path: &Path, bytes: u64) -> io::Result<()> {
     files::open_for_writing(&with_suffix(path, "-wal"))?.set_len(bytes)
 }
 
-/// Removes all other state files with their checksums, and what interrupted snapshots left.
+/// Removes all other state files with their checksums and verdicts, and what interrupted snapshots left.
 pub(crate) fn remove_others(dir: &Path) -> io::Result<()> {
     let current = current(dir)?;
+    let companions = [sidecar_of(&current), verdict_of(&current)];
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        if (is_state(name) && path != current) || (name.starts_with("snapshot-") && path != sidecar_of(&current)) {
+        if (is_state(name) && path != current) || (name.starts_with("snapshot-") && !companions.contains(&path)) {
             remove(&path)?;
         }
     }
@@ -219,7 +221,7 @@ fn generation_of(name: &str) -> Option<u64> {
     name.strip_prefix(PREFIX)?.strip_suffix(".db")?.parse().ok()
 }
 
-fn is_state(name: &str) -> bool {
+pub(crate) fn is_state(name: &str) -> bool {
     name.starts_with(PREFIX) && name.ends_with(".db")
 }
 

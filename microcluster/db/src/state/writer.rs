@@ -5,8 +5,8 @@ mod thread;
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::activity::Activity;
 use super::apply::{Applier, ApplyError, Candidate, Position};
 use super::budgets::Budgets;
-use super::disk::damage::Damage;
+use super::disk::damage::{Damage, ReadFailure};
 use super::disk::free_space::DiskSpace;
 use super::disk::page_checksums::PageChecksums;
 use super::disk::shortage::{Panicked, Shortage};
@@ -32,6 +32,7 @@ use super::verification::scrub;
 use super::wal::checkpoint::Checkpointer;
 use super::wal::limit::Wal;
 use crate::entry::{ClusterClock, Command, Entry, NodeId, RecoveryId};
+use crate::log::LogReader;
 use crate::support::disk_health::DiskHealth;
 use crate::support::pace::Pace;
 use crate::support::progress::{Meter, Steps};
@@ -70,6 +71,8 @@ pub struct Replica {
     /// The reason why this member's files must not be used any more; `None` if they may be used.
     pub corruption: watch::Sender<Option<String>>,
     pub damage: Arc<Damage>,
+    /// The Raft log, which a comparison of the members verifies too.
+    pub(crate) log: OnceLock<LogReader>,
     /// The last recovery from a lost quorum in the history of the state; all zeros if there was none.
     pub recovery: watch::Sender<RecoveryId>,
     pub disk: Arc<DiskHealth>,
@@ -116,7 +119,7 @@ impl Replica {
     /// yet.
     pub fn digest(&self, index: u64) -> Digest {
         // A damaged member may never reach `index`.
-        if let Some(reason) = self.damage.reason() {
+        if let Some(reason) = self.damage.of_state() {
             return Digest::Damaged(reason);
         }
         match self.digests.get(index) {
@@ -137,6 +140,8 @@ pub enum WriterError {
     Io(#[from] io::Error),
     #[error("cannot open the state file")]
     Damaged(#[source] io::Error),
+    #[error("cannot read a page")]
+    Unreadable(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("the state file cannot grow")]
     Checkpoint(#[source] io::Error),
     /// The state is at the entry before these.
@@ -223,7 +228,13 @@ impl Writer {
         let damage = Arc::<Damage>::default();
         // SQLite reports a page that does not match its checksum as an I/O error.
         let corrupt = |reason| WriterError::Damaged(io::Error::new(io::ErrorKind::InvalidData, reason));
-        Writer::open(dir, budgets, disk, &damage).map_err(|error| damage.reason().map_or(error, corrupt))
+        Writer::open(dir, budgets, disk, &damage).map_err(|error| match damage.verdict() {
+            Some(reason) if damage.reports() > 0 => corrupt(reason),
+            _ if damage.failed_reads().values().any(|it| *it == ReadFailure::Error) => {
+                WriterError::Unreadable(error.into())
+            }
+            _ => error,
+        })
     }
 
     fn open(
@@ -240,7 +251,11 @@ impl Writer {
         state_file::remove_others(dir)?;
         super::execution::determinism::check_build().map_err(ApplyError::from)?;
         state_file::create_missing(&path)?;
-        let checksums = PageChecksums::attach(&path, damage)?;
+        let checksums = PageChecksums::attach(&path, damage).map_err(|error| match error.raw_os_error() {
+            Some(libc::EIO) => WriterError::Unreadable(error.into()),
+            _ => WriterError::Damaged(error),
+        })?;
+        damage.start_storing(&path, &disk);
         super::wal::recovery::recover(dir, &path, &disk)?;
         let mut applier = open_applier(&path, &checksums, &disk)?;
         if !checksums.is_checked() {
@@ -266,6 +281,7 @@ impl Writer {
             access_index: applier.access_index.clone(),
             corruption: watch::Sender::new(None),
             damage: Arc::clone(damage),
+            log: OnceLock::new(),
             recovery: watch::Sender::new(last_recovery(&applier)?),
             disk,
             live_files: LiveFiles::default(),

@@ -2,6 +2,7 @@
 //! and while it is stopped. Every read and every snapshot must be right or fail, and every failure must be reported as
 //! damage. `PAGE_FAULTS` sets the number of faults. The cluster tests search the repairs, on real daemons.
 
+mod aftermath;
 mod false_alarms;
 mod members;
 
@@ -167,7 +168,13 @@ impl Scenario {
 
     async fn start_and_serve(&self, dir: &Path) -> Outcome {
         match open_state(dir) {
-            Ok(state) => self.serve(&state).await,
+            Ok(state) => {
+                // As a member does in the background. The verdict ends if the start has dropped a corrupt frame.
+                if state.shared().damage.is_known() {
+                    drop(scrub::check_replica(state.shared(), &Meter::default()));
+                }
+                self.serve(&state).await
+            }
             Err(error) if means_corruption(&error) => Outcome::RejectedAtStart,
             Err(error) => panic!("{}: {error:?}", self.case),
         }
@@ -194,7 +201,8 @@ impl Scenario {
                 Outcome::Harmless
             }
             Err(error) => {
-                let is_reported = scrub::check_replica(shared, &meter).is_err() && shared.damage.is_known();
+                let is_reported = shared.damage.is_known()
+                    || scrub::check_replica(shared, &meter).is_err() && shared.damage.is_known();
                 assert!(is_reported, "{}: {error:?} is not reported", self.case);
                 Outcome::Detected
             }

@@ -23,7 +23,9 @@ pub async fn probe_run(state: State) -> Result<ApiResponse<MemberProbe>> {
     let node = state.node()?;
     let (write, links) = tokio::join!(node.health_probe.test_write(), node.health_probe.ping_peers());
     let mut probe = MemberProbe::default();
-    (probe.write, probe.links) = (write, links?);
+    // The damage may be in the member table, and must still be reported.
+    let is_damaged = node.system_db.internal().damage().is_known();
+    (probe.write, probe.links) = (write, if is_damaged { links.unwrap_or_default() } else { links? });
     // An unreadable table must not hide its cause, which the fields below report.
     probe.fault_tolerance = node.membership.fault_tolerance(&probe.links).await.unwrap_or_default();
     (probe.failed_hooks, probe.blocked_hook) =

@@ -20,11 +20,15 @@ pub async fn member_readmit(state: State, PathName(name): PathName, request: Req
         Outcome::Responded(response) => return Ok(response),
     };
     let Body(request) = Body::<RebuildRequest>::from_request(request, &state).await?;
+    if request.returns_turn {
+        node.rebuild_turns.take_back(request.member_id).await;
+        return Ok(EMPTY.into_response());
+    }
     if request.asks_for_turn {
-        node.rebuild_turns.grant(request.member_id).await?;
+        node.rebuild_turns.grant(request.member_id, request.free_bytes).await?;
         return Ok(EMPTY.into_response());
     }
     // The readmission cannot be undone, and this leader may share the member's fault.
-    node.rebuild_turns.prepare_source().await?;
+    node.rebuild_turns.prepare_source(request.free_bytes).await?;
     Ok(ApiResponse(node.joins.readmit(name, request).await?).into_response())
 }

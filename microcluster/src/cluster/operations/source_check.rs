@@ -43,7 +43,7 @@ impl SourceCheck {
                 *compared = Some((findings, Instant::now()));
             }
         }
-        system_db.internal().damage().reason().map_or(Ok(()), |message| Err(db::Error::Damaged { message }))
+        system_db.internal().damage().of_state().map_or(Ok(()), |message| Err(db::Error::Damaged { message }))
     }
 
     /// Compares the replicas whenever a background check finds new mismatches.

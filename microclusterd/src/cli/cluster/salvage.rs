@@ -11,7 +11,8 @@ use crate::cli::output::{advise, print};
 #[command(after_help = "\
 Use it only if no member has a sound database; otherwise the cluster repairs itself. Stop this member's daemon first. \
 The command names the affected tables, and then discards the page checksums. The member serves whatever those tables \
-contain, and other members are rebuilt from it.")]
+contain, and other members are rebuilt from it. The only member of a cluster also replaces a corrupt Raft log, which \
+loses the writes that its database lacks.")]
 pub struct Arguments {
     /// Accept the database without asking
     #[arg(short, long)]
@@ -32,6 +33,15 @@ impl Arguments {
                  `microctl restore FILE` to rebuild their indexes. If the restore finds a table malformed, restore an \
                  earlier backup.\n",
                 list(&report.malformed_tables)
+            ))?;
+        }
+        if let Some(damage) = &report.log_damage {
+            let time = report.complete_until.map(|at| format!(" All writes before {at} are kept.")).unwrap_or_default();
+            advise(&format!(
+                "The Raft log will be replaced: {damage}.\nWrites after log entry {} may be lost, even if they were \
+                 acknowledged.{time}\nThis is a recovery: counters skip ahead, the old files are kept in a db_backup \
+                 archive, and backups to S3 wait for `microctl backup take-over`.\n",
+                report.applied_index
             ))?;
         }
         if is_asking(self.yes) {

@@ -83,7 +83,10 @@ fn with_log(file: &Path) -> anyhow::Result<Option<NamedTempFile>> {
     let mut log = file.as_os_str().to_owned();
     log.push("-wal");
     let log = PathBuf::from(log);
-    if fs::metadata(&log).map_or(0, |log| log.len()) == 0 || !is_sqlite(file) {
+    // The copy of a member's own database verifies its checksums.
+    let is_state = file.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"state-"))
+        && file.with_file_name("current").is_file();
+    if fs::metadata(&log).map_or(0, |log| log.len()) == 0 && !is_state || !is_sqlite(file) {
         return Ok(None);
     }
     let copy = || -> anyhow::Result<NamedTempFile> {
@@ -99,7 +102,7 @@ fn with_log(file: &Path) -> anyhow::Result<Option<NamedTempFile>> {
              and try again"
         )
     };
-    copy().map(Some).with_context(way_out)
+    if is_state { copy().map(Some) } else { copy().map(Some).with_context(way_out) }
 }
 
 fn is_sqlite(file: &Path) -> bool {

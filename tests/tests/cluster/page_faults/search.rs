@@ -1,20 +1,26 @@
 //! Injects silent faults into the files of one, two or three daemons. No read may return a wrong value. The cluster
 //! must repair itself, unless no member is sound or a majority cannot start; then the documented way out must work.
-//! `PAGE_FAULT_ROUNDS` sets the number of rounds.
+//! If only one member has a fault, more happens to it before its repair. `PAGE_FAULT_ROUNDS` sets the number of rounds.
 
 #[allow(dead_code)]
 #[path = "../../../../microcluster/db/src/harness/disk_faults.rs"]
 mod disk_faults;
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::time::Duration;
 
+use cluster_tests::machine::{Machine, Setting};
 use cluster_tests::{Daemon, Seed, TestCluster, eventually, microctl, microctl_with};
 use microcluster_client::Verdict;
 use rand::RngExt;
+use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use serde_json::json;
 
 use super::NAMES;
+use crate::cluster::corruption::file;
 use disk_faults::{Fault, Image, Target};
 
 const SAMPLE: usize = 3;
@@ -58,7 +64,7 @@ async fn faults_of_one_two_or_three_disks_are_repaired() {
         let (leader, mut order) = (cluster.leader().await, [0, 1, 2]);
         order.shuffle(&mut rng);
         let victims = &order[..=round % 3];
-        if victims.len() == 3 {
+        if victims.len() != 2 {
             microctl(cluster.any(), &["backup", &backup, "--force"]).await.done();
         }
         for &victim in victims {
@@ -82,6 +88,9 @@ async fn faults_of_one_two_or_three_disks_are_repaired() {
             }
             faults += 1;
         }
+        if let [victim] = victims {
+            delay_repair(&mut cluster.members[*victim], &backup, &check, &mut rng).await;
+        }
         let running: Vec<usize> = victims.iter().copied().filter(|at| cluster.members[*at].is_running()).collect();
         let mut outcome = supervise(&mut cluster, &check).await;
         // Some files are read only at the start.
@@ -100,6 +109,55 @@ async fn faults_of_one_two_or_three_disks_are_repaired() {
         }
     }
     println!("{faults} faults; rounds by members with a fault, outcome and rebuilds: {tally:?}");
+}
+
+/// Fills the disk so that no rebuild fits. While the member reports a corrupt page, restarts it around an outside
+/// reader or a bad sector, or restores and undoes a backup of the same rows.
+async fn delay_repair(member: &mut Daemon, backup: &str, check: &str, rng: &mut StdRng) {
+    /// A member that cannot apply entries lets commands wait.
+    const PATIENCE: Duration = Duration::from_secs(5);
+    let limit = member.dir().join("database/free-bytes");
+    fs::write(&limit, (64 << 20).to_string()).unwrap();
+    for event in [rng.random_range(0..3), rng.random_range(0..4), 3] {
+        eventually("the daemon responds", async || {
+            if member.take_exit().is_some() || !member.is_running() {
+                member.spawn();
+            }
+            member.client().status().await
+        })
+        .await;
+        if let Ok(Ok(rows)) = tokio::time::timeout(PATIENCE, member.try_sql(check)).await {
+            assert_eq!(rows, [[json!(400)]], "{} returns wrong values", member.name());
+        }
+        drop(member.client().timeout(PATIENCE).verify_database().await);
+        let corruption = member.client().probe().await.ok().and_then(|probe| probe.corruption);
+        if !limit.exists() || !corruption.is_some_and(|reason| reason.contains("checksum")) {
+            break;
+        }
+        println!("then: {}", ["a restart", "an outside reader", "a bad sector", "a restore and its undo"][event]);
+        if event == 3 {
+            // The restore needs the space too, and races with the rebuild.
+            fs::remove_file(&limit).unwrap();
+            for source in [backup, "--undo"] {
+                drop(tokio::time::timeout(PATIENCE, microctl(member, &["restore", source, "--yes"])).await);
+            }
+            break;
+        }
+        member.kill();
+        if event == 1 {
+            super::read_from_outside(member);
+        } else if event == 2 {
+            let state = file(&member.dir().join("database/state"), ".db").metadata().unwrap();
+            let machine = Machine::under(member);
+            machine.set(Setting::BadInode, state.ino().cast_signed());
+            machine.set(Setting::BadSector, rng.random_range(0..=state.len().cast_signed() / 4096) * 4096);
+            member.spawn();
+            tokio::time::sleep(Duration::from_millis(rng.random_range(0..4000))).await;
+            machine.set(Setting::BadSector, 0);
+        }
+    }
+    // A rebuild at the start has moved it.
+    drop(fs::remove_file(limit));
 }
 
 /// Restarts the daemons that are down, and reads from all, until the outcome is clear.
@@ -127,7 +185,11 @@ async fn supervise(cluster: &mut TestCluster, check: &str) -> Outcome {
             let steps = member.client().progress().await.unwrap_or_default();
             let lacks_source = steps.iter().any(|step| step.member == member.name().as_str() && step.error.is_some());
             let is_corrupt = member.client().probe().await.is_ok_and(|probe| probe.corruption.is_some());
-            corrupt += usize::from(is_corrupt || lacks_source && steps.iter().all(|step| step.damage.is_none()));
+            let is_condemned =
+                steps.iter().filter_map(|step| step.damage.as_ref()).any(|it| !it.starts_with("the database in"));
+            corrupt += usize::from(
+                is_corrupt || is_condemned || lacks_source && steps.iter().all(|step| step.damage.is_none()),
+            );
         }
         if corrupt + out_of_service == 3 {
             return Ok(Outcome::NeedsOperator);
@@ -145,8 +207,8 @@ async fn supervise(cluster: &mut TestCluster, check: &str) -> Outcome {
     outcome
 }
 
-async fn recover_quorum(mut cluster: TestCluster, sound: usize, check: &str) {
-    cluster.members.iter_mut().for_each(Daemon::kill);
+pub async fn recover_quorum(mut cluster: TestCluster, sound: usize, check: &str) {
+    cluster.members.iter_mut().filter(|member| member.is_running()).for_each(Daemon::kill);
     let survivor = &mut cluster.members[sound];
     let listed = microctl(survivor, &["cluster", "list", "--local", "-f", "yaml"]).await.done();
     let own = format!("name: {}", survivor.name());

@@ -69,7 +69,8 @@ async fn unusable_files_affect_only_their_server_and_a_failed_command_changes_no
         assert!(error.contains("api.crt: it is a directory"), "{error}");
         assert_eq!(file(member, "certificates/api.key"), pair.key.expose());
     }
-    let stored = member.client().sql_piece("SELECT certificate FROM core_certificates WHERE name = 'api'").await.unwrap();
+    let stored =
+        member.client().sql_piece("SELECT certificate FROM core_certificates WHERE name = 'api'").await.unwrap();
     assert!(format!("{stored:?}").contains(pair.cert.lines().nth(3).unwrap()));
     microctl(member, "reset --force").await.done();
     assert!(!dir.join("api.key").exists());

@@ -62,6 +62,11 @@ pub(crate) fn allow_salvage(dir: &Path) -> io::Result<()> {
     fs::write(dir.join(PARDONABLE), "")
 }
 
+/// Condemns a closed database, in a way that a salvage can undo.
+pub fn condemn_for_damage(dir: &Path, node_id: NodeId, reason: &str) -> io::Result<()> {
+    allow_salvage(dir).and_then(|()| condemn(dir, node_id, reason))
+}
+
 /// Lets a database be used again that was condemned only for its corrupt state file.
 pub(crate) fn pardon(dir: &Path) -> io::Result<()> {
     if dir.join(PARDONABLE).try_exists()? {

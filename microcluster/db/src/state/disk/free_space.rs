@@ -53,7 +53,7 @@ impl DiskSpace {
 }
 
 /// The bytes that the daemon may still write in `dir`.
-pub(crate) fn free_bytes(dir: &Path) -> io::Result<u64> {
+pub fn free_bytes(dir: &Path) -> io::Result<u64> {
     #[cfg(any(test, feature = "test-util"))]
     if let Some(free) = simulated(dir) {
         return Ok(free);

@@ -5,13 +5,14 @@
 //! to a file next to the database. SQLite has synced the database by then.
 //!
 //! A false alarm could hit all members together. So whenever it is uncertain whether the stored checksums belong to the
-//! files, they are discarded, and *learned* again from the pages as they are.
+//! files, they are discarded, and *learned* again from the pages as they are. Pages that are known to be corrupt
+//! keep theirs, which the [`Verdict`] has.
 
 mod sidecar;
 mod table;
 mod wal_format;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
@@ -20,9 +21,9 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::damage::Damage;
+use super::damage::{Damage, FileKind, Verdict};
 use crate::support::disk_health::DiskHealth;
-use sidecar::Sidecar;
+use sidecar::{Origin, Sidecar};
 use table::{Table, UNKNOWN, checksum};
 use wal_format::{Header, Part};
 
@@ -43,37 +44,66 @@ pub(crate) struct PageChecksums {
     sidecar: Mutex<Option<Sidecar>>,
     damage: Arc<Damage>,
     is_attached: AtomicBool,
+    origin: Origin,
 }
 
 /// While this lives, new connections to the file verify its pages, and mismatches are reported.
 pub(crate) struct Attached(Arc<PageChecksums>);
 
-/// Which of its two files SQLite accesses.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FileKind {
-    Database,
-    Wal,
-}
-
 impl PageChecksums {
-    /// Loads the checksums of the state file at `path`, before any connection opens it. Changes no file.
+    /// Loads the checksums and the verdict of a state file, before any connection opens it. Changes no file.
     pub fn attach(path: &Path, damage: &Arc<Damage>) -> io::Result<Attached> {
         let path = path.canonicalize()?;
         let earlier = REGISTRY.lock().remove(&path);
         if let Some(earlier) = earlier.as_ref().and_then(Weak::upgrade) {
             *earlier.sidecar.lock() = None;
         }
-        let checksums = Arc::new(PageChecksums {
-            table: Mutex::new(sidecar::load(&path)?),
-            path: path.clone(),
-            sidecar: Mutex::default(),
-            damage: Arc::clone(damage),
-            is_attached: AtomicBool::new(true),
-        });
+        Ok(PageChecksums::load(path, damage)?.register(&mut REGISTRY.lock()))
+    }
+
+    /// Like [`PageChecksums::attach`], unless this process already verifies the file.
+    pub fn attach_as_guest(path: &Path, damage: &Arc<Damage>) -> io::Result<Option<Attached>> {
+        let loaded = PageChecksums::load(path.canonicalize()?, damage)?;
         let mut registry = REGISTRY.lock();
+        let has_owner = registry.get(&loaded.path).and_then(Weak::upgrade).is_some_and(|owner| owner.is_attached());
+        Ok((!has_owner).then(|| loaded.register(&mut registry)))
+    }
+
+    /// Attaches the checksums that [`PageChecksums::store_final`] has stored in `sums`.
+    pub fn attach_final(path: &Path, sums: &Path, damage: &Arc<Damage>) -> io::Result<Attached> {
+        let table = sidecar::load_final(path, sums)?;
+        Ok(PageChecksums::new(path.canonicalize()?, table, Origin::Current, damage).register(&mut REGISTRY.lock()))
+    }
+
+    /// Stores the checksums of a file that is no longer the state, but is kept.
+    pub fn store_final(&self, sums: &Path, health: &Arc<DiskHealth>) -> io::Result<()> {
+        let table = self.table.lock().clone();
+        sidecar::store_final(table, sums, Arc::clone(health))
+    }
+
+    fn load(path: PathBuf, damage: &Arc<Damage>) -> io::Result<PageChecksums> {
+        let (mut table, origin) = sidecar::load(&path)?;
+        if let Some(verdict) = Verdict::load(&path)? {
+            if verdict.needs_checksums && matches!(origin, Origin::Missing | Origin::Discarded(_)) {
+                let reason = format!("{}, and the checksums that tell the intact pages apart are lost", verdict.reason);
+                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+            }
+            table.corrupt.clone_from(&verdict.pages);
+            damage.adopt(verdict);
+        }
+        Ok(PageChecksums::new(path, table, origin, damage))
+    }
+
+    fn new(path: PathBuf, table: Table, origin: Origin, damage: &Arc<Damage>) -> PageChecksums {
+        let (table, sidecar, damage) = (Mutex::new(table), Mutex::default(), Arc::clone(damage));
+        PageChecksums { path, table, sidecar, damage, is_attached: AtomicBool::new(true), origin }
+    }
+
+    fn register(self, registry: &mut BTreeMap<PathBuf, Weak<PageChecksums>>) -> Attached {
+        let checksums = Arc::new(self);
         registry.retain(|_, checksums| checksums.strong_count() > 0);
-        registry.insert(path, Arc::downgrade(&checksums));
-        Ok(Attached(checksums))
+        registry.insert(checksums.path.clone(), Arc::downgrade(&checksums));
+        Attached(checksums)
     }
 
     /// The checksums that are attached to a canonical path.
@@ -88,7 +118,15 @@ impl PageChecksums {
 
     /// Stores the checksums from now on. Call it once the WAL is durable, and before the first write.
     pub fn start_storing(&self, health: &Arc<DiskHealth>) -> io::Result<()> {
-        *self.sidecar.lock() = Some(Sidecar::new(&self.path, Arc::clone(health)));
+        match self.origin {
+            Origin::Current | Origin::Outdated => {}
+            Origin::Missing => tracing::info!("the database file has no stored page checksums; computing them"),
+            Origin::Discarded(reason) => {
+                tracing::warn!(reason, "discarding the page checksums, and computing them from the file as it is");
+            }
+        }
+        let valid_for = (self.origin == Origin::Current).then(|| self.table.lock().salt);
+        *self.sidecar.lock() = Some(Sidecar::new(sidecar_of(&self.path), Arc::clone(health), valid_for));
         self.store()
     }
 
@@ -128,6 +166,15 @@ impl PageChecksums {
         Some(table.frames.get(..count).filter(|_| !table.is_suspended)?.iter().map(|frame| frame.page).collect())
     }
 
+    /// Calls `read` like [`PageChecksums::learn`], for each page that is not in the WAL.
+    pub fn read_file<E>(&self, mut read: impl FnMut(&mut [u8], u64) -> Result<(), E>) -> Result<(), E> {
+        let Table { page_bytes, pages, frames, .. } = self.table.lock().clone();
+        let in_wal: BTreeSet<u32> = frames.iter().map(|frame| frame.page).collect();
+        let mut page = vec![0; page_bytes as usize];
+        let mut numbers = (1..=pages.len() as u32).filter(|number| !in_wal.contains(number));
+        numbers.try_for_each(|number| read(&mut page, u64::from(number - 1) * u64::from(page_bytes)))
+    }
+
     fn store(&self) -> io::Result<()> {
         self.sidecar.lock().as_mut().map_or(Ok(()), |sidecar| sidecar.store(&self.table, None))
     }
@@ -155,27 +202,41 @@ impl PageChecksums {
         })
     }
 
-    /// Reports that the read at `offset` does not match.
-    pub fn report(&self, file: FileKind, offset: u64) {
-        let page_bytes = u64::from(self.table.lock().page_bytes).max(1);
+    /// Reports that the read of `length` bytes at `offset` does not match.
+    pub fn report(&self, file: FileKind, offset: u64, length: usize) {
+        let sum = self.table.lock().final_sum(offset, length).filter(|_| file == FileKind::Database);
+        let reason = format!("{} does not match its checksum", self.name_of(file, offset));
+        self.damage.report_mismatch(reason, (file, offset), sum, || self.is_attached());
+    }
+
+    /// Called when the operating system has failed a read.
+    #[cold]
+    pub fn note_read_error(&self, file: FileKind, offset: u64) {
+        if self.is_attached() {
+            self.damage.note_read_error((file, offset));
+        }
+    }
+
+    /// The page or the frame at `offset`, for a message.
+    pub fn name_of(&self, file: FileKind, offset: u64) -> String {
+        let page_bytes = u64::from(self.table.lock().page_bytes);
         let name = self.path.file_name().unwrap_or_default().display();
-        let place = match file {
+        match file {
+            _ if page_bytes == 0 => format!("a page of {name}"),
             FileKind::Database => format!("page {} of {name}", offset / page_bytes + 1),
             FileKind::Wal => format!("frame {} of {name}-wal", offset / (page_bytes + FRAME_HEADER_BYTES) + 1),
-        };
-        if self.is_attached() {
-            self.damage.report(format!("{place} does not match its checksum"));
         }
     }
 
     /// Called before SQLite writes the `header` of the WAL. After an error, it must not.
     pub fn begin_wal(&self, header: &[u8]) -> io::Result<()> {
-        self.fold(Header::parse(header))
+        self.fold(Header::parse(header).map(|header| (header.salt, header.page_bytes)))
     }
 
-    /// Called when the last connection has checkpointed the WAL, and is about to delete it.
-    pub fn end_wal(&self) {
-        if let Err(error) = self.fold(None) {
+    /// Called when SQLite has checkpointed the whole WAL, and is about to empty or delete it.
+    pub fn end_wal(&self, is_deleted: bool) {
+        let page_bytes = self.table.lock().page_bytes;
+        if let Err(error) = self.fold((!is_deleted).then(|| (sidecar::salt_of_empty_wal(&self.path), page_bytes))) {
             tracing::warn!(%error, "cannot store the page checksums; the next start computes them again");
         }
     }
@@ -209,9 +270,9 @@ impl PageChecksums {
         }
     }
 
-    fn fold(&self, next: Option<Header>) -> io::Result<()> {
+    fn fold(&self, next: Option<(u64, u32)>) -> io::Result<()> {
         let mut sidecar = self.sidecar.lock();
-        let changed = self.table.lock().fold(next.map(|header| (header.salt, header.page_bytes)));
+        let changed = self.table.lock().fold(next);
         sidecar.as_mut().map_or(Ok(()), |sidecar| sidecar.store(&self.table, changed))
     }
 
@@ -219,7 +280,8 @@ impl PageChecksums {
     #[cold]
     fn suspend(&self) {
         let mut sidecar = self.sidecar.lock();
-        let before = std::mem::replace(&mut *self.table.lock(), Table::suspended());
+        let suspended = Table::suspended(self.damage.corrupt_pages());
+        let before = std::mem::replace(&mut *self.table.lock(), suspended);
         if let Some(sidecar) = sidecar.as_mut().filter(|_| !before.is_suspended) {
             sidecar.report_suspension();
             // The next reset of the WAL repeats a failed removal.

@@ -133,7 +133,7 @@ impl Retry<'_> {
                 }
                 return result;
             };
-            let cause = self.damage.reason().unwrap_or_else(|| self.disk.explain(error));
+            let cause = self.damage.of_state().unwrap_or_else(|| self.disk.explain(error));
             let shortage = Shortage { need, free_bytes: free_bytes(self.dir).ok(), cause };
             failures = failures.saturating_add(1);
             let mut pause = backoff.next_delay();

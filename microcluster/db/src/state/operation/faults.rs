@@ -1,6 +1,8 @@
 //! Injects one fault into the operations of a member, at the n-th opportunity.
 
+use std::collections::BTreeMap;
 use std::ffi::c_int;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
@@ -57,6 +59,13 @@ impl Faults {
             _ => false,
         }
     }
+}
+
+/// The offset at which reads fail, by the canonical path of the file.
+pub(crate) static BAD_SECTORS: Mutex<BTreeMap<PathBuf, i64>> = Mutex::new(BTreeMap::new());
+
+pub(super) fn is_bad_sector(file: &Path, offset: i64) -> bool {
+    BAD_SECTORS.lock().get(file) == Some(&offset)
 }
 
 fn hits(fault: Fault) -> bool {

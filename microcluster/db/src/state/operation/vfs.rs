@@ -20,7 +20,8 @@ use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags, ffi};
 
 use super::{Stopped, note_fault};
-use crate::state::disk::page_checksums::{FileKind, PageChecksums};
+use crate::state::disk::damage::FileKind;
+use crate::state::disk::page_checksums::PageChecksums;
 use growth::Growth;
 use member_files::MemberFile;
 use verification::Verification;
@@ -223,7 +224,11 @@ unsafe fn read_unverified(file: *mut ffi::sqlite3_file, bytes: *mut c_void, coun
     unsafe {
         let member = member(file);
         access_file(member, ffi::SQLITE_IOERR_READ, || match call!(inner(file), xRead(bytes, count, offset)) {
-            // SQLite takes `EIO` for corruption. It may pass, and if it hits all members, none could be rebuilt.
+            #[cfg(test)]
+            _ if member.is_some_and(|member| super::faults::is_bad_sector(&member.path, offset)) => {
+                ffi::SQLITE_IOERR_READ
+            }
+            // SQLite takes `EIO` for corruption. It may pass, so it counts as damage only while it lasts.
             ffi::SQLITE_IOERR_CORRUPTFS if member.is_some() => ffi::SQLITE_IOERR_READ,
             code => code,
         })
@@ -248,7 +253,14 @@ unsafe extern "C" fn write(file: *mut ffi::sqlite3_file, bytes: *const c_void, c
 
 unsafe extern "C" fn truncate(file: *mut ffi::sqlite3_file, size: i64) -> c_int {
     // SAFETY: SQLite's own call for an open file, passed on unchanged.
-    unsafe { change_file(member(file), ffi::SQLITE_IOERR_TRUNCATE, || call!(inner(file), xTruncate(size))) }
+    unsafe {
+        change_file(member(file), ffi::SQLITE_IOERR_TRUNCATE, || {
+            if let Some(verified) = verification(file) {
+                verified.before_truncation(size);
+            }
+            call!(inner(file), xTruncate(size))
+        })
+    }
 }
 
 unsafe extern "C" fn sync(file: *mut ffi::sqlite3_file, flags: c_int) -> c_int {
@@ -315,7 +327,7 @@ unsafe extern "C" fn shm_unmap(file: *mut ffi::sqlite3_file, delete: c_int) -> c
         if let Some(verified) = verification(file) {
             verified.wal_index = std::ptr::null();
             if delete != 0 {
-                verified.checksums.end_wal();
+                verified.checksums.end_wal(true);
             }
         }
         call!(inner(file), xShmUnmap(delete))

@@ -249,7 +249,9 @@ impl Readers {
     /// Has the state file checked, after SQLite has reported a corrupt file. That may have been another file: one of
     /// the application, or one that a snapshot has replaced.
     pub fn suspect(&self) {
-        self.damage.request_check();
+        if self.damage.verdict().is_none() {
+            self.damage.request_check();
+        }
     }
 
     fn take(&self) -> Result<Reader, Error> {

@@ -16,7 +16,7 @@ use rusqlite::{Connection, ffi};
 
 use super::consistent_snapshot::PinnedSnapshot;
 use super::error::SnapshotError;
-use crate::entry::SnapshotMeta;
+use crate::entry::{SnapshotMeta, is_checksum_mismatch};
 use crate::state::disk::free_space::{RESERVE_BYTES, free_bytes};
 use crate::state::disk::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
 use crate::state::operation::vfs::MainFile;
@@ -97,19 +97,32 @@ impl PinnedPages {
         Ok(PinnedPages { view: Mutex::new(view), dir, wal, wal_bytes, frames, page_bytes, pages, _hold: hold })
     }
 
-    fn read_page(&self, number: u64, page: &mut [u8]) -> io::Result<()> {
+    /// Reads all pages, also after a mismatch, so that each corrupt one is reported. Calls `advance` with their sizes.
+    pub fn verify(&self, advance: impl Fn(u64) -> Result<(), SnapshotError>) -> Result<(), SnapshotError> {
+        let (mut page, mut result) = (vec![0; self.page_bytes as usize], Ok(()));
+        for number in 1..=self.pages {
+            match self.read_page(number, &mut page)? {
+                Err(SnapshotError::Sqlite(error)) if is_checksum_mismatch(&error) => result = Err(error.into()),
+                read => read?,
+            }
+            advance(self.page_bytes)?;
+        }
+        result
+    }
+
+    /// The outer error is a lack of disk space.
+    fn read_page(&self, number: u64, page: &mut [u8]) -> io::Result<Result<(), SnapshotError>> {
         if number.is_multiple_of(PAGES_PER_CHECK) {
             self.check_growth()?;
         }
-        let read = |view: &Connection| match self.frames.get(&number) {
-            Some(offset) => MainFile::of(view)?.read_wal(page, *offset),
+        let read = self.view.lock().read(|view| match self.frames.get(&number) {
+            Some(offset) => MainFile::of(view)?.wal()?.read(page, *offset),
             None => MainFile::of(view)?.read(page, (number - 1) * self.page_bytes),
-        };
-        self.view.lock().read(read).map_err(io::Error::other)?;
+        });
         if number == 1 {
             page[JOURNAL_MODE].fill(1);
         }
-        Ok(())
+        Ok(read)
     }
 
     /// The view keeps all later writes in the WAL, and their checkpoint may need as much space again.
@@ -148,7 +161,7 @@ impl Read for PageReader<'_> {
         if self.page.position() == self.page.get_ref().len() as u64 && self.number < self.pages.pages {
             let mut page = std::mem::take(&mut self.page).into_inner();
             page.resize(self.pages.page_bytes as usize, 0);
-            self.pages.read_page(self.number + 1, &mut page)?;
+            self.pages.read_page(self.number + 1, &mut page)?.map_err(io::Error::other)?;
             (self.number, self.page) = (self.number + 1, io::Cursor::new(page));
         }
         self.page.read(buffer)

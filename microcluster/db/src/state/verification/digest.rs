@@ -60,6 +60,9 @@ impl Digests {
     pub fn start(&self, index: u64, shared: &Arc<Replica>) {
         // A member that catches up passes many old marks, whose digests are not needed.
         let Ok(running) = Arc::clone(&self.running).try_acquire_owned() else { return };
+        if shared.damage.verdict().is_some() {
+            shared.damage.request_check();
+        }
         self.set(index, Digest::Pending, None);
         let (hold, step) = (shared.wal.hold(Holder::Verification), shared.steps.start("verifying its database", 0));
         let pinned = match shared.check_sound().and_then(|()| PinnedSnapshot::take(&shared.readers)) {
@@ -69,6 +72,9 @@ impl Digests {
         let replica = Arc::clone(shared);
         let work = move || {
             let _running = (running, hold);
+            if let Err(error) = scrub::check_log(&replica) {
+                return replica.digests.set(index, unreadable(&replica, &error), None);
+            }
             let hashed = pinned.read(|connection| without_depth_limit(|| digest(connection, &step)));
             match hashed.and_then(|hash| Ok((hash, scrub::check_view(&replica, pinned, &step.meter(), || false)?))) {
                 Ok((hash, findings)) => replica.digests.set(index, Digest::Done(hash), Some(findings)),

@@ -1,15 +1,20 @@
 //! Reads the whole replica to find corruption before a request, a backup or another member meets it.
 
-use std::io::{self, Read};
+use std::error::Error;
+use std::io;
 use std::sync::Arc;
 
-use rusqlite::Connection;
+use rusqlite::{Connection, ffi};
 
 use super::integrity::Findings;
+use crate::entry::is_checksum_mismatch;
+use crate::log::LogError;
 use crate::state::disk::corruption::means_corruption;
-use crate::state::disk::page_checksums::PageChecksums;
+use crate::state::disk::damage::{Fault, FileKind, ReadFailure};
+use crate::state::disk::page_checksums::{FRAME_HEADER_BYTES, PageChecksums, WAL_HEADER_BYTES};
 use crate::state::operation;
 use crate::state::operation::vfs::MainFile;
+use crate::state::reads::reader_pool::open_read_only;
 use crate::state::state_machine::{PinnedPages, PinnedSnapshot, SnapshotError};
 use crate::state::wal::limit::Holder;
 use crate::state::writer::Replica;
@@ -18,29 +23,40 @@ use crate::support::progress::Meter;
 
 /// The integrity check reports progress after this many steps of SQLite's virtual machine, as one byte for each.
 const STEPS_PER_REPORT: i32 = 10_000;
-/// The largest page.
-const CHUNK_BYTES: usize = 64 << 10;
 
-/// Learns the missing checksums of the present state, and checks it. The next start repeats that unless it passes.
+/// Learns the missing checksums of the present state, and checks it. The next start repeats that unless it passes. A
+/// check that passes ends the verdict.
 pub(crate) fn check_replica(shared: &Arc<Replica>, meter: &Meter) -> Result<Findings, SnapshotError> {
-    let checksums = shared.checksums()?;
-    let checked = shared.check_sound().and_then(|()| {
+    let (reports, checksums) = (shared.damage.reports(), shared.checksums()?);
+    // A replaced file must not stay open.
+    let own = Arc::clone(&checksums);
+    let is_obsolete = move || !own.is_attached();
+    let check = || {
         let _hold = shared.wal.hold(Holder::Verification);
-        let view = PinnedSnapshot::take(&shared.readers)?;
+        let view = PinnedSnapshot::take(&shared.readers).inspect_err(|error| {
+            let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
+            if causes.any(|cause| cause.downcast_ref().is_some_and(is_checksum_mismatch)) {
+                shared.damage.note_unlisted_pages();
+            }
+        })?;
         view.read(|connection| Ok(learn::<SnapshotError>(connection, meter)))??;
-        // A replaced file must not stay open.
-        let own = Arc::clone(&checksums);
-        check_view(shared, view, meter, move || !own.is_attached())
-    });
+        if shared.damage.verdict().is_some() {
+            check_pages(shared, meter, &is_obsolete)?;
+            // The view does not include pages and frames that a later frame hides.
+            repeat_failed_reads(shared)?.map_or(Ok(()), |reason| Err(SnapshotError::Damaged { reason }))?;
+        }
+        check_view(shared, view, meter, is_obsolete)
+    };
+    let checked = check();
     if checksums.is_attached() {
-        match &checked {
-            Ok(findings) => checksums.set_checked(findings.mismatches.is_empty())?,
-            Err(error) if means_corruption(error) => shared.damage.report(chain(error)),
-            Err(_) => {}
+        if let Some(error) = checked.as_ref().err().filter(|error| means_corruption(*error)) {
+            shared.damage.report_finding(chain(error));
         }
-        if shared.damage.is_known() {
-            checksums.set_checked(false)?;
-        }
+        let has_sound_indexes = checked.as_ref().ok().map(|findings| findings.mismatches.is_empty());
+        shared.damage.conclude_check(reports, has_sound_indexes);
+        // Earlier versions have only this flag to find the damage again.
+        let is_checked = shared.damage.verdict().map_or(has_sound_indexes, |_| Some(false));
+        is_checked.map_or(Ok(()), |is_checked| checksums.set_checked(is_checked))?;
     }
     checked
 }
@@ -60,19 +76,61 @@ pub(crate) fn check_view(
     drop(view);
     if let Some(reason) = findings.structural.clone() {
         if checksums.is_some_and(|checksums| checksums.is_attached()) {
-            shared.damage.report(reason.clone());
+            shared.damage.report_finding(reason.clone());
         }
         return Err(SnapshotError::Damaged { reason });
     }
+    check_pages(shared, meter, &is_obsolete).map(|()| findings)
+}
+
+fn check_pages(shared: &Arc<Replica>, meter: &Meter, is_obsolete: &dyn Fn() -> bool) -> Result<(), SnapshotError> {
     let (_, pages, ()) = PinnedPages::take(shared, Holder::Verification, |_| Ok(()))?;
-    let (mut reader, mut chunk) = (pages.reader(), vec![0; CHUNK_BYTES]);
-    while !is_obsolete() {
-        match reader.read(&mut chunk)? {
-            0 => return Ok(findings),
-            bytes => meter.advance(bytes as u64)?,
+    pages.verify(|bytes| if is_obsolete() { Err(operation::interrupted().into()) } else { Ok(meter.advance(bytes)?) })
+}
+
+/// Reads the pages again whose reads have failed, and names one that is still unreadable.
+pub(crate) fn repeat_failed_reads(shared: &Replica) -> Result<Option<String>, SnapshotError> {
+    let failed_reads = shared.damage.failed_reads();
+    let Some(mut place) = failed_reads.keys().next().copied() else { return Ok(None) };
+    let checksums = shared.checksums()?;
+    let repeat = || -> rusqlite::Result<Option<String>> {
+        let connection = shared.readers.connect(open_read_only)?;
+        let page_bytes: u32 =
+            connection.query_row("SELECT * FROM pragma_page_size, pragma_page_count", [], |row| row.get(0))?;
+        let (database, mut page) = (MainFile::of(&connection)?, vec![0; page_bytes as usize]);
+        let (wal, page_bytes) = (database.wal()?, u64::from(page_bytes));
+        for ((kind, offset), failure) in failed_reads {
+            place = (kind, offset);
+            let (file, start, header) = match kind {
+                FileKind::Database => (&database, 0, 0),
+                FileKind::Wal => (&wal, WAL_HEADER_BYTES, FRAME_HEADER_BYTES),
+            };
+            let offset = start + offset.saturating_sub(start) / (header + page_bytes) * (header + page_bytes) + header;
+            // No transaction protects this place from a writer, so a mismatch only confirms an earlier one.
+            file.read_unverified(&mut page, offset)?;
+            if failure == ReadFailure::Mismatch && !checksums.matches(kind, &page, offset) {
+                checksums.report(kind, offset, page.len());
+            } else if checksums.is_attached() {
+                shared.damage.note_good_read(place, failure);
+            }
         }
+        Ok(None)
+    };
+    match repeat() {
+        Err(error) if error.sqlite_extended_error_code() == Some(ffi::SQLITE_IOERR_READ) => {
+            Ok(Some(format!("{} cannot be read: {}", checksums.name_of(place.0, place.1), shared.disk.explain(&error))))
+        }
+        repeated => Ok(repeated?),
     }
-    Err(operation::interrupted().into())
+}
+
+/// Reads the whole Raft log, and records whether it is corrupt.
+pub(crate) fn check_log(shared: &Replica) -> Result<(), LogError> {
+    let checked = shared.log.get().map_or(Ok(()), |log| log.verify());
+    if matches!(checked, Ok(()) | Err(LogError::Corrupt { .. })) {
+        shared.damage.set_fault(Fault::CorruptLog, checked.as_ref().err().map(ToString::to_string));
+    }
+    checked
 }
 
 /// Records the checksums that the file of `connection` lacks.
@@ -83,7 +141,8 @@ where
     let file = MainFile::of(connection)?;
     let Some(checksums) = file.checksums() else { return Ok(()) };
     checksums.learn(connection.query_row("PRAGMA page_size", [], |row| row.get(0))?, |page, offset| {
-        file.read_unverified(page, offset)?;
+        // The second read reports an unreadable page.
+        file.read_unverified(page, offset).or_else(|_| file.read(page, offset))?;
         Ok(meter.advance(page.len() as u64)?)
     })
 }
@@ -91,7 +150,7 @@ where
 impl Replica {
     /// Fails if the replica is known to be corrupt, so that it must not be copied.
     pub(crate) fn check_sound(&self) -> Result<(), SnapshotError> {
-        self.damage.reason().map_or(Ok(()), |reason| Err(SnapshotError::Damaged { reason }))
+        self.damage.of_state().map_or(Ok(()), |reason| Err(SnapshotError::Damaged { reason }))
     }
 
     /// The checksums of the present state file. Blocks.

@@ -23,7 +23,7 @@ use crate::state::restore;
 use crate::state::state_file::{self, Staged};
 use crate::state::vacuum::{ReadEntries, catch_up, finish};
 use crate::state::verification::digest::Digest;
-use crate::state::wal::checkpoint::{Checkpointer, check_growth};
+use crate::state::wal::checkpoint::{Checkpointer, check_growth, truncate};
 use crate::state::wal::limit::WalLimit;
 use crate::support::errors::chain;
 use crate::support::files;
@@ -309,6 +309,10 @@ impl WriterThread {
         catch_up(&mut copy, index, read)?;
         finish(copy)?;
         files::sync(file)?;
+        // Damage may have been found during the copy, and the new file would end its verdict.
+        if let Some(reason) = self.shared.damage.verdict() {
+            return Err(WriterError::Io(std::io::Error::other(reason)));
+        }
         self.attempt(|state| state.replace(file, index))
     }
 
@@ -348,7 +352,7 @@ impl WriterThread {
         self.shared.live_files.set(&path);
         self.shared.readers.switch(path);
         let discarded = std::mem::replace(&mut self.checksums, checksums).discard();
-        self.shared.damage.clear();
+        self.shared.damage.follow(&self.path);
         if let Err(error) = state_file::remove(&old).and(discarded) {
             tracing::warn!(%error, file = %old.display(), "cannot remove a replaced state file until the next start");
         }
@@ -364,7 +368,12 @@ impl WriterThread {
         if let Err(error) = check_growth(connection, &self.path) {
             let kept = connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
             tracing::debug!(error = %chain(&error), ?kept, "the write-ahead log stays until the next start");
+        } else if self.shared.disk.check().is_ok() {
+            // Another program's connection would keep the log, and outdate the checksums when it closes.
+            let emptied = truncate(connection, &self.path).map_err(|error| chain(&error));
+            tracing::debug!(?emptied, "closing the state file");
         }
+        self.shared.damage.stop_storing();
     }
 
     fn applied_index(&self) -> Option<u64> {

@@ -9,6 +9,9 @@ use std::sync::Arc;
 use super::vfs::{disk_in, disk_under, on_disk};
 use crate::log::{Disk, LogFile, Operation, Storage};
 
+/// While a file of this name exists, its directory has no space for files other than SQLite's.
+pub(crate) const NO_NEW_FILES: &str = "no-new-files";
+
 /// A real file or directory, and the same on the disk in memory.
 pub(crate) struct File {
     real: fs::File,
@@ -27,6 +30,9 @@ impl File {
     }
 
     pub fn create(path: impl AsRef<Path>) -> io::Result<File> {
+        if path.as_ref().with_file_name(NO_NEW_FILES).exists() {
+            return Err(io::Error::from_raw_os_error(libc::ENOSPC));
+        }
         let simulated = match disk_under(path.as_ref()) {
             Some((disk, name)) => disk.create(&name).map(|file| Simulated::File(disk, name, file))?,
             None => Simulated::Nothing,

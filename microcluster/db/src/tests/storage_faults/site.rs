@@ -158,7 +158,7 @@ impl Site {
         let mut stopped = 0;
         for (id, db) in self.running() {
             assert_eq!(
-                db.internal().corruption().borrow().clone().or(db.internal().damage().reason()),
+                db.internal().corruption().borrow().clone().or(db.internal().damage().verdict()),
                 None,
                 "member {id}"
             );

@@ -72,7 +72,7 @@ pub async fn repair(local: &LocalMember, upgrades: &Upgrades, source: Name) -> R
     if by_majority.digest.is_some() && by_majority.digest != by_source.digest {
         return Err(RepairError::Outvoted { name: source });
     }
-    let Some((id, peer, _)) = by_source.members.iter().find(|(.., verdict)| *verdict != Verdict::Same) else {
+    let Some((id, peer, verdict)) = by_source.members.iter().find(|(.., verdict)| *verdict != Verdict::Same) else {
         return Ok(RepairProgress::complete());
     };
     if by_source.internal().verdict(local.id) != Some(&Verdict::Same) {
@@ -84,11 +84,14 @@ pub async fn repair(local: &LocalMember, upgrades: &Upgrades, source: Name) -> R
     }
     // Replaying the log could produce yet another state.
     local.system_db.internal().require_snapshot_for_joiners().await?;
-    local
-        .system_db
-        .internal()
-        .condemn_member(*id, peer, format!("an operator is repairing the cluster from {source}"))
-        .await;
+    let database = local.system_db.internal();
+    match verdict {
+        // It keeps serving until its rebuild can finish.
+        Verdict::Damaged(reason) if database.has_version(db::Level::INTEGRITY_CHECKS) => {
+            database.report_damage(*id, peer, reason.clone()).await;
+        }
+        _ => database.condemn_member(*id, peer, format!("an operator is repairing the cluster from {source}")).await,
+    }
     Ok(RepairProgress::pending(format!("rebuilding {}", peer.name)))
 }
 

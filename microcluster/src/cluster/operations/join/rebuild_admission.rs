@@ -17,7 +17,7 @@ use crate::db::{self, Level, NodeId};
 use crate::join_token;
 
 /// What a member with corrupt files sends.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct RebuildRequest {
     /// The id that the corrupt files belong to.
     pub member_id: NodeId,
@@ -27,6 +27,12 @@ pub(crate) struct RebuildRequest {
     /// Only asks whether the rebuild can start. Needs [`Level::INTEGRITY_CHECKS`].
     #[serde(default)]
     pub asks_for_turn: bool,
+    /// With `asks_for_turn`, gives the turn back instead. Needs [`Level::REBUILD_CHECKS`].
+    #[serde(default)]
+    pub returns_turn: bool,
+    /// The disk space for the new database, from a member that still votes. 0.1.14 neither sends nor reads it.
+    #[serde(default)]
+    pub free_bytes: Option<u64>,
 }
 
 impl RebuildRequest {

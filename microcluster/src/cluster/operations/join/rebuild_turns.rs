@@ -1,7 +1,7 @@
 //! The leader lets members with a corrupt replica be rebuilt one at a time.
 //!
 //! A rebuild takes a member's vote and its copy out of service. So the member keeps both until the leader is known to
-//! be sound, and the other voters have a majority without it.
+//! be sound, both have space for the snapshot, and the other voters have a majority without it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::operations::source_check::SourceCheck;
 use crate::cluster::tables::members::RowRole;
 use crate::db::{self, AsInternal, NodeId, ResponseTimeout};
-use crate::error::Error;
+use crate::error::{Chain, Error};
+use crate::state_dir::FileError;
 use crate::tasks::join_all;
 
 /// How long a member may take from its turn to its readmission.
@@ -29,6 +30,21 @@ pub(crate) enum Obstacle {
          microctl cluster salvage"
     )]
     NoSource,
+    #[error(
+        "no other member can lead. If this is the only one, stop it and run there, to replace its Raft log: microctl \
+         cluster salvage"
+    )]
+    OwnLog,
+    #[error(
+        "it needs {} MiB more free disk space, because it keeps its old files in database.damaged; free some space, or \
+         enlarge the disk",
+        .0.div_ceil(1 << 20)
+    )]
+    NoSpace(u64),
+    #[error("the leader {} needs {} MiB more free disk space for a snapshot; free some", .0, .1.div_ceil(1 << 20))]
+    NoSpaceOnLeader(Name, u64),
+    #[error("{}; repair that disk", Chain(.0))]
+    Disk(#[from] FileError),
     #[error("the cluster has no leader; start the other members")]
     NoLeader,
     #[error("{0} is being rebuilt first")]
@@ -51,11 +67,13 @@ impl RebuildTurns {
     }
 
     /// Succeeds if the rebuild of a running member can start now.
-    pub async fn grant(&self, id: NodeId) -> Result<(), Obstacle> {
-        if self.local.system_db.internal().damage().is_known() {
+    pub async fn grant(&self, id: NodeId, free_bytes: Option<u64>) -> Result<(), Obstacle> {
+        if self.local.system_db.internal().damage().of_state().is_some() {
             return Err(Obstacle::NoSource);
         }
         let mut granted = self.granted.lock().await;
+        // A holder that asks again has not used its turn, and may no longer qualify.
+        granted.take_if(|(holder, _)| *holder == id);
         self.local.system_db.linearize().await?;
         let holder = granted.filter(|(_, at)| at.elapsed() < TURN_LIFETIME).map(|(holder, _)| holder);
         let mut others = self.local.member_rows().await?.into_iter().filter(|row| row.id != id);
@@ -63,14 +81,26 @@ impl RebuildTurns {
             return Err(Obstacle::Busy(row.identity.name));
         }
         self.check_majority_without(id).await?;
-        self.prepare_source().await?;
+        self.prepare_source(free_bytes).await?;
         *granted = Some((id, Instant::now()));
         Ok(())
     }
 
+    /// Lets the next member have the turn.
+    pub async fn take_back(&self, id: NodeId) {
+        self.granted.lock().await.take_if(|(holder, _)| *holder == id);
+    }
+
     /// Checks this leader's replica, and makes it the source of the rebuild. Replaying the log would not reproduce a
-    /// replica that an operator has salvaged.
-    pub async fn prepare_source(&self) -> Result<(), Obstacle> {
+    /// replica that an operator has salvaged. `free_bytes` is the space of the member that is rebuilt.
+    pub async fn prepare_source(&self, free_bytes: Option<u64>) -> Result<(), Obstacle> {
+        let needed = self.local.system_db.internal().space_for_snapshot().await;
+        if let Some(missing @ 1..) = free_bytes.map(|free| needed.saturating_sub(free)) {
+            return Err(Obstacle::NoSpace(missing));
+        }
+        if let missing @ 1.. = needed.saturating_sub(self.local.dir.free_database_bytes()?) {
+            return Err(Obstacle::NoSpaceOnLeader(self.local.name.clone(), missing));
+        }
         self.source.run().await?;
         Ok(self.local.system_db.internal().require_snapshot_for_joiners().await?)
     }

@@ -6,6 +6,7 @@
 //! Versions without checksums delete every `snapshot-*` file at startup. So the file cannot outlive a rollback.
 
 use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ const VERIFY: &str = "verify the pages of its database";
 /// Stored with postcard, after its length and its checksum.
 #[derive(Serialize, Deserialize)]
 struct Record {
-    /// `None` if the database was closed without a WAL.
+    /// `None` if the database was closed without a WAL. See also [`salt_of_empty_wal`].
     salt: Option<u64>,
     is_checked: bool,
     page_bytes: u32,
@@ -44,6 +45,19 @@ pub(super) struct Sidecar {
     health: Arc<DiskHealth>,
     tail: Option<Tail>,
     may_exist: bool,
+    /// The salt of the last record, if the file is valid. It describes the database for as long as that WAL lasts.
+    valid_for: Option<Option<u64>>,
+}
+
+/// What [`load`] has found.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// The last record describes the files.
+    Current,
+    /// The checksums are right, but have to be stored again.
+    Outdated,
+    Missing,
+    Discarded(&'static str),
 }
 
 /// Where the next record goes.
@@ -59,27 +73,37 @@ pub(crate) fn path_of(state: &Path) -> PathBuf {
     state.with_file_name(format!("snapshot-sums-{}", stem.rsplit('-').next().unwrap_or_default()))
 }
 
+/// Stands for the salt while a running member's WAL is empty. It does not fit a copy of the state file, which may be
+/// from another such moment than the copy of the checksums.
+pub(super) fn salt_of_empty_wal(state: &Path) -> u64 {
+    state.metadata().map_or(0, |file| !file.ino())
+}
+
 /// The frames of a state file's WAL, and the stored checksums that certainly belong to the file.
-pub(super) fn load(state: &Path) -> io::Result<Table> {
+pub(super) fn load(state: &Path) -> io::Result<(Table, Origin)> {
     if state.metadata()?.len() == 0 {
-        return Ok(Table { is_checked: true, ..Table::default() });
+        return Ok((Table { is_checked: true, ..Table::default() }, Origin::Outdated));
     }
-    let mut bytes = Vec::new();
-    // With a rollback journal, SQLite is about to undo the switch to WAL mode.
-    if !with_suffix(state, "-journal").try_exists()?
-        && let Err(error) =
-            ignore_missing(File::open(path_of(state)).and_then(|mut it| it.read_to_end(&mut bytes)).map(drop))
-    {
-        tracing::warn!(%error, "cannot read the page checksums; computing them again");
-        bytes.clear();
-    }
+    let (bytes, lack) = match read(&path_of(state)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => (Vec::new(), Origin::Missing),
+        Err(error) => {
+            tracing::warn!(%error, "cannot read the page checksums");
+            (Vec::new(), Origin::Discarded("their file cannot be read"))
+        }
+        Ok(_) if with_suffix(state, "-journal").try_exists()? => {
+            (Vec::new(), Origin::Discarded("SQLite is about to roll back a journal"))
+        }
+        Ok(bytes) => (bytes, Origin::Discarded("their file is corrupt")),
+    };
     let (records, is_whole) = decode(&bytes);
     let last = records.len().checked_sub(1).filter(|_| is_whole);
     let wal_path = with_suffix(state, "-wal");
     let wal = wal_format::recover(&wal_path)?;
     let present = match &wal {
         // Otherwise another program may have checkpointed and deleted the WAL that a crash has left.
-        Recovered::Nothing => last.filter(|last| records[*last].salt.is_none()),
+        Recovered::Nothing => {
+            last.filter(|last| records[*last].salt.is_none_or(|salt| salt == salt_of_empty_wal(state)))
+        }
         // After a torn write of the header, the pages match. If it was corrupted later, they show what is lost.
         Recovered::InvalidHeader => last,
         Recovered::Frames(header, frames) => {
@@ -92,12 +116,58 @@ pub(super) fn load(state: &Path) -> io::Result<Table> {
             }
         }
     };
-    let mut table = present.map_or_else(Table::default, |present| replay(records, present));
+    let salt = if let Recovered::Frames(header, _) = &wal { Some(header.salt) } else { None };
+    let origin = match (present, last, salt) {
+        (Some(present), Some(last), _)
+            if present == last
+                && !matches!(wal, Recovered::InvalidHeader)
+                && salt.is_none_or(|salt| records[last].salt == Some(salt)) =>
+        {
+            Origin::Current
+        }
+        (Some(_), ..) => Origin::Outdated,
+        (None, None, _) => lack,
+        (None, _, None) => Origin::Discarded(
+            "the write-ahead log is missing or empty after a crash, as when another program has opened the database",
+        ),
+        (None, _, Some(_)) => Origin::Discarded("they belong to another write-ahead log"),
+    };
+    Ok((with_frames(present.map_or_else(Table::default, |present| replay(records, present)), wal), origin))
+}
+
+/// Stores in `path` what all pages are after the last commit, for a file that nothing writes any more.
+pub(super) fn store_final(mut table: Table, path: &Path, health: Arc<DiskHealth>) -> io::Result<()> {
+    table.fold(None);
+    match Record::of(&table, None) {
+        Some(record) => Sidecar::new(path.to_owned(), health, None).rewrite(&record).map(drop),
+        None => File::create(path).map(drop),
+    }
+}
+
+/// Reads what [`store_final`] has stored for `file`. An empty file has no checksums.
+pub(super) fn load_final(file: &Path, path: &Path) -> io::Result<Table> {
+    let (records, is_whole) = decode(&read(path)?);
+    let table = with_frames(replay(records, 0), wal_format::recover(&with_suffix(file, "-wal"))?);
+    // SQLite would silently stop at a corrupt frame, and use earlier versions of the pages.
+    let mut folded = table.clone();
+    folded.fold(None);
+    match is_whole && table.pages.iter().zip(&folded.pages).all(|(sum, found)| sum == found || *sum == UNKNOWN) {
+        true => Ok(table),
+        false => Err(io::Error::new(io::ErrorKind::InvalidData, "its write-ahead log or its checksums have changed")),
+    }
+}
+
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.read_to_end(&mut bytes).map(|_| bytes)
+}
+
+fn with_frames(mut table: Table, wal: Recovered) -> Table {
     if let Recovered::Frames(header, frames) = wal {
         (table.page_bytes, table.salt) = (header.page_bytes, Some(header.salt));
         (table.committed, table.frames) = (frames.len(), frames);
     }
-    Ok(table)
+    table
 }
 
 /// The table at the record `present`. A crash, or a copy of a running member's files, can leave later records. The
@@ -132,16 +202,21 @@ fn decode(mut bytes: &[u8]) -> (Vec<Record>, bool) {
 }
 
 impl Sidecar {
-    pub fn new(state: &Path, health: Arc<DiskHealth>) -> Sidecar {
-        Sidecar { path: path_of(state), health, tail: None, may_exist: true }
+    pub fn new(path: PathBuf, health: Arc<DiskHealth>, valid_for: Option<Option<u64>>) -> Sidecar {
+        Sidecar { path, health, tail: None, may_exist: true, valid_for }
     }
 
-    /// Stores the `changed` pages of the table, or all. If that fails, the file is removed until the next call, so that
-    /// a full disk blocks nothing.
+    /// Stores the `changed` pages of the table, or all. If that fails, an outdated file is removed until the next call,
+    /// so that a full disk blocks nothing.
     ///
     /// # Errors
     /// If an outdated file may remain.
     pub fn store(&mut self, table: &Mutex<Table>, changed: Option<Vec<u32>>) -> io::Result<()> {
+        let salt = table.lock().salt;
+        let is_valid = self.valid_for == Some(salt) && changed.as_ref().is_none_or(Vec::is_empty);
+        if is_valid && changed.is_some() {
+            return Ok(());
+        }
         let tail = self.tail.take().filter(|tail| changed.is_some() && tail.spare_bytes > 0);
         let record = Record::of(&table.lock(), changed.filter(|_| tail.is_some()));
         let stored = match (record, tail) {
@@ -150,7 +225,8 @@ impl Sidecar {
             (Some(record), None) => self.rewrite(&record),
         };
         match stored {
-            Ok(tail) => self.tail = Some(tail),
+            Ok(tail) => (self.tail, self.valid_for) = (Some(tail), Some(salt)),
+            Err(error) if is_valid => tracing::debug!(%error, "cannot rewrite the page checksums"),
             Err(error) if self.may_exist => {
                 tracing::warn!(%error, "cannot store the page checksums; they stay in memory until that succeeds");
                 return self.remove();
@@ -183,6 +259,7 @@ impl Sidecar {
     }
 
     fn remove(&mut self) -> io::Result<()> {
+        self.valid_for = None;
         if self.may_exist {
             let removed = ignore_missing(files::remove_file(self.path.as_path())).and_then(|()| self.sync_directory());
             if let Some(code) = removed.as_ref().err().and_then(io::Error::raw_os_error) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// In place of a checksum: any content matches.
 pub(super) const UNKNOWN: u32 = 0;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Table {
     /// 0 while it is unknown.
     pub page_bytes: u32,
@@ -18,6 +18,8 @@ pub(super) struct Table {
     pub committed: usize,
     /// What this process has written to the database file since the WAL began, by page number.
     pub checkpointed: BTreeMap<u32, u32>,
+    /// The right checksums of the pages that are known to be corrupt, by offset. They replace [`UNKNOWN`].
+    pub corrupt: BTreeMap<u64, u32>,
     pub is_checked: bool,
     /// Nothing is recorded or verified until the next start.
     pub is_suspended: bool,
@@ -38,22 +40,35 @@ pub(super) fn checksum(bytes: &[u8]) -> u32 {
 }
 
 impl Table {
-    pub fn suspended() -> Table {
-        Table { is_suspended: true, is_checked: true, ..Table::default() }
+    pub fn suspended(corrupt: BTreeMap<u64, u32>) -> Table {
+        Table { corrupt, is_suspended: true, is_checked: true, ..Table::default() }
     }
 
     /// A page must be the version that this process knows to be in the file, or a later one, which another program has
     /// checkpointed. An earlier one means that the disk has lost a write.
     pub fn matches_page(&self, offset: u64, length: usize, sum: u32) -> bool {
         // A corrupt page size in the file's header must not bypass the verification.
-        let Some(number) = self.page_at(offset, length) else { return self.page_bytes == 0 };
+        let Some(number) = self.page_at(offset, length) else {
+            return self.page_bytes == 0 && self.corrupt.get(&offset).is_none_or(|right| *right == sum);
+        };
         let checkpointed = self.checkpointed.get(&number);
         let expected = checkpointed.or(self.pages.get(number as usize - 1)).copied().unwrap_or(UNKNOWN);
+        let expected =
+            if expected == UNKNOWN { self.corrupt.get(&offset).copied().unwrap_or(UNKNOWN) } else { expected };
         if expected == sum || expected == UNKNOWN {
             return true;
         }
         let versions = self.frames.iter().filter(|frame| frame.page == number).map(|frame| frame.sum);
         versions.skip_while(|version| checkpointed.is_some_and(|it| it != version)).any(|version| version == sum)
+    }
+
+    /// The checksum of a page once all committed frames are checkpointed.
+    pub fn final_sum(&self, offset: u64, length: usize) -> Option<u32> {
+        let recorded = self.page_at(offset, length).and_then(|number| {
+            let last = self.frames.iter().take(self.committed).rfind(|frame| frame.page == number);
+            last.map(|frame| frame.sum).or(self.pages.get(number as usize - 1).copied())
+        });
+        recorded.filter(|sum| *sum != UNKNOWN).or(self.corrupt.get(&offset).copied())
     }
 
     pub fn note_checkpointed(&mut self, offset: u64, length: usize, sum: u32) {
@@ -117,7 +132,7 @@ impl Table {
     /// Sets a checksum, unless a fold has done so meanwhile.
     pub fn learn(&mut self, number: u32, sum: u32) {
         if let Some(entry @ &mut UNKNOWN) = self.pages.get_mut(number as usize - 1) {
-            *entry = sum;
+            *entry = self.corrupt.get(&(u64::from(number - 1) * u64::from(self.page_bytes))).copied().unwrap_or(sum);
         }
     }
 

@@ -56,12 +56,12 @@ impl<'a> MainFile<'a> {
         }
     }
 
-    /// Reads a page from the write-ahead log, which the connection must have opened.
-    pub fn read_wal(&self, page: &mut [u8], offset: u64) -> rusqlite::Result<()> {
+    /// The write-ahead log, which the connection must have opened.
+    pub fn wal(&self) -> rusqlite::Result<MainFile<'a>> {
         // SAFETY: the file is open in this VFS, and so is its partner unless that is null.
         let wal = unsafe { (*self.0.0.cast::<super::File>()).partner };
         checked(if wal.is_null() { ffi::SQLITE_MISUSE } else { ffi::SQLITE_OK })?;
-        MainFile(Inner(wal.cast()), PhantomData).read(page, offset)
+        Ok(MainFile(Inner(wal.cast()), PhantomData))
     }
 
     /// `None` unless the file is a member's state.

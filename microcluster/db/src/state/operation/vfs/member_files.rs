@@ -21,7 +21,7 @@ static DIRECTORIES: Mutex<BTreeMap<PathBuf, Weak<DiskHealth>>> = Mutex::new(BTre
 /// A file in a member's state directory.
 pub(super) struct MemberFile {
     health: Arc<DiskHealth>,
-    path: PathBuf,
+    pub path: PathBuf,
     role: Role,
 }
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use rusqlite::ffi;
 
 use super::noted;
-use crate::state::disk::page_checksums::{FileKind, PageChecksums};
+use crate::state::disk::damage::FileKind;
+use crate::state::disk::page_checksums::PageChecksums;
 
 /// From SQLite's WAL format: the position of `mxFrame` among the 32-bit words of the wal-index.
 const COMMITTED_FRAMES_WORD: usize = 4;
@@ -30,6 +31,9 @@ impl Verification {
     pub unsafe fn read(&self, bytes: *mut u8, count: usize, offset: u64, read: impl Fn() -> c_int) -> c_int {
         for _ in 0..2 {
             let code = read();
+            if code == ffi::SQLITE_IOERR_READ {
+                self.checksums.note_read_error(self.kind, offset);
+            }
             if code != ffi::SQLITE_OK && code != ffi::SQLITE_IOERR_SHORT_READ {
                 return code;
             }
@@ -38,7 +42,7 @@ impl Verification {
                 return code;
             }
         }
-        self.checksums.report(self.kind, offset);
+        self.checksums.report(self.kind, offset, count);
         noted(ffi::SQLITE_IOERR_DATA)
     }
 
@@ -51,6 +55,13 @@ impl Verification {
         let code = write();
         self.checksums.note_write(self.kind, bytes, offset, code == ffi::SQLITE_OK);
         code
+    }
+
+    /// Without this, a start could not tell the empty log from one that another program has emptied.
+    pub fn before_truncation(&self, size: i64) {
+        if self.kind == FileKind::Wal && size == 0 {
+            self.checksums.end_wal(false);
+        }
     }
 
     /// Called while the connection still has the write lock.
