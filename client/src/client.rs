@@ -1,6 +1,7 @@
 //! The HTTP client: requests, timeouts and responses.
 
 mod backup;
+pub(crate) mod call_chain;
 mod certificates;
 mod core_api;
 mod diagnostics;
@@ -10,11 +11,14 @@ mod fleet;
 mod list;
 mod log;
 mod metrics;
+mod pool;
 mod progress;
 mod repair;
 mod servers;
 mod sql;
 mod subscribe;
+pub(crate) mod target;
+mod timeouts;
 mod transport;
 mod upgrade;
 mod users;
@@ -33,24 +37,24 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Either, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
-use hyper_util::client::legacy;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::pki_types::ServerName;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub use self::backup::BackupStream;
+use self::call_chain::PeerCall;
 use self::failover::Servers;
+use self::pool::ConnectionPool;
 pub use self::sql::SqlDumpStream;
 pub use self::subscribe::Follow;
-use self::transport::{CONNECT_TIMEOUT, ConnectError, Connector};
+use self::transport::{CONNECT_TIMEOUT, Connector};
 #[cfg(feature = "websocket")]
 pub use self::websocket::{Message, WebSocket};
 use crate::tls::client_config;
 use crate::{Address, Error, Identity, Name, Secret, Server, ServerTrust};
 
-/// The default timeout of a call.
+/// The default timeout of a call. It restarts whenever a part of a body is sent or received.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// The default timeout of calls that run the application's hooks: bootstrap, join, member removal and
 /// configuration changes. For a join, a verification, a repair or a backup, it counts from the cluster's last
@@ -61,11 +65,6 @@ pub const NOTIFICATION_USER_AGENT: &str = "microcluster-notifier";
 
 /// The default of [`Client::response_limit`].
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// The interval of HTTP/2 pings on an open connection, and the timeout of their replies. Without them a
-/// connection stays blocked long after a network failure, because TCP retransmits at growing intervals.
-const PING_INTERVAL: Duration = Duration::from_secs(3);
-const PING_TIMEOUT: Duration = Duration::from_secs(5);
-const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const ORDINARY_USER_AGENT: &str = concat!("microcluster-client/", env!("CARGO_PKG_VERSION"));
 
 /// A running call. Boxed, so that only this crate compiles the HTTP library, not every program that awaits a call.
@@ -90,7 +89,7 @@ pub type RawResponse = Response<Incoming>;
 /// println!("{}", client.status().await?.version);
 /// // Query an application-defined route on another member.
 /// let name = "n2".parse().unwrap();
-/// let uptime: u64 = client.target(name).query(http::Method::GET, "/1.0/uptime", ()).await?;
+/// let uptime: u64 = client.on_member(name).query(http::Method::GET, "/1.0/uptime", ()).await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -101,12 +100,14 @@ pub struct Client {
     servers: Option<Arc<Servers>>,
     target: Option<Name>,
     notification: bool,
+    peer_call: Option<PeerCall>,
     /// Set by [`Client::header`].
     headers: HeaderMap,
     /// Set by [`Client::renewed_bearer`].
     renewed_token: Option<watch::Receiver<Secret>>,
-    /// Set by [`Client::timeout`]. `None` means [`TIMEOUT_DEFAULT`], or [`TIMEOUT_INIT`] for calls that run hooks.
+    /// Set by [`Client::timeout`]. `None` means `idle_timeout`, or [`TIMEOUT_INIT`] for calls that run hooks.
     timeout: Option<Duration>,
+    idle_timeout: Duration,
     /// Set by [`Client::write_timeout`].
     write_timeout: Option<Duration>,
     /// Set by [`Client::tagged_text`].
@@ -114,22 +115,10 @@ pub struct Client {
     response_limit: usize,
 }
 
-#[derive(Debug)]
-struct ConnectionPool {
-    http: legacy::Client<Connector, RequestBody>,
-    #[cfg(feature = "websocket")]
-    connector: Connector,
-    server: Server,
-    /// Scheme and authority of every request.
-    origin: String,
-}
-
 impl Client {
     /// Creates a client for the local daemon's control socket. It connects on the first call.
     pub fn unix(path: impl Into<PathBuf>) -> Self {
-        let path = path.into();
-        let connector = Connector::unix(path.clone());
-        Client::new(connector, Server::Unix(path), "http://localhost".into())
+        Client::new(ConnectionPool::new(Connector::unix(path.into()), "http://localhost".into()))
     }
 
     /// Creates a TLS client that presents `identity` and accepts only a server that matches `trust`. It
@@ -153,24 +142,8 @@ impl Client {
     /// Like [`Client::tls_with_config`], with a server name for the TLS handshake and the configuration's verifier.
     #[must_use]
     pub fn tls_with_name(address: Address, name: ServerName<'static>, config: rustls::ClientConfig) -> Self {
-        Client::tls_within(address, name, config, CONNECT_TIMEOUT)
-    }
-
-    fn tls_within(
-        address: Address,
-        name: ServerName<'static>,
-        mut config: rustls::ClientConfig,
-        connect_timeout: Duration,
-    ) -> Self {
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        let connector = Connector::tls(address, name, config, connect_timeout);
-        Client::new(connector, Server::Tls(address), format!("https://{address}"))
-    }
-
-    /// Has the daemon forward this client's requests to the member `name`.
-    #[must_use]
-    pub fn target(&self, name: Name) -> Self {
-        Client { target: Some(name), ..self.clone() }
+        let connector = Connector::tls(address.into(), name, config, CONNECT_TIMEOUT);
+        Client::new(ConnectionPool::new(connector, format!("https://{address}")))
     }
 
     /// Marks this client's requests as notifications, which the receiver does not forward.
@@ -187,12 +160,6 @@ impl Client {
         client
     }
 
-    /// Sets the timeout of every call, overriding [`TIMEOUT_DEFAULT`] and [`TIMEOUT_INIT`].
-    #[must_use]
-    pub fn timeout(&self, timeout: Duration) -> Self {
-        Client { timeout: Some(timeout), ..self.clone() }
-    }
-
     /// Sets the maximum size of a response in bytes. The default is 64 MiB.
     #[must_use]
     pub fn response_limit(&self, bytes: usize) -> Self {
@@ -202,7 +169,7 @@ impl Client {
     /// The address of the daemon.
     #[must_use]
     pub fn server(&self) -> &Server {
-        &self.current().server
+        self.current().server()
     }
 
     /// Sends `body` as JSON to `path`, which may include a query string, and returns the `metadata` of
@@ -242,7 +209,7 @@ impl Client {
     pub async fn forward(&self, request: Request<Bytes>) -> Result<RawResponse, Error> {
         let (mut head, body) = request.into_parts();
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-        let uri = format!("{}{path}", self.shared.origin).parse();
+        let uri = self.uri_with_required_target(path)?.parse();
         head.uri = uri.map_err(|e: http::uri::InvalidUri| Error::Request { path: path.into(), source: e.into() })?;
         head.version = http::Version::default();
         head.extensions.clear();
@@ -250,42 +217,24 @@ impl Client {
         if self.notification {
             head.headers.insert(USER_AGENT, HeaderValue::from_static(NOTIFICATION_USER_AGENT));
         }
-        self.within_timeout(self.exchange(Request::from_parts(head, Full::new(body)))).await
+        self.within_timeout(self.exchange(Request::from_parts(head, body))).await
     }
 
-    fn new(connector: Connector, server: Server, origin: String) -> Self {
-        let http = legacy::Client::builder(TokioExecutor::new())
-            .pool_idle_timeout(POOL_IDLE_TIMEOUT)
-            .pool_timer(TokioTimer::new())
-            .timer(TokioTimer::new())
-            .http2_keep_alive_interval(PING_INTERVAL)
-            .http2_keep_alive_timeout(PING_TIMEOUT)
-            .http2_keep_alive_while_idle(true)
-            .build(connector.clone());
+    fn new(shared: Arc<ConnectionPool>) -> Self {
         Client {
-            shared: Arc::new(ConnectionPool {
-                http,
-                #[cfg(feature = "websocket")]
-                connector,
-                server,
-                origin,
-            }),
+            shared,
             servers: None,
             target: None,
             notification: false,
             headers: HeaderMap::new(),
             renewed_token: None,
+            peer_call: None,
             timeout: None,
+            idle_timeout: TIMEOUT_DEFAULT,
             write_timeout: None,
             tags_text: false,
             response_limit: RESPONSE_BYTES_MAX,
         }
-    }
-
-    async fn within_timeout<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let timeout = self.timeout.unwrap_or(TIMEOUT_DEFAULT);
-        let late = |_| Error::Timeout { server: self.server().clone(), after: timeout };
-        tokio::time::timeout(timeout, call).await.map_err(late)?
     }
 
     /// The body of a successful response.
@@ -301,31 +250,28 @@ impl Client {
     }
 
     fn send<'a>(&'a self, method: Method, path: &str, body: Bytes) -> Call<'a, RawResponse> {
-        let uri = self.uri(path);
         let agent = if self.notification { NOTIFICATION_USER_AGENT } else { ORDINARY_USER_AGENT };
         let mut request = Request::builder()
             .method(method)
-            .uri(uri)
             .header(USER_AGENT, HeaderValue::from_static(agent))
             .header(ACCEPT, HeaderValue::from_static("application/json"));
         if !body.is_empty() {
             request = request.header(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         }
-        match request.body(Full::new(body)) {
+        let invalid = |e: http::Error| Error::Request { path: path.into(), source: e.into() };
+        match self.uri(path).and_then(|uri| request.uri(uri).body(body).map_err(invalid)) {
             Ok(request) => self.exchange(request),
-            Err(e) => {
-                let error = Error::Request { path: path.into(), source: e.into() };
-                Box::pin(std::future::ready(Err(error)))
-            }
+            Err(error) => Box::pin(std::future::ready(Err(error))),
         }
     }
 
-    fn exchange(&self, mut request: Request<Full<Bytes>>) -> Call<'_, RawResponse> {
+    fn exchange(&self, mut request: Request<Bytes>) -> Call<'_, RawResponse> {
         self.put_headers(request.headers_mut());
         Box::pin(async move {
+            self.extend_chain(&mut request)?;
             match &self.servers {
                 Some(servers) => self.ask_each(servers, request).await,
-                None => self.shared.http.request(request.map(Either::Left)).await.map_err(|e| self.no_response(e)),
+                None => self.shared.request(request.map(timeouts::request_body)).await,
             }
         })
     }
@@ -339,19 +285,12 @@ impl Client {
         }
     }
 
-    /// The address of a path, with the target member in the query.
-    fn uri(&self, path: &str) -> String {
-        let mut uri = format!("{}{path}", self.shared.origin);
-        if let Some(target) = &self.target {
-            uri.push(if path.contains('?') { '&' } else { '?' });
-            uri.push_str("target=");
-            uri.push_str(target.as_str());
-        }
-        uri
-    }
-
     async fn read(&self, body: Incoming) -> Result<Bytes, Error> {
         let server = || self.server().clone();
+        let body = body.map_frame(|frame| {
+            timeouts::note_progress();
+            frame
+        });
         match Limited::new(body, self.response_limit).collect().await {
             Ok(body) => Ok(body.to_bytes()),
             Err(e) if e.is::<LengthLimitError>() => {
@@ -370,19 +309,6 @@ impl Client {
             if has_empty_metadata(body) { serde_json::from_slice(b"null").or(Err(error)) } else { Err(error) }
         });
         metadata.map_err(|source| Error::Body { server: self.server().clone(), path: path.into(), source })
-    }
-
-    /// Turns an error of the HTTP library into that of the call.
-    fn no_response(&self, error: legacy::Error) -> Error {
-        let server = self.server().clone();
-        let mut source = std::error::Error::source(&error);
-        while let Some(cause) = source {
-            if let Some(cause) = cause.downcast_ref::<ConnectError>() {
-                return cause.to_error(server);
-            }
-            source = cause.source();
-        }
-        Error::Interrupted { server, source: error.into() }
     }
 }
 

@@ -148,10 +148,14 @@ impl Error {
 
 /// Names the cause of a failed connection and the next step.
 fn unreachable(server: &Server, source: &io::Error) -> String {
-    let Server::Unix(path) = server else {
-        return format!("cannot connect to {server}");
+    let path = match server {
+        Server::Unix(path) => path.display(),
+        // The server has a DNS name, with which the cause starts.
+        Server::Tls(address) if address.ip().is_unspecified() && address.port() == 0 => {
+            return format!("cannot connect to {source}");
+        }
+        Server::Tls(_) => return format!("cannot connect to {server}"),
     };
-    let path = path.display();
     match source.kind() {
         io::ErrorKind::NotFound => {
             format!("there is no control socket at {path}: is the daemon running with this state directory?")

@@ -40,7 +40,9 @@
 #[doc = include_str!("../README.md")]
 struct Readme;
 
+mod activity;
 mod backoff;
+mod call_scope;
 mod client;
 mod error;
 mod invitation;
@@ -55,8 +57,18 @@ mod ticket;
 mod tls;
 mod types;
 
+/// For the other crates of this project. Not a stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::activity::{Activity, PING_INTERVAL, PING_TIMEOUT, WINDOW_MAX, Watched, configure_tcp};
+    pub use crate::call_scope::{CallScope, Effect};
+    pub use crate::client::call_chain::PeerCall;
+    pub use crate::client::target::REQUIRE_TARGET;
+}
+
 #[doc(hidden)]
 pub use backoff::Backoff;
+pub use client::target::path_segment;
 pub use client::{
     BackupStream, Client, Follow, NOTIFICATION_USER_AGENT, RawResponse, SqlDumpStream, TIMEOUT_DEFAULT, TIMEOUT_INIT,
 };

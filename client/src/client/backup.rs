@@ -125,14 +125,14 @@ impl Client {
         let shared = client.current();
         let mut request = Request::builder()
             .method(Method::POST)
-            .uri(format!("{}{path}", shared.origin))
+            .uri(client.uri_with_required_target(path)?)
             .header(USER_AGENT, HeaderValue::from_static(ORDINARY_USER_AGENT))
             .header(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"))
             .body(Either::Right(body.boxed_unsync()))
             .map_err(|e| Error::Request { path: path.into(), source: e.into() })?;
         client.put_headers(request.headers_mut());
         let response = async {
-            let response = shared.http.request(request).await.map_err(|e| client.no_response(e))?;
+            let response = shared.request(request).await?;
             client.content(response).await
         };
         let body = client.within_timeout(response).await?;

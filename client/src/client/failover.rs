@@ -8,13 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use http::{Request, StatusCode};
-use http_body_util::{Either, Full};
+use rustls::pki_types::ServerName;
 
+use super::timeouts::request_body;
 #[cfg(feature = "websocket")]
 use super::transport::Stream;
+use super::transport::{Connector, server_of};
 use super::{Client, ConnectionPool, RawResponse};
 use crate::tls::client_config;
-use crate::{Address, Error, Identity, Server, ServerTrust};
+use crate::{Address, Error, HostAddress, Identity, ServerTrust};
 
 /// How long a member may take to accept a connection before the client tries the next one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,6 +35,9 @@ impl Client {
     /// Each request goes to the member that responded last. If that member is unreachable or responds
     /// with 503, the client tries the next one. A mutating request is retried only if it was certainly
     /// not executed, so failover never applies a write twice.
+    ///
+    /// An address is `IP:PORT` or `HOST:PORT`. A DNS name counts as one member: each new connection
+    /// resolves it, and uses the first of its addresses that accepts.
     ///
     /// ```no_run
     /// use microcluster_client::{Client, ServerTrust};
@@ -69,31 +74,25 @@ impl Client {
         identity: Option<&Identity>,
         trust: &ServerTrust,
     ) -> Result<Self, Error> {
-        let parse = |text: String| text.parse::<Address>().map_err(|source| Error::Address { address: text, source });
-        let addresses =
-            addresses.into_iter().map(|address| parse(address.to_string())).collect::<Result<Vec<_>, _>>()?;
-        let Some(first) = addresses.first().copied() else {
-            return parse(String::new()).and_then(|address| Client::tls(address, identity, trust));
-        };
+        let hosts = addresses.into_iter().map(|address| parse(address.to_string())).collect::<Result<Vec<_>, _>>()?;
+        // No address is the same error as an empty one.
+        let first = hosts.first().cloned().map_or_else(|| parse(String::new()), Ok)?;
         let config =
-            client_config(identity, trust).map_err(|source| Error::Tls { server: Server::Tls(first), source })?;
-        let client =
-            |address: Address| Client::tls_within(address, address.ip().into(), config.clone(), CONNECT_TIMEOUT);
-        let all = addresses.into_iter().map(|address| client(address).shared).collect();
-        let servers = Servers { all, current: AtomicUsize::new(0) };
-        Ok(Client { servers: Some(Arc::new(servers)), ..client(first) })
+            client_config(identity, trust).map_err(|source| Error::Tls { server: server_of(&first.0), source })?;
+        let pool = |(host, name): (HostAddress, ServerName<'static>)| {
+            let origin = format!("https://{host}");
+            ConnectionPool::new(Connector::tls(host, name, config.clone(), CONNECT_TIMEOUT), origin)
+        };
+        let servers = Servers { all: hosts.into_iter().map(pool).collect(), current: AtomicUsize::new(0) };
+        Ok(Client { servers: Some(Arc::new(servers)), ..Client::new(pool(first)) })
     }
 
     /// Tries the members in turn until one returns a final response.
-    pub(super) async fn ask_each(
-        &self,
-        servers: &Servers,
-        request: Request<Full<Bytes>>,
-    ) -> Result<RawResponse, Error> {
+    pub(super) async fn ask_each(&self, servers: &Servers, request: Request<Bytes>) -> Result<RawResponse, Error> {
         let is_safe = request.method().is_safe();
         let mut first: Option<Result<RawResponse, Error>> = None;
         for (index, shared) in servers.in_turn() {
-            let reply = self.of(shared).ask(request.clone()).await;
+            let reply = ask(shared, request.clone()).await;
             let is_undone = match &reply {
                 Ok(response) => response.status() == StatusCode::SERVICE_UNAVAILABLE,
                 Err(error) => is_safe || !error.outcome_unknown(),
@@ -115,7 +114,7 @@ impl Client {
     #[cfg(feature = "websocket")]
     pub(super) async fn connect_http1(&self) -> Result<Stream, Error> {
         let connect = async |shared: &ConnectionPool| {
-            shared.connector.connect_http1().await.map_err(|e| e.to_error(shared.server.clone()))
+            shared.connector.connect_http1().await.map_err(|e| e.to_error(shared.server().clone()))
         };
         let Some(servers) = &self.servers else { return connect(&self.shared).await };
         let mut first = None;
@@ -139,21 +138,9 @@ impl Client {
         }
     }
 
-    /// A client of one member alone.
-    fn of(&self, shared: &Arc<ConnectionPool>) -> Client {
-        Client { shared: shared.clone(), servers: None, ..self.clone() }
-    }
-
-    async fn ask(&self, mut request: Request<Full<Bytes>>) -> Result<RawResponse, Error> {
-        let path = request.uri().path_and_query().map_or("/", PathAndQuery::as_str).to_owned();
-        let uri = format!("{}{path}", self.shared.origin).parse();
-        *request.uri_mut() = uri.map_err(|e: http::uri::InvalidUri| Error::Request { path, source: e.into() })?;
-        self.shared.http.request(request.map(Either::Left)).await.map_err(|e| self.no_response(e))
-    }
-
     fn no_server(&self) -> Error {
         let source = std::io::ErrorKind::NotConnected.into();
-        Error::Unreachable { server: self.shared.server.clone(), source }
+        Error::Unreachable { server: self.shared.server().clone(), source }
     }
 }
 
@@ -164,4 +151,20 @@ impl Servers {
         let all = self.all.iter().enumerate();
         all.clone().skip(begin).chain(all.take(begin))
     }
+}
+
+/// The address, and its server name for TLS.
+fn parse(text: String) -> Result<(HostAddress, ServerName<'static>), Error> {
+    text.parse::<Address>().map(|address| (address.into(), address.ip().into())).or_else(|source| {
+        let host = HostAddress::cluster(&text).map_err(|source| Error::Address { address: text.clone(), source })?;
+        let name = host.host().to_owned().try_into().map_err(|_| Error::Address { address: text, source })?;
+        Ok((host, name))
+    })
+}
+
+async fn ask(member: &ConnectionPool, mut request: Request<Bytes>) -> Result<RawResponse, Error> {
+    let path = request.uri().path_and_query().map_or("/", PathAndQuery::as_str).to_owned();
+    let uri = format!("{}{path}", member.origin).parse();
+    *request.uri_mut() = uri.map_err(|e: http::uri::InvalidUri| Error::Request { path, source: e.into() })?;
+    member.request(request.map(request_body)).await
 }

@@ -3,9 +3,10 @@
 use std::fmt::Debug;
 use std::future::Future;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,11 +16,13 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::{TcpStream, UnixStream, lookup_host};
+use tokio::sync::Mutex;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::{Address, Error, Server, TlsError};
+use crate::activity::{Activity, Watched, configure_tcp};
+use crate::{Error, HostAddress, Server, TlsError};
 
 /// The timeout for a new connection, TLS handshake included.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,48 +31,140 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub(super) struct Connector {
     endpoint: Arc<Endpoint>,
+    server: Arc<Server>,
+    /// The first address at which the server was reached.
+    resolved: Arc<OnceLock<Server>>,
     /// How long the server may take to accept a connection.
     timeout: Duration,
+    activity: Activity,
+    /// Locked during a handshake that concurrent calls share. True if the last one has negotiated HTTP/2.
+    handshake: Option<Arc<Mutex<bool>>>,
 }
 
 #[derive(Debug)]
 enum Endpoint {
     Unix(PathBuf),
-    Tls(Address, ServerName<'static>, Arc<ClientConfig>),
+    Tls(HostAddress, ServerName<'static>, Arc<ClientConfig>),
 }
 
 impl Connector {
     pub(super) fn unix(path: PathBuf) -> Self {
-        Connector { endpoint: Arc::new(Endpoint::Unix(path)), timeout: CONNECT_TIMEOUT }
+        let (server, endpoint) = (Arc::new(Server::Unix(path.clone())), Arc::new(Endpoint::Unix(path)));
+        Connector {
+            endpoint,
+            server,
+            timeout: CONNECT_TIMEOUT,
+            resolved: Arc::default(),
+            activity: Activity::default(),
+            handshake: None,
+        }
     }
 
-    pub(super) fn tls(address: Address, name: ServerName<'static>, config: ClientConfig, timeout: Duration) -> Self {
-        Connector { endpoint: Arc::new(Endpoint::Tls(address, name, Arc::new(config))), timeout }
+    pub(super) fn tls(host: HostAddress, name: ServerName<'static>, config: ClientConfig, timeout: Duration) -> Self {
+        let (server, endpoint) = (Arc::new(server_of(&host)), Arc::new(Endpoint::Tls(host, name, Arc::new(config))));
+        Connector {
+            endpoint,
+            server,
+            timeout,
+            resolved: Arc::default(),
+            activity: Activity::default(),
+            handshake: None,
+        }
     }
 
-    async fn connect(&self) -> Result<Stream, ConnectError> {
-        let connecting = async {
-            match &*self.endpoint {
-                Endpoint::Unix(path) => connect_unix(path).await,
-                Endpoint::Tls(address, name, config) => connect_tls(*address, name.clone(), config).await,
-            }
-        };
-        let late = |_| ConnectError::Io(io::ErrorKind::TimedOut.into());
-        tokio::time::timeout(self.timeout, connecting).await.map_err(late)?
+    /// The same connector, whose connections record their progress in `activity`.
+    pub(super) fn for_channel(&self, activity: Activity, shares_handshakes: bool) -> Self {
+        Connector { activity, handshake: shares_handshakes.then(Arc::default), ..self.clone() }
+    }
+
+    pub(super) fn server(&self) -> &Server {
+        self.resolved.get().unwrap_or(&self.server)
     }
 
     /// A connection for HTTP/1.1, because an HTTP/2 connection cannot be upgraded.
     #[cfg(feature = "websocket")]
     pub(super) async fn connect_http1(&self) -> Result<Stream, ConnectError> {
-        match &*self.endpoint {
-            Endpoint::Unix(_) => self.connect().await,
-            Endpoint::Tls(address, name, config) => {
-                let mut config = ClientConfig::clone(config);
-                config.alpn_protocols = vec![b"http/1.1".to_vec()];
-                Connector::tls(*address, name.clone(), config, self.timeout).connect().await
+        self.connect(&["http/1.1"]).await
+    }
+
+    /// hyper's pool asks for a connection for each waiting call, and gives them all the first one with HTTP/2.
+    async fn connect_for_pool(&self) -> Result<Stream, ConnectError> {
+        let own = self.handshake.as_ref().and_then(|handshake| handshake.try_lock().ok());
+        let is_served = match (&own, &self.handshake) {
+            (None, Some(running)) => *running.lock().await,
+            _ => false,
+        };
+        if is_served {
+            return Ok(self.in_time(std::future::pending()).await?);
+        }
+        let own = own.map(|mut is_http2| {
+            // This attempt may be cancelled.
+            *is_http2 = false;
+            is_http2
+        });
+        let stream = self.connect(&["h2", "http/1.1"]).await?;
+        own.into_iter().for_each(|mut is_http2| *is_http2 = stream.is_http2());
+        Ok(stream)
+    }
+
+    async fn connect(&self, protocols: &[&str]) -> Result<Stream, ConnectError> {
+        let (host, name, config) = match &*self.endpoint {
+            Endpoint::Unix(path) => return Ok(Box::new(self.in_time(UnixStream::connect(path)).await?)),
+            Endpoint::Tls(host, name, config) => (host, name, config),
+        };
+        let mut config = ClientConfig::clone(config);
+        config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+        let tls = TlsConnector::from(Arc::new(config));
+        let connected = match host.address() {
+            Some(address) => self.connect_tls(address.socket_addr(), name, &tls).await,
+            None => self.connect_by_name(host, name, &tls).await,
+        };
+        connected.map_err(|e| match e.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>()) {
+            Some(tls) => ConnectError::Tls(tls.clone()),
+            None if host.address().is_none() => io::Error::new(e.kind(), format!("{host}: {e}")).into(),
+            None => e.into(),
+        })
+    }
+
+    async fn connect_by_name(
+        &self,
+        host: &HostAddress,
+        name: &ServerName<'static>,
+        tls: &TlsConnector,
+    ) -> io::Result<Stream> {
+        let mut connected = Err(io::ErrorKind::NotFound.into());
+        for address in self.in_time(lookup_host(host.to_string())).await? {
+            connected = self.connect_tls(address, name, tls).await;
+            if connected.is_ok() {
+                break;
             }
         }
+        connected
     }
+
+    async fn connect_tls(
+        &self,
+        address: SocketAddr,
+        name: &ServerName<'static>,
+        tls: &TlsConnector,
+    ) -> io::Result<Stream> {
+        let connecting = async {
+            let tcp = TcpStream::connect(address).await?;
+            configure_tcp(&tcp)?;
+            self.resolved.get_or_init(|| Server::Tls(address.into()));
+            tls.connect(name.clone(), self.activity.watch(tcp)).await
+        };
+        Ok(Box::new(self.in_time(connecting).await?))
+    }
+
+    async fn in_time<T>(&self, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        tokio::time::timeout(self.timeout, step).await.map_err(|_| io::ErrorKind::TimedOut)?
+    }
+}
+
+/// A [`Server`] cannot hold a DNS name, so the unspecified address stands for one that has not been reached yet.
+pub(super) fn server_of(host: &HostAddress) -> Server {
+    Server::Tls(host.address().unwrap_or_else(|| SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)).into()))
 }
 
 impl tower::Service<Uri> for Connector {
@@ -83,27 +178,7 @@ impl tower::Service<Uri> for Connector {
 
     fn call(&mut self, _uri: Uri) -> Self::Future {
         let connector = self.clone();
-        Box::pin(async move { connector.connect().await.map(TokioIo::new) })
-    }
-}
-
-async fn connect_unix(path: &Path) -> Result<Stream, ConnectError> {
-    Ok(Box::new(UnixStream::connect(path).await?))
-}
-
-async fn connect_tls(
-    address: Address,
-    name: ServerName<'static>,
-    config: &Arc<ClientConfig>,
-) -> Result<Stream, ConnectError> {
-    let tcp = TcpStream::connect(address.socket_addr()).await?;
-    tcp.set_nodelay(true)?;
-    match TlsConnector::from(Arc::clone(config)).connect(name, tcp).await {
-        Ok(stream) => Ok(Box::new(stream)),
-        Err(e) => Err(match e.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>()) {
-            Some(tls) => ConnectError::Tls(tls.clone()),
-            None => ConnectError::Io(e),
-        }),
+        Box::pin(async move { connector.connect_for_pool().await.map(TokioIo::new) })
     }
 }
 
@@ -145,7 +220,7 @@ pub(super) trait Socket: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin {
 
 impl Socket for UnixStream {}
 
-impl Socket for TlsStream<TcpStream> {
+impl Socket for TlsStream<Watched<TcpStream>> {
     fn is_http2(&self) -> bool {
         self.get_ref().1.alpn_protocol() == Some(b"h2")
     }

@@ -58,7 +58,7 @@ impl Client {
     fn websocket_request(&self, path: &str) -> Result<Request<()>, Error> {
         let wrong = |source| Error::Request { path: path.into(), source };
         // The library demands the scheme `ws` or `wss`, but uses the open connection.
-        let uri = self.uri(path).replacen("http", "ws", 1);
+        let uri = self.uri(path)?.replacen("http", "ws", 1);
         let mut request = uri.into_client_request().map_err(|e| wrong(e.into()))?;
         let agent = if self.notification { NOTIFICATION_USER_AGENT } else { ORDINARY_USER_AGENT };
         request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(agent));

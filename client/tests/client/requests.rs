@@ -61,7 +61,7 @@ async fn typed_calls_send_the_requests_of_the_api() {
 async fn target_and_notification_mark_the_request() {
     let server = Server::unix(|_| answer(200, r#"{"metadata":{}}"#));
     let client = server.unix_client();
-    let marked = client.target("c2".parse().unwrap()).notification();
+    let marked = client.on_member("c2".parse().unwrap()).notification();
     let _: Empty = marked.query(Method::PUT, "/1.0/x", ()).await.unwrap();
     let _: Empty = marked.query(Method::PUT, "/1.0/x?y=1", ()).await.unwrap();
     let _: Empty = client.query(Method::PUT, "/1.0/x", ()).await.unwrap();

@@ -1,0 +1,95 @@
+//! Ties calls and database writes to the request whose handler makes them. The daemon learns from this whether a failed
+//! request may be repeated. It is in this crate, because the client and the database both report to it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use http::{HeaderName, HeaderValue, Method, StatusCode};
+
+tokio::task_local! {
+    static CURRENT: Option<Arc<CallScope>>;
+}
+
+/// What the handler of one request has done so far.
+#[derive(Debug, Default)]
+pub struct CallScope {
+    effects: AtomicU32,
+    was_throttled: AtomicBool,
+    /// The request's [`CallScope::CHAIN`] header.
+    pub(crate) chain: Option<HeaderValue>,
+}
+
+/// A write or a call. It counts as executed unless it is [withdrawn](Effect::withdraw), so also if it is cancelled.
+#[derive(Debug)]
+pub struct Effect(Option<Arc<CallScope>>);
+
+impl CallScope {
+    /// The header that lists the peer calls which have led to a request. Versions before 0.1.15 ignore it.
+    pub const CHAIN: HeaderName = HeaderName::from_static("microcluster-call-chain");
+
+    /// The scope of a request with this [`CallScope::CHAIN`] header.
+    #[must_use]
+    pub fn new(chain: Option<HeaderValue>) -> Arc<CallScope> {
+        Arc::new(CallScope { chain, ..CallScope::default() })
+    }
+
+    /// The scope of the current task.
+    #[must_use]
+    pub fn current() -> Option<Arc<CallScope>> {
+        CURRENT.try_with(Option::clone).ok().flatten()
+    }
+
+    /// Runs `work` in `scope`. With `None`, it is no effect of the current request.
+    pub fn enter<F: Future>(scope: Option<Arc<CallScope>>, work: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(scope, work)
+    }
+
+    /// Records that a limit of a daemon has rejected a step of the current request with 429.
+    pub fn note_throttling() {
+        if let Some(scope) = CallScope::current() {
+            scope.was_throttled.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether this status would tell the client that nothing was executed, although something may have been.
+    #[must_use]
+    pub fn is_misreported_by(&self, status: StatusCode) -> bool {
+        let is_throttling = status == StatusCode::TOO_MANY_REQUESTS && self.was_throttled.load(Ordering::Relaxed);
+        (status == StatusCode::SERVICE_UNAVAILABLE || is_throttling) && self.effects.load(Ordering::Relaxed) > 0
+    }
+}
+
+impl Effect {
+    /// Counts an effect of the current request.
+    pub fn begin() -> Effect {
+        Effect::begin_in(CallScope::current())
+    }
+
+    /// Counts an effect of the request with this scope.
+    pub fn begin_in(scope: Option<Arc<CallScope>>) -> Effect {
+        Effect(scope.inspect(|scope| _ = scope.effects.fetch_add(1, Ordering::Relaxed)))
+    }
+
+    /// Counts a call, unless its method is safe.
+    #[must_use]
+    pub fn of_call(method: &Method) -> Effect {
+        if method.is_safe() { Effect(None) } else { Effect::begin() }
+    }
+
+    /// Records that the write or the call was certainly not executed.
+    pub fn withdraw(self) {
+        if let Some(scope) = self.0 {
+            scope.effects.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Records the status of a call. Only 429 and 503 promise that it was not executed.
+    pub fn responded(self, status: StatusCode) {
+        if status == StatusCode::TOO_MANY_REQUESTS {
+            CallScope::note_throttling();
+        }
+        if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
+            self.withdraw();
+        }
+    }
+}
