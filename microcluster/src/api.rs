@@ -43,8 +43,8 @@ pub(crate) use extract::parse_json;
 pub(crate) use handlers::metrics::metrics_show;
 pub(crate) use handlers::sql::HeldSessions;
 pub(crate) use limits::admission_control::{Admission, ConnectionSlot, user_key};
-pub(crate) use limits::body_limits::{BODY_MAX, read_body};
-pub(crate) use mounted_service::{FullUri, for_service, without_path};
+pub(crate) use limits::body_limits::{BODY_MAX, may_stay_unread, read_body};
+pub(crate) use mounted_service::{for_service, without_path};
 #[cfg(test)]
 pub(crate) use openapi::tests as openapi_rules;
 pub use openapi::{Describe, IntoOperation};
@@ -54,9 +54,11 @@ pub(crate) use request_scope::RequestScope;
 pub(crate) use route::Access as CoreAccess;
 pub(crate) use route::{
     AccessCheck, Connection, ErrorForm, Handler, Head, ListenerKind, Owner, Peer, Phase, Route, WhileStopping, erase,
+    takes_raw_body,
 };
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) use route_table::table;
+pub(crate) use streams::file_ranges::ServedFile;
 pub(crate) use streams::server_sent_events::{ServerSent, begins_after, stream_events};
 pub(crate) use streams::stream_shutdown::ENDLESS;
 pub(crate) use streams::websocket_close::{ByteStream, End, OwnedStream, READ_BUFFER_BYTES, StreamOwner};

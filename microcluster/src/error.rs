@@ -78,6 +78,10 @@ impl Error {
     }
 
     /// 503: the daemon is temporarily unable to do this. Add [`Error::retry_after`] if a retry can succeed.
+    ///
+    /// Clients repeat such a request on another member. So the daemon sends 504 instead, once a mutating request has
+    /// written to the database, called a peer, or started an action with
+    /// [`side_effects`](crate::Action::side_effects).
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
@@ -90,6 +94,13 @@ impl Error {
     /// 500: an internal error.
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
+    }
+
+    /// 429 from one of the daemon's own limits. The current request records it, because its handler may convert the
+    /// error to another type.
+    pub(crate) fn throttled(message: impl Into<String>) -> Self {
+        microcluster_client::internal::CallScope::note_throttling();
+        Self::new(StatusCode::TOO_MANY_REQUESTS, message).retry_after(1)
     }
 
     /// Sets the `Retry-After` header, in seconds.

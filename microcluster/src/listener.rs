@@ -6,6 +6,7 @@ mod connection_drain;
 mod connection_slots;
 mod control_socket;
 mod handshake_failures;
+mod http2;
 mod idle_eviction;
 mod limits;
 mod movable_socket;

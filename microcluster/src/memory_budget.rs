@@ -32,7 +32,7 @@ pub(crate) fn result_lost(over: OverBudget, effect: &str) -> Error {
 impl From<OverBudget> for Error {
     fn from(over: OverBudget) -> Error {
         match over.is_temporary {
-            true => Error::new(StatusCode::TOO_MANY_REQUESTS, over.to_string()).retry_after(1),
+            true => Error::throttled(over.to_string()),
             false => Error::new(StatusCode::INSUFFICIENT_STORAGE, over.to_string()),
         }
     }

@@ -57,7 +57,7 @@ async fn extended_post(
     // To the other members, this member is the sender.
     let message = Extended { sender: own_address, message };
     let connect = state.connect()?;
-    let responses = connect.query_all(true, TIMEOUT, |member| {
+    let responses = connect.fan_out(TIMEOUT, |member| {
         let message = message.clone();
         async move { member.client.query::<String>(Method::POST, "/1.0/extended", message).await }
     });

@@ -62,7 +62,7 @@ pub(crate) async fn versions_list(state: State) -> Result<Json<Vec<Version>>> {
 async fn members(state: &State) -> Vec<Version> {
     let daemon_version = state.name().map(|name| Version::normal(name.as_str(), state.version()));
     let Ok(connect) = state.connect() else { return daemon_version.into_iter().collect() };
-    let responses = connect.query_all(true, RESPONSE_TIMEOUT, async |member| member.client.status().await).await;
+    let responses = connect.fan_out(RESPONSE_TIMEOUT, async |member| member.client.status().await).await;
     let others = responses.into_iter().map(|(name, answer)| match answer {
         Ok(status) => Version::normal(name.as_str(), &status.version),
         Err(_) => Version::abnormal(name.as_str(), String::new()),

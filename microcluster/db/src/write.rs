@@ -9,6 +9,7 @@ mod fencing;
 mod forwarder;
 mod lock_metrics;
 mod order;
+mod request_effects;
 mod sequencer;
 mod transaction;
 

@@ -56,7 +56,7 @@ pub enum Caller {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Notification(pub bool);
 
-/// An extractor for the remote address of the connection.
+/// An extractor for the client's address, also in a request that another member has forwarded.
 ///
 /// `None` on the control socket, where clients have no address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

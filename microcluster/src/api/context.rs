@@ -33,6 +33,12 @@ pub(crate) struct RequestContext {
     pub revocation: Option<Revocation>,
     /// Most bytes of the body.
     pub body_max: usize,
+    /// How long a body that is collected in memory may take, unless it keeps arriving.
+    pub body_timeout: Duration,
+    /// The URI before the prefix of a mounted service was removed.
+    pub full_uri: Option<Arc<Uri>>,
+    /// Whether only the leader runs the route.
+    pub is_for_leader: bool,
     /// How long another member may take to respond, if this one forwards the request.
     pub forward_timeout: Duration,
 }

@@ -7,6 +7,7 @@ mod handler_execution;
 pub(super) mod release_signal;
 pub(super) mod request_metrics;
 mod request_pipeline;
+mod unknown_outcome;
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -15,14 +16,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use futures_util::future::BoxFuture;
 use http::header::{ALLOW, UPGRADE};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
-use hyper::body::Incoming;
 use microcluster_client::{CredentialKind, Fingerprint};
 use tokio::sync::Semaphore;
 use tower::Service;
@@ -31,7 +30,8 @@ use tracing::{Instrument, Span, field};
 use super::auth::access_checks::is_on_socket;
 use super::context::{RequestContext, RequestId};
 use super::envelope::log_error;
-use super::limits::body_limits::{BODY_MAX, drain_rejected};
+use super::forwarding::leader_forwarding::mark_handled;
+use super::limits::body_limits::{BODY_MAX, close_if_unread, drain_rejected};
 use super::route::{Access, Connection, ListenerKind, Route};
 use super::route_table::{health_routes, table};
 use crate::cluster::Credential;
@@ -162,14 +162,14 @@ impl Api {
 
     /// Responds to one request once `ready` has completed, and passes the response through `finish`. Errors are
     /// responses too. Both steps are parameters, because each combinator around this large future would copy it.
+    #[expect(clippy::manual_async_fn, reason = "an async fn would store its large arguments twice")]
     pub fn call(
         self: Arc<Self>,
-        request: http::Request<Incoming>,
+        mut request: Request,
         connection: Arc<Connection>,
         ready: Option<BoxFuture<'static, ()>>,
         finish: impl FnOnce(Response) -> Response + Send,
     ) -> impl Future<Output = Result<Response, Infallible>> + Send {
-        let mut request = request.map(Body::new);
         async move {
             if let Some(ready) = ready {
                 ready.await;
@@ -211,6 +211,7 @@ impl Api {
     fn context(&self, connection: Arc<Connection>) -> RequestContext {
         RequestContext {
             id: RequestId { run: self.run, number: self.requests.fetch_add(1, Ordering::Relaxed) },
+            body_timeout: connection.body_timeout,
             connection,
             state: self.state.clone(),
             tasks: self.tasks.clone(),
@@ -218,6 +219,8 @@ impl Api {
             user: None,
             revocation: None,
             body_max: BODY_MAX,
+            full_uri: None,
+            is_for_leader: false,
             forward_timeout: Duration::ZERO,
         }
     }
@@ -236,7 +239,8 @@ impl PathRoutes {
 
     async fn call(&self, context: &mut RequestContext, request: &mut Request) -> Response {
         let (begun, method) = (Instant::now(), request.method().clone());
-        let response = self.respond_to(context, request).await;
+        let mut response = self.respond_to(context, request).await;
+        close_if_unread(request, &mut response);
         self.meter.note(&method, response.status(), begun);
         response
     }
@@ -253,14 +257,18 @@ impl PathRoutes {
         let span = if route.traced { span(context, request) } else { Span::none() };
         let form = route.errors.as_ref().map(|form| (form, request.method().clone()));
         let response = self.check_and_run(route, context, request).instrument(span).await;
-        match (form, response.extensions().get::<Arc<Error>>()) {
+        let mut response = match (form, response.extensions().get::<Arc<Error>>()) {
             (Some((form, method)), Some(error)) => {
                 let mut formed = form(&method, error);
                 formed.extensions_mut().insert(error.clone());
                 formed
             }
             _ => response,
+        };
+        if route.leader && context.connection.forwarded_over.is_some() {
+            mark_handled(&mut response);
         }
+        response
     }
 
     /// Responds to a method that has no route: OPTIONS with the methods of the path, all others with an error.
@@ -308,7 +316,8 @@ async fn unknown_path(meter: Arc<Meter>, mut request: Request) -> Response {
     let begun = Instant::now();
     let is_known = RequestContext::of(request.extensions()).is_ok_and(is_on_socket);
     drain_rejected(&mut request, is_known).await;
-    let response = Error::not_found(format!("no route matches {}", request.uri().path())).into_response();
+    let mut response = Error::not_found(format!("no route matches {}", request.uri().path())).into_response();
+    close_if_unread(&request, &mut response);
     meter.note(request.method(), response.status(), begun);
     response
 }
@@ -326,7 +335,7 @@ pub(crate) fn allow_header<'a>(methods: impl Iterator<Item = &'a Method>) -> Hea
 
 #[cfg(test)]
 mod tests {
-    use axum::body::Bytes;
+    use axum::body::{Body, Bytes};
     use futures_util::future::join_all;
     use futures_util::{FutureExt, stream};
 
@@ -346,6 +355,7 @@ mod tests {
             chain: Default::default(),
             peer: Peer::Unknown,
             peer_name: Arc::default(),
+            forwarded_over: None,
             body_timeout: Duration::from_millis(500),
             stream_owner: Default::default(),
             user: Default::default(),

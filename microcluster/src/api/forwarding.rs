@@ -1,4 +1,9 @@
-//! Passes a request on to the member that has to serve it.
+//! Passes a request on to the member that has to serve it. `leader_forwarding` and `target_forwarding` choose the
+//! member, and `proxy` carries the request there. `doc/request-path.md` has the design.
 
 pub(super) mod leader_forwarding;
-pub(super) mod target_proxy;
+pub(super) mod origin;
+pub(super) mod proxy;
+mod replay;
+pub(super) mod target_forwarding;
+mod tunnel;

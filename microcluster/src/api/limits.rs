@@ -2,4 +2,5 @@
 
 pub(super) mod admission_control;
 pub(super) mod body_limits;
+mod body_pace;
 pub(super) mod memory_metering;

@@ -19,15 +19,11 @@ use super::route::Peer;
 #[derive(Clone, Copy)]
 struct WithoutPath;
 
-/// In the extensions of a request: its URI before the mount prefix was removed.
-#[derive(Clone)]
-pub(crate) struct FullUri(pub Uri);
-
 /// The request as a mounted service receives it.
-pub(crate) fn for_service(mut request: Request) -> Request {
-    let full = request.extensions_mut().remove::<FullUri>();
+pub(crate) fn for_service(request: Request) -> Request {
+    let full = RequestContext::of(request.extensions()).ok().and_then(|context| context.full_uri.as_deref().cloned());
     let mut request = without_path(request);
-    if let Some(FullUri(uri)) = full {
+    if let Some(uri) = full {
         request.extensions_mut().extend(original_uri(uri));
     }
     request

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use microcluster_client::internal::CallScope;
 use parking_lot::Mutex;
 
 use super::auth::revocation::Revocation;
@@ -13,10 +14,11 @@ tokio::task_local! {
     static CURRENT: Grant;
 }
 
-/// One field for each layer that reads it: the database, the memory budget and the API. The lower two cannot see this
-/// module, so each layer has its own task-local.
+/// One field for each layer that reads it: the client, the database, the memory budget and the API. The lower ones
+/// cannot see this module, so each layer has its own task-local.
 #[derive(Clone, Default)]
 pub(crate) struct RequestScope {
+    pub(super) calls: Option<Arc<CallScope>>,
     pub(super) requester: Requester,
     pub(super) memory: Option<RequestMemory>,
     pub(super) grant: Grant,
@@ -34,6 +36,7 @@ impl RequestScope {
     pub(super) fn current() -> RequestScope {
         RequestScope {
             requester: Requester::current(|requester| Some(requester.clone())).unwrap_or_default(),
+            calls: CallScope::current(),
             memory: RequestMemory::current(),
             grant: CURRENT.try_with(Grant::clone).unwrap_or_default(),
         }
@@ -46,15 +49,16 @@ impl RequestScope {
     /// For a stream or a WebSocket, which outlive their handler: the request's memory and authorization, and the
     /// client that it counts against by now. The description would keep the connection's read buffer alive.
     pub fn after_handler() -> RequestScope {
-        let RequestScope { requester, memory, grant } = RequestScope::current();
+        let RequestScope { requester, memory, grant, .. } = RequestScope::current();
         let key = grant.slot.and_then(|slot| slot.lock().client()).or(requester.key);
         let requester = Requester { authorization: requester.authorization, ..Requester::with_key(key) };
-        RequestScope { requester, memory, grant: Grant::default() }
+        RequestScope { requester, memory, ..RequestScope::default() }
     }
 
     /// Ties the scope's writes and SQL permissions to this access.
     pub fn revoked_by(mut self, revocation: &Revocation) -> RequestScope {
         self.requester.writes = Some(Arc::clone(revocation.writes()));
+        self.calls = self.calls.or_else(|| revocation.calls().cloned());
         self.grant.revocation = Some(revocation.clone());
         self.authorized_by(revocation)
     }
@@ -71,11 +75,12 @@ impl RequestScope {
     }
 
     pub fn enter<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        let work = CallScope::enter(self.calls, work);
         self.requester.scope(RequestMemory::scope(self.memory, CURRENT.scope(self.grant, work)))
     }
 
     pub(super) fn enter_sync<T>(self, work: impl FnOnce() -> T) -> T {
-        let RequestScope { requester, memory, grant } = self;
+        let RequestScope { requester, memory, grant, .. } = self;
         requester.sync_scope(|| RequestMemory::sync_scope(memory, || CURRENT.sync_scope(grant, work)))
     }
 }

@@ -1,16 +1,17 @@
 //! The route type: path, method, listeners, access rules and handler.
 
+use std::any::type_name;
 use std::borrow::Cow;
 use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use axum::extract::Request;
 use axum::response::Response;
-use http::{HeaderMap, Method, Uri};
+use http::{HeaderMap, Method, Uri, Version};
 use microcluster_client::Fingerprint;
 
 use super::auth::user_authentication::ConnectionUser;
@@ -59,7 +60,9 @@ pub(crate) struct Connection {
     pub peer: Peer,
     /// The same as text. The description of each write contains it.
     pub peer_name: Arc<str>,
-    /// How long the body of a request may take.
+    /// For a request whose `peer` another member has stated: the HTTP version between the two members.
+    pub forwarded_over: Option<Version>,
+    /// How long the body of a request may take by default.
     pub body_timeout: Duration,
     /// Gets the stream back after a websocket.
     pub stream_owner: StreamOwner,
@@ -188,6 +191,8 @@ pub(crate) struct Route {
     pub leader: bool,
     /// With `?target=NAME` that member runs the handler. Other members forward the request.
     pub target: bool,
+    /// Completed once the log has said that the route ignores a target.
+    pub target_warning: Arc<Once>,
     /// The number of its requests is bounded. Not for the routes with which members and operators keep an overloaded
     /// cluster running.
     pub bounded: bool,
@@ -196,6 +201,10 @@ pub(crate) struct Route {
     pub reserved: bool,
     /// Most bytes of a body.
     pub body_max: usize,
+    /// `None` for the listener's default.
+    pub body_timeout: Option<Duration>,
+    /// The handler may collect its body with code that has no timeout, such as axum's extractors.
+    pub may_collect_body: bool,
     /// The objects of a JSON body become structs, not maps, so the body needs less of the memory budget.
     pub has_typed_body: bool,
     /// The handler continues when the client hangs up.
@@ -264,4 +273,11 @@ where
     T: 'static,
 {
     Arc::new(move |request, state| Box::pin(handler.clone().call(request, state)))
+}
+
+/// Whether the handler's last extractor is the raw body or the whole request. `T` is a tuple of the extractors, and no
+/// trait can tell its last type from all others.
+pub(crate) fn takes_raw_body<H: axum::handler::Handler<T, State>, T>(_handler: &H) -> bool {
+    let extractors = type_name::<T>().trim_end_matches(')');
+    [type_name::<axum::body::Body>(), type_name::<Request>()].iter().any(|raw| extractors.ends_with(raw))
 }

@@ -3,16 +3,18 @@
 use std::borrow::Cow;
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use axum::extract::Request;
 use axum::handler::Handler;
 use axum::response::IntoResponse;
 use http::Method;
+use microcluster_client::internal::Effect;
 use tower::{Service, ServiceExt};
 
 use super::access::Access;
+use super::layers::Layers;
 use crate::api::{self, BODY_MAX, ErrorForm, ListenerKind, Operation, Owner, Phase, Route, WhileStopping, erase};
 use crate::error::Error;
 use crate::state::State;
@@ -35,7 +37,9 @@ use crate::state::State;
 #[derive(Clone)]
 #[must_use]
 pub struct Action {
-    pub(super) handler: api::Handler,
+    handler: api::Handler,
+    /// Reject a request before the handler starts.
+    pub(super) gates: Layers,
     /// `None` for that of the resources.
     pub(super) access: Option<Access>,
     pub(super) target: bool,
@@ -43,6 +47,8 @@ pub struct Action {
     before_init: bool,
     during_shutdown: bool,
     body_max: usize,
+    body_timeout: Option<Duration>,
+    takes_raw_body: bool,
     has_typed_body: bool,
     traced: bool,
     timeout: Option<Duration>,
@@ -76,7 +82,7 @@ where
     T: 'static,
 {
     fn into_action(self) -> Action {
-        Action::of(erase(self))
+        Action::of(api::takes_raw_body(&self), erase(self))
     }
 }
 
@@ -105,13 +111,14 @@ where
     S::Response: IntoResponse,
     S::Future: Send,
 {
-    action(move |request: Request| {
+    let handler = erase(move |request: Request| {
         let service = service.clone();
         async move {
             let Ok(response) = service.oneshot(api::for_service(request)).await;
             response.into_response()
         }
-    })
+    });
+    Action::of(false, handler)
 }
 
 impl Action {
@@ -126,9 +133,26 @@ impl Action {
         Action { target: true, leader: false, ..self }
     }
 
-    /// Runs the action on the leader. Other members forward the request.
+    /// Runs the action on the leader. Other members forward the request, including WebSockets.
+    ///
+    /// This is no lock: a handler continues after a change of leader, while the new leader starts others.
     pub fn leader_only(self) -> Action {
         Action { target: false, leader: true, ..self }
+    }
+
+    /// Declares effects that the daemon cannot see: the handler runs programs, writes files, spawns tasks or uses the
+    /// rusqlite adapter. Once it has started for a mutating request, a 503 or the daemon's own 429 becomes a 504, so
+    /// that no client repeats the request. Database writes and peer calls count without this option.
+    #[doc(alias = "idempotent")]
+    pub fn side_effects(self) -> Action {
+        let inner = self.handler;
+        let handler: api::Handler = Arc::new(move |request, state| {
+            // Through the request, because a middleware may run the handler in another task.
+            let context = api::RequestContext::of(request.extensions()).ok();
+            Effect::begin_in(context.and_then(|context| context.revocation.as_ref()?.calls().cloned()));
+            inner(request, state)
+        });
+        Action { handler, ..self }
     }
 
     /// Allows the action to run before the daemon is a member. By default such requests receive a 503.
@@ -149,6 +173,12 @@ impl Action {
         Action { body_max: bytes, ..self }
     }
 
+    /// Sets how long an extractor waits for the body before the client receives a 408. Default: 30 s. A body that
+    /// sustains 8 KiB/s may take longer. A handler that takes the raw `Body` or `Request` keeps its own pace.
+    pub fn body_timeout(self, timeout: Duration) -> Action {
+        Action { body_timeout: Some(timeout), ..self }
+    }
+
     /// Declares that the handler parses the objects of a JSON body into structs, never into maps or a
     /// `serde_json::Value`. A body with many objects then needs about a fifth as much of the
     /// [memory budget](crate::Builder::memory_budget), which otherwise counts the size of such a tree.
@@ -163,8 +193,7 @@ impl Action {
         Action { traced: false, ..self }
     }
 
-    /// Sets a timeout, after which the handler is cancelled and the client receives a 504. By default there is none,
-    /// but a member that forwards the request waits at most ten minutes.
+    /// Sets a timeout, after which the handler is cancelled and the client receives a 504. By default there is none.
     pub fn timeout(self, timeout: Duration) -> Action {
         Action { timeout: Some(timeout), ..self }
     }
@@ -192,7 +221,7 @@ impl Action {
         Action { operation: Some(Arc::new(operation)), ..self }
     }
 
-    pub(super) fn of(handler: api::Handler) -> Action {
+    pub(super) fn of(takes_raw_body: bool, handler: api::Handler) -> Action {
         Action {
             handler,
             access: None,
@@ -200,7 +229,10 @@ impl Action {
             leader: false,
             before_init: false,
             during_shutdown: false,
+            gates: Layers::default(),
             body_max: BODY_MAX,
+            body_timeout: None,
+            takes_raw_body,
             has_typed_body: false,
             traced: true,
             timeout: None,
@@ -233,13 +265,16 @@ impl Action {
             stop: if self.during_shutdown { WhileStopping::Allowed } else { WhileStopping::Rejected },
             leader: self.leader,
             target: self.target,
+            target_warning: Arc::new(Once::new()),
             body_max: self.body_max,
+            body_timeout: self.body_timeout,
+            may_collect_body: !self.takes_raw_body,
             has_typed_body: self.has_typed_body,
             timeout: self.timeout,
             traced: self.traced,
             has_secrets: false,
             works_without_quorum: false,
-            handler: self.handler.clone(),
+            handler: self.gates.around(self.handler.clone(), false),
             errors: self.errors.clone(),
             operation: self.operation.clone(),
         }

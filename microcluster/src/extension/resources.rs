@@ -338,8 +338,8 @@ fn without_prefix(mut request: Request, below: &str) -> Result<Request, Error> {
     parts.path_and_query = Some(path.parse().map_err(|e: http::uri::InvalidUri| Error::bad_request(e.to_string()))?);
     let stripped = Uri::from_parts(parts).map_err(|e| Error::bad_request(e.to_string()))?;
     let full = std::mem::replace(request.uri_mut(), stripped);
-    if below != "/" {
-        request.extensions_mut().insert(api::FullUri(full));
+    if let Some(context) = request.extensions_mut().get_mut::<api::RequestContext>().filter(|_| below != "/") {
+        context.full_uri = Some(Arc::new(full));
     }
     Ok(request)
 }

@@ -12,7 +12,7 @@ use microcluster_client::Empty;
 use serde::Serialize;
 use tokio_util::io::ReaderStream;
 
-use crate::api::{ApiResponse, ENDLESS};
+use crate::api::{ApiResponse, ENDLESS, ServedFile};
 use crate::error::{Error, Result};
 
 /// A handler's response: JSON in the envelope, a stream, a file, or any axum response. A handler can also return
@@ -94,17 +94,22 @@ impl Response {
         Response(response)
     }
 
-    /// Streams the contents of a file, without the envelope.
+    /// Streams the contents of a file, without the envelope. The response has the length and an `ETag`, and a client
+    /// can resume it with `Range`. An empty file, a pipe, or a file in `/proc` or `/sys` has none of these.
     ///
     /// # Errors
     /// 404 if the file does not exist, 500 if it cannot be opened. A later read error aborts the response.
     pub async fn file(content_type: &'static str, path: impl AsRef<Path>) -> Result<Response> {
-        let path = path.as_ref();
-        let file = tokio::fs::File::open(path).await.map_err(|e| match e.kind() {
+        let failed = |e: std::io::Error| match e.kind() {
             std::io::ErrorKind::NotFound => Error::not_found("there is no such file").caused_by(e),
             _ => Error::internal("cannot open the file; see the daemon's log for details").caused_by(e),
-        })?;
-        Ok(Response::stream(content_type, ReaderStream::new(file)))
+        };
+        let file = tokio::fs::File::open(path.as_ref()).await.map_err(failed)?;
+        let metadata = file.metadata().await.map_err(failed)?;
+        if !ServedFile::has_length(&metadata) {
+            return Ok(Response::stream(content_type, ReaderStream::new(file)));
+        }
+        Ok(Response::raw(([(CONTENT_TYPE, content_type)], ServedFile::respond(file.into_std().await, &metadata))))
     }
 
     /// Sets the HTTP status.

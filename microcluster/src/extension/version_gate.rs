@@ -33,15 +33,18 @@ impl Action {
     }
 
     fn needs(mut self, what: String, is_in: impl Fn(&State) -> bool + Send + Sync + 'static) -> Action {
-        let shared = Arc::new((self.handler, what, is_in));
-        self.handler = Arc::new(move |request, state| {
-            let shared = shared.clone();
-            Box::pin(async move {
-                let (handler, what, is_in) = &*shared;
-                match state.check_upgraded(what, is_in).await {
-                    Ok(()) => handler(request, state).await,
-                    Err(error) => error.into_response(),
-                }
+        let need = Arc::new((what, is_in));
+        self.gates.add(move |handler| {
+            let need = need.clone();
+            Arc::new(move |request, state| {
+                let (handler, need) = (handler.clone(), need.clone());
+                Box::pin(async move {
+                    let (what, is_in) = &*need;
+                    match state.check_upgraded(what, is_in).await {
+                        Ok(()) => handler(request, state).await,
+                        Err(error) => error.into_response(),
+                    }
+                })
             })
         });
         self

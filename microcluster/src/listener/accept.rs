@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use microcluster_client::Fingerprint;
+use microcluster_client::internal::configure_tcp;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -108,7 +109,7 @@ pub(super) async fn plain_loop(listener: TcpListener, proxies: Arc<Proxies>, ser
         let Some((mut tcp, address)) = accept(listener.accept(), &mut is_failing, tasks).await else { continue };
         let class = Class::Client(ClientKey::of_address(address.ip()));
         let Some(slot) = slots.take(class, Running::default()) else { continue };
-        if let Err(e) = tcp.set_nodelay(true) {
+        if let Err(e) = configure_tcp(&tcp) {
             tracing::debug!(peer = %address, error = %e, "connection closed immediately");
             continue;
         }
@@ -132,6 +133,7 @@ fn connection(server: &Server, listener: ListenerKind, peer: Peer, slot: &Arc<Sl
         chain: ClientCertificates::default(),
         peer,
         peer_name: peer.to_string().into(),
+        forwarded_over: None,
         body_timeout: server.limits.body,
         stream_owner: StreamOwner::default(),
         user: ConnectionUser::default(),
@@ -181,7 +183,7 @@ async fn handshake(
     evicted: &CancellationToken,
     server: &Server,
 ) -> io::Result<(TlsStream<Movable<TcpStream>>, SocketAddr)> {
-    tcp.set_nodelay(true)?;
+    configure_tcp(&tcp)?;
     let accepted = async move {
         let client = server.api.shared::<Proxies>().unwrap_or_default().client_of(&mut tcp, peer).await?;
         reject_plain_http(&mut tcp).await?;

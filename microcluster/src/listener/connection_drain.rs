@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::busy_poll::BusyPoll;
+use crate::api::may_stay_unread;
 
 /// How long a connection without requests and moving bytes stays open when its listener is closed.
 pub(super) const QUIET_TIME: Duration = Duration::from_millis(250);
@@ -38,6 +39,8 @@ struct Counts {
     version: OnceLock<Version>,
     /// Whether the next response closes this HTTP/1 connection.
     is_closing: AtomicBool,
+    /// Whether the client of this HTTP/1 connection may still be sending its last request.
+    may_be_sending: AtomicBool,
 }
 
 /// One request, until its response is sent.
@@ -70,9 +73,15 @@ impl Running {
         Request(self.clone())
     }
 
-    /// Notes the HTTP version of a request.
-    pub fn speaks(&self, version: Version) {
-        self.0.version.get_or_init(|| version);
+    /// Notes what a request means for closing the connection.
+    pub fn received(&self, request: &axum::extract::Request) {
+        if *self.0.version.get_or_init(|| request.version()) != Version::HTTP_2 {
+            self.0.may_be_sending.store(may_stay_unread(request), Ordering::Relaxed);
+        }
+    }
+
+    pub fn may_be_sending(&self) -> bool {
+        self.0.may_be_sending.load(Ordering::Relaxed)
     }
 
     /// Waits until a graceful shutdown is unlikely to lose a request. Returns false before the first request, which may
@@ -118,6 +127,15 @@ impl Running {
     /// Whether a request runs, or a response waits for the client.
     pub fn is_busy(&self) -> bool {
         self.0.requests.load(Ordering::Acquire) > 0 || self.0.is_blocked.load(Ordering::Relaxed)
+    }
+
+    /// Completes when no byte has moved for about `limit`, apart from a ping that is being sent.
+    pub async fn motionless_for(&self, limit: Duration) {
+        tokio::time::sleep(QUIET_TIME).await;
+        let mut before = None;
+        while before.replace(self.0.moves.load(Ordering::Relaxed)) != before {
+            tokio::time::sleep(limit).await;
+        }
     }
 
     /// Done after a time without activity, because a client whose packets are lost never closes its connection.

@@ -31,6 +31,9 @@ pub(super) enum Class {
 pub(super) struct ConnectionSlots {
     limits: Limits,
     members: FairShare,
+    /// A member's connection for an application's forwarded requests needs one of these too. The other half of the
+    /// members' slots therefore stays free for Raft and the cluster's own calls.
+    forwarded: FairShare,
     clients: FairShare,
     local: EvictingPool,
     anonymous: EvictingPool,
@@ -42,7 +45,9 @@ pub(super) struct ConnectionSlots {
 #[derive(Debug)]
 pub(super) struct Slot {
     slots: Arc<ConnectionSlots>,
+    pub class: Class,
     held: Mutex<Held>,
+    forwarded: Mutex<Option<Share>>,
     /// Whether the limits of unauthenticated clients no longer apply.
     is_permanent: AtomicBool,
     pub running: Running,
@@ -63,6 +68,7 @@ impl ConnectionSlots {
         Arc::new(ConnectionSlots {
             limits,
             members: FairShare::new(limits.connections),
+            forwarded: FairShare::new(limits.connections.div_ceil(2)),
             clients: FairShare::new(limits.connections),
             local: EvictingPool::new(limits.connections),
             anonymous: EvictingPool::new(limits.unauthenticated_clients),
@@ -74,21 +80,25 @@ impl ConnectionSlots {
     /// Takes a slot of the client's class, or a reserve slot.
     pub fn take(self: &Arc<Self>, class: Class, running: Running) -> Option<Arc<Slot>> {
         let evicted = CancellationToken::new();
+        let held = self.hold(class, &running, &evicted)?;
+        let (is_permanent, held, forwarded) = (held.is_permanent().into(), Mutex::new(held), Mutex::default());
+        Some(Arc::new(Slot { slots: Arc::clone(self), class, held, forwarded, is_permanent, running, evicted }))
+    }
+
+    fn hold(&self, class: Class, running: &Running, evicted: &CancellationToken) -> Option<Held> {
         let held = match class {
             Class::Member(member) => self.members.take(member).map(|_share| Held::Fair { _share }),
             Class::Client(client) => self.clients.take(client).map(|_share| Held::Fair { _share }),
-            Class::Local => self.local.take(&running, &evicted).map(|_lease| Held::Local { _lease }),
-            Class::Anonymous => self.anonymous.take(&running, &evicted).map(|_lease| Held::Anonymous {
+            Class::Local => self.local.take(running, evicted).map(|_lease| Held::Local { _lease }),
+            Class::Anonymous => self.anonymous.take(running, evicted).map(|_lease| Held::Anonymous {
                 _lease,
                 requests: Arc::new(Semaphore::new(self.limits.unauthenticated_streams)),
             }),
         };
-        let held = held.or_else(|| {
+        held.or_else(|| {
             self.warn_of_full_pool();
-            self.reserve.take(&running, &evicted).map(|_lease| Held::Reserve { _lease })
-        })?;
-        let is_permanent = AtomicBool::new(matches!(held, Held::Fair { .. } | Held::Local { .. }));
-        Some(Arc::new(Slot { slots: Arc::clone(self), held: Mutex::new(held), is_permanent, running, evicted }))
+            self.reserve.take(running, evicted).map(|_lease| Held::Reserve { _lease })
+        })
     }
 
     fn warn_of_full_pool(&self) {
@@ -101,7 +111,31 @@ impl ConnectionSlots {
     }
 }
 
+impl Held {
+    fn is_permanent(&self) -> bool {
+        matches!(self, Held::Fair { .. } | Held::Local { .. })
+    }
+}
+
 impl Slot {
+    /// Returns a connection that tokens have authenticated to the limits of unauthenticated clients.
+    pub fn make_anonymous(&self) {
+        let mut held = self.held.lock();
+        if matches!(self.class, Class::Anonymous) && held.is_permanent() {
+            self.is_permanent.store(false, Ordering::Relaxed);
+            match self.slots.hold(self.class, &self.running, &self.evicted) {
+                Some(anonymous) => *held = anonymous,
+                None => self.evicted.cancel(),
+            }
+        }
+    }
+
+    fn reject(&self) -> Admission {
+        self.slots.warn_of_full_pool();
+        self.evicted.cancel();
+        Admission::Full
+    }
+
     pub fn is_permanent(&self) -> bool {
         self.is_permanent.load(Ordering::Relaxed)
     }
@@ -136,9 +170,14 @@ impl ConnectionSlot for Slot {
                 }
             }
         }
-        self.slots.warn_of_full_pool();
-        self.evicted.cancel();
-        Admission::Full
+        self.reject()
+    }
+
+    fn admit_forwarded(&self, client: ClientKey) -> Admission {
+        let mut share = self.forwarded.lock();
+        *share = share.take().or_else(|| self.slots.forwarded.take(client));
+        // A new member may have connected before this one knew it.
+        if share.is_some() { self.admit(Some(client)) } else { self.reject() }
     }
 }
 
@@ -160,6 +199,28 @@ mod tests {
         assert!(matches!(connect(Class::Client(ClientKey::of("busy"))).admit(None), Admission::Full));
         assert!(sign_in("quiet").unwrap().is_permanent());
         assert!(connect(Class::Member(ClientKey::of("c2"))).is_permanent());
+    }
+
+    #[test]
+    fn forwarded_requests_leave_half_of_the_slots_to_their_member() {
+        let slots = ConnectionSlots::new(Limits { connections: 18, ..Limits::default() });
+        let connect = || slots.take(Class::Member(ClientKey::of("c2")), Running::default()).unwrap();
+        let forward = |client| {
+            Some(connect()).filter(|it| matches!(it.admit_forwarded(ClientKey::of(client)), Admission::Granted))
+        };
+        let forwarded: Vec<_> = (0..100).map_while(forward).collect();
+        assert_eq!(forwarded.len(), 9);
+        assert!(connect().is_permanent());
+    }
+
+    #[test]
+    fn a_connection_without_valid_tokens_has_the_anonymous_limits_again() {
+        let slot = ConnectionSlots::new(Limits::default()).take(Class::Anonymous, Running::default()).unwrap();
+        for user in ["first", "second"] {
+            assert!(matches!(slot.admit(Some(ClientKey::of(user))), Admission::Granted));
+            slot.make_anonymous();
+            assert!(matches!(slot.admit(None), Admission::Limited(_)) && !slot.evicted.is_cancelled());
+        }
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+/// The maximum size of a request head.
+pub(super) const HEAD_BYTES_MAX: u32 = 64 << 10;
 /// The connections and the handshakes of one listener may each use one eighth of the files that the process may open.
 const SHARE: u64 = 8;
 /// A listener has one connection for so many bytes of the memory budget. The buffers of TLS and HTTP need about half.
@@ -26,7 +28,7 @@ pub(super) struct Limits {
     pub head: Duration,
     /// The same for unauthenticated clients.
     pub unauthenticated_head: Duration,
-    /// How long a body may take.
+    /// How long a body may take, unless it keeps arriving.
     pub body: Duration,
     /// How long a write may wait for the client to read.
     pub stall: Duration,

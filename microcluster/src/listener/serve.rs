@@ -3,32 +3,33 @@
 //! A connection starts on the control runtime, and stays there while it has only reserved requests. Its first other
 //! request moves it to the application's runtime.
 
+use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
-use std::time::Duration;
 
-use futures_util::future::poll_fn;
+use axum::BoxError;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::Response;
+use futures_util::future::{BoxFuture, poll_fn};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use hyper::rt::Executor;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::conn::auto::Builder;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 use super::connection_drain::QUIET_TIME;
-use super::connection_slots::Slot;
-use super::limits::Limits;
+use super::connection_slots::{Class, Slot};
+use super::http2::Http2;
+use super::limits::{HEAD_BYTES_MAX, Limits};
 use super::stall_timeout::StallTimeout;
 use crate::api::{Api, ByteStream, Connection, OwnedStream};
 use crate::tasks::Tasks;
-
-/// The maximum size of a request head, and of one read.
-const HEAD_BYTES_MAX: usize = 64 << 10;
-/// How often the daemon sends a ping over an idle HTTP/2 connection.
-const HTTP2_PING_INTERVAL: Duration = Duration::from_secs(20);
 
 /// What all connections of a listener share.
 #[derive(Clone)]
@@ -90,19 +91,11 @@ impl Server {
         let (api, connection) = (Arc::new(api), Arc::new(connection));
         let (peer, user, running) = (connection.peer, connection.user.clone(), &slot.running);
         let stream = OwnedStream::new(stream, connection.stream_owner.clone());
-        let mut builder = Builder::new(placement.clone());
-        builder.http1().timer(TokioTimer::new()).header_read_timeout(limits.head).max_buf_size(HEAD_BYTES_MAX);
-        builder.http1().half_close(limits.allows_half_close);
-        builder
-            .http2()
-            .timer(TokioTimer::new())
-            .max_concurrent_streams(limits.streams)
-            .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX))
-            .keep_alive_interval(HTTP2_PING_INTERVAL);
+        let (certificate, executor) = (connection.certificate, placement.clone());
         let (counting, has_moved) = (running.clone(), AtomicBool::new(false));
         let mut release = api.release_signal(&connection);
-        let service = service_fn(move |request: http::Request<_>| {
-            counting.speaks(request.version());
+        let handle = move |request: Request| {
+            counting.received(&request);
             let counted = counting.begin();
             let stays = has_moved.load(Ordering::Relaxed) || api.is_reserved(&request, &connection);
             // Only the first request waits: by the time of the next one, the executor uses the application's runtime.
@@ -112,15 +105,22 @@ impl Server {
                 placement.0.moved.clone().cancelled_owned().boxed()
             });
             Arc::clone(&api).call(request, Arc::clone(&connection), moved, |response| counted.responded(response))
-        });
-        let stream = StallTimeout::new(stream, limits.head, limits.stall, running.clone()).holding(Arc::clone(&slot));
-        let mut serving = std::pin::pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+        };
+        let stream = StallTimeout::new(stream, limits.stall, running.clone()).holding(Arc::clone(&slot));
+        let has_to_close = AtomicBool::new(false);
+        let mut serving = pin!(serve_http(stream, handle, limits, &slot, &executor, &has_to_close));
         let closing = async {
-            tokio::select! {
-                () = tasks.stopping() => {}
-                () = slot.evicted.cancelled() => {}
-                () = slot.expired() => {}
-                () = user.ended() => {}
+            loop {
+                tokio::select! {
+                    () = tasks.stopping() => break,
+                    () = slot.evicted.cancelled() => break,
+                    () = slot.expired() => break,
+                    // A certificate belongs to the connection, and a token only to its requests.
+                    credential = user.ended() => match certificate == Some(credential) {
+                        true => break,
+                        false => slot.make_anonymous(),
+                    },
+                }
             }
         };
         let released = async {
@@ -137,7 +137,7 @@ impl Server {
                 ended = serving.as_mut() => break ended,
                 signal = signals.next() => signal,
             };
-            serving.as_mut().graceful_shutdown();
+            has_to_close.store(true, Ordering::Relaxed);
             if signal == Some(Signal::Release) {
                 continue;
             }
@@ -165,17 +165,50 @@ impl Server {
     }
 }
 
+/// Serves the client's version of HTTP. A poll after `has_to_close` is set starts a graceful shutdown.
+async fn serve_http<F>(
+    mut stream: StallTimeout<OwnedStream>,
+    handle: impl Fn(Request) -> F,
+    limits: Limits,
+    slot: &Slot,
+    placement: &Placement,
+    has_to_close: &AtomicBool,
+) -> Result<(), BoxError>
+where
+    F: Future<Output = Result<Response, Infallible>> + Send + 'static,
+{
+    let closed = poll_fn(|_| if has_to_close.load(Ordering::Relaxed) { Poll::Ready(()) } else { Poll::Pending });
+    let is_http2 = tokio::select! {
+        biased;
+        () = closed => return Ok(()),
+        found = tokio::time::timeout(limits.head, stream.is_http2()) => found??,
+    };
+    if is_http2 {
+        let (is_member, running) = (matches!(slot.class, Class::Member(_)), &slot.running);
+        let handle = move |request| handle(request).map(|Ok(response)| response).boxed();
+        let http2 = Http2 { limits, is_member, running, has_to_close };
+        return Box::pin(http2.serve(stream, handle, |task| placement.spawn(task))).await;
+    }
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(limits.head).max_buf_size(HEAD_BYTES_MAX as usize);
+    builder.half_close(limits.allows_half_close);
+    let service = service_fn(move |request: Request<Incoming>| handle(request.map(Body::new)));
+    let mut serving = pin!(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
+    let served = poll_fn(|context| {
+        if has_to_close.swap(false, Ordering::Relaxed) {
+            serving.as_mut().graceful_shutdown();
+        }
+        serving.as_mut().poll(context)
+    });
+    Ok(served.await?)
+}
+
 impl Placement {
     fn has_to_move(&self) -> bool {
         self.0.has_to_move.load(Ordering::Relaxed)
     }
-}
 
-impl<F> Executor<F> for Placement
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    fn execute(&self, future: F) {
+    fn spawn(&self, future: BoxFuture<'static, ()>) {
         if self.has_to_move() {
             self.0.tasks.spawn_on(&self.0.app, "HTTP/2 stream", future);
         } else {

@@ -1,4 +1,5 @@
-//! A stream that times out if the client sends no first request or stops reading.
+//! A client's stream: it tells the HTTP version, times out if the client stops reading, and closes without losing the
+//! last response.
 
 use std::future::Future;
 use std::io;
@@ -7,22 +8,24 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::Sleep;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep};
 
 use super::connection_drain::Running;
 use super::connection_slots::Slot;
 
-/// The first bytes of an HTTP/2 client. Hyper has no timeout of its own until it can tell HTTP/2 from HTTP/1.1 by them.
+/// The first bytes of an HTTP/2 client.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// The longest pause in an upload that is discarded after its response.
+const LINGER_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct StallTimeout<S> {
     stream: S,
     limit: Duration,
-    /// The timeout for the first bytes. `None` when they tell the version of HTTP.
-    beginning: Option<Pin<Box<Sleep>>>,
-    /// Bytes read while `beginning` runs.
-    begun: usize,
+    /// The bytes that were read to tell the HTTP version.
+    peeked: Vec<u8>,
+    /// Once the sending side is closed: when the stream stops reading at the latest, and the timeout of a read.
+    lingering: Option<(Instant, Pin<Box<Sleep>>)>,
     /// The timeout of a write that waits for the client.
     waiting: Option<Pin<Box<Sleep>>>,
     running: Running,
@@ -30,9 +33,8 @@ pub(super) struct StallTimeout<S> {
 }
 
 impl<S> StallTimeout<S> {
-    pub fn new(stream: S, beginning: Duration, limit: Duration, running: Running) -> Self {
-        let beginning = Some(Box::pin(tokio::time::sleep(beginning)));
-        StallTimeout { stream, limit, beginning, begun: 0, waiting: None, running, _slot: None }
+    pub fn new(stream: S, limit: Duration, running: Running) -> Self {
+        StallTimeout { stream, limit, peeked: Vec::new(), lingering: None, waiting: None, running, _slot: None }
     }
 
     /// Keeps the slot until the stream is dropped, which for a WebSocket is long after the upgrade.
@@ -65,30 +67,54 @@ impl<S> StallTimeout<S> {
     }
 }
 
+impl<S: AsyncRead + Unpin> StallTimeout<S> {
+    /// Waits for the first bytes, without consuming them.
+    pub async fn is_http2(&mut self) -> io::Result<bool> {
+        let mut bytes = [0; PREFACE.len()];
+        while self.peeked.len() < PREFACE.len() && PREFACE.starts_with(&self.peeked) {
+            match self.stream.read(&mut bytes).await? {
+                0 => break,
+                count => self.peeked.extend(&bytes[..count]),
+            }
+        }
+        Ok(self.peeked.starts_with(PREFACE))
+    }
+
+    /// Discards the rest of an upload (RFC 9112, 9.6). Closing a socket with unread data would reset the connection,
+    /// and the client would lose the response.
+    fn poll_linger(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let start = || (Instant::now() + self.limit, Box::pin(tokio::time::sleep(LINGER_PAUSE_MAX)));
+        let (deadline, pause) = self.lingering.get_or_insert_with(start);
+        let mut bytes = [0; 16 << 10];
+        loop {
+            let mut buffer = ReadBuf::new(&mut bytes);
+            match Pin::new(&mut self.stream).poll_read(context, &mut buffer) {
+                Poll::Ready(Ok(())) if !buffer.filled().is_empty() && Instant::now() < *deadline => {
+                    self.running.moved();
+                    pause.as_mut().reset(Instant::now() + LINGER_PAUSE_MAX);
+                }
+                Poll::Ready(_) => return Poll::Ready(()),
+                Poll::Pending => return pause.as_mut().poll(context),
+            }
+        }
+    }
+}
+
 impl<S: AsyncRead + Unpin> AsyncRead for StallTimeout<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let filled = buffer.filled().len();
+        if !this.peeked.is_empty() {
+            let count = this.peeked.len().min(buffer.remaining());
+            buffer.put_slice(this.peeked.drain(..count).as_slice());
+            return Poll::Ready(Ok(()));
+        }
         let read = Pin::new(&mut this.stream).poll_read(cx, buffer);
         this.note(&read);
-        let Some(beginning) = &mut this.beginning else {
-            return read;
-        };
-        if read.is_pending() {
-            ready!(beginning.as_mut().poll(cx));
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client sent no request")));
-        }
-        let new = &buffer.filled()[filled..];
-        let rest = &PREFACE[this.begun..];
-        this.begun += new.len();
-        if new.len() >= rest.len() || !rest.starts_with(new) {
-            this.beginning = None;
-        }
         read
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for StallTimeout<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for StallTimeout<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.stream).poll_write(cx, bytes);
@@ -119,21 +145,24 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for StallTimeout<S> {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let shut = Pin::new(&mut this.stream).poll_shutdown(cx);
-        this.watch(cx, shut)
+        if this.lingering.is_none() {
+            let shut = Pin::new(&mut this.stream).poll_shutdown(cx);
+            ready!(this.watch(cx, shut))?;
+        }
+        if this.running.may_be_sending() { this.poll_linger(cx).map(Ok) } else { Poll::Ready(Ok(())) }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::io::{AsyncWriteExt, duplex};
 
     use super::*;
 
     #[tokio::test]
     async fn a_write_fails_if_the_client_stops_reading() {
         let (mut client, server) = duplex(64);
-        let mut server = StallTimeout::new(server, Duration::ZERO, Duration::from_millis(200), Running::default());
+        let mut server = StallTimeout::new(server, Duration::from_millis(200), Running::default());
         let writing = tokio::spawn(async move {
             server.write_all(&[1; 1024]).await.unwrap();
             // The client does not read from here on.
@@ -147,20 +176,17 @@ mod tests {
         assert_eq!(writing.await.unwrap(), io::ErrorKind::TimedOut);
     }
 
-    #[tokio::test]
-    async fn the_first_bytes_have_a_timeout() {
-        for (begun, is_enough) in [(&b""[..], false), (b"PRI * H", false), (b"PO", true), (b"G", true), (PREFACE, true)]
-        {
+    #[tokio::test(start_paused = true)]
+    async fn the_first_bytes_tell_the_version_and_are_kept() {
+        for (begun, is_http2) in [(&b""[..], None), (b"PRI * H", None), (b"PO", Some(false)), (PREFACE, Some(true))] {
             let (mut client, server) = duplex(64);
-            let mut server = StallTimeout::new(server, Duration::from_millis(50), Duration::ZERO, Running::default());
+            let mut server = StallTimeout::new(server, Duration::ZERO, Running::default());
             client.write_all(begun).await.unwrap();
+            let found = tokio::time::timeout(Duration::from_secs(1), server.is_http2()).await;
+            assert_eq!(found.ok().map(Result::unwrap), is_http2, "{begun:?}");
             let mut bytes = vec![0; begun.len()];
             server.read_exact(&mut bytes).await.unwrap();
-            assert_eq!(server.beginning.is_none(), is_enough, "{begun:?}");
-            if !is_enough {
-                let error = server.read_exact(&mut [0; 1]).await.unwrap_err();
-                assert_eq!(error.kind(), io::ErrorKind::TimedOut, "{begun:?}");
-            }
+            assert_eq!(bytes, begun);
         }
     }
 }

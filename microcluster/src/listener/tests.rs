@@ -361,6 +361,62 @@ async fn streams_beyond_the_bound_are_rejected() {
     listener.close(DEADLINE).await;
 }
 
+/// An HTTP/2 client with this window for each stream, and the task of its connection.
+async fn http2(path: &PathBuf, window: u32) -> (h2::client::SendRequest<bytes::Bytes>, tokio::task::JoinHandle<()>) {
+    let stream = UnixStream::connect(path).await.unwrap();
+    let (client, connection) = h2::client::Builder::new().initial_window_size(window).handshake(stream).await.unwrap();
+    (client, tokio::spawn(async { drop(connection.await) }))
+}
+
+#[tokio::test]
+async fn an_http2_client_gets_100_continue() {
+    let server = Server::new();
+    let (listener, path) = server.unix(Limits::default());
+    let request = http::Request::post("http://x/core/control").header("expect", "100-continue").body(()).unwrap();
+    let (mut response, mut body) = http2(&path, 1 << 16).await.0.send_request(request, false).unwrap();
+    let interim = within(std::future::poll_fn(|context| response.poll_informational(context))).await;
+    assert_eq!(interim.unwrap().unwrap().status(), 100);
+    body.send_data("[]".into(), true).unwrap();
+    assert_eq!(within(response).await.unwrap().status(), 400);
+    listener.close(DEADLINE).await;
+}
+
+#[tokio::test]
+async fn an_unread_http2_response_is_reset_and_an_idle_connection_is_closed() {
+    let server = Server::new();
+    let (listener, path) = server.unix(Limits { stall: SHORT, head: SHORT * 10, ..Limits::default() });
+    let (mut client, connection) = http2(&path, 0).await;
+    let (response, _) = client.send_request(http::Request::get("http://x/core/1.0").body(()).unwrap(), true).unwrap();
+    let error = within(async { response.await?.into_body().data().await.unwrap() }).await.unwrap_err();
+    assert!(error.is_reset(), "{error}");
+    within(connection).await.unwrap();
+    listener.close(DEADLINE).await;
+}
+
+#[tokio::test]
+async fn a_rejected_upload_gets_its_status() {
+    let server = Server::new();
+    let (listener, address) = server.tls(ListenerKind::Tls, Limits::default()).await;
+    let mut stream = server.connect(address).await;
+    stream.write_all(b"POST /core/internal/sql HTTP/1.1\r\ncontent-length: 9000000\r\n\r\n").await.unwrap();
+    within(stream.write_all(&vec![0; 9_000_000])).await.unwrap();
+    let response = rest(&mut stream).await;
+    assert!(response.starts_with("HTTP/1.1 403") && response.contains("connection: close"), "{response}");
+    drop(stream);
+    listener.close(DEADLINE).await;
+}
+
+#[tokio::test]
+async fn a_failover_client_resolves_dns_names() {
+    let server = Server::new();
+    let (listener, address) = server.tls(ListenerKind::Tls, Limits::default()).await;
+    let (host, trust) = (format!("localhost:{}", address.port()), ServerTrust::Pinned(server.pair.fingerprint()));
+    let client = microcluster_client::Client::any([&host], &trust).unwrap();
+    client.status().await.unwrap();
+    assert_eq!(client.server().to_string(), address.to_string());
+    listener.close(DEADLINE).await;
+}
+
 /// A frame of HTTP/2: RFC 9113, 4.1.
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).unwrap().to_be_bytes();

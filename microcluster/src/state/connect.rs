@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use http::StatusCode;
+use microcluster_client::internal::PeerCall;
 use microcluster_client::{Address, Client, Name};
 
 use crate::cluster::Node;
@@ -87,8 +89,11 @@ impl Connect {
         Ok(others.swap_remove(rand::random_range(0..others.len())))
     }
 
-    /// Sends a request to all other members and returns their responses by name. The requests are marked as
-    /// notifications ([`crate::Notification`]), so that a receiver does not fan out again.
+    /// Calls all other members concurrently, and returns the result of each, sorted by name. A member that exceeds
+    /// `timeout` yields [`microcluster_client::Error::Timeout`].
+    ///
+    /// The requests are marked for the [`Notification`](crate::Notification) extractor. If a receiver fans the same
+    /// request out again, its calls fail with 508.
     ///
     /// ```
     /// use std::time::Duration;
@@ -100,15 +105,64 @@ impl Connect {
     ///     let ask = |member: microcluster::MemberClient| async move {
     ///         member.client.query::<u64>(Method::GET, "/1.0/uptime", ()).await
     ///     };
-    ///     for (name, response) in state.connect()?.query_all(true, Duration::from_secs(2), ask).await {
+    ///     for (name, response) in state.connect()?.fan_out(Duration::from_secs(2), ask).await {
     ///         println!("{name}: {response:?}");
     ///     }
     ///     Ok(())
     /// }
     /// ```
+    #[doc(alias = "broadcast")]
+    pub async fn fan_out<T, F, R>(
+        &self,
+        timeout: Duration,
+        call: F,
+    ) -> Vec<(Name, Result<T, microcluster_client::Error>)>
+    where
+        F: Fn(MemberClient) -> R,
+        R: Future<Output = Result<T, microcluster_client::Error>>,
+    {
+        let calls: Vec<_> = self.cluster().into_iter().map(|member| notify(member, timeout, &call)).collect();
+        join_all(calls).await
+    }
+
+    /// Like [`Connect::fan_out`], but calls one member after the other, and stops at the first failure. Use it for a
+    /// rolling change, which must not break every member.
     ///
-    /// The requests run concurrently if `concurrent` is set, otherwise sequentially. `timeout` applies to each member;
-    /// a member that exceeds it yields [`microcluster_client::Error::Timeout`].
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use microcluster::axum::http::Method;
+    /// use microcluster::{MemberClient, Result, State};
+    ///
+    /// async fn restart_peers(state: &State) -> Result<()> {
+    ///     let restart = |peer: MemberClient| async move {
+    ///         peer.client.query::<()>(Method::POST, "/1.0/restart", ()).await
+    ///     };
+    ///     state.connect()?.fan_out_in_order(Duration::from_secs(60), restart).await?;
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// The error of the member that has failed, with its name. Members with later names were not called.
+    #[doc(alias = "rolling", alias = "sequential")]
+    pub async fn fan_out_in_order<T, F, R>(&self, timeout: Duration, call: F) -> Result<Vec<(Name, T)>, Error>
+    where
+        F: Fn(MemberClient) -> R,
+        R: Future<Output = Result<T, microcluster_client::Error>>,
+    {
+        let mut results = Vec::new();
+        for member in self.cluster() {
+            let (name, result) = notify(member, timeout, &call).await;
+            let result = result.map_err(|error| Error::from(error).of(&format!("stopped at the member {name}")))?;
+            results.push((name, result));
+        }
+        Ok(results)
+    }
+
+    /// With `concurrent`, the same as [`Connect::fan_out`]. Otherwise it calls one member after the other, and
+    /// continues after a failure.
+    #[deprecated(since = "0.1.15", note = "use `fan_out`, or `fan_out_in_order`, which stops at the first failure")]
     pub async fn query_all<T, F, R>(
         &self,
         concurrent: bool,
@@ -119,15 +173,7 @@ impl Connect {
         F: Fn(MemberClient) -> R,
         R: Future<Output = Result<T, microcluster_client::Error>>,
     {
-        let calls = self.cluster().into_iter().map(|member| {
-            let client = member.client.notification().timeout(timeout);
-            let (name, server) = (member.name.clone(), client.server().clone());
-            let response = query(MemberClient { client, ..member });
-            async move {
-                let late = |_| microcluster_client::Error::Timeout { server, after: timeout };
-                (name, tokio::time::timeout(timeout, response).await.map_err(late).and_then(|response| response))
-            }
-        });
+        let calls = self.cluster().into_iter().map(|member| notify(member, timeout, &query));
         if concurrent {
             return join_all(calls).await;
         }
@@ -139,7 +185,31 @@ impl Connect {
     }
 
     fn client(&self, name: Name, address: Address) -> MemberClient {
-        MemberClient { name, address, client: self.node.client(address) }
+        MemberClient { name, address, client: self.node.client(address).for_peer_call(PeerCall::Single) }
+    }
+}
+
+/// One call of a fan-out.
+fn notify<T, F, R>(
+    member: MemberClient,
+    timeout: Duration,
+    call: &F,
+) -> impl Future<Output = (Name, Result<T, microcluster_client::Error>)> + use<T, F, R>
+where
+    F: Fn(MemberClient) -> R,
+    R: Future<Output = Result<T, microcluster_client::Error>>,
+{
+    let client = member.client.notification().timeout(timeout).for_peer_call(PeerCall::FanOut);
+    let (name, server) = (member.name.clone(), client.server().clone());
+    let response = call(MemberClient { client, ..member });
+    async move {
+        let late = |_| Err(microcluster_client::Error::Timeout { server, after: timeout });
+        let result = tokio::time::timeout(timeout, response).await.unwrap_or_else(late);
+        // Handlers often ignore the results of a notification.
+        if let Some(error) = result.as_ref().err().filter(|it| it.code() == Some(StatusCode::LOOP_DETECTED.as_u16())) {
+            tracing::error!(member = %name, %error, "a fan-out failed");
+        }
+        (name, result)
     }
 }
 

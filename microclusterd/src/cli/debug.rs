@@ -111,7 +111,7 @@ async fn collect(client: &Client, profile: Option<Duration>) -> anyhow::Result<F
     }
     let (contact, mut calls) = (&survey.report.status.name, JoinSet::new());
     for member in survey.members.iter().map(|report| &report.member).filter(|member| member.name != *contact) {
-        let (folder, client) = (format!("members/{}", member.name), quick.target(member.name.clone()));
+        let (folder, client) = (format!("members/{}", member.name), quick.on_member(member.name.clone()));
         if member.status == MemberStatus::Unreachable {
             findings.errors.insert(folder, format!("it is unreachable from {contact}; run this command there too"));
         } else {

@@ -61,7 +61,7 @@ impl Arguments {
                 servers.insert(0, (member.name, cluster));
                 continue;
             }
-            let other = client.target(member.name.clone()).timeout(MEMBER_TIMEOUT);
+            let other = client.on_member(member.name.clone()).timeout(MEMBER_TIMEOUT);
             // Members that do not respond get no context.
             servers.extend(cluster(&other, member.address, None).await.map(|cluster| (member.name, cluster)));
         }

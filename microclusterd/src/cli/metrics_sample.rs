@@ -26,7 +26,7 @@ pub(super) async fn samples(client: &Client, members: &[MemberReport]) -> BTreeM
     let mut calls = JoinSet::new();
     for member in members.iter().filter(|member| member.member.status != MemberStatus::Unreachable) {
         let name = member.member.name.clone();
-        let client = client.target(name.clone()).timeout(RESPONSE_TIMEOUT);
+        let client = client.on_member(name.clone()).timeout(RESPONSE_TIMEOUT);
         calls.spawn(async move { Some((name, Sample::parse(&client.metrics().await.ok()?))) });
     }
     calls.join_all().await.into_iter().flatten().collect()

@@ -18,8 +18,7 @@ use response::Printer;
 
 /// The body stays in memory, because a remote's client may have to send it to several members.
 const BODY_BYTES_MAX: u64 = 256 << 20;
-/// Makes the daemon reject a request whose route would ignore `?target=`.
-const REQUIRE_TARGET: HeaderName = HeaderName::from_static("microcluster-require-target");
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The arguments of `query`, which calls any route. An application adds them to its own commands, under any name.
 #[derive(Debug, Args)]
@@ -55,9 +54,10 @@ pub struct Arguments {
     /// Print the body unchanged, with its envelope, also after an error
     #[arg(long)]
     raw: bool,
-    /// Maximum time until the response starts; a stream can then last any time
-    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = crate::daemon::positive)]
-    timeout: Duration,
+    /// Maximum time until the response starts; a stream can then last any time [default: 2m, which restarts while
+    /// the upload makes progress]
+    #[arg(long, value_name = "DURATION", value_parser = crate::daemon::positive)]
+    timeout: Option<Duration>,
 }
 
 impl Arguments {
@@ -84,7 +84,8 @@ impl Arguments {
     }
 
     fn configured(&self, client: &Client) -> anyhow::Result<Client> {
-        let mut client = client.timeout(self.timeout).header(ACCEPT, HeaderValue::from_static("application/json, */*"));
+        let client = self.timeout.map_or_else(|| client.idle_timeout(IDLE_TIMEOUT), |timeout| client.timeout(timeout));
+        let mut client = client.header(ACCEPT, HeaderValue::from_static("application/json, */*"));
         let headers: HeaderMap = self.header.iter().cloned().collect();
         for name in headers.keys() {
             let values: Vec<_> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
@@ -95,7 +96,7 @@ impl Arguments {
         if self.path.split(['?', '&']).any(|parameter| parameter.starts_with("target=")) {
             bail!(Usage::new("the path already has a target; remove it, or omit --target"));
         }
-        Ok(client.target(member.clone()).header(REQUIRE_TARGET, HeaderValue::from_static("1")))
+        Ok(client.on_member(member.clone()))
     }
 }
 

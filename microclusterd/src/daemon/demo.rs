@@ -70,8 +70,8 @@ async fn hello_show(state: State) -> Result<Json<String>> {
 /// GET `/1.0/peers`: the greeting of each other member, or the reason why it is missing.
 async fn peers_list(state: State) -> Result<Json<BTreeMap<Name, String>>> {
     let connect = state.connect()?;
-    let calls = connect
-        .query_all(true, PEER_TIMEOUT, async |peer| peer.client.query::<String>(Method::GET, "/1.0/hello", ()).await);
+    let calls =
+        connect.fan_out(PEER_TIMEOUT, async |peer| peer.client.query::<String>(Method::GET, "/1.0/hello", ()).await);
     let responses = calls.await.into_iter();
     Ok(Json(responses.map(|(name, response)| (name, response.unwrap_or_else(|error| error.to_string()))).collect()))
 }

@@ -195,7 +195,7 @@ impl Transactions {
             // This task keeps the closure, so that Raft's thread does not have to run its destructor.
             let start = |premises| {
                 let queued = self.enqueue(caller, premises, Work::Closure(Arc::clone(&body)));
-                async move { queued?.outcome().await }
+                async move { queued?.commit_outcome().await }
             };
             self.forwarder.authorized(caller, start).await
         })

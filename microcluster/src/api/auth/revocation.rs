@@ -13,6 +13,7 @@ use axum::extract::FromRequestParts;
 use futures_util::future::OptionFuture;
 use http::HeaderMap;
 use http::request::Parts;
+use microcluster_client::internal::CallScope;
 use microcluster_client::{Fingerprint, SqlPermissions};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -20,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::user_authentication::invalid;
 use crate::api::caller::{Caller, PASSED_ON};
 use crate::api::context::RequestContext;
+use crate::api::rare_headers;
 use crate::api::request_scope::RequestScope;
 use crate::api::route::{Access, Route};
 use crate::api::streams::websocket_close::End;
@@ -80,6 +82,8 @@ struct Admitted {
     /// When the credential behind a forwarded request expires, if no table has it.
     expires_at: Option<tokio::time::Instant>,
     authorization: Arc<Authorization>,
+    /// `None` for a core route.
+    calls: Option<Arc<CallScope>>,
     writes: OnceLock<Arc<RevocableWrites>>,
     client: Mutex<Option<ClientKey>>,
     /// The SQL permissions that the request has used, and that are therefore checked again.
@@ -171,6 +175,7 @@ impl Revocation {
             }
         }
         let (state, tasks) = (context.state.clone(), context.tasks.clone());
+        let calls = (!route.is_core()).then(|| CallScope::new(rare_headers::find(headers, &CallScope::CHAIN).cloned()));
         Revocation(Arc::new_cyclic(|admitted: &Weak<Admitted>| {
             let authorization = Authorization::new(admitted.clone(), requirements, route.is_operation());
             let (writes, client, sql, end, over, client_left) = Default::default();
@@ -181,6 +186,7 @@ impl Revocation {
                 members,
                 expires_at,
                 authorization,
+                calls,
                 writes,
                 client,
                 sql,
@@ -193,6 +199,11 @@ impl Revocation {
 
     pub(crate) fn authorization(&self) -> &Arc<Authorization> {
         &self.0.authorization
+    }
+
+    /// The effects of the handler and of its guarded work.
+    pub(crate) fn calls(&self) -> Option<&Arc<CallScope>> {
+        self.0.calls.as_ref()
     }
 
     /// The error for a request that was stopped.

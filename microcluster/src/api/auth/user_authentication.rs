@@ -18,25 +18,37 @@ use crate::error::Error;
 use crate::oidc::is_jwt;
 use crate::state::LifecycleError;
 
-/// The first user on a connection. Clones share one state.
+/// As many credentials as a connection has concurrent requests by default.
+const CONNECTION_CREDENTIALS_MAX: usize = 256;
+
+/// The credentials that a connection has carried, the newest last. A reverse proxy sends those of many users. Clones
+/// share one state.
 #[derive(Clone, Default)]
-pub(crate) struct ConnectionUser(watch::Sender<Option<Arc<Credential>>>);
+pub(crate) struct ConnectionUser(watch::Sender<Vec<Arc<Credential>>>);
 
 impl ConnectionUser {
-    /// Notes a user, if there is none yet.
     pub fn note(&self, credential: &Arc<Credential>) {
-        if self.0.borrow().is_none() {
-            self.0.send_replace(Some(credential.clone()));
+        if self.0.borrow().last().is_some_and(|newest| Arc::ptr_eq(newest, credential)) {
+            return;
         }
+        self.0.send_modify(|all| {
+            all.retain(|other| other.fingerprint != credential.fingerprint);
+            all.push(Arc::clone(credential));
+            all.drain(..all.len().saturating_sub(CONNECTION_CREDENTIALS_MAX));
+        });
     }
 
-    /// Completes when the user's credential is no longer valid.
-    pub async fn ended(&self) {
-        // The sender lives as long as this does.
-        self.0.subscribe().wait_for(Option::is_some).await.ok();
-        let credential = self.0.borrow().clone();
-        if let Some(credential) = credential {
-            credential.ended().await;
+    /// Completes when the last valid credential has expired or is revoked, and returns its fingerprint.
+    pub async fn ended(&self) -> Fingerprint {
+        loop {
+            // The sender lives as long as this does.
+            self.0.subscribe().wait_for(|all| !all.is_empty()).await.ok();
+            let Some(newest) = self.0.borrow().last().cloned() else { continue };
+            newest.ended().await;
+            self.0.send_modify(|all| all.retain(|other| !Arc::ptr_eq(other, &newest)));
+            if self.0.borrow().is_empty() {
+                return newest.fingerprint;
+            }
         }
     }
 }

@@ -13,12 +13,14 @@ use tracing::{Instrument, Span};
 
 use crate::api::auth::revocation::{NoteDisconnect, Revocation};
 use crate::api::context::{RequestContext, SqlClient};
-use crate::api::forwarding::leader_forwarding::{self, Outcome};
-use crate::api::forwarding::target_proxy;
+use crate::api::forwarding::proxy::{Outcome, is_forwarded};
+use crate::api::forwarding::{leader_forwarding, target_forwarding};
 use crate::api::limits::admission_control::Admitted;
+use crate::api::limits::body_limits;
 use crate::api::limits::memory_metering::Metered;
 use crate::api::request_scope::{Grant, RequestScope};
 use crate::api::route::Route;
+use crate::api::streams::file_ranges::RangeRequest;
 use crate::db::Requester;
 use crate::error::Error;
 use crate::state::State;
@@ -44,6 +46,7 @@ pub(super) async fn run(
             description: Some(Arc::new(SqlClient::of(context, request))),
             ..Requester::default()
         },
+        calls: None,
         memory: metered.as_ref().map(|metered| metered.memory.clone()),
         grant: Grant { slot: Some(Arc::new(Mutex::new(slot))), revocation: None },
     };
@@ -62,9 +65,12 @@ pub(super) async fn run(
         let (route, state, span) = (route.clone(), context.state.clone(), Span::current());
         let (on_disconnect, access) = (NoteDisconnect(revocation), revocation.cloned());
         let (mut request, revocation) = (std::mem::take(request), revocation.filter(|_| !route.is_core()).cloned());
-        let run = Box::pin(
-            scope.enter(async move { forward_or_handle(&route, state, metered, access.as_ref(), &mut request).await }),
-        );
+        let run = Box::pin(scope.enter(async move {
+            let unfinished = Unfinished(&route);
+            let response = forward_or_handle(&route, state, metered, access.as_ref(), &mut request).await;
+            std::mem::forget(unfinished);
+            response
+        }));
         let run = async move {
             match revocation {
                 Some(revocation) => revocation.finish(run).await,
@@ -81,7 +87,10 @@ pub(super) async fn run(
     let done = if route.traced {
         match Box::pin(context.tasks.counted("request", run)).await {
             Ok(done) => done,
-            Err(lost) => return Error::from(lost).into_response(),
+            Err(lost) => {
+                log_dropped(route);
+                return Error::from(lost).into_response();
+            }
         }
     } else {
         run.await
@@ -92,6 +101,25 @@ pub(super) async fn run(
     })
 }
 
+/// Logs a detached handler that a shutdown drops. Its client may have left, so nobody else would learn of it.
+struct Unfinished<'a>(&'a Route);
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            log_dropped(self.0);
+        }
+    }
+}
+
+fn log_dropped(route: &Route) {
+    tracing::warn!(
+        method = route.method.as_ref().map(http::Method::as_str),
+        route = &*route.path,
+        "a handler was dropped because it outlasted the drain timeout of a shutdown; its work may be incomplete"
+    );
+}
+
 async fn forward_or_handle(
     route: &Route,
     state: State,
@@ -100,7 +128,7 @@ async fn forward_or_handle(
     request: &mut Request,
 ) -> Response {
     let response = 'response: {
-        if let Err(e) = target_proxy::check_required(route, &state, request) {
+        if let Err(e) = target_forwarding::check_ignored(route, &state, request) {
             break 'response e.into_response();
         }
         if route.leader || route.target {
@@ -112,13 +140,18 @@ async fn forward_or_handle(
         }
         if let Some(access) =
             access.filter(|_| route.is_operation() || route.detached && (route.leader || route.target))
-            && let Err(e) = Box::pin(confirm_first(route, access, leader_forwarding::is_forwarded(request))).await
+            && let Err(e) = Box::pin(confirm_first(route, access, is_forwarded(request))).await
         {
             break 'response e.into_response();
         }
         let usual = state.settings().request_timeout.filter(|_| !route.is_core());
         let may_use_cache = !route.is_core() && request.method().is_safe();
+        let (expiry, range) = (body_limits::bound(route, request), RangeRequest::of(request));
         let response = within(route.timeout.or(usual), (route.handler)(std::mem::take(request), state)).await;
+        let response = match range {
+            Some(range) => range.apply(response),
+            None => expiry.explain(response),
+        };
         if let Some(access) = access.filter(|_| response.status() == StatusCode::FORBIDDEN)
             && let Err(e) = Box::pin(access.confirm_rejection()).await
         {
@@ -151,7 +184,7 @@ async fn forward(route: &Route, state: &State, request: Request) -> Result<Outco
     if route.leader {
         leader_forwarding::to_leader(state, request).await
     } else {
-        target_proxy::to_target(state, request).await
+        target_forwarding::to_target(state, request).await
     }
 }
 

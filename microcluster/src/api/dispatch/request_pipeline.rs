@@ -9,7 +9,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::audited_requests::Audited;
 use super::handler_execution::run;
 use super::release_signal::ReleaseSignal;
-use super::{PathRoutes, is_reserved};
+use super::{PathRoutes, is_reserved, unknown_outcome};
 use crate::api::auth::access_checks::{check, is_on_socket, repeat_check};
 use crate::api::auth::custom_authenticator::Authenticator;
 use crate::api::auth::member_authentication::find_caller;
@@ -17,9 +17,9 @@ use crate::api::auth::revocation::{CancelOnDisconnect, ForwardedCredential, Revo
 use crate::api::auth::user_authentication::{self, Authentication};
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
-use crate::api::forwarding::leader_forwarding;
+use crate::api::forwarding::{origin, proxy};
 use crate::api::limits::admission_control::{self, Admitted};
-use crate::api::limits::body_limits::{self, bound, drain_rejected};
+use crate::api::limits::body_limits::{self, drain_rejected};
 use crate::api::route::{Access, AccessCheck, Head, Route, WhileStopping};
 use crate::api::streams::stream_shutdown::{end_when, is_endless};
 use crate::error::Error;
@@ -72,6 +72,9 @@ impl PathRoutes {
             }
         }
         context.caller = find_caller(route, context, request.headers_mut(), &mut unsure).await;
+        if context.caller.is_some() && context.connection.certificate.is_some() {
+            origin::restore(context, request);
+        }
         let audited = Audited::begin(route, context, request);
         let warning = context.user.as_ref().and_then(|credential| credential.warning);
         let mut response = self.check_and_respond(route, context, request, unsure, user_check).await;
@@ -107,7 +110,7 @@ impl PathRoutes {
         let is_unsure = unsure.is_some();
         let is_stopped = route.stop == WhileStopping::Rejected && context.state.stopping().is_cancelled();
         // A stopping leader still serves forwarded requests, because there is no other leader yet.
-        let checked = if is_stopped && !(route.leader && leader_forwarding::is_forwarded(request)) {
+        let checked = if is_stopped && !(route.leader && proxy::is_forwarded(request)) {
             Err(LifecycleError::ShuttingDown.into())
         } else {
             let checked = check(route, context, Head::of(request)).await;
@@ -134,9 +137,12 @@ impl PathRoutes {
             // The span names the user and the process.
             tracing::info!("received a control socket request to change the daemon or its cluster");
         }
+        let is_mutating = !request.method().is_safe();
         context.body_max = route.body_max;
-        context.forward_timeout = leader_forwarding::timeout(route, context.state.settings().hook_timeout);
-        let unread = bound(request, route.body_max);
+        context.body_timeout = route.body_timeout.unwrap_or(context.body_timeout);
+        context.is_for_leader = route.leader;
+        context.forward_timeout = proxy::timeout(route, context.state.settings().hook_timeout);
+        let unread = body_limits::lend(request);
         let revocation = Revocation::of(route, context, request.headers(), forwarded_user);
         // The calls between members are not stopped halfway: a removal consists of such calls.
         let is_revocable =
@@ -158,7 +164,7 @@ impl PathRoutes {
             _ => Ok(Admitted::Unlimited),
         };
         let on_disconnect = if route.detached { None } else { CancelOnDisconnect::of(request.headers(), &revocation) };
-        let response = match admitted {
+        let mut response = match admitted {
             Ok(slot) if is_revocable || on_disconnect.is_some() => {
                 while_valid(
                     &revocation,
@@ -171,10 +177,13 @@ impl PathRoutes {
             Err(e) => e.into_response(),
         };
         on_disconnect.into_iter().for_each(CancelOnDisconnect::disarm);
+        if is_mutating && revocation.calls().is_some_and(|calls| calls.is_misreported_by(response.status())) {
+            response = unknown_outcome::instead_of(response);
+        }
         if !revocation.is_revoked() {
             // A request that was rejected before its handler still has its body.
             drop(std::mem::take(request.body_mut()));
-            unread.drain(response.status(), route.body_max).await;
+            *request.body_mut() = unread.drain(response.status(), route.body_max).await;
         }
         if !is_endless(&response) {
             return response;

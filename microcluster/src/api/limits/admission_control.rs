@@ -3,7 +3,7 @@
 use std::hash::Hash;
 use std::sync::Arc;
 
-use http::StatusCode;
+use http::Version;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::User;
@@ -22,6 +22,9 @@ pub(crate) trait ConnectionSlot: Send + Sync {
     /// Decides whether the connection may carry a request. The first request of a `user` moves an unauthenticated
     /// connection to the users' slots.
     fn admit(&self, user: Option<ClientKey>) -> Admission;
+
+    /// The same for a member's connection that carries an application's forwarded requests.
+    fn admit_forwarded(&self, client: ClientKey) -> Admission;
 }
 
 pub(crate) enum Admission {
@@ -82,7 +85,7 @@ impl State {
         let client = ClientKey::of(("application", client));
         let mut scope = RequestScope::current();
         if scope.grant.slot.as_ref().is_some_and(|slot| !slot.lock().transfer(client)) {
-            return Err(too_many(NO_SLOT));
+            return Err(Error::throttled(NO_SLOT));
         }
         if let Some(memory) = &scope.memory {
             memory.transfer(self.budgets().memory.charge(Some(client)))?;
@@ -112,13 +115,19 @@ pub(crate) fn client_key(context: &RequestContext) -> ClientKey {
 
 /// Takes one of the member's request slots.
 pub(crate) fn request_slot(context: &RequestContext, client: ClientKey) -> Result<Share, Error> {
-    context.state.request_slots().take(client).ok_or_else(|| too_many(NO_SLOT))
+    context.state.request_slots().take(client).ok_or_else(|| Error::throttled(NO_SLOT))
 }
 
 /// Admits a request on its connection. Unauthenticated requests beyond the connection's limit wait.
 pub(crate) async fn on_connection(context: &RequestContext) -> Result<Option<OwnedSemaphorePermit>, Error> {
     let Some(slot) = &context.connection.slot else { return Ok(None) };
-    match slot.admit(context.user.as_ref().map(|credential| user_key(&credential.user))) {
+    let admission = match context.connection.forwarded_over {
+        None => slot.admit(context.user.as_ref().map(|credential| user_key(&credential.user))),
+        // Many clients share such a connection.
+        Some(Version::HTTP_2) => slot.admit_forwarded(ClientKey::of(context.connection.certificate)),
+        Some(_) => slot.admit_forwarded(client_key(context)),
+    };
+    match admission {
         Admission::Granted => Ok(None),
         Admission::Limited(permits) => {
             if let Ok(permit) = Arc::clone(&permits).try_acquire_owned() {
@@ -128,12 +137,8 @@ pub(crate) async fn on_connection(context: &RequestContext) -> Result<Option<Own
             let _waiting = request_slot(context, ClientKey::of("waiting for a connection"))?;
             Ok(Box::pin(permits.acquire_owned()).await.ok())
         }
-        Admission::Full => Err(too_many(
+        Admission::Full => Err(Error::throttled(
             "too many connections to this member are open; close some, share one with HTTP/2, or use another member",
         )),
     }
-}
-
-fn too_many(message: &str) -> Error {
-    Error::new(StatusCode::TOO_MANY_REQUESTS, message).retry_after(1)
 }

@@ -1,23 +1,27 @@
 //! Request bodies: size and time limits, and draining what a handler leaves unread.
 //!
-//! Many HTTP/1.1 clients send the whole request before they read the response. If the daemon closes the connection
-//! first, they see a broken pipe and lose the response. The daemon therefore reads and discards the rest of the body.
+//! Many HTTP/1.1 clients send the whole request before they read the response. The daemon therefore reads and discards
+//! the rest of a body, which keeps the connection usable. If that would cost too much, it responds immediately, and the
+//! listener closes the connection in stages.
 
-use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{DefaultBodyLimit, Request};
+use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
-use http::StatusCode;
-use http::header::EXPECT;
+use http::header::{CONNECTION, EXPECT};
+use http::{HeaderValue, StatusCode, Version};
 use http_body_util::{BodyExt, BodyStream, LengthLimitError, Limited, StreamBody};
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::oneshot;
 
+use super::body_pace::{Paced, TooSlow};
 use crate::api::context::RequestContext;
+use crate::api::route::Route;
 use crate::error::Error;
 
 /// Most bytes of a body, unless a route says otherwise.
@@ -44,18 +48,50 @@ struct Lent {
     owner: Option<oneshot::Sender<Body>>,
 }
 
-/// Bounds the body of a request before a handler gets it. Past the bound, every reader of the body gets an error.
-pub(crate) fn bound(request: &mut Request, bytes_max: usize) -> Unread {
+/// Whether a handler's body has timed out.
+pub(crate) struct Expiry(Option<Arc<OnceLock<TooSlow>>>);
+
+/// Gets back what a handler or the proxy leaves unread of the body.
+pub(crate) fn lend(request: &mut Request) -> Unread {
+    if request.body().is_end_stream() || is_withheld(request) {
+        return Unread(None);
+    }
+    let ((owner, unread), body) = (oneshot::channel(), std::mem::take(request.body_mut()));
+    *request.body_mut() = Body::new(Lent { body, owner: Some(owner) });
+    Unread(Some(unread))
+}
+
+/// Applies the route's limits to a body, on the member that runs the handler.
+pub(crate) fn bound(route: &Route, request: &mut Request) -> Expiry {
     // The default bound of axum's extractors is lower than that of some routes.
     DefaultBodyLimit::disable().apply(request);
     if request.body().is_end_stream() {
-        return Unread(None);
+        return Expiry(None);
     }
-    let (owner, unread) = oneshot::channel();
-    let owner = (!is_withheld(request)).then_some(owner);
-    let body = std::mem::take(request.body_mut());
-    *request.body_mut() = Body::new(Limited::new(Lent { body, owner }, bytes_max));
-    Unread(Some(unread))
+    let body = limited(std::mem::take(request.body_mut()), route.body_max);
+    let context = route.may_collect_body.then(|| RequestContext::of(request.extensions()).ok()).flatten();
+    let pace = context.map(|context| (context.body_timeout, Arc::default()));
+    *request.body_mut() = match &pace {
+        Some((timeout, expiry)) => Body::new(Paced::new(body, *timeout).if_collected(Arc::clone(expiry))),
+        None => body,
+    };
+    Expiry(pace.map(|(_, expiry)| expiry))
+}
+
+fn limited(body: Body, bytes_max: usize) -> Body {
+    let fits = body.size_hint().upper().is_some_and(|bytes| bytes <= bytes_max as u64);
+    if fits { body } else { Body::new(Limited::new(body, bytes_max)) }
+}
+
+impl Expiry {
+    /// Replaces an extractor's 400 with the timeout that has caused it.
+    pub fn explain(self, response: Response) -> Response {
+        let late = self.0.and_then(|expiry| expiry.get().copied());
+        match late.filter(|_| response.status() == StatusCode::BAD_REQUEST) {
+            Some(late) => Error::from(late).into_response(),
+            None => response,
+        }
+    }
 }
 
 /// Reads the whole body, up to its route's limit. The future does not hold the request head, which keeps it small.
@@ -66,45 +102,29 @@ pub(crate) fn read_body(request: Request) -> impl Future<Output = Result<Bytes, 
 }
 
 pub(crate) async fn read(context: &RequestContext, body: Body) -> Result<Bytes, Error> {
-    read_within(bounds(context), body).await
+    read_within(bounds(context), limited(body, context.body_max)).await
 }
 
 /// How long the body may take, and its largest size.
 fn bounds(context: &RequestContext) -> (Duration, usize) {
-    (context.connection.body_timeout, context.body_max)
+    (context.body_timeout, context.body_max)
 }
 
 async fn read_within((timeout, bytes_max): (Duration, usize), body: Body) -> Result<Bytes, Error> {
-    // A short body usually arrives with the head, and hyper hands it over after the first poll. It needs no timer.
-    let (mut collected, mut polls) = (pin!(collect(body)), 0);
-    let arrived = poll_fn(|context| {
-        polls += 1;
-        match collected.as_mut().poll(context) {
-            Poll::Ready(body) => Poll::Ready(Some(body)),
-            Poll::Pending if polls > 1 => Poll::Ready(None),
-            Poll::Pending => {
-                context.waker().wake_by_ref();
-                Poll::Pending
-            }
-        }
-    });
-    let body = match arrived.await {
-        Some(body) => Ok(body),
-        None => Box::pin(tokio::time::timeout(timeout, collected)).await,
-    };
-    match body {
-        Ok(Ok(body)) => Ok(body),
-        Ok(Err(e)) if is_over_limit(&e) => Err(too_large(bytes_max)),
-        Ok(Err(e)) => Err(Error::bad_request("the request body is truncated").caused_by(e)),
-        Err(_) => {
-            let late = format!("the request body did not arrive within {timeout:?}");
-            Err(Error::new(StatusCode::REQUEST_TIMEOUT, late))
-        }
+    collect(Paced::new(body, timeout)).await.map_err(|error| rejection(error, bytes_max))
+}
+
+/// The response to a body that has failed.
+pub(crate) fn rejection(error: axum::Error, bytes_max: usize) -> Error {
+    match (cause::<LengthLimitError>(&error), cause::<TooSlow>(&error)) {
+        (Some(_), _) => too_large(bytes_max),
+        (_, Some(late)) => Error::from(*late),
+        _ => Error::bad_request("the request body is truncated").caused_by(error),
     }
 }
 
 /// Needs no list of chunks for a body that arrives in one.
-async fn collect(mut body: Body) -> Result<Bytes, axum::Error> {
+async fn collect(mut body: Paced) -> Result<Bytes, axum::Error> {
     let Some(first) = body.frame().await.transpose()? else { return Ok(Bytes::new()) };
     let first = first.into_data().unwrap_or_default();
     let Some(second) = body.frame().await.transpose()? else { return Ok(first) };
@@ -126,16 +146,27 @@ pub(crate) async fn drain_rejected(request: &mut Request, is_known: bool) {
     }
 }
 
+/// Whether the daemon may respond while the client is still sending this request.
+pub(crate) fn may_stay_unread(request: &Request) -> bool {
+    !request.body().is_end_stream() && (!is_short(request.body()) || is_withheld(request))
+}
+
+/// Tells an HTTP/1 client that it cannot reuse a connection whose request still has unread data.
+pub(crate) fn close_if_unread(request: &Request, response: &mut Response) {
+    if !request.body().is_end_stream() && request.version() < Version::HTTP_2 {
+        response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
+    }
+}
+
 impl Unread {
-    /// Throws the rest of the body away before a response with this status is sent.
-    pub async fn drain(self, status: StatusCode, bytes_max: usize) {
+    /// Throws the rest of the body away before a response with this status is sent. Returns what is still unread.
+    pub async fn drain(self, status: StatusCode, bytes_max: usize) -> Body {
+        let Some(mut rest) = self.take() else { return Body::empty() };
         // A body that came too slowly has had its time.
-        if status != StatusCode::REQUEST_TIMEOUT
-            && let Some(mut rest) = self.take()
-            && (is_short(&rest) || !status.is_success())
-        {
+        if status != StatusCode::REQUEST_TIMEOUT && (is_short(&rest) || !status.is_success()) {
             Box::pin(drain(&mut rest, bytes_max.max(DRAIN_BYTES_MAX))).await;
         }
+        rest
     }
 
     /// `None` when the handler read everything, or still reads: its response may be a stream made of the body.
@@ -148,7 +179,11 @@ async fn drain(body: &mut Body, bytes_max: usize) {
     // Unknown clients send only short bodies, and get no more time by sending them slowly.
     let (mut left, timeout) = (bytes_max, if is_short(body) { DRAIN_PAUSE_MAX } else { DRAIN_TIMEOUT });
     let read = async {
-        while let Ok(Some(Ok(frame))) = tokio::time::timeout(DRAIN_PAUSE_MAX, body.frame()).await {
+        while let Ok(frame) = tokio::time::timeout(DRAIN_PAUSE_MAX, body.frame()).await {
+            let Some(Ok(frame)) = frame else {
+                *body = Body::empty();
+                break;
+            };
             let Some(less) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { break };
             left = less;
         }
@@ -167,8 +202,9 @@ fn is_short(body: &Body) -> bool {
 }
 
 /// Looks at all causes, because layers between may have wrapped the error.
-fn is_over_limit(error: &(dyn std::error::Error + 'static)) -> bool {
-    std::iter::successors(Some(error), |&error| error.source()).any(|error| error.is::<LengthLimitError>())
+fn cause<T: std::error::Error + 'static>(error: &axum::Error) -> Option<&T> {
+    let first: &(dyn std::error::Error + 'static) = error;
+    std::iter::successors(Some(first), |&error| error.source()).find_map(|error| error.downcast_ref())
 }
 
 impl HttpBody for Lent {
@@ -217,19 +253,19 @@ mod tests {
     #[tokio::test]
     async fn a_body_is_read_whole_from_any_number_of_chunks() {
         for (body, text) in [(Body::empty(), ""), (Body::from("a"), "a"), (request("a b c").into_body(), "abc")] {
-            assert_eq!(collect(body).await.unwrap(), text);
+            assert_eq!(collect(Paced::new(body, Duration::MAX)).await.unwrap(), text);
         }
     }
 
     #[tokio::test]
     async fn unread_part_of_a_body_is_returned() {
         let mut dropped = request("one two");
-        let unread = bound(&mut dropped, 100);
+        let unread = lend(&mut dropped);
         drop(dropped);
         assert_eq!(unread.take().unwrap().collect().await.unwrap().to_bytes(), "onetwo");
 
         let mut begun = request("one two");
-        let unread = bound(&mut begun, 100);
+        let unread = lend(&mut begun);
         let first = begun.body_mut().frame().await.unwrap().unwrap().into_data().unwrap();
         assert_eq!(first, "one");
         drop(begun);
@@ -239,19 +275,19 @@ mod tests {
     #[tokio::test]
     async fn nothing_is_returned_of_a_body_that_was_read_or_is_in_use() {
         let mut read = request("one two");
-        let unread = bound(&mut read, 100);
+        let unread = lend(&mut read);
         assert_eq!(read.into_body().collect().await.unwrap().to_bytes(), "onetwo");
         assert!(unread.take().is_none());
 
         let mut kept = request("one two");
-        let unread = bound(&mut kept, 100);
+        let unread = lend(&mut kept);
         assert!(unread.take().is_none());
         drop(kept);
 
-        assert!(bound(&mut Request::new(Body::empty()), 100).take().is_none());
+        assert!(lend(&mut Request::new(Body::empty())).take().is_none());
         let mut withheld = request("one");
         withheld.headers_mut().insert(EXPECT, http::HeaderValue::from_static("100-continue"));
-        let unread = bound(&mut withheld, 100);
+        let unread = lend(&mut withheld);
         drop(withheld);
         assert!(unread.take().is_none());
     }
@@ -259,8 +295,8 @@ mod tests {
     #[tokio::test]
     async fn a_body_over_its_bound_is_an_error_and_its_rest_is_returned() {
         let mut large = request("one two three");
-        let unread = bound(&mut large, 5);
-        assert!(is_over_limit(&large.into_body().collect().await.unwrap_err()));
+        let unread = lend(&mut large);
+        assert_eq!(rejection(limited(large.into_body(), 5).collect().await.unwrap_err(), 5).status(), 413);
         assert_eq!(unread.take().unwrap().collect().await.unwrap().to_bytes(), "three");
     }
 }

@@ -12,7 +12,7 @@ use crate::api::caller::{Caller, ClientCertificates, Notification};
 use crate::api::context::RequestContext;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, BothBodies, Flags, MapBody, PathName};
-use crate::api::route::{Handler, erase};
+use crate::api::route::{Handler, erase, takes_raw_body};
 use crate::state::State;
 
 /// What the route does not say about an operation.
@@ -96,6 +96,7 @@ pub struct Types(pub(crate) Operation);
 
 /// A handler with its description.
 pub struct Described {
+    pub(crate) takes_raw_body: bool,
     pub(crate) handler: Handler,
     pub(crate) operation: Operation,
 }
@@ -130,7 +131,7 @@ macro_rules! handlers {
                 Fut::Output::describe_response(&mut types);
                 let Types(types) = types;
                 let operation = Operation { id: name::<F>(), summary, ..types };
-                Described { handler: erase(self), operation }
+                Described { takes_raw_body: takes_raw_body(&self), handler: erase(self), operation }
             }
         }
     )*};

@@ -14,6 +14,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode};
 use http_body_util::Empty;
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
+use microcluster_client::internal::configure_tcp;
 use microcluster_client::{
     Address, Client, Error, Fingerprint, Identity, Name, PinnedVerifier, ServerTrust, TlsError,
     client_config_with_verifier,
@@ -25,6 +26,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::peer_addresses::Locations;
+use super::proxy_pool::{Destination, ProxyPool};
 use crate::db::offline_recovery::RecoveryId;
 use crate::db::{NodeId, NotTrusted, PROTOCOL, Peer, PeerConnector, PeerStream, RecoveryGeneration};
 use crate::tls::MEMBER_SERVER_NAME;
@@ -32,7 +34,9 @@ use crate::trust_store::{Trust, TrustSet, TrustedMember};
 
 /// The path that upgrades a connection for Raft.
 const RAFT_PATH: &str = "/core/internal/database";
-/// Timeout for opening a connection, including TLS and the upgrade.
+/// Timeout for TCP and TLS, as in the client.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for opening a Raft connection, including TLS and the upgrade.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Opens connections to other members as this member. Clones share their connections.
@@ -41,6 +45,7 @@ pub(crate) struct Peers {
     shared: Arc<Mutex<PeerClients>>,
     pub trust: Trust,
     pub locations: Arc<Locations>,
+    pub proxy: Arc<ProxyPool>,
 }
 
 #[derive(Debug)]
@@ -81,7 +86,7 @@ impl Peers {
             clients: HashMap::new(),
             generation: Arc::default(),
         };
-        Ok(Peers { shared: Arc::new(Mutex::new(shared)), trust, locations: Arc::default() })
+        Ok(Peers { shared: Arc::new(Mutex::new(shared)), trust, locations: Arc::default(), proxy: Arc::default() })
     }
 
     /// Connects with another certificate from now on. The other members close the Raft connections of the old one.
@@ -90,6 +95,7 @@ impl Peers {
         shared.config = client_config_with_verifier(Some(&identity), verifier(&self.trust, None))?;
         shared.identity = identity;
         shared.clients.clear();
+        self.proxy.retain(|_| false);
         Ok(())
     }
 
@@ -157,14 +163,15 @@ impl Peers {
         Some(marked(Client::tls_with_name(address, name, config), self.recovery()))
     }
 
-    /// A new connection to a member, for HTTP/1.1.
-    pub async fn stream(&self, member: &Name, recorded: Address) -> io::Result<TlsStream<TcpStream>> {
-        self.dial(Some(member), self.locations.address(member, recorded)).await
+    /// A new connection for forwarded requests, with this ALPN protocol.
+    pub async fn dial_proxy(&self, to: &Destination, protocol: &str) -> io::Result<TlsStream<TcpStream>> {
+        let tls = self.dial(Some(&to.member), to.address, protocol).await?;
+        configure_tcp(tls.get_ref().0).map(|()| tls)
     }
 
     /// The member that listens at exactly this address.
     pub async fn identify(&self, address: Address, timeout: Duration) -> io::Result<Name> {
-        let tls = in_time(address, timeout, self.dial(None, address)).await?;
+        let tls = in_time(address, timeout, self.dial(None, address, "http/1.1")).await?;
         self.member_behind(&tls).ok_or_else(|| io::Error::other("the server is no longer a member"))
     }
 
@@ -174,20 +181,21 @@ impl Peers {
         let current = |member: &TrustedMember| self.locations.address(&member.name, member.address);
         let used: HashSet<Address> = members.iter().map(current).collect();
         self.shared.lock().clients.retain(|(_, address), _| used.contains(address));
+        self.proxy.retain(|address| used.contains(address));
     }
 
-    async fn dial(&self, member: Option<&Name>, address: Address) -> io::Result<TlsStream<TcpStream>> {
+    async fn dial(&self, member: Option<&Name>, address: Address, protocol: &str) -> io::Result<TlsStream<TcpStream>> {
         let (mut config, name) = {
             let shared = self.shared.lock();
             (self.accepting(&shared.config, member), shared.name.clone())
         };
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        config.alpn_protocols = vec![protocol.into()];
         let opened = async {
             let tcp = TcpStream::connect(address.socket_addr()).await?;
             tcp.set_nodelay(true)?;
             TlsConnector::from(Arc::new(config)).connect(name, tcp).await.map_err(readable)
         };
-        in_time(address, CONNECT_TIMEOUT, opened).await
+        in_time(address, DIAL_TIMEOUT, opened).await
     }
 
     fn accepting(&self, config: &rustls::ClientConfig, member: Option<&Name>) -> rustls::ClientConfig {
@@ -207,7 +215,7 @@ impl Peers {
         let address = member.as_ref().map_or(recorded, |member| self.locations.address(member, recorded));
         let mut attempt = Attempt { locations: &self.locations, missing: member };
         let opened = async {
-            let tls = self.dial(None, address).await?;
+            let tls = self.dial(None, address, "http/1.1").await?;
             match self.member_behind(&tls) {
                 Some(found) if attempt.missing.as_ref().is_some_and(|wanted| *wanted != found) => {
                     self.locations.suspect(&found, Some(address));

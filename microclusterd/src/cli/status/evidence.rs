@@ -96,7 +96,7 @@ async fn probes(client: &Client, members: &[MemberReport]) -> BTreeMap<Name, Mem
     let mut calls = JoinSet::new();
     for member in members.iter().filter(|member| member.member.status.is_online()) {
         let name = member.member.name.clone();
-        let client = client.target(name.clone()).timeout(PROBE_TIMEOUT);
+        let client = client.on_member(name.clone()).timeout(PROBE_TIMEOUT);
         calls.spawn(async move { (name, probe(&client).await) });
     }
     calls.join_all().await.into_iter().collect()

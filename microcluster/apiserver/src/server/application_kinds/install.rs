@@ -78,7 +78,7 @@ async fn members_without(state: &State, own: &Own) -> Result<Vec<String>> {
     let ask = |member: microcluster::MemberClient| async move {
         member.client.query::<BTreeMap<String, String>>(Method::GET, PATH, ()).await
     };
-    let responses = state.connect()?.query_all(true, MEMBER_TIMEOUT, ask).await;
+    let responses = state.connect()?.fan_out(MEMBER_TIMEOUT, ask).await;
     let has_it = |digests: &BTreeMap<String, String>| digests.get(name(&own.definition)) == Some(&own.digest);
     let lacking = responses.into_iter().filter(|(_, response)| !response.as_ref().is_ok_and(has_it));
     Ok(lacking.map(|(member, _)| member.to_string()).collect())

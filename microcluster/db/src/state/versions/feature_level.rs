@@ -74,6 +74,9 @@ impl Level {
     /// Members report the certificates of their additional servers, and such a certificate can be removed.
     pub const SERVER_CERTIFICATES: u64 = 20;
 
+    /// A forwarded request names its client's address, and members keep forwarded traffic apart from their own.
+    pub const STREAMING_PROXY: u64 = 21;
+
     /// One rule places the votes, also for a member that stops.
     pub const VOTE_PLACEMENT: u64 = 21;
 

@@ -15,6 +15,7 @@ use crate::state::Level;
 use crate::write::Caller;
 use crate::write::authorization::Authorization;
 use crate::write::order::{Unsettled, WriteOrder};
+use crate::write::request_effects::{Effect, settle};
 
 /// What has become of a write under one request number.
 enum Sent {
@@ -58,9 +59,11 @@ impl Forwarder {
                 }
             }
             let (done, sent) = oneshot::channel();
+            let effect = Effect::begin();
             let guard = self.start(caller, body, terms, done);
             let sent = sent.await.unwrap_or_else(|_| Err(Error::OutcomeUnknown { waited: started.elapsed() }));
             drop(guard);
+            settle(effect, sent.as_ref().map(|sent| matches!(sent, Sent::Applied(..))));
             if let Some(authorization) = &authorization {
                 match &sent {
                     Ok(Sent::Returned { .. }) => authorization.end_write(caller.scope, Some(&BUSY)),

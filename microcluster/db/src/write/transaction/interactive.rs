@@ -105,7 +105,7 @@ impl AsyncTransaction {
         self.queued.note_commit();
         // If the transaction is already over, the outcome says why.
         drop(self.commands.send(Command::Commit));
-        if self.queued.outcome().await?.is_ok { Ok(()) } else { Err(lock_lost()) }
+        if self.queued.commit_outcome().await?.is_ok { Ok(()) } else { Err(lock_lost()) }
     }
 
     /// Rolls the transaction back, like dropping it, and waits until that is done.

@@ -22,6 +22,7 @@ use crate::write::fairness::Ledger;
 use crate::write::forwarder::BUSY;
 use crate::write::lock_metrics::{LockMetrics, Rollback};
 use crate::write::order::{Unsettled, WriteOrder};
+use crate::write::request_effects::{Effect, settle};
 
 /// How many transactions may wait.
 const WAITING_MAX: usize = 4_096;
@@ -131,6 +132,14 @@ impl Queued {
         if let Some((order, slot)) = self.commit.take() {
             slot.get_or_init(|| order.begin_write());
         }
+    }
+
+    /// Like [`Queued::outcome`], for a transaction that is allowed to commit.
+    pub async fn commit_outcome(&mut self) -> Result<Returned, Error> {
+        let effect = Effect::begin();
+        let outcome = self.outcome().await;
+        settle(effect, outcome.as_ref().map(|returned| returned.is_ok));
+        outcome
     }
 
     /// Waits until the transaction has been committed or has failed. Cancel-safe.
