@@ -400,7 +400,7 @@ impl Daemon {
     }
 
     /// Like [`Daemon::join`], but retries after a rejection or a timeout, unless the join has completed meanwhile.
-    pub(crate) async fn join_retrying(&self, token: &Secret) {
+    pub async fn join_retrying(&self, token: &Secret) {
         let mut result = self.join(token).await;
         if result.as_ref().is_err_and(is_transient) {
             let join = || async { if self.members().await.is_ok() { Ok(()) } else { self.join(token).await } };

@@ -28,6 +28,7 @@ mod microctl;
 mod network;
 mod no_retry_clients;
 pub mod notes;
+pub mod orders;
 pub mod pgbench;
 pub mod preload;
 mod raw_http;

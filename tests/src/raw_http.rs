@@ -64,6 +64,7 @@ pub struct Payload {
     bytes: Option<Bytes>,
     /// Whether the client announces the length of the body.
     sized: bool,
+    stalls: bool,
 }
 
 /// The response to a request.
@@ -82,15 +83,19 @@ impl Target {
     #[must_use]
     pub fn new(daemon: &Daemon, caller: Caller) -> Self {
         let identity = match caller {
-            Caller::Socket => {
-                return Target { place: Place::Unix(daemon.dir().join("control.socket")), protocol: Protocol::Http1 };
-            }
+            Caller::Socket => return Target::unix(daemon.dir().join("control.socket")),
             Caller::Member => Some(daemon.identity()),
             Caller::Cluster => Some(daemon.cluster_identity()),
             Caller::Untrusted => Some(untrusted(daemon.name().as_str())),
             Caller::Nobody => None,
         };
         Target::tls(daemon.address(), identity.as_ref(), &daemon.trust())
+    }
+
+    /// A control socket, over HTTP/1.1.
+    #[must_use]
+    pub fn unix(path: PathBuf) -> Self {
+        Target { place: Place::Unix(path), protocol: Protocol::Http1 }
     }
 
     /// An address with TLS, over HTTP/1.1.
@@ -184,19 +189,25 @@ impl Payload {
     /// No body.
     #[must_use]
     pub fn none() -> Self {
-        Payload { bytes: None, sized: true }
+        Payload { bytes: None, sized: true, stalls: false }
     }
 
     /// A body with its length announced.
     #[must_use]
     pub fn bytes(bytes: impl Into<Bytes>) -> Self {
-        Payload { bytes: Some(bytes.into()), sized: true }
+        Payload { bytes: Some(bytes.into()), sized: true, stalls: false }
     }
 
     /// A body without its length announced.
     #[must_use]
     pub fn chunked(bytes: impl Into<Bytes>) -> Self {
-        Payload { bytes: Some(bytes.into()), sized: false }
+        Payload { bytes: Some(bytes.into()), sized: false, stalls: false }
+    }
+
+    /// A body that starts with these bytes, and never continues.
+    #[must_use]
+    pub fn stalled(bytes: impl Into<Bytes>) -> Self {
+        Payload { stalls: true, ..Payload::chunked(bytes) }
     }
 
     /// A JSON body.
@@ -214,14 +225,14 @@ impl Body for Payload {
         /// Sends the body in parts, as a client does that reads it from a file.
         const FRAME_BYTES_MAX: usize = 64 << 10;
         let Some(bytes) = self.bytes.as_mut().filter(|bytes| !bytes.is_empty()) else {
-            return Poll::Ready(None);
+            return if self.stalls { Poll::Pending } else { Poll::Ready(None) };
         };
         let frame = bytes.split_to(bytes.len().min(FRAME_BYTES_MAX));
         Poll::Ready(Some(Ok(Frame::data(frame))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.bytes.as_ref().is_none_or(Bytes::is_empty)
+        !self.stalls && self.bytes.as_ref().is_none_or(Bytes::is_empty)
     }
 
     fn size_hint(&self) -> SizeHint {

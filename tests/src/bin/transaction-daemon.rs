@@ -25,12 +25,15 @@ struct TransactionDaemon {
     /// Serve the Hrana protocol
     #[arg(long)]
     hrana: bool,
+    /// Serve the application for the tests of the request path
+    #[arg(long)]
+    orders: bool,
     #[command(flatten)]
     options: Options,
 }
 
 fn main() -> ExitCode {
-    let TransactionDaemon { state_dir, feeds, hrana, options } = TransactionDaemon::parse();
+    let TransactionDaemon { state_dir, feeds, hrana, orders, options } = TransactionDaemon::parse();
     let routes = Resources::at("1.0")
         .endpoint(Endpoint::new("lists").post(lists))
         .endpoint(Endpoint::new("tasks").post(tasks))
@@ -43,6 +46,10 @@ fn main() -> ExitCode {
         if feeds > 0 {
             let create = |table| format!("CREATE TABLE {table} (id INTEGER PRIMARY KEY, value);");
             builder = builder.schema([tables.iter().map(create).collect::<String>()]);
+        }
+        if orders {
+            // Stalled clients would delay each stop.
+            builder = cluster_tests::orders::application(builder).drain_timeout(Duration::from_millis(500));
         }
         if hrana {
             builder = builder.module(microcluster_hrana::Hrana::new());

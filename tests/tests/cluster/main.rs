@@ -15,6 +15,7 @@ mod debug;
 mod events;
 mod fleet;
 mod fleet_size;
+mod forwarded_load;
 mod full_disk;
 mod help_examples;
 mod join;

@@ -167,8 +167,9 @@ async fn a_product_knows_the_user_also_on_another_member() {
     });
     let cluster = cluster.await;
     let trust = ServerTrust::pinned_pem(&std::fs::read_to_string(cluster.member(0).dir().join("cluster.crt")).unwrap());
-    let client =
-        Client::any([cluster.member(0).address()], &trust.unwrap()).unwrap().target(cluster.member(1).name().clone());
+    let client = Client::any([cluster.member(0).address()], &trust.unwrap())
+        .unwrap()
+        .on_member(cluster.member(1).name().clone());
     let ask = async |token: String| client.bearer(token).query::<[String; 2]>(Method::GET, "/1.0/who", ()).await;
     let of_corp = |email: &str| site.corp.issuer().token(json!({"email": email}));
     let (one, other) = (ask(of_corp("zoë@example.com")).await.unwrap(), ask(of_corp("zoé@example.com")).await.unwrap());

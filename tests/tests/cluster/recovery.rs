@@ -408,7 +408,7 @@ async fn running_members_ignore_a_member_that_was_recovered_by_mistake() {
     for (from, to) in [(&apart, "c1"), (&cluster.members[0], "c3")] {
         // On a busy machine, the handshake may time out first.
         let rejected = eventually(&format!("{to} rejects the request"), async || {
-            let error = from.client().target(to.parse().unwrap()).daemon_status().await.unwrap_err();
+            let error = from.client().on_member(to.parse().unwrap()).daemon_status().await.unwrap_err();
             if error.code() == Some(503) { Err(error.to_string()) } else { Ok(error) }
         })
         .await;

@@ -16,6 +16,7 @@
 //! | `sql` | list appends as scripts, closures and `begin()`; transfers; backups | no cycle, as in [Elle](https://github.com/jepsen-io/elle) |
 //! | `keys` | reads, lists, compare-and-set and watches | every response fits the version order |
 //! | `access` | clients with revoked credentials; clients that give up | no write or newer read after a revocation |
+//! | `requests` | failover clients; handlers that write and call peers | at most once, and on the right member |
 //! | `leases` | client-go's leader election | never two leaders |
 //! | `jobs` | a job that ignores cancellation; agent heartbeats | runs do not interleave; no false absence |
 //!
@@ -36,6 +37,7 @@ mod jobs;
 mod keys;
 mod leases;
 mod power_loss;
+mod requests;
 mod sql;
 
 /// The number in an environment variable, if the variable is set.

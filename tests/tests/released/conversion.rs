@@ -6,7 +6,7 @@ use std::path::Path;
 use cluster_tests::{Daemon, Finished, TestCluster, Writers, binary, eventually, microctl};
 
 use crate::released::manifest::{Released, ran_in_own_network};
-use crate::released::programs::{PREVIOUS_RELEASE, VERSION_0_1_12, released_program};
+use crate::released::programs::{VERSION_0_1_12, VERSION_0_1_13, released_program};
 
 const WRITE: [&str; 2] = ["sql", "INSERT INTO texts VALUES ('written since')"];
 const WAIT: [&str; 4] = ["cluster", "upgrade", "--wait", "50s"];
@@ -99,7 +99,7 @@ async fn members_that_meet_0_1_12_say_so_never_lead_and_can_go_back() {
 #[ignore = "builds a released commit once, which takes minutes: run it by hand before a release"]
 async fn a_cluster_of_0_1_12_upgrades_through_a_completed_upgrade_to_0_1_13() {
     let [old, previous] =
-        [VERSION_0_1_12, PREVIOUS_RELEASE].map(|commit| released_program(commit, "microclusterd", "microclusterd"));
+        [VERSION_0_1_12, VERSION_0_1_13].map(|commit| released_program(commit, "microclusterd", "microclusterd"));
     let (mut cluster, new) = (cluster_of(&old).await, binary("microclusterd"));
     let mut writers = Writers::start(&cluster, 3).await;
     let upgrade = async |member: &mut Daemon, program: &Path| {

@@ -6,6 +6,8 @@ use std::process::Command;
 
 /// Version 0.1.14.
 pub const PREVIOUS_RELEASE: &str = "aa50baa";
+/// The version floor.
+pub const VERSION_0_1_13: &str = "f2af619";
 /// The last version below the version floor.
 pub const VERSION_0_1_12: &str = "735678b";
 

@@ -3,17 +3,20 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use cluster_tests::DEADLINE;
 use http::Method;
 use microcluster::testing::{Cluster, eventually};
-use microcluster::{Builder, Endpoint, Json, MemberClient, Notification, Resources, Result, Server, State, action};
-use microcluster_client::Error;
+use microcluster::{
+    Builder, Endpoint, Json, MemberClient, Notification, Path, Resources, Result, Server, State, action,
+};
+use microcluster_client::{Error, path_segment};
 
 /// Responds with the name of this member and, outside of a fan-out, with the responses of all others.
 async fn names(state: State, Notification(is_fan_out): Notification) -> Result<Json<Vec<String>>> {
     let mut names = vec![state.name().map(|name| name.to_string()).unwrap_or_default()];
     if !is_fan_out {
         let connect = state.connect()?;
-        let asked = connect.query_all(true, Duration::from_secs(5), |member| async move {
+        let asked = connect.fan_out(Duration::from_secs(5), |member| async move {
             member.client.query::<Vec<String>>(Method::GET, "/1.0/names", ()).await
         });
         for (name, response) in asked.await {
@@ -23,9 +26,68 @@ async fn names(state: State, Notification(is_fan_out): Notification) -> Result<J
     Ok(Json(names))
 }
 
+/// Lacks the `Notification` extractor. Returns the errors at the ends of all chains of calls.
+async fn reload(state: State, Json((round, step)): Json<(u32, u32)>) -> Result<Json<Vec<String>>> {
+    let call =
+        |peer: MemberClient| async move { peer.client.query(Method::POST, "/1.0/reload", (round + step, step)).await };
+    #[expect(deprecated)]
+    let results = state.connect()?.query_all(true, DEADLINE, call).await;
+    Ok(Json(results.into_iter().flat_map(|(_, it)| it.unwrap_or_else(|e| vec![e.to_string()])).collect()))
+}
+
+/// Passes a request on, and finally fans another one out.
+async fn relay(state: State, Json(hops): Json<u32>) -> Result<Json<Vec<String>>> {
+    let Some(left) = hops.checked_sub(1) else { return names(state, Notification(false)).await };
+    Ok(Json(state.connect()?.random_member()?.client.notification().query(Method::POST, "/1.0/relay", left).await?))
+}
+
 fn product(builder: Builder) -> Builder {
-    let names = Endpoint::new("names").get(action(names));
-    builder.server("names", Server::core_api().serve_unix().resources(Resources::at("1.0").endpoint(names)))
+    let key = async |state: State, Path(key): Path<String>| Json(format!("{} {key}", state.name().unwrap()));
+    let resources = Resources::at("1.0")
+        .endpoint(Endpoint::new("names").get(names))
+        .endpoint(Endpoint::new("reload").post(reload))
+        .endpoint(Endpoint::new("relay").post(relay))
+        .endpoint(Endpoint::new("keys/{key}").get(action(key).proxy_target()).post(key));
+    builder.server("names", Server::core_api().serve_unix().resources(resources))
+}
+
+#[tokio::test]
+async fn fan_outs_stop_at_a_loop_and_at_the_first_failure() {
+    let cluster = Cluster::start(3, product).await;
+    let client = cluster.member(0).client();
+    // The same request fails at the second level, and one that changes at the fifth.
+    for (step, count) in [(0, 4), (1, 32)] {
+        let errors: Vec<String> = client.query(Method::POST, "/1.0/reload", (0, step)).await.unwrap();
+        assert!(errors.len() == count && errors.iter().all(|error| error.contains("`Notification`")), "{errors:?}");
+    }
+    let mut names: Vec<String> = client.query(Method::POST, "/1.0/relay", 10).await.unwrap();
+    names.sort();
+    assert_eq!(names, ["n1", "n2", "n3"]);
+
+    let call = |peer: MemberClient| async move {
+        assert_eq!(peer.name.as_str(), "n2");
+        peer.client.query::<()>(Method::POST, "/1.0/missing", ()).await
+    };
+    let error = cluster.member(0).state().connect().unwrap().fan_out_in_order(DEADLINE, call).await.unwrap_err();
+    assert!(error.status() == 404 && error.message().contains("n2"), "{error}");
+}
+
+#[tokio::test]
+async fn a_targeted_request_runs_on_its_member_or_fails() {
+    let cluster = Cluster::start(2, product).await;
+    let (first, second) = (cluster.member(0), cluster.member(1).name());
+    let client = first.client().on_member(second.clone());
+    let path = format!("/1.0/keys/{}", path_segment("a/b #1?+é"));
+    assert_eq!(client.query::<String>(Method::GET, &path, ()).await.unwrap(), "n2 a/b #1?+é");
+    assert_eq!(client.query::<String>(Method::POST, &path, ()).await.unwrap_err().code(), Some(400));
+    assert_eq!(client.forward(http::Request::post(&path).body("".into()).unwrap()).await.unwrap().status(), 400);
+    assert_eq!(client.restore_replaced().await.unwrap_err().code(), Some(400));
+    for path in ["/1.0/keys/a#1", "/1.0/keys/a?target=n1"] {
+        assert!(matches!(client.query::<String>(Method::GET, path, ()).await, Err(Error::Request { .. })), "{path}");
+    }
+    #[expect(deprecated)]
+    let lenient = first.client().target(second.clone());
+    assert_eq!(lenient.query::<String>(Method::POST, "/1.0/keys/a", ()).await.unwrap(), "n1 a");
 }
 
 #[tokio::test]
@@ -59,6 +121,7 @@ async fn members_can_be_queried_in_sequence() {
             response
         }
     };
+    #[expect(deprecated)]
     let responses = connect.query_all(false, timeout, query).await;
     assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
     assert_eq!(responses.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["n2", "n3"]);

@@ -100,7 +100,7 @@ async fn metrics_are_those_of_the_daemon_and_of_its_product() {
         }
     }
 
-    let asked = other.client().target(leader.name().clone()).metrics().await.unwrap();
+    let asked = other.client().on_member(leader.name().clone()).metrics().await.unwrap();
     assert_eq!(values(&asked).get("microcluster_raft_is_leader"), Some(&1.0), "the target answers");
     let follower = other.client().metrics().await.unwrap();
     assert!(!follower.contains("follower_lag"), "{follower}");

@@ -203,7 +203,7 @@ async fn actions_run_on_the_target_or_on_the_leader() {
     let cluster = Cluster::start(3, product).await;
     for member in cluster.members() {
         for target in cluster.members() {
-            let response = ask(&member.client().target(target.name().clone()), "/1.0/name").await.unwrap();
+            let response = ask(&member.client().on_member(target.name().clone()), "/1.0/name").await.unwrap();
             assert_eq!(response, json!(target.name()));
         }
         assert_eq!(ask(&member.client(), "/1.0/name").await.unwrap(), json!(member.name()));
@@ -215,7 +215,7 @@ async fn actions_run_on_the_target_or_on_the_leader() {
         .await;
         assert_eq!(response.unwrap(), json!(cluster.member(leader).name()));
     }
-    let nobody = cluster.member(0).client().target("n9".parse().unwrap());
+    let nobody = cluster.member(0).client().on_member("n9".parse().unwrap());
     assert_eq!(rejection(&nobody, Method::GET, "/1.0/name", Value::Null).await.0, 404);
 }
 
@@ -228,9 +228,9 @@ async fn a_forwarded_request_keeps_its_caller() {
     }
     let (one, two) = (cluster.member(0), cluster.member(1));
     let anonymous = Client::tls(one.address(), None, &pinned(one.dir())).unwrap();
-    let there = anonymous.target(two.name().clone());
+    let there = anonymous.on_member(two.name().clone());
     assert_eq!(ask(&there, "/1.0/who-there").await.unwrap(), json!("Anonymous"));
-    let remote = two.app().remote_client(one.address()).unwrap().target("n3".parse().unwrap());
+    let remote = two.app().remote_client(one.address()).unwrap().on_member("n3".parse().unwrap());
     assert_eq!(ask(&remote, "/1.0/who-there").await.unwrap(), json!("Member(\"n2\")"));
     for path in ["/1.0/who-there", "/1.0/who-there?target=n2", "/1.0/local-leader"] {
         let request = http::Request::get(path).header("microcluster-passed-on", "socket");

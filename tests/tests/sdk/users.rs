@@ -8,7 +8,9 @@ use http::Method;
 use http_body_util::BodyExt;
 use microcluster::axum::body::Bytes;
 use microcluster::testing::{Cluster, Member};
-use microcluster::{Access, Builder, Caller, Endpoint, Json, Resources, Response, Server, WebSocketUpgrade, action};
+use microcluster::{
+    Access, Builder, Caller, ClientAddress, Endpoint, Json, Resources, Response, Server, WebSocketUpgrade, action,
+};
 use microcluster_client::{Client, Message, Name, Secret, ServerTrust, UserRequest};
 
 /// Far longer than the end of a stream takes.
@@ -50,6 +52,7 @@ fn product(builder: Builder) -> Builder {
         .endpoint(Endpoint::new("any-user").get(action(who).access(Access::User)))
         .endpoint(Endpoint::new("operators").get(action(who).access(operators()).proxy_target()))
         .endpoint(Endpoint::new("leader").get(action(who).access(operators()).leader_only()))
+        .endpoint(Endpoint::new("address").get(action(async |ClientAddress(it)| Json(it)).access(Access::User)))
         .endpoint(Endpoint::new("members").get(who))
         .endpoint(Endpoint::new("open").get(action(who).access(Access::Open)))
         .endpoint(Endpoint::new("echo").get(action(echo).access(operators()).proxy_target()))
@@ -93,13 +96,27 @@ async fn a_group_of_the_product_may_use_its_actions() {
 }
 
 #[tokio::test]
+async fn a_connection_outlives_the_token_of_its_first_user() {
+    let cluster = Cluster::start(1, product).await;
+    let member = cluster.member(0);
+    let first = client(member, &token(member, "first", "operators").await);
+    let second = first.bearer(token(member, "second", "operators").await);
+    let connection = ask(&first, "/1.0/address").await.unwrap();
+    let watch = first.query_raw(Method::GET, "/1.0/watch", "").await.unwrap();
+    member.client().remove_user(&"first".parse().unwrap()).await.unwrap();
+    tokio::time::timeout(ENDED, watch.collect()).await.expect("the watch ends").unwrap();
+    assert_eq!(ask(&first, "/1.0/address").await, Err(Some(401)));
+    assert_eq!(ask(&second, "/1.0/address").await, Ok(connection));
+}
+
+#[tokio::test]
 async fn streams_and_websockets_end_with_the_credential() {
     let cluster = Cluster::start(2, product).await;
     let (one, two) = (cluster.member(0), cluster.member(1));
     let name: Name = "alice".parse().unwrap();
     let alice = client(two, &token(one, "alice", "operators").await);
     let mut sockets = Vec::new();
-    for client in [alice.clone(), alice.target(one.name().clone())] {
+    for client in [alice.clone(), alice.on_member(one.name().clone())] {
         let mut socket = client.websocket("/1.0/echo").await.unwrap();
         socket.send(Message::text("hello")).await.unwrap();
         assert_eq!(socket.next().await.unwrap().unwrap(), Message::text("hello"));

@@ -88,7 +88,7 @@ async fn websockets_work_over_the_socket_over_tls_and_to_another_member() {
     assert_eq!(exchange(&one.client()).await, "n1 false");
     assert_eq!(exchange(&one.app().remote_client(two.address()).unwrap()).await, "n2 false");
     assert_eq!(
-        exchange(&one.client().target(two.name().clone())).await,
+        exchange(&one.client().on_member(two.name().clone())).await,
         "n2 false",
         "a forwarded websocket was marked as a fan-out"
     );
@@ -102,13 +102,13 @@ async fn the_websockets_of_a_removed_member_are_closed() {
     let removed = three.app().remote_client(one.address()).unwrap();
     let stays = two.app().remote_client(one.address()).unwrap();
     let mut ended = Vec::new();
-    for client in [removed.clone(), removed.target(two.name().clone())] {
+    for client in [removed.clone(), removed.on_member(two.name().clone())] {
         let mut socket = client.websocket("/1.0/echo").await.unwrap();
         socket.next().await.unwrap().unwrap();
         ended.push(socket);
     }
     let mut open = Vec::new();
-    for client in [stays.clone(), stays.target(two.name().clone()), one.client()] {
+    for client in [stays.clone(), stays.on_member(two.name().clone()), one.client()] {
         let mut socket = client.websocket("/1.0/echo").await.unwrap();
         socket.next().await.unwrap().unwrap();
         open.push(socket);
@@ -172,7 +172,7 @@ async fn a_websocket_ends_with_a_close_frame() {
     let cluster = Cluster::start(2, product).await;
     let (one, two) = (cluster.member(0), cluster.member(1));
     let remote = one.app().remote_client(two.address()).unwrap();
-    for client in [one.client(), remote, one.client().target(two.name().clone())] {
+    for client in [one.client(), remote, one.client().on_member(two.name().clone())] {
         for (message, code) in [("end", 1000), ("fail", 1011), ("panic", 1011), ("close", 4000)] {
             let mut socket = client.websocket("/1.0/ends").await.unwrap();
             socket.send(Message::text(message)).await.unwrap();
@@ -191,8 +191,8 @@ async fn a_stop_ends_open_websockets_immediately() {
     for client in [
         one.client(),
         two.app().remote_client(one.address()).unwrap(),
-        one.client().target(two.name().clone()),
-        two.client().target(one.name().clone()),
+        one.client().on_member(two.name().clone()),
+        two.client().on_member(one.name().clone()),
     ] {
         let mut socket = client.websocket("/1.0/echo").await.unwrap();
         socket.next().await.unwrap().unwrap();
