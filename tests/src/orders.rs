@@ -49,7 +49,7 @@ pub fn application(builder: Builder) -> Builder {
             .endpoint(Endpoint::new("notes").post(note))
             .endpoint(Endpoint::new("download/{mebibytes}").get(forwarded(action(download))))
             .endpoint(Endpoint::new("upload").put(forwarded(action(upload).body_limit(usize::MAX))))
-            .endpoint(Endpoint::new("poll").get(forwarded(action(poll))))
+            .endpoint(Endpoint::new("poll").get(forwarded(action(poll))).post(poll))
             .endpoint(Endpoint::new("polls").get(forwarded(action(polls))))
             .endpoint(Endpoint::new("peers").get(peers))
     };

@@ -164,7 +164,7 @@ impl Servers {
     async fn open_at(&self, wanted: Vec<(&Additional, Option<Address>)>) -> Result<(), NotOpened> {
         let mut open = self.open.lock().await;
         let mut failed = BTreeMap::new();
-        // First close servers whose present address blocks the new address of a server.
+        // First free the addresses that block the new address of a server. Running requests continue.
         let mut closing = Vec::new();
         for (server, address) in &wanted {
             let present = open.servers.get(&server.name).map(|present| present.address);
@@ -177,7 +177,9 @@ impl Servers {
                 closing.extend(open.servers.remove_entry(&server.name));
             }
         }
-        join_all(closing.drain(..).map(|(name, server)| self.close(name, server))).await;
+        for (_, server) in &closing {
+            server.listener.stop_accepting(&server.requests).await;
+        }
         for (server, address) in wanted {
             let before = match address {
                 Some(address) => self.ensure(&mut open, server, address).await,
@@ -255,7 +257,9 @@ impl Servers {
             Some(present) => present.certificate.clone(),
             None => Some(Arc::new(ServerCertificate::open(&self.state, server, address).await?)),
         };
-        let configure = |certificate| tls::server_config_since(server.min_tls_version, Resolver(certificate));
+        let configure = |certificate| {
+            tls::server_config_since(server.min_tls_version, !server.without_client_certificates, Resolver(certificate))
+        };
         let config = certificate.clone().map(configure).transpose();
         let config = config.map_err(|source| OpenServerError::Tls { name: name.clone(), source })?;
         let requests = Tasks::new("requests of a server");

@@ -49,6 +49,7 @@ pub(crate) struct OwnListener {
     /// The application's own socket for `address`.
     pub socket: Option<Arc<TcpListener>>,
     pub min_tls_version: TlsVersion,
+    pub without_client_certificates: bool,
     pub http2_streams_max: Option<u32>,
     pub dedicated: bool,
     /// The server speaks plain HTTP.
@@ -198,6 +199,13 @@ impl AdditionalServer {
     /// Sets the oldest version of TLS that clients may use. Default: TLS 1.3.
     pub fn min_tls_version(mut self, version: TlsVersion) -> AdditionalServer {
         self.listener.min_tls_version = version;
+        self
+    }
+
+    /// Does not ask clients for a certificate, which can make browsers prompt for one. Users then authenticate with
+    /// tokens or cookies, and the daemon does not start if an action is only for members.
+    pub fn without_client_certificates(mut self) -> AdditionalServer {
+        self.listener.without_client_certificates = true;
         self
     }
 

@@ -38,6 +38,7 @@ pub(crate) struct Additional {
     /// The application's own socket for `address`.
     pub socket: Option<Arc<TcpListener>>,
     pub min_tls_version: TlsVersion,
+    pub without_client_certificates: bool,
     pub http2_streams_max: Option<u32>,
     pub dedicated: bool,
     /// The server speaks plain HTTP.
@@ -82,8 +83,8 @@ pub(crate) enum DescriptionError {
     #[error("the server {name} has an invalid CORS setting: {source}")]
     Origin { name: Name, source: OriginError },
     #[error(
-        "the endpoint {path} of the server {name} is for members, which a server without TLS cannot authenticate: \
-         give its action Access::Open or a check"
+        "the endpoint {path} of the server {name} is for members, which a server without TLS or client certificates \
+         cannot authenticate: give its action Access::Open or a check"
     )]
     Unrecognised { name: Name, path: String },
     #[error("the server {name} has no resources")]
@@ -156,6 +157,7 @@ pub(crate) fn check(servers: &[(String, Server)], pre_init: Option<&str>) -> Res
                     address,
                     socket: own.socket.clone(),
                     min_tls_version: own.min_tls_version,
+                    without_client_certificates: own.without_client_certificates,
                     http2_streams_max: own.http2_streams_max,
                     dedicated: own.dedicated,
                     without_tls: own.without_tls,
@@ -187,9 +189,9 @@ fn check_resources(name: &Name, server: &Server) -> Result<(), DescriptionError>
             return Err(DescriptionError::Path { name: name.clone(), path, reason });
         }
         if let Place::Own(own) = &server.place
-            && own.without_tls
+            && (own.without_tls || own.without_client_certificates)
         {
-            if own.dedicated || !own.named.is_empty() {
+            if own.without_tls && (own.dedicated || !own.named.is_empty()) {
                 return Err(DescriptionError::UnusedCertificate { name: name.clone() });
             }
             if let Some(path) = resources.for_members() {

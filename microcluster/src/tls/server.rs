@@ -98,12 +98,13 @@ pub enum TlsVersion {
 
 /// The TLS 1.3 configuration of a listener that presents `certificate`.
 pub(crate) fn server_config(certificate: impl ResolvesServerCert + 'static) -> Result<ServerConfig, Error> {
-    server_config_since(TlsVersion::Tls13, certificate)
+    server_config_since(TlsVersion::Tls13, true, certificate)
 }
 
 /// Like [`server_config`], for this version of TLS and later ones.
 pub(crate) fn server_config_since(
     version: TlsVersion,
+    requests_client_certificate: bool,
     certificate: impl ResolvesServerCert + 'static,
 ) -> Result<ServerConfig, Error> {
     let versions = match version {
@@ -111,7 +112,10 @@ pub(crate) fn server_config_since(
         TlsVersion::Tls13 => vec![&TLS13],
     };
     let provider = microcluster_client::crypto_provider();
-    let verifier = AnyClientCertificate { algorithms: provider.signature_verification_algorithms };
+    let verifier = AnyClientCertificate {
+        algorithms: provider.signature_verification_algorithms,
+        is_requested: requests_client_certificate,
+    };
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions)?
         .with_client_cert_verifier(Arc::new(verifier))
@@ -129,9 +133,14 @@ pub(crate) fn server_config_since(
 #[derive(Debug)]
 struct AnyClientCertificate {
     algorithms: WebPkiSupportedAlgorithms,
+    is_requested: bool,
 }
 
 impl ClientCertVerifier for AnyClientCertificate {
+    fn offer_client_auth(&self) -> bool {
+        self.is_requested
+    }
+
     fn client_auth_mandatory(&self) -> bool {
         false
     }

@@ -20,6 +20,7 @@ mod observability;
 mod overload;
 mod plain_http;
 mod presence;
+mod public_server;
 mod replica_comparison;
 mod request_lifetime;
 mod reserved_capacity;
