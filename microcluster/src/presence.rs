@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::Method;
+use microcluster_client::internal::CallScope;
 
 use crate::db::{AsInternal, Consistency, Database, Level};
 use crate::error::{Error, Result};
@@ -91,6 +92,11 @@ impl Presence {
     /// are already present. 503 while this member has no contact with the cluster; retry on another member.
     #[doc(alias = "heartbeat")]
     pub async fn beat(&self, name: &str, period: Duration) -> Result<()> {
+        // A heartbeat can be repeated, so its request may still fail over.
+        CallScope::enter(None, self.accept(name, period)).await
+    }
+
+    async fn accept(&self, name: &str, period: Duration) -> Result<()> {
         let (memory, db) = (self.memory()?, self.state.database()?.internal().core());
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return Err(Error::bad_request(format!(
