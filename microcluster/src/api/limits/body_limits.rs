@@ -286,7 +286,7 @@ mod tests {
 
         assert!(lend(&mut Request::new(Body::empty())).take().is_none());
         let mut withheld = request("one");
-        withheld.headers_mut().insert(EXPECT, http::HeaderValue::from_static("100-continue"));
+        withheld.headers_mut().insert(EXPECT, HeaderValue::from_static("100-continue"));
         let unread = lend(&mut withheld);
         drop(withheld);
         assert!(unread.take().is_none());
