@@ -70,7 +70,7 @@ async fn a_feed_is_sent_as_events_from_a_number_on() {
 }
 
 #[tokio::test]
-async fn an_http2_connection_has_256_followers() {
+async fn a_client_has_more_followers_than_one_http2_connection() {
     let cluster = Cluster::start(1, product).await;
     let member = cluster.member(0);
     let read = |file: &str| std::fs::read_to_string(member.dir().join(file)).unwrap();
@@ -78,17 +78,13 @@ async fn an_http2_connection_has_256_followers() {
     let identity = Identity::new(read("server.crt"), read("server.key"));
     let client = Client::tls(member.address(), Some(&identity), &trust).unwrap();
     let mut followers = Vec::new();
-    for _ in 0..256 {
+    for _ in 0..257 {
         followers.push(client.follow::<Change>("/1.0/watch", None).await.unwrap());
     }
-    let late = client.timeout(Duration::from_millis(200)).follow::<Change>("/1.0/watch", None).await;
-    assert!(matches!(late, Err(Error::Timeout { .. })), "{late:?}");
     add(&cluster, 0, "h1").await;
     for follower in &mut followers {
         assert_eq!(follower.next().await.unwrap().key.get(), "\"h1\"");
     }
-    drop(followers.pop());
-    client.follow::<Change>("/1.0/watch", None).await.unwrap();
 }
 
 #[tokio::test]
