@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, Bytes, HttpBody};
+use http::HeaderMap;
 use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
 
@@ -13,18 +14,25 @@ pub(super) struct Replay(Arc<Mutex<Recording>>);
 struct Recording {
     source: Body,
     length: Option<u64>,
-    /// All frames so far; `None` once they have exceeded the limit.
-    frames: Option<Vec<Frame<Bytes>>>,
-    bytes_left: usize,
+    /// `None` once the body has exceeded the limit.
+    prefix: Option<Prefix>,
+    bytes_max: usize,
     /// Only the newest reader may continue.
     readers: u32,
     failure: Option<axum::Error>,
 }
 
+/// A copy of the body so far. Frames are not kept, because a tiny frame would retain far more than its size.
+#[derive(Clone, Default)]
+struct Prefix {
+    data: Vec<u8>,
+    trailers: Option<HeaderMap>,
+}
+
 struct Reader {
     recording: Arc<Mutex<Recording>>,
     number: u32,
-    frames_read: usize,
+    unsent: Prefix,
     bytes_left: Option<u64>,
 }
 
@@ -32,8 +40,9 @@ impl Replay {
     /// Records up to `bytes_max` of the body, and nothing of one that is known to be longer.
     pub fn new(source: Body, bytes_max: usize) -> Replay {
         let length = if source.is_end_stream() { Some(0) } else { source.size_hint().exact() };
-        let bytes_left = if length.is_some_and(|length| length > bytes_max as u64) { 0 } else { bytes_max };
-        let recording = Recording { source, length, frames: Some(Vec::new()), bytes_left, readers: 0, failure: None };
+        let bytes_max = if length.is_some_and(|length| length > bytes_max as u64) { 0 } else { bytes_max };
+        let recording =
+            Recording { source, length, prefix: Some(Prefix::default()), bytes_max, readers: 0, failure: None };
         Replay(Arc::new(Mutex::new(recording)))
     }
 
@@ -44,10 +53,10 @@ impl Replay {
     /// The body from its start, unless a part of it is gone. Earlier readers fail from now on.
     pub fn read(&self) -> Option<Body> {
         let mut recording = self.0.lock();
-        recording.frames.as_ref()?;
+        let unsent = recording.prefix.clone()?;
         recording.readers += 1;
         let (number, bytes_left) = (recording.readers, recording.length);
-        Some(Body::new(Reader { recording: Arc::clone(&self.0), number, frames_read: 0, bytes_left }))
+        Some(Body::new(Reader { recording: Arc::clone(&self.0), number, unsent, bytes_left }))
     }
 
     /// Why the client's body has failed, if it has.
@@ -60,19 +69,19 @@ impl Recording {
     fn poll_source(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         Poll::Ready(match ready!(Pin::new(&mut self.source).poll_frame(context)) {
             Some(Ok(frame)) => {
-                match (self.bytes_left.checked_sub(length(&frame)), &mut self.frames) {
-                    (Some(left), Some(frames)) => {
-                        self.bytes_left = left;
-                        frames.push(copy(&frame));
-                    }
-                    _ => self.frames = None,
+                match &mut self.prefix {
+                    Some(prefix) if prefix.data.len() + length(&frame) <= self.bytes_max => match frame.data_ref() {
+                        Some(data) => prefix.data.extend_from_slice(data),
+                        None => prefix.trailers = frame.trailers_ref().cloned(),
+                    },
+                    _ => self.prefix = None,
                 }
                 Some(Ok(frame))
             }
             Some(Err(error)) => {
                 // Without its causes: hyper would reuse the client's reset code, and `NO_ERROR` looks like an end.
                 let reported = axum::Error::new(error.to_string());
-                (self.frames, self.failure) = (None, Some(error));
+                (self.prefix, self.failure) = (None, Some(error));
                 Some(Err(reported))
             }
             None => {
@@ -93,12 +102,14 @@ impl HttpBody for Reader {
         if recording.readers != this.number {
             return Poll::Ready(Some(Err(axum::Error::new("the request was sent to another member"))));
         }
-        let frame = match recording.frames.as_ref().and_then(|frames| frames.get(this.frames_read)) {
-            Some(frame) => Some(Ok(copy(frame))),
-            None => ready!(recording.poll_source(context)),
+        let frame = if !this.unsent.data.is_empty() {
+            Some(Ok(Frame::data(std::mem::take(&mut this.unsent.data).into())))
+        } else if let Some(trailers) = this.unsent.trailers.take() {
+            Some(Ok(Frame::trailers(trailers)))
+        } else {
+            ready!(recording.poll_source(context))
         };
         if let Some(Ok(frame)) = &frame {
-            this.frames_read += 1;
             this.bytes_left = this.bytes_left.map(|left| left.saturating_sub(length(frame) as u64));
         }
         Poll::Ready(frame)
@@ -108,7 +119,8 @@ impl HttpBody for Reader {
         let recording = self.recording.lock();
         recording.readers == self.number
             && recording.source.is_end_stream()
-            && recording.frames.as_ref().is_none_or(|frames| frames.len() == self.frames_read)
+            && self.unsent.data.is_empty()
+            && self.unsent.trailers.is_none()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -118,11 +130,6 @@ impl HttpBody for Reader {
 
 fn length(frame: &Frame<Bytes>) -> usize {
     frame.data_ref().map_or(0, Bytes::len)
-}
-
-fn copy(frame: &Frame<Bytes>) -> Frame<Bytes> {
-    let trailers = || Frame::trailers(frame.trailers_ref().cloned().unwrap_or_default());
-    frame.data_ref().cloned().map_or_else(trailers, Frame::data)
 }
 
 #[cfg(test)]
@@ -146,6 +153,22 @@ mod tests {
             assert!(!first.is_end_stream() && first.collect().await.is_err());
             assert_eq!(body.read().is_some(), is_whole);
         }
+    }
+
+    #[tokio::test]
+    async fn a_recording_keeps_data_and_trailers_but_no_read_buffer() {
+        let buffer = Bytes::from(vec![b'x'; 1000]);
+        let trailers = HeaderMap::from_iter([(http::header::ETAG, 1.into())]);
+        let frames =
+            [Frame::data(buffer.slice(..1)), Frame::data(buffer.slice(1..2)), Frame::trailers(trailers.clone())];
+        let source = http_body_util::StreamBody::new(stream::iter(frames.map(std::io::Result::Ok)));
+        let body = Replay::new(Body::new(source), 2);
+        for _ in 0..2 {
+            let collected = body.read().unwrap().collect().await.unwrap();
+            assert_eq!(collected.trailers(), Some(&trailers));
+            assert_eq!(collected.to_bytes(), "xx");
+        }
+        assert!(buffer.is_unique());
     }
 
     #[tokio::test]
