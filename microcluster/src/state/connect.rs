@@ -9,6 +9,7 @@ use microcluster_client::internal::PeerCall;
 use microcluster_client::{Address, Client, Name};
 
 use crate::cluster::Node;
+use crate::db::Level;
 use crate::error::Error;
 
 /// Provides clients for the cluster members, with pooled mutual TLS (mTLS) connections. Returned by
@@ -121,7 +122,7 @@ impl Connect {
         F: Fn(MemberClient) -> R,
         R: Future<Output = Result<T, microcluster_client::Error>>,
     {
-        let calls: Vec<_> = self.cluster().into_iter().map(|member| notify(member, timeout, &call)).collect();
+        let calls: Vec<_> = self.cluster().into_iter().map(|member| self.notify(member, timeout, &call)).collect();
         join_all(calls).await
     }
 
@@ -153,7 +154,7 @@ impl Connect {
     {
         let mut results = Vec::new();
         for member in self.cluster() {
-            let (name, result) = notify(member, timeout, &call).await;
+            let (name, result) = self.notify(member, timeout, &call).await;
             let result = result.map_err(|error| Error::from(error).of(&format!("stopped at the member {name}")))?;
             results.push((name, result));
         }
@@ -173,7 +174,7 @@ impl Connect {
         F: Fn(MemberClient) -> R,
         R: Future<Output = Result<T, microcluster_client::Error>>,
     {
-        let calls = self.cluster().into_iter().map(|member| notify(member, timeout, &query));
+        let calls = self.cluster().into_iter().map(|member| self.notify(member, timeout, &query));
         if concurrent {
             return join_all(calls).await;
         }
@@ -185,31 +186,38 @@ impl Connect {
     }
 
     fn client(&self, name: Name, address: Address) -> MemberClient {
-        MemberClient { name, address, client: self.node.client(address).for_peer_call(PeerCall::Single) }
+        MemberClient { name, address, client: self.detecting_loops(self.node.client(address), PeerCall::Single) }
     }
-}
 
-/// One call of a fan-out.
-fn notify<T, F, R>(
-    member: MemberClient,
-    timeout: Duration,
-    call: &F,
-) -> impl Future<Output = (Name, Result<T, microcluster_client::Error>)> + use<T, F, R>
-where
-    F: Fn(MemberClient) -> R,
-    R: Future<Output = Result<T, microcluster_client::Error>>,
-{
-    let client = member.client.notification().timeout(timeout).for_peer_call(PeerCall::FanOut);
-    let (name, server) = (member.name.clone(), client.server().clone());
-    let response = call(MemberClient { client, ..member });
-    async move {
-        let late = |_| Err(microcluster_client::Error::Timeout { server, after: timeout });
-        let result = tokio::time::timeout(timeout, response).await.unwrap_or_else(late);
-        // Handlers often ignore the results of a notification.
-        if let Some(error) = result.as_ref().err().filter(|it| it.code() == Some(StatusCode::LOOP_DETECTED.as_u16())) {
-            tracing::error!(member = %name, %error, "a fan-out failed");
+    fn detecting_loops(&self, client: Client, kind: PeerCall) -> Client {
+        if self.node.system_db.internal().has_version(Level::CALL_CHAINS) { client.for_peer_call(kind) } else { client }
+    }
+
+    /// One call of a fan-out.
+    fn notify<T, F, R>(
+        &self,
+        member: MemberClient,
+        timeout: Duration,
+        call: &F,
+    ) -> impl Future<Output = (Name, Result<T, microcluster_client::Error>)> + use<T, F, R>
+    where
+        F: Fn(MemberClient) -> R,
+        R: Future<Output = Result<T, microcluster_client::Error>>,
+    {
+        let client = self.detecting_loops(member.client.notification().timeout(timeout), PeerCall::FanOut);
+        let (name, server) = (member.name.clone(), client.server().clone());
+        let response = call(MemberClient { client, ..member });
+        async move {
+            let late = |_| Err(microcluster_client::Error::Timeout { server, after: timeout });
+            let result = tokio::time::timeout(timeout, response).await.unwrap_or_else(late);
+            // Handlers often ignore the results of a notification.
+            if let Some(error) =
+                result.as_ref().err().filter(|it| it.code() == Some(StatusCode::LOOP_DETECTED.as_u16()))
+            {
+                tracing::error!(member = %name, %error, "a fan-out failed");
+            }
+            (name, result)
         }
-        (name, result)
     }
 }
 

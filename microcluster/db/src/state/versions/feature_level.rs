@@ -77,6 +77,8 @@ impl Level {
     /// A forwarded request names its client's address, and members keep forwarded traffic apart from their own.
     pub const STREAMING_PROXY: u64 = 21;
 
+    /// A peer call lists the calls that have caused it.
+    pub const CALL_CHAINS: u64 = 21;
     /// One rule places the votes, also for a member that stops.
     pub const VOTE_PLACEMENT: u64 = 21;
 
