@@ -86,7 +86,8 @@ impl MembershipChanges {
         {
             return None;
         }
-        let (rows, mut layout) = self.layout_for_stop().await.ok()?;
+        let warn = |error: &db::Error| tracing::warn!(%error, "cannot read the members, so this member keeps its vote");
+        let (rows, mut layout) = self.layout_for_stop().await.inspect_err(warn).ok()?;
         let stopping: Voters = layout.with(&layout.voters, Availability::Stopping).collect();
         let running = stopping.len() + layout.with(&layout.voters, Availability::Up).count();
         if 2 * running <= layout.voters.len() && !self.system_db.status().has_quorum {
