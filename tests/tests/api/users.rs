@@ -12,8 +12,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// Shorter than the time after which an idle connection ends anyway.
-const AT_ONCE: Duration = Duration::from_secs(8);
+/// Between the idle timeouts of an anonymous connection (10 s) and an authenticated one (60 s).
+const CLOSE_DEADLINE: Duration = Duration::from_secs(40);
 
 fn name(text: &str) -> Name {
     text.parse().unwrap()
@@ -48,7 +48,7 @@ async fn an_invitation_is_accepted_by_one_certificate() {
 }
 
 #[tokio::test]
-async fn a_revoked_credential_ends_its_connections_on_all_members() {
+async fn a_revoked_token_makes_its_connections_anonymous_on_all_members() {
     let cluster = TestCluster::start(3).await;
     cluster.settled(&["c1", "c2", "c3"]).await;
     let (first, viewer) = (&cluster.members[0], [name("viewers")]);
@@ -63,7 +63,7 @@ async fn a_revoked_credential_ends_its_connections_on_all_members() {
     cluster.members[1].client().revoke_credential(&name("ci"), credential.unwrap()).await.unwrap();
     for (member, (mut revoked_stream, mut kept_stream)) in cluster.members.iter().zip(connections) {
         let mut rest = Vec::new();
-        let ended = tokio::time::timeout(AT_ONCE, revoked_stream.read_to_end(&mut rest)).await;
+        let ended = tokio::time::timeout(CLOSE_DEADLINE, revoked_stream.read_to_end(&mut rest)).await;
         assert!(ended.is_ok() && rest.is_empty(), "{}: {rest:?}", member.name());
         assert!(ask(&mut kept_stream, &kept).await.starts_with("HTTP/1.1 200"), "{}", member.name());
         let response = Client::any([member.address()], &member.trust()).unwrap().bearer(revoked.clone());
@@ -101,13 +101,13 @@ async fn a_user_with_a_certificate_runs_sql_within_the_permissions_of_a_group() 
 }
 
 #[tokio::test]
-async fn an_expired_token_ends_its_connection() {
+async fn an_expired_token_makes_its_connection_anonymous() {
     let cluster = TestCluster::start(1).await;
     let daemon = &cluster.members[0];
     let request = UserRequest::token(name("ci")).groups([name("viewers")]).expire_after(Duration::from_secs(2));
     let mut stream = signed_in(daemon, &token(daemon, request).await).await;
     let mut rest = Vec::new();
-    let ended = tokio::time::timeout(AT_ONCE, stream.read_to_end(&mut rest)).await;
+    let ended = tokio::time::timeout(CLOSE_DEADLINE, stream.read_to_end(&mut rest)).await;
     assert!(ended.is_ok() && rest.is_empty(), "{rest:?}");
     assert_eq!(daemon.client().users().await.unwrap()[0].credentials, []);
 }
