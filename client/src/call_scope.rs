@@ -10,7 +10,7 @@ tokio::task_local! {
     static CURRENT: Option<Arc<CallScope>>;
 }
 
-/// What the handler of one request has done so far.
+/// The effects and the call chain of one request.
 #[derive(Debug, Default)]
 pub struct CallScope {
     effects: AtomicU32,

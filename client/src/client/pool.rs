@@ -34,7 +34,8 @@ pub(super) struct ConnectionPool {
 #[derive(Debug)]
 struct Channel {
     http: legacy::Client<Connector, RequestBody>,
-    /// The responses that may still hold their streams. It never falls, because a [`RawResponse`] cannot report its end.
+    /// The responses that may still hold their streams. The count never decreases, because a [`RawResponse`] does not
+    /// report when it is complete.
     streamed: AtomicUsize,
 }
 

@@ -1,5 +1,5 @@
-//! The connections that carry forwarded requests. Clients pace this traffic, so it shares nothing with the cluster's own
-//! calls.
+//! The connections that carry forwarded requests. Clients pace this traffic, so it shares nothing with the cluster's
+//! own calls.
 //!
 //! Requests share a few HTTP/2 connections, so that a burst needs few handshakes and descriptors. They cannot block
 //! each other: only streams have windows, and no connection gets more streams than its server accepts.

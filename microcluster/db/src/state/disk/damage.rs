@@ -78,7 +78,7 @@ pub(crate) enum ReadFailure {
 }
 
 impl Damage {
-    /// What is corrupt, unreadable or missing.
+    /// Describes the corrupt, unreadable or missing data.
     pub fn reason(&self) -> Option<String> {
         self.of_state().or_else(|| self.fault(Fault::CorruptLog))
     }

@@ -233,7 +233,7 @@ impl Layout {
     }
 }
 
-/// What a placement survives.
+/// The fault tolerance of a placement.
 impl Layout {
     /// Whether these voters have a quorum without those that are stopping.
     pub fn has_quorum(&self, voters: &Voters) -> bool {

@@ -49,7 +49,7 @@ pub(super) struct Sidecar {
     valid_for: Option<Option<u64>>,
 }
 
-/// What [`load`] has found.
+/// The state of the stored checksums, according to [`load`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
     /// The last record describes the files.
