@@ -9,7 +9,7 @@ use microcluster_client::internal::PeerCall;
 use microcluster_client::{Address, Client, Name};
 
 use crate::cluster::Node;
-use crate::db::Level;
+use crate::db::{AsInternal, Level};
 use crate::error::Error;
 
 /// Provides clients for the cluster members, with pooled mutual TLS (mTLS) connections. Returned by
