@@ -8,7 +8,7 @@ use http::Method;
 use http_body_util::BodyExt;
 use microcluster::testing::{Cluster, eventually};
 use microcluster::{Builder, Daemon, Endpoint, Resources, SchemaUpdate, Server, feed};
-use microcluster_client::{Change, ChangeKind, Client, Error, Identity, ServerTrust, SqlRequest};
+use microcluster_client::{Change, ChangeKind, Client, Identity, ServerTrust, SqlRequest};
 
 const HOSTS: &str = "CREATE TABLE hosts (name TEXT PRIMARY KEY, zone TEXT NOT NULL) STRICT";
 
