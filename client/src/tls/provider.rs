@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::{ClientConfig, version};
+use rustls::{ClientConfig, NamedGroup, version};
 
 use super::{TlsError, ecdsa};
 
@@ -19,6 +19,8 @@ pub fn crypto_provider() -> Arc<CryptoProvider> {
         #[allow(deprecated)]
         let mut provider = ring::default_provider();
         provider.signature_verification_algorithms = ecdsa::extend(provider.signature_verification_algorithms);
+        // Most clients send an X25519 key first. Asking for another one costs a round trip and more CPU time.
+        provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519);
         Arc::new(provider)
     }))
 }
