@@ -1,45 +1,52 @@
 //! The HTTP client: requests, timeouts and responses.
 
-mod backup;
+// Rustdoc lists methods in the order of these modules, then those of this file. Blank lines keep rustfmt from sorting.
+mod connect;
+mod failover;
+mod query;
+
+mod list;
+mod subscribe;
+#[cfg(feature = "websocket")]
+mod websocket;
+
+mod options;
+pub(crate) mod target;
+mod timeouts;
+
 pub(crate) mod call_chain;
-mod certificates;
 mod core_api;
+mod sql;
+mod users;
+
+mod backup;
+mod certificates;
+mod fleet;
+mod repair;
+mod servers;
+mod upgrade;
+
 mod diagnostics;
 mod events;
-mod failover;
-mod fleet;
-mod list;
 mod log;
 mod metrics;
 mod pool;
 mod progress;
-mod repair;
-mod servers;
-mod sql;
-mod subscribe;
-pub(crate) mod target;
-mod timeouts;
 mod transport;
-mod upgrade;
-mod users;
-#[cfg(feature = "websocket")]
-mod websocket;
 
 use std::io;
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
+use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Either, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
-use rustls::pki_types::ServerName;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub use self::backup::BackupStream;
@@ -48,11 +55,9 @@ use self::failover::Servers;
 use self::pool::ConnectionPool;
 pub use self::sql::SqlDumpStream;
 pub use self::subscribe::Follow;
-use self::transport::{CONNECT_TIMEOUT, Connector};
 #[cfg(feature = "websocket")]
 pub use self::websocket::{Message, WebSocket};
-use crate::tls::client_config;
-use crate::{Address, Error, Identity, Name, Secret, Server, ServerTrust};
+use crate::{Error, Name, Secret};
 
 /// The default timeout of a call. It restarts whenever a part of a body is sent or received.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
@@ -78,6 +83,10 @@ pub type RawResponse = Response<Incoming>;
 
 /// A client for one daemon, or for several members with failover ([`Client::any`]). Cloning is cheap,
 /// and clones share their connections.
+///
+/// The methods are grouped by topic. Start with [connecting](#connecting) and
+/// [calling an application's routes](#calling-an-applications-routes). Every call fails with [`Error::Status`] if the
+/// daemon rejects it, and with another [`Error`] if no valid response arrives.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -116,110 +125,6 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client for the local daemon's control socket. It connects on the first call.
-    pub fn unix(path: impl Into<PathBuf>) -> Self {
-        Client::new(ConnectionPool::new(Connector::unix(path.into()), "http://localhost".into()))
-    }
-
-    /// Creates a TLS client that presents `identity` and accepts only a server that matches `trust`. It
-    /// connects on the first call.
-    ///
-    /// # Errors
-    /// [`Error::Tls`] if the identity is invalid.
-    pub fn tls(address: Address, identity: Option<&Identity>, trust: &ServerTrust) -> Result<Self, Error> {
-        let server = Server::Tls(address);
-        let config = client_config(identity, trust).map_err(|source| Error::Tls { server: server.clone(), source })?;
-        Ok(Client::tls_with_config(address, config))
-    }
-
-    /// Creates a client with a custom TLS configuration, such as one from [`client_config`]. The
-    /// configuration's ALPN protocols are overwritten.
-    #[must_use]
-    pub fn tls_with_config(address: Address, config: rustls::ClientConfig) -> Self {
-        Client::tls_with_name(address, address.ip().into(), config)
-    }
-
-    /// Like [`Client::tls_with_config`], with a server name for the TLS handshake and the configuration's verifier.
-    #[must_use]
-    pub fn tls_with_name(address: Address, name: ServerName<'static>, config: rustls::ClientConfig) -> Self {
-        let connector = Connector::tls(address.into(), name, config, CONNECT_TIMEOUT);
-        Client::new(ConnectionPool::new(connector, format!("https://{address}")))
-    }
-
-    /// Marks this client's requests as notifications, which the receiver does not forward.
-    #[must_use]
-    pub fn notification(&self) -> Self {
-        Client { notification: true, ..self.clone() }
-    }
-
-    /// Adds a header to every request, replacing any earlier header of that name.
-    #[must_use]
-    pub fn header(&self, name: HeaderName, value: HeaderValue) -> Self {
-        let mut client = self.clone();
-        client.headers.insert(name, value);
-        client
-    }
-
-    /// Sets the maximum size of a response in bytes. The default is 64 MiB.
-    #[must_use]
-    pub fn response_limit(&self, bytes: usize) -> Self {
-        Client { response_limit: bytes, ..self.clone() }
-    }
-
-    /// The address of the daemon.
-    #[must_use]
-    pub fn server(&self) -> &Server {
-        self.current().server()
-    }
-
-    /// Sends `body` as JSON to `path`, which may include a query string, and returns the `metadata` of
-    /// the response. Pass `()` to send no body.
-    ///
-    /// # Errors
-    /// [`Error::Status`] if the daemon rejects the request; another [`Error`] if no valid response arrives.
-    pub async fn query<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: impl Serialize,
-    ) -> Result<T, Error> {
-        let body = match serde_json::to_vec(&body) {
-            Ok(json) if json == b"null" => Bytes::new(),
-            Ok(json) => json.into(),
-            Err(source) => return Err(Error::Request { path: path.into(), source: source.into() }),
-        };
-        let body = self.within_timeout(self.answer(method, path, body)).await?;
-        self.metadata(path, &body)
-    }
-
-    /// Sends `body` unchanged to `path`, which may include a query string, and returns the response
-    /// regardless of its status. The timeout applies until the response headers arrive.
-    ///
-    /// # Errors
-    /// Fails if no response arrives.
-    pub async fn query_raw(&self, method: Method, path: &str, body: impl Into<Bytes>) -> Result<RawResponse, Error> {
-        self.within_timeout(self.send(method, path, body.into())).await
-    }
-
-    /// Proxies a request for any host to this daemon, with its headers, and returns the response
-    /// regardless of its status. The timeout applies until the response headers arrive.
-    ///
-    /// # Errors
-    /// Fails if no response arrives.
-    pub async fn forward(&self, request: Request<Bytes>) -> Result<RawResponse, Error> {
-        let (mut head, body) = request.into_parts();
-        let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-        let uri = self.uri_with_required_target(path)?.parse();
-        head.uri = uri.map_err(|e: http::uri::InvalidUri| Error::Request { path: path.into(), source: e.into() })?;
-        head.version = http::Version::default();
-        head.extensions.clear();
-        head.headers.remove(HOST);
-        if self.notification {
-            head.headers.insert(USER_AGENT, HeaderValue::from_static(NOTIFICATION_USER_AGENT));
-        }
-        self.within_timeout(self.exchange(Request::from_parts(head, body))).await
-    }
-
     fn new(shared: Arc<ConnectionPool>) -> Self {
         Client {
             shared,

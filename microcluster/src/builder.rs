@@ -1,14 +1,18 @@
 //! The builder with which an application configures and starts its daemon.
 
+// Rustdoc lists methods in the order of these modules, then those of this file. Blank lines keep rustfmt from sorting.
+mod essentials;
+mod jobs;
+
 mod authentication;
 mod budgets;
 mod embedding;
-mod jobs;
 mod observability;
 mod unattended;
 mod upgrades;
 
 use std::path::PathBuf;
+#[cfg(feature = "s3")]
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,13 +22,11 @@ use tokio::signal::unix::SignalKind;
 use crate::backup::{BackupBucket, Shipping};
 use crate::changes::{Feed, History};
 use crate::config::{BackupSchedule, Settings};
-use crate::daemon::{self, Application, Handle, RunError, StartError};
-use crate::db::{Counter, SchemaUpdate};
-use crate::extension::Server;
+use crate::daemon::Application;
+use crate::db::Counter;
+#[cfg(doc)]
 use crate::hooks::Hooks;
 use crate::module::Module;
-#[cfg(feature = "oidc")]
-use crate::oidc::Issuers;
 
 /// Shortest time between two heartbeats.
 const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -55,6 +57,8 @@ const HOOK_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 pub struct Daemon;
 
 /// Configures and starts a daemon. Created by [`Daemon::builder`].
+///
+/// The methods are grouped by topic. Most applications need only the [essentials](#essentials).
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Builder {
@@ -69,13 +73,8 @@ impl Daemon {
     }
 }
 
+/// # Membership and replication
 impl Builder {
-    /// Sets the application version that the API reports. Default: the version of this crate.
-    pub fn version(mut self, version: impl Into<String>) -> Self {
-        self.application.settings.version = version.into();
-        self
-    }
-
     /// Sets how often the leader checks that the members are alive. Default: 10 s; minimum: 100 ms. This does not
     /// affect the failover time.
     pub fn heartbeat_interval(mut self, interval: Duration) -> Self {
@@ -109,17 +108,22 @@ impl Builder {
         self
     }
 
+    /// Sets this machine's failure domain. Members in one domain, such as a rack, are expected to fail together, so the
+    /// cluster spreads its voters across domains. This applies when the daemon bootstraps or joins, unless that request
+    /// names another domain. Default: 0, no domain.
+    pub fn failure_domain(mut self, domain: u64) -> Self {
+        self.application.failure_domain = domain;
+        self
+    }
+}
+
+/// # Listeners
+impl Builder {
     /// Sets the bind address (`ip:port`), if other members reach this one at a different address: behind NAT, or in a
     /// container with a published port. `0.0.0.0:9000` binds all interfaces. Default: the cluster address. Startup
     /// fails if the address is invalid.
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.application.listen = Some(address.into());
-        self
-    }
-
-    /// Sets the Unix group, by name or ID, that may use the control socket in addition to the daemon's own user.
-    pub fn socket_group(mut self, group: impl Into<String>) -> Self {
-        self.application.settings.socket_group = Some(group.into());
         self
     }
 
@@ -139,34 +143,10 @@ impl Builder {
         self.application.settings.allow_plain_http = allow;
         self
     }
+}
 
-    /// Sets the application's schema migrations, oldest first. Each is one or more SQL statements, or a
-    /// [function](SchemaUpdate::function).
-    ///
-    /// The list is append-only: never change a released entry. The cluster applies a new migration once, when all
-    /// members have it. Until then, upgraded members wait (`Database is waiting for an upgrade`) while the others serve
-    /// requests, unless the release also [supports the older schema](Builder::serves_schema_since). A migration's SQL
-    /// runs on every member, so its result must depend only on the database. A function runs only on the leader.
-    ///
-    /// Call this only once; otherwise startup fails. With two lists, adding a migration to the first would renumber the
-    /// second.
-    #[doc(alias("migrations", "migrate"))]
-    pub fn schema<S: Into<SchemaUpdate>>(mut self, updates: impl IntoIterator<Item = S>) -> Self {
-        self.application.note_list("schema");
-        self.application.schema = updates.into_iter().map(Into::into).collect();
-        self.application.settings.schema_external_version = self.application.schema.len() as u64;
-        self
-    }
-
-    /// Sets the names of the features added to the application's API since its first version, oldest first. Like the
-    /// schema, this is a single append-only list. A member with new entries serves requests immediately, but reports
-    /// them ([`State::has_extension`](crate::State::has_extension)) only once all members have them.
-    pub fn api_extensions<S: Into<String>>(mut self, extensions: impl IntoIterator<Item = S>) -> Self {
-        self.application.note_list("api_extensions");
-        self.application.settings.api_extensions = extensions.into_iter().map(Into::into).collect();
-        self
-    }
-
+/// # Change feeds
+impl Builder {
     /// Adds a change feed, which records every row change in the given tables, whichever SQL makes it. See
     /// [`changes`](crate::changes). Handlers and tasks subscribe with [`State::feed`](crate::State::feed), and clients
     /// through the [`feed`](crate::feed) action.
@@ -179,13 +159,17 @@ impl Builder {
         self
     }
 
-    /// Registers a sequence whose numbers must never be reused, even after a restore from a backup. See [`Counter`].
-    /// Feeds and histories do not need this.
-    pub fn counter(mut self, counter: Counter) -> Self {
-        self.application.counters.push(counter);
+    /// Runs a [`History`]: a change log table that the application writes itself. Each member reads the changes for its
+    /// subscribers, and the leader deletes old ones.
+    pub fn history<T: Send + Sync + 'static>(mut self, history: &History<T>) -> Self {
+        self.application.histories.add(history);
+        self.application.counters.push(history.counter());
         self
     }
+}
 
+/// # Backups
+impl Builder {
     /// Enables scheduled backups of the cluster on this member. See [`BackupSchedule`]. Default: no backups.
     pub fn backups(mut self, schedule: BackupSchedule) -> Self {
         self.application.settings.backups = Some(schedule);
@@ -201,22 +185,16 @@ impl Builder {
         self.shared(Arc::new(Shipping::new(bucket, schedule)))
     }
 
-    /// Enables single sign-on for the users of these OpenID Connect (OIDC) issuers. See [`Issuers`]. Configure the same
-    /// issuers on all members.
-    #[cfg(feature = "oidc")]
-    #[doc(alias("oidc", "sso"))]
-    pub fn issuers(self, issuers: Issuers) -> Self {
-        self.shared(Arc::new(issuers))
-    }
-
-    /// Runs a [`History`]: a change log table that the application writes itself. Each member reads the changes for its
-    /// subscribers, and the leader deletes old ones.
-    pub fn history<T: Send + Sync + 'static>(mut self, history: &History<T>) -> Self {
-        self.application.histories.add(history);
-        self.application.counters.push(history.counter());
+    /// Registers a sequence whose numbers must never be reused, even after a restore from a backup. See [`Counter`].
+    /// Feeds and histories do not need this.
+    pub fn counter(mut self, counter: Counter) -> Self {
+        self.application.counters.push(counter);
         self
     }
+}
 
+/// # Shutdown
+impl Builder {
     /// Sets how long in-flight requests may continue during a graceful shutdown. Default: 5 s.
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
         self.application.settings.drain_timeout = timeout;
@@ -239,16 +217,32 @@ impl Builder {
         self
     }
 
-    /// Adds lifecycle [`Hooks`], which run when the daemon or its cluster changes. If this is called several times, the
-    /// hooks for an event run sequentially.
-    pub fn hooks(mut self, hooks: impl Hooks) -> Self {
-        self.application.hooks.add(hooks);
+    /// Sets the signals that stop the daemon in [`Builder::run`]. Default: TERM, INT, QUIT and PWR. With an empty list,
+    /// the application handles signals itself and stops the daemon through `/core/control/shutdown`.
+    ///
+    /// ```
+    /// use microcluster::{Daemon, SignalKind};
+    ///
+    /// let signals = [SignalKind::terminate(), SignalKind::user_defined1()];
+    /// let daemon = Daemon::builder("/var/lib/myapp").stop_signals(signals);
+    /// ```
+    ///
+    /// A second signal, other than PWR, makes the process exit immediately. Startup fails if a signal cannot be
+    /// handled, such as KILL.
+    pub fn stop_signals(mut self, signals: impl IntoIterator<Item = SignalKind>) -> Self {
+        self.application.stop_signals = signals.into_iter().collect();
         self
     }
+}
 
+/// # Hook options
+impl Builder {
     /// Sets whether a member that has missed [`Hooks::on_new_member`] or [`Hooks::post_remove`] runs it later, because
-    /// it was down, partitioned or busy, or because a join was rolled back. Recommended. Default: `false`, because such
-    /// calls come after the join or removal has completed.
+    /// it was down, partitioned or busy, or because a join was rolled back. This also enables
+    /// [`Hooks::on_member_update`], which never runs otherwise.
+    ///
+    /// Enable it in new applications. The default is `false`, because a late call comes after the join or removal has
+    /// completed, which existing hooks may not expect.
     ///
     /// Each member records whom its application has been notified of. The record starts as
     /// [`State::known_members`](crate::State::known_members) in `post_bootstrap`, `post_join` or `on_start`, without
@@ -272,31 +266,6 @@ impl Builder {
         self
     }
 
-    /// Sets this machine's failure domain. Members in one domain, such as a rack, are expected to fail together, so the
-    /// cluster spreads its voters across domains. This applies when the daemon bootstraps or joins, unless that request
-    /// names another domain. Default: 0, no domain.
-    pub fn failure_domain(mut self, domain: u64) -> Self {
-        self.application.failure_domain = domain;
-        self
-    }
-
-    /// Sets the signals that stop the daemon in [`Builder::run`]. Default: TERM, INT, QUIT and PWR. With an empty list,
-    /// the application handles signals itself and stops the daemon through `/core/control/shutdown`.
-    ///
-    /// ```
-    /// use microcluster::{Daemon, SignalKind};
-    ///
-    /// let signals = [SignalKind::terminate(), SignalKind::user_defined1()];
-    /// let daemon = Daemon::builder("/var/lib/myapp").stop_signals(signals);
-    /// ```
-    ///
-    /// A second signal, other than PWR, makes the process exit immediately. Startup fails if a signal cannot be
-    /// handled, such as KILL.
-    pub fn stop_signals(mut self, signals: impl IntoIterator<Item = SignalKind>) -> Self {
-        self.application.stop_signals = signals.into_iter().collect();
-        self
-    }
-
     /// Sets the timeout for a hook. Default: 60 s. A hook may first wait as long for other hooks. The daemon's own
     /// timeouts allow for this time. A client without its own timeout waits ten minutes for a bootstrap, join, removal
     /// or configuration change.
@@ -312,52 +281,10 @@ impl Builder {
         self.application.settings.on_start_timeout = Some(timeout.min(HOOK_TIMEOUT_MAX));
         self
     }
+}
 
-    /// Sets the deadlines of the writes and transactions that start on this member.
-    pub fn write_timeouts(mut self, timeouts: crate::db::WriteTimeouts) -> Self {
-        self.application.write_timeouts = timeouts;
-        self
-    }
-
-    /// For tests: sets how long this member, as the leader, waits for an admitted daemon to confirm its join. Default:
-    /// 60 s.
-    #[cfg(feature = "test-util")]
-    pub fn pending_timeout(mut self, timeout: Duration) -> Self {
-        self.application.settings.pending_timeout = timeout;
-        self
-    }
-
-    /// For tests: lengthens the 500 ms after which an unresponsive member counts as down. The leader skips the hooks of
-    /// such a member, so a test of exact hook calls needs more time on a busy machine. Elections are not affected.
-    #[cfg(feature = "test-util")]
-    pub fn extra_response_time(mut self, extra: Duration) -> Self {
-        self.application.settings.extra_response_time = extra.min(HOOK_TIMEOUT_MAX);
-        self
-    }
-
-    /// For tests: makes this daemon report a different SQLite version number.
-    #[cfg(feature = "test-util")]
-    pub fn sqlite_version(mut self, number: u64) -> Self {
-        self.application.settings.sqlite = number;
-        self
-    }
-
-    /// Adds a server, created with [`Server::core_api`](crate::Server::core_api) or
-    /// [`Server::listen`](crate::Server::listen). Its name follows the rules for member names: dot-separated labels of
-    /// letters, digits and hyphens. If servers conflict, startup fails before any listener opens.
-    pub fn server(mut self, name: impl Into<String>, server: impl Into<Server>) -> Self {
-        self.application.servers.push((name.into(), server.into()));
-        self
-    }
-
-    /// Shares a value with all handlers, which extract it as [`Shared`](crate::Shared), and with hooks, which call
-    /// [`State::shared`](crate::State::shared). Values are keyed by type, so a second value of the same type replaces
-    /// the first.
-    pub fn shared<T: Send + Sync + 'static>(mut self, value: Arc<T>) -> Self {
-        self.application.values.insert(value);
-        self
-    }
-
+/// # Modules
+impl Builder {
     /// Adds a [`Module`], typically provided by a library. The order of modules does not matter. Startup fails if two
     /// modules have the same name.
     pub fn module(mut self, module: impl Into<Module>) -> Self {
@@ -373,33 +300,29 @@ impl Builder {
         self.application.given_up.push(name.into());
         self
     }
+}
 
-    /// Starts the daemon in this process and returns once it is running.
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    pub async fn start(self) -> Result<Handle, StartError> {
-        daemon::start(self.application).await
+/// # Testing
+#[cfg(feature = "test-util")]
+impl Builder {
+    /// For tests: sets how long this member, as the leader, waits for an admitted daemon to confirm its join. Default:
+    /// 60 s.
+    pub fn pending_timeout(mut self, timeout: Duration) -> Self {
+        self.application.settings.pending_timeout = timeout;
+        self
     }
 
-    /// Like [`Builder::start`], but returns only when the database is usable: the daemon is a member, the cluster has a
-    /// quorum, and the migrations are applied. During an upgrade, that can require the other members to be upgraded.
-    /// It has no timeout. Dropping the future stops the daemon in the background.
-    ///
-    /// # Errors
-    /// Fails if the daemon cannot start or stops meanwhile. If a migration fails, this stops the daemon.
-    pub async fn start_ready(self) -> Result<Handle, RunError> {
-        daemon::start_ready(self.application).await
+    /// For tests: lengthens the 500 ms after which an unresponsive member counts as down. The leader skips the hooks of
+    /// such a member, so a test of exact hook calls needs more time on a busy machine. Elections are not affected.
+    pub fn extra_response_time(mut self, extra: Duration) -> Self {
+        self.application.settings.extra_response_time = extra.min(HOOK_TIMEOUT_MAX);
+        self
     }
 
-    /// Runs the daemon until a [signal](Builder::stop_signals) or `/core/control/shutdown` stops it. A second TERM, INT
-    /// or QUIT makes the process exit immediately with code 1. HUP reloads the certificates. Notifies systemd when the
-    /// daemon is ready.
-    ///
-    /// # Errors
-    /// Fails if the daemon cannot start, or if a fatal error stops it.
-    pub async fn run(self) -> Result<(), RunError> {
-        daemon::run(self.application).await
+    /// For tests: makes this daemon report a different SQLite version number.
+    pub fn sqlite_version(mut self, number: u64) -> Self {
+        self.application.settings.sqlite = number;
+        self
     }
 }
 

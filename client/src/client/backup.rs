@@ -21,6 +21,7 @@ use crate::{BootstrapOptions, BucketStatus, ControlRequest, Error, RestoreReport
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const CHUNK_BYTES: usize = 256 << 10;
 
+/// # Backup and restore
 impl Client {
     /// Streams a backup of the cluster that includes every write acknowledged before this call. The
     /// member copies its database first, so the default timeout for the first byte is

@@ -4,7 +4,7 @@ use http::Method;
 use serde::Serialize;
 
 use super::Client;
-use crate::{BootstrapOptions, CertificateRenewal, ControlRequest, Empty, Error, Name, RenewedCertificate};
+use crate::{BootstrapOptions, CertificateRenewal, ControlRequest, Empty, Error, KeyPair, Name, RenewedCertificate};
 
 /// One JSON object with the fields of both.
 #[derive(Serialize)]
@@ -15,6 +15,7 @@ pub(super) struct Bootstrap<'a> {
     pub options: &'a BootstrapOptions,
 }
 
+/// # Certificates
 impl Client {
     /// Bootstraps a cluster like [`Client::control`], with additional options. A 0.1.0 daemon ignores
     /// the options.
@@ -73,5 +74,14 @@ impl Client {
     /// from a version without this feature.
     pub async fn renew_member_certificate(&self) -> Result<RenewedCertificate, Error> {
         self.query(Method::POST, "/core/1.0/cluster/certificates/server", CertificateRenewal::default()).await
+    }
+
+    /// Replaces a certificate. `server` is replaced on the responding daemon only; `cluster` and the
+    /// certificates of additional servers are replaced on all members.
+    ///
+    /// # Errors
+    /// See [`Error`]; 400 for an invalid key pair, 409 for a `server` certificate that lacks the member's name.
+    pub async fn set_certificate(&self, name: &Name, pair: &KeyPair) -> Result<(), Error> {
+        self.empty(Method::PUT, &format!("/core/1.0/cluster/certificates/{name}"), pair).await
     }
 }

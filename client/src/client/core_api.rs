@@ -8,9 +8,9 @@ use http::Method;
 use super::{Client, TIMEOUT_DEFAULT, TIMEOUT_INIT};
 use crate::{
     Backoff, ClusterSettings, ClusterSettingsUpdate, ControlRequest, DaemonConfig, DaemonConfigUpdate, DaemonReport,
-    DaemonStatus, Empty, Error, Hook, KeyPair, Member, MemberReport, Name, RepairProgress, Secret, Server,
-    ServerConfig, ServerStatus, ShutdownReport, ShutdownRequest, SqlDump, SqlRequest, SqlResults, TokenRecord,
-    TokenRequest, Verification,
+    DaemonStatus, Empty, Error, Hook, Member, MemberReport, Name, RepairProgress, Secret, Server, ServerConfig,
+    ServerStatus, ShutdownReport, ShutdownRequest, SqlDump, SqlRequest, SqlResults, TokenRecord, TokenRequest,
+    Verification,
 };
 
 /// The size limit of a dump, which holds the whole database in one response.
@@ -19,8 +19,7 @@ pub(super) const DUMP_BYTES_MAX: usize = 1 << 30;
 const READY_INTERVAL_MIN: Duration = Duration::from_millis(2);
 const READY_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
-/// The Core API. Every call fails with [`Error::Status`] if the daemon rejects it, and with another
-/// [`Error`] if no valid response arrives.
+/// # Daemon status
 impl Client {
     /// Returns the daemon's public status.
     ///
@@ -77,7 +76,10 @@ impl Client {
     pub async fn daemon_report(&self) -> Result<DaemonReport, Error> {
         self.query(Method::GET, "/core/1.0/daemon/status", ()).await
     }
+}
 
+/// # Daemon configuration
+impl Client {
     /// Returns the additional servers and their addresses.
     ///
     /// # Errors
@@ -121,7 +123,10 @@ impl Client {
     pub async fn change_daemon_config(&self, change: &DaemonConfigUpdate) -> Result<(), Error> {
         self.with_hook_timeout().empty(Method::PATCH, "/core/1.0/daemon/config", change).await
     }
+}
 
+/// # Bootstrap, join and shutdown
+impl Client {
     /// Bootstraps or joins a cluster. Returns once the application's hooks have finished, so the
     /// default timeout is [`TIMEOUT_INIT`]. Unix socket only.
     ///
@@ -147,7 +152,10 @@ impl Client {
     pub async fn shutdown_with(&self, request: &ShutdownRequest) -> Result<ShutdownReport, Error> {
         self.with_hook_timeout().query(Method::POST, "/core/control/stop", request).await
     }
+}
 
+/// # Members and cluster settings
+impl Client {
     /// Lists the cluster's members with their live status.
     ///
     /// # Errors
@@ -234,16 +242,10 @@ impl Client {
         let target = target.map(|name| format!("?target={name}")).unwrap_or_default();
         self.empty(Method::POST, &format!("/core/internal/hooks/{}{target}", hook.name()), hook).await
     }
+}
 
-    /// Replaces a certificate. `server` is replaced on the responding daemon only; `cluster` and the
-    /// certificates of additional servers are replaced on all members.
-    ///
-    /// # Errors
-    /// See [`Error`]; 400 for an invalid key pair, 409 for a `server` certificate that lacks the member's name.
-    pub async fn set_certificate(&self, name: &Name, pair: &KeyPair) -> Result<(), Error> {
-        self.empty(Method::PUT, &format!("/core/1.0/cluster/certificates/{name}"), pair).await
-    }
-
+/// # Replica verification
+impl Client {
     /// Compares the databases of all members at one log index. The default timeout is [`TIMEOUT_INIT`].
     ///
     /// # Errors
@@ -261,7 +263,10 @@ impl Client {
     pub async fn repair_database(&self, source: &Name) -> Result<RepairProgress, Error> {
         self.long_post(&format!("/core/1.0/database/repair/{source}"), ()).await
     }
+}
 
+/// # Join tokens
+impl Client {
     /// Lists the unused join tokens.
     ///
     /// # Errors
@@ -285,7 +290,10 @@ impl Client {
     pub async fn revoke_token(&self, name: &Name) -> Result<(), Error> {
         self.empty(Method::DELETE, &format!("/core/1.0/tokens/{name}"), ()).await
     }
+}
 
+/// # SQL
+impl Client {
     /// Runs statements as one atomic transaction.
     ///
     /// # Errors

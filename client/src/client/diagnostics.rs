@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::{Client, TIMEOUT_DEFAULT};
 use crate::{Error, MemberProbe};
 
+/// # Monitoring and diagnostics
 impl Client {
     /// Has the member confirm a write through the leader and ping its peers. Takes up to five seconds.
     ///

@@ -8,6 +8,7 @@ use crate::{
     TicketRequest,
 };
 
+/// # Fleet provisioning
 impl Client {
     /// Lists the members that match a filter. The filter is a CEL expression over `member`, which has
     /// the fields of a [`MemberReport`], and `time_since_heartbeat`.

@@ -5,6 +5,7 @@ use http::Method;
 use super::Client;
 use crate::{Address, AddressRequest, Error, HostAddress, HostRequest, ResetRequest};
 
+/// # Reset and address changes
 impl Client {
     /// Resets the daemon to the uninitialised state. The daemon responds first; [`Client::wait_ready`]
     /// returns once it can be initialised again. Unix socket only.

@@ -7,6 +7,7 @@ use http::Method;
 use super::Client;
 use crate::{Error, Name, ServerConfig, ServerReport};
 
+/// # Additional servers
 impl Client {
     /// Returns the additional servers that have an address, with the certificates that they present.
     ///

@@ -7,6 +7,7 @@ use crate::{Error, Name, UpgradeReport, UpgradeRequest};
 
 const PATH: &str = "/core/1.0/upgrade";
 
+/// # Rolling upgrades
 impl Client {
     /// Returns the progress of the cluster's upgrade.
     ///

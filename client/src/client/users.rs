@@ -12,6 +12,7 @@ use crate::{
 
 const SQL_GRANTS: &str = "/core/1.0/sql-grants";
 
+/// # Authentication and users
 impl Client {
     /// Authenticates every request with a bearer token.
     ///

@@ -1,4 +1,4 @@
-//! The builder method that adds an application's own authentication.
+//! Builder methods that determine who can call the daemon.
 
 use std::sync::Arc;
 
@@ -7,8 +7,11 @@ use crate::api::{Authenticator, Caller};
 use crate::cluster::User;
 use crate::error::Result;
 use crate::extension::RequestHead;
+#[cfg(feature = "oidc")]
+use crate::oidc::Issuers;
 use crate::state::State;
 
+/// # Authentication
 impl Builder {
     /// Authenticates clients that are neither members nor users of the cluster, for example against the application's
     /// own table of API keys or certificates. The function receives [`Caller::Certificate`] or [`Caller::Anonymous`],
@@ -42,5 +45,19 @@ impl Builder {
         let erased =
             Authenticator(Box::new(move |state, caller, head| Box::pin(authenticate(state, caller, head.into()))));
         self.shared(Arc::new(erased))
+    }
+
+    /// Enables single sign-on for the users of these OpenID Connect (OIDC) issuers. See [`Issuers`]. Configure the same
+    /// issuers on all members.
+    #[cfg(feature = "oidc")]
+    #[doc(alias("oidc", "sso"))]
+    pub fn issuers(self, issuers: Issuers) -> Self {
+        self.shared(Arc::new(issuers))
+    }
+
+    /// Sets the Unix group, by name or ID, that may use the control socket in addition to the daemon's own user.
+    pub fn socket_group(mut self, group: impl Into<String>) -> Self {
+        self.application.settings.socket_group = Some(group.into());
+        self
     }
 }

@@ -1,7 +1,8 @@
-//! Builder methods for the memory and disk space that requests may use.
+//! Builder methods for the memory, disk space and time that requests may use.
 
 use super::Builder;
 
+/// # Resource limits
 impl Builder {
     /// Sets how many bytes of memory all requests together may use on this member. Default: half of the memory that the
     /// machine, the cgroup and the resource limits allow, at most 1 GiB. Startup fails below 32 MiB.
@@ -31,6 +32,12 @@ impl Builder {
     /// shrinking. Default: 128 MiB. Startup fails below 8 MiB.
     pub fn wal_limit(mut self, bytes: u64) -> Self {
         self.application.settings.budgets.wal = Some(bytes);
+        self
+    }
+
+    /// Sets the deadlines of the writes and transactions that start on this member.
+    pub fn write_timeouts(mut self, timeouts: crate::db::WriteTimeouts) -> Self {
+        self.application.write_timeouts = timeouts;
         self
     }
 }

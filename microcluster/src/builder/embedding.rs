@@ -14,6 +14,7 @@ use crate::state::LazyDatabase;
 /// The default body limit of axum's extractors, which the daemon otherwise replaces with its own.
 const AXUM_BODY_LIMIT: usize = 2 << 20;
 
+/// # Existing services and databases
 impl Builder {
     /// Returns a handle to the database of the daemon that this builder will start, for a router's state or a
     /// connection pool.

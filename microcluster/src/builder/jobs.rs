@@ -8,6 +8,7 @@ use crate::jobs::{Job, Kind};
 use crate::presence::absence_job;
 use crate::state::State;
 
+/// # Background work
 impl Builder {
     /// Adds a periodic job, which runs on one cluster member at a time.
     ///

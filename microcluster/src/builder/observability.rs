@@ -12,6 +12,7 @@ use crate::metrics::Metrics;
 use crate::readiness::{Check, KeepClients};
 use crate::state::{CpuProfiler, LogLevels, Measurement, State};
 
+/// # Monitoring and request handling
 impl Builder {
     /// Adds a readiness check to `/readyz`, which load balancers poll. The daemon is not ready while any check fails.
     ///

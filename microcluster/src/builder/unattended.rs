@@ -6,6 +6,7 @@ use microcluster_client::Secret;
 
 use super::Builder;
 
+/// # Unattended bootstrap and join
 impl Builder {
     /// Makes the daemon a member at its first start, without `microctl init`. It bootstraps a cluster of one, which
     /// other machines can join later, or joins a cluster if it has a [join token](Builder::join_token). `address` is

@@ -1,7 +1,8 @@
-//! Builder methods that declare which older cluster versions a release supports during a rolling upgrade.
+//! Builder methods that declare what a release adds, and which older versions it supports during a rolling upgrade.
 
 use super::Builder;
 
+/// # Rolling upgrades
 impl Builder {
     /// Declares that this release works with the application's schema from `version` onwards, where `version` is a
     /// number of [schema migrations](Builder::schema). An upgraded member then serves requests immediately with the
@@ -41,6 +42,15 @@ impl Builder {
     /// rebuilt.
     pub fn serves_sqlite_since(mut self, number: u64) -> Self {
         self.application.settings.serves_since.sqlite = Some(number);
+        self
+    }
+
+    /// Sets the names of the features added to the application's API since its first version, oldest first. Like the
+    /// schema, this is a single append-only list. A member with new entries serves requests immediately, but reports
+    /// them ([`State::has_extension`](crate::State::has_extension)) only once all members have them.
+    pub fn api_extensions<S: Into<String>>(mut self, extensions: impl IntoIterator<Item = S>) -> Self {
+        self.application.note_list("api_extensions");
+        self.application.settings.api_extensions = extensions.into_iter().map(Into::into).collect();
         self
     }
 }

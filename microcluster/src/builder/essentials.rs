@@ -1,0 +1,87 @@
+//! The builder methods that nearly every application calls.
+
+use std::sync::Arc;
+
+use super::Builder;
+use crate::daemon::{self, Handle, RunError, StartError};
+use crate::db::SchemaUpdate;
+use crate::extension::Server;
+use crate::hooks::Hooks;
+
+/// # Essentials
+impl Builder {
+    /// Sets the application's schema migrations, oldest first. Each is one or more SQL statements, or a
+    /// [function](SchemaUpdate::function).
+    ///
+    /// The list is append-only: never change a released entry. The cluster applies a new migration once, when all
+    /// members have it. Until then, upgraded members wait (`Database is waiting for an upgrade`) while the others serve
+    /// requests, unless the release also [supports the older schema](Builder::serves_schema_since). A migration's SQL
+    /// runs on every member, so its result must depend only on the database. A function runs only on the leader.
+    ///
+    /// Call this only once; otherwise startup fails. With two lists, adding a migration to the first would renumber the
+    /// second.
+    #[doc(alias("migrations", "migrate"))]
+    pub fn schema<S: Into<SchemaUpdate>>(mut self, updates: impl IntoIterator<Item = S>) -> Self {
+        self.application.note_list("schema");
+        self.application.schema = updates.into_iter().map(Into::into).collect();
+        self.application.settings.schema_external_version = self.application.schema.len() as u64;
+        self
+    }
+
+    /// Adds a server, created with [`Server::core_api`](crate::Server::core_api) or
+    /// [`Server::listen`](crate::Server::listen). Its name follows the rules for member names: dot-separated labels of
+    /// letters, digits and hyphens. If servers conflict, startup fails before any listener opens.
+    pub fn server(mut self, name: impl Into<String>, server: impl Into<Server>) -> Self {
+        self.application.servers.push((name.into(), server.into()));
+        self
+    }
+
+    /// Adds lifecycle [`Hooks`], which run when the daemon or its cluster changes. If this is called several times, the
+    /// hooks for an event run sequentially.
+    pub fn hooks(mut self, hooks: impl Hooks) -> Self {
+        self.application.hooks.add(hooks);
+        self
+    }
+
+    /// Shares a value with all handlers, which extract it as [`Shared`](crate::Shared), and with hooks, which call
+    /// [`State::shared`](crate::State::shared). Values are keyed by type, so a second value of the same type replaces
+    /// the first.
+    pub fn shared<T: Send + Sync + 'static>(mut self, value: Arc<T>) -> Self {
+        self.application.values.insert(value);
+        self
+    }
+
+    /// Sets the application version that the API reports. Default: the version of this crate.
+    pub fn version(mut self, version: impl Into<String>) -> Self {
+        self.application.settings.version = version.into();
+        self
+    }
+
+    /// Runs the daemon until a [signal](Builder::stop_signals) or `/core/control/shutdown` stops it. A second TERM, INT
+    /// or QUIT makes the process exit immediately with code 1. HUP reloads the certificates. Notifies systemd when the
+    /// daemon is ready.
+    ///
+    /// # Errors
+    /// Fails if the daemon cannot start, or if a fatal error stops it.
+    pub async fn run(self) -> Result<(), RunError> {
+        daemon::run(self.application).await
+    }
+
+    /// Starts the daemon in this process and returns once it is running.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub async fn start(self) -> Result<Handle, StartError> {
+        daemon::start(self.application).await
+    }
+
+    /// Like [`Builder::start`], but returns only when the database is usable: the daemon is a member, the cluster has a
+    /// quorum, and the migrations are applied. During an upgrade, that can require the other members to be upgraded.
+    /// It has no timeout. Dropping the future stops the daemon in the background.
+    ///
+    /// # Errors
+    /// Fails if the daemon cannot start or stops meanwhile. If a migration fails, this stops the daemon.
+    pub async fn start_ready(self) -> Result<Handle, RunError> {
+        daemon::start_ready(self.application).await
+    }
+}
