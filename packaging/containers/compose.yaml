@@ -1,4 +1,4 @@
-# Three members with Docker Compose. doc/containers.md has the commands that form the cluster.
+# Three members with Docker Compose. doc/install.md has the commands that form the cluster.
 name: microcluster
 
 x-member: &member

@@ -1,4 +1,4 @@
-# Three members on Kubernetes. doc/containers.md has the commands that form the cluster.
+# Three members on Kubernetes. doc/install.md has the commands that form the cluster.
 #
 # Gives each pod the DNS name POD.microcluster.NAMESPACE.svc.cluster.local.
 apiVersion: v1

@@ -1,4 +1,4 @@
-//! The daemon's flags for budgets and request limits, with the defaults and minimums of `doc/guarantees.md`.
+//! The daemon's flags for budgets and request limits, with the defaults and minimums of `doc/limits.md`.
 
 use cluster_tests::{Caller, Daemon, Payload, Target, TestCluster, eventually};
 use serde_json::json;

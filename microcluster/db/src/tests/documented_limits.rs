@@ -1,4 +1,4 @@
-//! The limits that `doc/guarantees.md` states are those of the database.
+//! The limits that `doc/limits.md` states are those of the database.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::{Budgets, Error};
 
 #[test]
 fn the_handbook_states_the_default_limits() {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../doc/guarantees.md")).unwrap();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../doc/limits.md")).unwrap();
     let page = page.split_whitespace().collect::<Vec<_>>().join(" ");
     let (timings, budgets) = (Timings::default(), Budgets::default());
     for phrase in [
@@ -20,7 +20,7 @@ fn the_handbook_states_the_default_limits() {
         format!("index builds | `{}GiB`", budgets.temp_file_bytes >> 30),
         format!("long reads | `{}MiB`", budgets.wal_bytes >> 20),
     ] {
-        assert!(page.contains(&phrase), "doc/guarantees.md lacks {phrase:?}");
+        assert!(page.contains(&phrase), "doc/limits.md lacks {phrase:?}");
     }
     assert!(budgets.memory.limit() <= 1 << 30);
 }

@@ -1,4 +1,4 @@
-//! Tests the slots for slow reads that `doc/guarantees.md` states.
+//! Tests the slots for slow reads that `doc/limits.md` states.
 
 use futures_util::FutureExt;
 
