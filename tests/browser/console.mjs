@@ -2,25 +2,14 @@
 //
 // usage: node console.mjs DIRECTORY_OF_THE_BINARIES CHROMIUM
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
-import { randomInt } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
-import { createRequire } from "node:module";
-import { createServer } from "node:net";
-import { tmpdir } from "node:os";
+import { readFileSync } from "node:fs";
 
-// Unlike `import`, `require` searches NODE_PATH.
-const { chromium } = createRequire(import.meta.url)("playwright-core");
+import { DEADLINE, daemon, member, microctl, press, run, sees, start, stateOf } from "./harness.mjs";
 
-const DEADLINE = 120_000;
 const ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT max(n) FROM c";
 const numbers = (count) => `WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT ${count})`;
 
-const [binaries, executablePath] = process.argv.slice(2);
-const root = mkdtempSync(`${tmpdir()}/console-`);
-const env = { HOME: root };
-const [children, scriptErrors] = [[], []];
 let admin, ann;
 
 const TESTS = {
@@ -99,7 +88,9 @@ const TESTS = {
 
   async "without a quorum, the Data page says so and recovers"() {
     const others = [];
-    for (const name of ["c2", "c3"]) others.push(await member(name, "--token", microctl("c1", "tokens", "add", name)));
+    for (const name of ["c2", "c3"]) {
+      others.push(await member("microclusterd", name, "--token", microctl("c1", "tokens", "add", name)));
+    }
     await visit(admin, "members");
     await sees(admin, "tbody", /((leader|voter).*){3}/);
     for (const other of others) other.kill("SIGKILL");
@@ -108,49 +99,19 @@ const TESTS = {
     await sees(admin, "#state", "No quorum");
     assert.ok(await admin.isVisible("#query"));
     await checkLayout(admin, "quorum");
-    daemon("c2");
+    daemon("microclusterd", "c2");
     await sees(admin, ".tables button", "files");
   },
 };
-
-function start(program, args, stdio) {
-  const child = spawn(`${binaries}/${program}`, args, { env, stdio: ["ignore", ...stdio] });
-  children.push(child);
-  return child;
-}
-
-const stateOf = (name) => ["--state-dir", `${root}/${name}`];
-const daemon = (name) => start("microclusterd", stateOf(name), ["ignore", openSync(`${root}/log`, "a")]);
-
-function microctl(name, ...args) {
-  const options = { env, encoding: "utf8", stdio: "pipe", timeout: DEADLINE };
-  return execFileSync(`${binaries}/microctl`, [...stateOf(name), ...args], options).trim();
-}
-
-async function member(name, ...how) {
-  const child = daemon(name);
-  // Connections start at 127.0.0.1, so at another address a port stays free until its daemon binds it.
-  const probe = createServer().listen(0, `127.${randomInt(1, 255)}.${randomInt(256)}.1`);
-  await once(probe, "listening");
-  const { address, port } = probe.address();
-  await once(probe.close(), "close");
-  microctl(name, "waitready");
-  microctl(name, "init", name, `${address}:${port}`, ...how);
-  return child;
-}
 
 async function openConsole(context, target) {
   const { stdout } = start("microctl", [...target, "console", "--no-open"], ["pipe", "inherit"]);
   const [link] = await once(stdout, "data", { signal: AbortSignal.timeout(DEADLINE) });
   const page = await context.newPage();
-  page.on("pageerror", (error) => scriptErrors.push(error));
   await page.goto(link.toString().trim(), { waitUntil: "commit" });
   await visit(page, "data");
   return page;
 }
-
-const sees = (page, selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
-const press = (page, name) => page.click(`button:text-is("${name}")`);
 
 async function visit(page, name) {
   await page.click(`nav [href='#${name}']`);
@@ -195,17 +156,8 @@ async function checkLayout(page, name) {
   }
 }
 
-process.on("exit", () => {
-  for (const child of children) child.kill("SIGKILL");
-  rmSync(root, { recursive: true, force: true, maxRetries: 5 });
-});
-const offline = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1";
-const args = ["--disable-gpu", "--disable-software-rasterizer", offline];
-const browser = await chromium.launch({ executablePath, args });
-const context = await browser.newContext({ reducedMotion: "reduce" });
-context.setDefaultTimeout(DEADLINE);
-try {
-  await member("c1", "--bootstrap");
+await run(TESTS, async (context) => {
+  await member("microclusterd", "c1", "--bootstrap");
   // A page of these rows exceeds the limit of a result. The columns are virtual, so that they take no space.
   microctl("c1", "sql", "--timeout", "1m", `CREATE TABLE notes (a);
     CREATE TABLE files (id INTEGER PRIMARY KEY, name TEXT,
@@ -215,15 +167,4 @@ try {
   microctl("c1", "remote", "add", "test", microctl("c1", "users", "add", "ann", "-g", "viewers", "-g", "shop"));
   admin = await openConsole(context, stateOf("c1"));
   ann = await openConsole(context, ["--remote", "test"]);
-  for (const [name, test] of Object.entries(TESTS)) {
-    await test();
-    assert.deepEqual(scriptErrors, []);
-    console.log(`ok: ${name}`);
-  }
-} catch (error) {
-  console.error(error, scriptErrors, readFileSync(`${root}/log`, "utf8").slice(-2000));
-  for (const page of context.pages()) console.error((await page.innerText("body")).slice(0, 2000));
-  process.exitCode = 1;
-}
-await browser.close();
-for (const child of children) child.kill("SIGKILL");
+});

@@ -1,0 +1,19 @@
+//! The daemon.
+
+use clap::Parser;
+
+/// A member of the booking cluster
+#[derive(Parser)]
+#[command(version)]
+struct Arguments {
+    /// Directory for this member's state
+    #[arg(long, value_name = "DIR")]
+    state_dir: std::path::PathBuf,
+    #[command(flatten)]
+    options: microclusterd::daemon::Options,
+}
+
+fn main() -> std::process::ExitCode {
+    let Arguments { state_dir, options } = Arguments::parse();
+    options.run(state_dir, booking::application)
+}
