@@ -43,6 +43,16 @@ fn the_summary_lists_every_page_once() {
 }
 
 #[test]
+fn the_summary_has_the_title_of_each_page() {
+    let summary = read(&doc().join(SUMMARY));
+    for page in pages() {
+        let text = read(&doc().join(&page));
+        let entry = format!("[{}]({page})", text.lines().next().unwrap().trim_start_matches("# "));
+        assert!(summary.contains(&entry), "{SUMMARY} lacks {entry}");
+    }
+}
+
+#[test]
 fn every_link_has_a_target() {
     let root = doc().parent().unwrap().to_owned();
     let mut texts: Vec<_> = pages().into_iter().map(|page| doc().join(page)).collect();
