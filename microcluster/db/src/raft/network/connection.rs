@@ -115,6 +115,9 @@ impl Connection {
                     }
                     // The calls that were queued meanwhile fail too, instead of waiting for a second attempt.
                     let (reason, found) = (error.to_string().into(), AtAddress::of(&error));
+                    if matches!(found, AtAddress::Untrusted | AtAddress::OtherNode | AtAddress::OtherRecovery) {
+                        silence.note_rejection();
+                    }
                     let failure = CallError::Unreachable { address: address.clone(), reason, found };
                     let _ = first.reply.send(Err(failure.clone()));
                     while let Ok(pending) = calls.try_recv() {

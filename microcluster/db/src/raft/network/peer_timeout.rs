@@ -48,6 +48,12 @@ impl PeerTimeout {
         state.timed_out = state.called_at.map(|_| now);
     }
 
+    /// Notes that a server at the member's address has rejected a connection. The next caller waits for that result
+    /// again. Otherwise frequent callers would skip their waits, and so renew the timeout, indefinitely.
+    pub fn note_rejection(&self) {
+        self.0.lock().timed_out = None;
+    }
+
     /// Whether the member has had an unanswered call for `limit`.
     pub fn is_unresponsive(&self, limit: Duration, now: Instant) -> bool {
         self.0.lock().called_at.is_some_and(|sent_at| now.saturating_duration_since(sent_at) >= limit)
@@ -104,5 +110,17 @@ mod tests {
             now + TIMEOUT.silence,
             "a timeout does not count after a message"
         );
+    }
+
+    #[test]
+    fn a_caller_waits_again_after_a_rejection() {
+        let (peer, start) = (PeerTimeout::default(), Instant::now());
+        let now = start + TIMEOUT.silence;
+        peer.note_call(start);
+        peer.note_timeout(now);
+        assert_eq!(peer.deadline(TIMEOUT, now, now), now);
+        peer.note_rejection();
+        assert_eq!(peer.deadline(TIMEOUT, now, now), now + TIMEOUT.least);
+        assert!(peer.is_unresponsive(TIMEOUT.silence, now));
     }
 }
