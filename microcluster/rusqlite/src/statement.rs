@@ -3,6 +3,7 @@
 use std::fmt;
 
 use microcluster::db::{self, Description, Value};
+use microcluster_db::internal::Pragma;
 use rusqlite::{AndThenRows, BindIndex, Error, MappedRows, Params, Result, Row, Rows, ToSql};
 
 use crate::connection::Connection;
@@ -33,7 +34,8 @@ impl<'conn> Statement<'conn> {
     /// Runs the statement, and returns how many rows it has inserted, updated or deleted.
     ///
     /// # Errors
-    /// As in rusqlite, [`Error::ExecuteReturnedResults`] if it has run and returned a row.
+    /// As in rusqlite, [`Error::ExecuteReturnedResults`] if it has run and returned a row, except for a pragma that the
+    /// cluster ignores.
     pub fn execute<P: Params>(&mut self, params: P) -> Result<usize> {
         let values = values(self.input.query(params)?)?;
         self.change(values)
@@ -170,7 +172,7 @@ impl<'conn> Statement<'conn> {
 
     fn change(&mut self, values: Vec<Value>) -> Result<usize> {
         let result = self.connection.run(self.sql.clone(), values, Some(1))?;
-        match result.rows.is_empty() {
+        match result.rows.is_empty() || Pragma::parse(&self.sql).is_some_and(|pragma| pragma.is_ignored()) {
             true => Ok(usize::try_from(result.rows_affected).unwrap_or(usize::MAX)),
             false => Err(Error::ExecuteReturnedResults),
         }

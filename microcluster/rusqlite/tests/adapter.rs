@@ -244,3 +244,14 @@ fn an_existing_file_loses_no_rows() {
         daemon.wait().await.unwrap();
     });
 }
+
+#[test]
+fn execute_accepts_ignored_pragmas() {
+    let db = Connection::open_in_memory().unwrap();
+    for pragma in ["mmap_size = 4096", "busy_timeout = 10", "wal_checkpoint(TRUNCATE)"] {
+        assert_eq!(db.execute(&format!("PRAGMA {pragma}"), []), Ok(0), "{pragma}");
+    }
+    for sql in ["PRAGMA user_version", "SELECT optimize FROM (SELECT 1 AS optimize)"] {
+        assert_eq!(db.execute(sql, []), Err(microcluster_rusqlite::Error::ExecuteReturnedResults), "{sql}");
+    }
+}

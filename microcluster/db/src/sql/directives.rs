@@ -42,6 +42,11 @@ impl Pragma {
         self.value.as_deref().map(is_on)
     }
 
+    /// Whether the cluster accepts the pragma without running anything for it.
+    pub fn is_ignored(&self) -> bool {
+        matches!(Directive::of_pragma(&self.name.to_ascii_lowercase(), self.value.as_deref()), Some(Directive::Nothing))
+    }
+
     /// If the cluster ignores the pragma: a query for the row that SQLite returns for it, if any.
     pub(crate) fn response(&self) -> Option<String> {
         let (name, value) = (self.name.to_ascii_lowercase(), self.value.as_deref());
