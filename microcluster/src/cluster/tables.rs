@@ -6,6 +6,7 @@ pub mod data_deletion;
 pub mod departures;
 pub mod marks;
 pub mod members;
+pub mod migrations;
 pub mod registrations;
 pub mod schema;
 pub mod settings;

@@ -20,7 +20,7 @@ async fn a_cluster_of_4ca4af6_gets_a_module() {
         // The address in the archive may be taken.
         .listen(address_free().to_string())
         // The cluster has applied two updates of the product.
-        .schema(["", "", "CREATE TABLE new_notes (text TEXT)"])
+        .schema(["-- one", "-- two", "CREATE TABLE new_notes (text TEXT)"])
         .api_extensions(["kv"])
         .module(labels);
     let handle = handle.start().await.unwrap();
@@ -32,4 +32,13 @@ async fn a_cluster_of_4ca4af6_gets_a_module() {
     assert!(database.query_row(Consistency::Local, "SELECT 1 FROM kv", (), |row| row.get::<_, i64>(0)).await.is_ok());
     handle.shutdown().await;
     handle.wait().await.unwrap();
+
+    // The upgrade has adopted the migrations that the released version had applied.
+    let moved = Daemon::builder(unpacked.path().join("state/kv"))
+        .listen(address_free().to_string())
+        .schema(["-- two", "-- one", "CREATE TABLE new_notes (text TEXT)"])
+        .api_extensions(["kv"])
+        .without_module("labels");
+    let error = moved.start().await.unwrap_err().to_string();
+    assert!(error.contains("migration 1 is now number 2"), "{error}");
 }

@@ -1,6 +1,7 @@
 //! Zero-downtime upgrades of real daemons, and renewal of member certificates.
 
 mod absent_members;
+mod migration_lists;
 mod own_certificate;
 mod rolling;
 mod serving;

@@ -9,6 +9,7 @@ pub(super) mod time_zones;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -80,7 +81,7 @@ impl SchemaUpdate {
 
     /// Creates a migration from a function, for changes that SQL alone cannot express. The function runs in a
     /// transaction on the leader, possibly more than once, and its writes are replicated to all members. The [migration
-    /// timeout](crate::WriteTimeouts::migration) applies.
+    /// timeout](crate::WriteTimeouts::migration) applies. A panic fails the upgrade like an error.
     pub fn function(update: impl Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync + 'static) -> Self {
         SchemaUpdate {
             update: Update::Function(Arc::new(update)),
@@ -88,6 +89,15 @@ impl SchemaUpdate {
             entry: None,
             child_rows: ChildRows::Protect,
         }
+    }
+
+    /// Like [`SchemaUpdate::function`], with a name that never changes. The cluster records it in place of a checksum,
+    /// and can then tell this function from others if it moves in the list.
+    pub fn named_function(
+        name: impl Into<String>,
+        update: impl Fn(&Transaction<'_>) -> Result<(), Error> + Send + Sync + 'static,
+    ) -> Self {
+        SchemaUpdate { name: Some(name.into()), ..Self::function(update) }
     }
 
     /// Sets what happens to child rows if this migration drops a table in order to rebuild it. By default, the upgrade
@@ -122,6 +132,11 @@ impl Internal<SchemaUpdate> {
     /// Whether a driver records it in a table of its own.
     pub fn has_journal(&self) -> bool {
         self.entry.is_some()
+    }
+
+    /// The name from [`SchemaUpdate::named_function`].
+    pub fn function_name(&self) -> Option<&str> {
+        self.name.as_deref().filter(|_| self.text().is_none())
     }
 
     /// The SQL of this update; `None` for a function.
@@ -203,7 +218,8 @@ impl Database {
             for step in &updates {
                 let ran = match &step.update {
                     Update::Sql(text) => tx.execute_batch(text),
-                    Update::Function(update) => update(tx),
+                    Update::Function(update) => catch_unwind(AssertUnwindSafe(|| update(tx)))
+                        .unwrap_or_else(|panic| Err(errors::panicked(&*panic))),
                 };
                 ran.map_err(|error| errors::in_any(error, std::slice::from_ref(step)))?;
             }
@@ -226,8 +242,8 @@ impl Database {
 /// Applies and checks migrations.
 impl Internal<Database> {
     /// Whether the cluster's own tables have at least this version, such as [`Level::FLOOR`], on this replica.
-    /// Then all members know the calls and log entries that came with it. Cheap: the response is kept once it is true,
-    /// and until then takes a read of a few rows.
+    /// Then all members know the calls and log entries that came with it. Cheap: a true result is cached,
+    /// and until then each call reads a few rows.
     ///
     /// Code that applies log entries uses [`level`](crate::internal::level) instead, because the kept version may
     /// come from a later entry.

@@ -37,6 +37,7 @@ use crate::changes::Feeds;
 use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::operations::membership::{Announcer, MembershipChanges};
+use crate::cluster::tables::migrations::MigrationChecksums;
 use crate::cluster::tables::schema::INTERNAL;
 use crate::db::{self, AsInternal, Consistency, Database, Level, ModuleSchemas, SchemaUpdate, Upgrade};
 
@@ -81,6 +82,7 @@ pub(crate) struct Upgrades {
     pub external_schema: Vec<SchemaUpdate>,
     /// The schema updates of the application's modules.
     pub module_schemas: ModuleSchemas,
+    pub checksums: Arc<MigrationChecksums>,
 }
 
 /// What the application contributes to an upgrade.
@@ -197,6 +199,7 @@ impl Upgrades {
             // Not from the status, which Raft has not filled yet.
             applied_at_start: (*parts.app_db.applied_index_watch().borrow()).max(1),
             serves_since: parts.serves_since,
+            checksums: Arc::new(MigrationChecksums::new(&parts.external_schema, &parts.module_schemas)),
             external_schema: parts.external_schema,
             module_schemas: parts.module_schemas,
         }
@@ -296,7 +299,7 @@ impl Upgrades {
     }
 
     /// Waits until the cluster has all versions of this member, and there is a quorum.
-    pub(super) async fn wait_until_upgraded(&self) {
+    pub async fn wait_until_upgraded(&self) {
         self.wait_for(|standing| *standing == Standing::Current).await;
     }
 
@@ -344,10 +347,9 @@ impl Upgrades {
     /// Applies the schema updates of a new cluster.
     pub async fn apply_first_migrations(&self) -> Result<(), db::Error> {
         let to = self.local.versions.level();
-        self.system_db
-            .internal()
-            .upgrade(self.updates(Level { internal: to.internal, ..Level::default() }, to))
-            .await?;
+        let finally = &self.checksums.record(&to).unwrap_or_default();
+        let updates = self.updates(Level { internal: to.internal, ..Level::default() }, to);
+        self.system_db.internal().upgrade(Upgrade { finally, ..updates }).await?;
         self.create_feeds().await?;
         self.refresh().await.map(|_| ())
     }

@@ -27,7 +27,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     USER_IDS,
     JOIN_IDS,
     ACCESS_CHECKS,
-    VOTE_PLACEMENT,
+    MIGRATION_CHECKSUMS,
 ];
 
 /// `id` is the Raft node id. AUTOINCREMENT gives no id twice, because a member that lost its log must not vote again
@@ -363,10 +363,14 @@ CREATE TABLE core_cluster_abandoned_joins (
 );
 ";
 
-/// [`Level::VOTE_PLACEMENT`](crate::db::Level::VOTE_PLACEMENT). It must change the schema, like [`SAVEPOINTS`].
-const VOTE_PLACEMENT: &str = "
-CREATE TABLE core_cluster_vote_placement (unused);
-DROP TABLE core_cluster_vote_placement;
+/// [`Level::MIGRATION_CHECKSUMS`](crate::db::Level::MIGRATION_CHECKSUMS). `migrations.rs` describes the table.
+const MIGRATION_CHECKSUMS: &str = "
+CREATE TABLE core_cluster_migrations (
+    module TEXT NOT NULL,
+    number INTEGER NOT NULL,
+    checksum TEXT NOT NULL,
+    PRIMARY KEY (module, number, checksum)
+) WITHOUT ROWID;
 ";
 
 /// Why a call needs an upgrade first.
@@ -416,7 +420,7 @@ mod tests {
             (USER_IDS, Level::USER_IDS),
             (JOIN_IDS, Level::JOIN_IDS),
             (ACCESS_CHECKS, Level::ACCESS_CHECKS),
-            (VOTE_PLACEMENT, Level::VOTE_PLACEMENT),
+            (MIGRATION_CHECKSUMS, Level::MIGRATION_CHECKSUMS),
         ] {
             assert_eq!(version_of(update), level, "{update}");
         }

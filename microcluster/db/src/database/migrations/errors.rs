@@ -1,8 +1,16 @@
 //! Names the migration in an error.
 
+use std::any::Any;
+use std::io;
+
 use super::{SchemaUpdate, UPDATE_END};
 use crate::entry::Error;
 use crate::support::internal_handle::AsInternal;
+use crate::support::tasks::panic_message;
+
+pub(super) fn panicked(panic: &(dyn Any + Send)) -> Error {
+    Error::other(io::Error::other(format!("the function panicked: {}", panic_message(panic))))
+}
 
 /// Names the step of a script that has failed, and the line within it. The first step starts on line `first_line`.
 pub(super) fn in_script(mut error: Error, steps: &[SchemaUpdate], first_line: usize) -> Error {

@@ -76,7 +76,8 @@ impl Level {
 
     /// A forwarded request names its client's address, and members keep forwarded traffic apart from their own.
     pub const STREAMING_PROXY: u64 = 21;
-
+    /// The cluster records the checksums of its migrations.
+    pub const MIGRATION_CHECKSUMS: u64 = 21;
     /// A peer call lists the calls that have caused it.
     pub const CALL_CHAINS: u64 = 21;
     /// One rule places the votes, also for a member that stops.

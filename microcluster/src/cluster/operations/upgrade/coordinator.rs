@@ -225,6 +225,7 @@ impl Coordinator {
             };
             finally
         };
+        let finally = upgrades.checksums.record(&to).map_or_else(String::new, |record| record + ";\n") + &finally;
         let unless = members::any_behind(&to, view.absent.keys().copied());
         let upgrade = Upgrade { unless: &unless, finally: &finally, ..upgrades.updates(from.clone(), to.clone()) };
         match upgrades.upgrade_with_feeds(upgrade).await {
