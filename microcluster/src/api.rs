@@ -36,6 +36,7 @@ pub use caller::{Caller, ClientAddress, ClientCertificates, Notification};
 pub(crate) use context::RequestContext;
 pub use dispatch::audited_requests::OwnAuditLine;
 pub(crate) use dispatch::cors::{AllowedOrigin, OriginError};
+pub(crate) use dispatch::other_listeners::OtherListeners;
 pub(crate) use dispatch::release_signal::ReleaseSignal;
 pub(crate) use dispatch::{Api, allow_header};
 pub(crate) use envelope::ApiResponse;

@@ -10,6 +10,7 @@
 //! | `db/database/session` | result codes, and the position of a failed statement | SQLite; the leader |
 //! | `db/database/migrations/errors.rs` | the line of a failed statement | the leader |
 //! | `db/entry/shortage.rs` | a lack of memory or disk space | the leader, in a form that older members decode |
+//! | `api/internal_error_mapping.rs` | the cause of a 500 | a control socket |
 //! | `microctl`: `exit_code.rs`, `sql/load.rs` | not a member; a statement's position | the REST API |
 
 mod or_not_found;
@@ -23,9 +24,13 @@ pub(crate) use microcluster_db::internal::support::errors::{Chain, chain};
 pub use or_not_found::OrNotFound;
 pub(crate) use secret_path::printable_path;
 
+/// Separates the public message of a 500 from the causes that only the control socket shows.
+pub(crate) const CAUSE_SEPARATOR: &str = ". Cause: ";
+
 /// The error of a request or hook. The API sends its status and message to the caller.
 ///
-/// Attach private details with [`Error::caused_by`]; they appear only in the log.
+/// Attach private details with [`Error::caused_by`]; remote callers never see them. `?` converts the errors of the
+/// database, of clients, of I/O, of JSON and of names. For others, use `Error::internal("…").caused_by(error)`.
 ///
 /// ```
 /// use microcluster::Error;
@@ -96,6 +101,11 @@ impl Error {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }
 
+    /// 500 with a message that reveals nothing.
+    pub(crate) fn hidden(cause: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
+        Self::internal("internal error; see the daemon's log for details").caused_by(cause)
+    }
+
     /// 429 from one of the daemon's own limits. The current request records it, because its handler may convert the
     /// error to another type.
     pub(crate) fn throttled(message: impl Into<String>) -> Self {
@@ -110,7 +120,7 @@ impl Error {
         self
     }
 
-    /// Attaches a cause, which appears only in the log.
+    /// Attaches a cause, which appears in the log. The caller on the control socket sees that of a 500 too.
     #[must_use]
     pub fn caused_by(mut self, source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         self.source = Some(source.into());
@@ -139,6 +149,28 @@ impl Error {
     #[must_use]
     pub fn retry_after_seconds(&self) -> Option<u32> {
         self.retry_after_seconds
+    }
+}
+
+/// 500, with the error as its [cause](Error::caused_by).
+impl From<std::io::Error> for Error {
+    fn from(error: std::io::Error) -> Self {
+        Error::hidden(error)
+    }
+}
+
+/// 500, with the error as its [cause](Error::caused_by). The extractor [`Json`](crate::Json) gives a 400 instead.
+impl From<serde_json::Error> for Error {
+    fn from(error: serde_json::Error) -> Self {
+        Error::hidden(error)
+    }
+}
+
+/// 400. The message states the rule, but does not quote the name, which may not be the caller's.
+impl From<microcluster_client::NameError> for Error {
+    fn from(error: microcluster_client::NameError) -> Self {
+        let rule = "invalid name; use a host name of up to 255 letters, digits, hyphens and dots";
+        Error::bad_request(rule).caused_by(error)
     }
 }
 
@@ -177,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_log_shows_the_cause() {
+    fn the_message_omits_the_cause() {
         let error = Error::internal("the state directory cannot be written").caused_by("No space left on device");
         assert_eq!(error.to_string(), "the state directory cannot be written");
         assert_eq!(Chain(&error).to_string(), "the state directory cannot be written: No space left on device");

@@ -21,6 +21,7 @@
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), RunError> {
+//!     microcluster::log_to_stderr();
 //!     let state_dir = std::env::args().nth(1).unwrap_or("m1".into());
 //!     let notes = Resources::at("1.0").endpoint(Endpoint::new("notes").get(notes_list).post(note_add));
 //!     Daemon::builder(state_dir)
@@ -94,6 +95,7 @@ mod error;
 mod fair_share;
 #[cfg(test)]
 mod fuzz;
+mod logging;
 mod memory_budget;
 mod memory_release;
 mod metrics;
@@ -158,6 +160,7 @@ pub use daemon::{Handle, RunError};
 pub use error::{Error, OrNotFound, Result};
 pub use extension::{Access, Endpoint, Json, Path, Query, Resources, Response, Server, Shared, action};
 pub use hooks::Hooks;
+pub use logging::log_to_stderr;
 pub use microcluster_client::Name;
 pub use module::Module;
 pub use state::State;
@@ -180,6 +183,9 @@ pub use backup::{NewFile, copy_sqlite_file};
 #[doc(hidden)]
 #[cfg(all(feature = "internal", feature = "web"))]
 pub use http_client::{Web, WebError, WebTls};
+#[doc(hidden)]
+#[cfg(feature = "internal")]
+pub use logging::{escape, escaped::Escaped};
 #[doc(hidden)]
 #[cfg(all(feature = "internal", feature = "oidc"))]
 pub use oidc::{Discovery, DiscoveryError};

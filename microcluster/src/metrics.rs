@@ -91,10 +91,12 @@ impl Metrics {
         self.histogram_with(name, help, SECONDS)
     }
 
-    /// Returns a histogram with these upper bucket bounds, which must be in ascending order.
+    /// Returns a histogram with these upper bucket bounds, in any order.
     pub fn histogram_with(&self, name: &str, help: &str, bounds: impl IntoIterator<Item = f64>) -> Histogram {
         let family = self.family(name, || {
-            let bounds: Vec<f64> = bounds.into_iter().collect();
+            let mut bounds: Vec<f64> = bounds.into_iter().filter(|bound| !bound.is_nan()).collect();
+            bounds.sort_by(f64::total_cmp);
+            bounds.dedup();
             Family::new(help, move || RawHistogram::new(bounds.iter().copied()))
         });
         Histogram(Series::of(family))

@@ -1,6 +1,7 @@
 //! The daemon's Tokio runtimes. Raft and the health checks have their own threads, so that neither a flood of requests
 //! nor a handler that blocks can cause an election or fail a liveness probe.
 
+mod blocked_handlers;
 mod log_limit;
 mod watchdog;
 
@@ -11,6 +12,7 @@ use std::time::Duration;
 pub(crate) use microcluster_db::internal::support::tasks::run_on;
 use tokio::runtime::{Builder, Handle, Runtime};
 
+pub(crate) use blocked_handlers::WatchedHandler;
 use watchdog::{STUCK_MAX, Watchdog};
 
 /// The control runtime has as many workers as the application's, up to this number, because it runs all TLS handshakes.
@@ -42,6 +44,7 @@ impl Runtimes {
         // The first task of the only worker. It returns immediately, so it needs no owner.
         raft.spawn(async { log_limit::install() });
         let control = threads.add("control", app.metrics().num_workers().min(CONTROL_WORKERS_MAX))?;
+        control.spawn(blocked_handlers::watch_handlers(app.clone()));
         let watchdog = Some(Watchdog::start(&raft, STUCK_MAX));
         Ok((Runtimes { app, raft, control, watchdog }, threads))
     }

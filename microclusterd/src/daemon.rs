@@ -187,12 +187,19 @@ pub struct Options {
 impl Options {
     /// Sets up logging and runs the daemon until a signal or a shutdown request stops it. `describe` configures the
     /// application on the builder. On error, prints the error and returns a failure exit code.
+    ///
+    /// The runtime has at least two workers, so that one handler that blocks its thread does not freeze the daemon.
     pub fn run(self, state_dir: PathBuf, describe: impl FnOnce(Builder) -> Builder) -> ExitCode {
-        self.run_boxed(state_dir, Box::new(describe))
+        self.run_boxed(state_dir, worker_threads().max(2), Box::new(describe))
     }
 
     /// Not generic, so that applications do not compile it again.
-    fn run_boxed(self, state_dir: PathBuf, describe: Box<dyn FnOnce(Builder) -> Builder + '_>) -> ExitCode {
+    fn run_boxed(
+        self,
+        state_dir: PathBuf,
+        workers: usize,
+        describe: Box<dyn FnOnce(Builder) -> Builder + '_>,
+    ) -> ExitCode {
         let log = match self.log.init() {
             Ok(log) => log,
             Err(error) => {
@@ -206,7 +213,7 @@ impl Options {
             switch::warn_of_unknown();
             let (levels, lines) = (log.levels.clone(), log.lines.clone());
             let runtime = tokio::runtime::Builder::new_multi_thread()
-                .worker_threads(worker_threads())
+                .worker_threads(workers)
                 .enable_all()
                 .build()
                 .context("cannot start the asynchronous runtime")?;

@@ -38,7 +38,8 @@
 mod absent_feature;
 pub mod cli;
 pub mod daemon;
-mod escape;
+
+use microcluster::escape;
 
 #[cfg(feature = "mimalloc")]
 use libmimalloc_sys as _;

@@ -17,6 +17,14 @@ impl Client {
         self.query(Method::GET, "/core/1.0/daemon/servers/status", ()).await
     }
 
+    /// Returns the names of all additional servers, including those that have no address.
+    ///
+    /// # Errors
+    /// See [`Error`]; 404 from a daemon before 0.1.15.
+    pub async fn server_names(&self) -> Result<Vec<Name>, Error> {
+        self.query(Method::GET, "/core/1.0/daemon/servers/names", ()).await
+    }
+
     /// Moves these servers, and leaves the others alone. `None` restores the application's default address.
     ///
     /// # Errors

@@ -6,6 +6,7 @@ use std::env;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
+    microcluster::log_to_stderr();
     let migrations = sqlx::migrate!();
     let daemon = microcluster::Daemon::builder(env::var("STATE_DIR")?)
         .schema(sqlx::cluster::schema(&migrations))

@@ -3,7 +3,9 @@
 
 pub(super) mod audited_requests;
 pub(super) mod cors;
+mod error_causes;
 mod handler_execution;
+pub(super) mod other_listeners;
 pub(super) mod release_signal;
 pub(super) mod request_metrics;
 mod request_pipeline;
@@ -32,7 +34,7 @@ use super::context::{RequestContext, RequestId};
 use super::envelope::log_error;
 use super::forwarding::leader_forwarding::mark_handled;
 use super::limits::body_limits::{BODY_MAX, close_if_unread, drain_rejected};
-use super::route::{Access, Connection, ListenerKind, Route};
+use super::route::{Access, Connection, ListenerKind, Peer, Route};
 use super::route_table::{health_routes, table};
 use crate::cluster::Credential;
 use crate::error::Error;
@@ -42,6 +44,7 @@ use crate::runtimes::Runtimes;
 use crate::state::State;
 use crate::tasks::Tasks;
 use cors::AllowedOrigin;
+use other_listeners::OtherListeners;
 use release_signal::ReleaseSignal;
 use request_metrics::Meter;
 
@@ -93,7 +96,7 @@ impl Api {
     /// These routes alone. The caller has checked that no two paths conflict.
     pub fn of(routes: impl IntoIterator<Item = Route>, state: &State, tasks: &Tasks) -> Api {
         let mut paths: BTreeMap<String, Vec<Route>> = BTreeMap::new();
-        let routes: Vec<Route> = routes.into_iter().collect();
+        let routes: Vec<Route> = routes.into_iter().map(handler_execution::watched).collect();
         for route in health_routes(&routes).into_iter().chain(routes) {
             paths.entry(route.path.clone().into_owned()).or_default().push(route);
         }
@@ -256,15 +259,18 @@ impl PathRoutes {
         };
         let span = if route.traced { span(context, request) } else { Span::none() };
         let form = route.errors.as_ref().map(|form| (form, request.method().clone()));
-        let response = self.check_and_run(route, context, request).instrument(span).await;
-        let mut response = match (form, response.extensions().get::<Arc<Error>>()) {
-            (Some((form, method)), Some(error)) => {
-                let mut formed = form(&method, error);
-                formed.extensions_mut().insert(error.clone());
-                formed
+        let mut response = self.check_and_run(route, context, request).instrument(span).await;
+        if let Some(error) = response.extensions().get::<Arc<Error>>().cloned() {
+            // Also true of a request that a member has forwarded from its socket.
+            let is_from_socket = matches!(context.connection.peer, Peer::Process { .. });
+            let shown = is_from_socket.then(|| error_causes::with_causes(&error)).flatten();
+            if let Some((form, method)) = form {
+                response = form(&method, shown.as_ref().unwrap_or(&error));
+                response.extensions_mut().insert(error);
+            } else if let Some(shown) = shown {
+                error_causes::show(&mut response, shown);
             }
-            _ => response,
-        };
+        }
         if route.leader && context.connection.forwarded_over.is_some() {
             mark_handled(&mut response);
         }
@@ -314,9 +320,16 @@ fn is_member(state: &State, certificate: &Fingerprint) -> bool {
 
 async fn unknown_path(meter: Arc<Meter>, mut request: Request) -> Response {
     let begun = Instant::now();
-    let is_known = RequestContext::of(request.extensions()).is_ok_and(is_on_socket);
+    let on_socket = RequestContext::of(request.extensions()).ok().filter(|context| is_on_socket(context));
+    let (is_known, others) =
+        (on_socket.is_some(), on_socket.and_then(|context| context.state.shared::<OtherListeners>()));
     drain_rejected(&mut request, is_known).await;
-    let mut response = Error::not_found(format!("no route matches {}", request.uri().path())).into_response();
+    let path = request.uri().path();
+    let message = match others.as_ref().and_then(|others| others.advice(path)) {
+        Some(advice) => format!("no route matches {path} on the control socket; {advice}"),
+        None => format!("no route matches {path}"),
+    };
+    let mut response = Error::not_found(message).into_response();
     close_if_unread(&request, &mut response);
     meter.note(request.method(), response.status(), begun);
     response
@@ -340,7 +353,6 @@ mod tests {
     use futures_util::{FutureExt, stream};
 
     use super::*;
-    use crate::api::Peer;
     use crate::api::route::Phase;
     use crate::state::Lifecycle;
     use crate::tls::{Generate, KeyPair};

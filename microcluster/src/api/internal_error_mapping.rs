@@ -17,7 +17,7 @@ use crate::cluster::{
     LeaveOutError, MarkError, RegisterError, RemoveError, RenewalError, SettingsError, TicketError, UserError,
 };
 use crate::db;
-use crate::error::{Chain, Error};
+use crate::error::{CAUSE_SEPARATOR, Chain, Error};
 use crate::state::{InitError, ServerCertificateError, SetServerError};
 use crate::tasks::TaskLost;
 use crate::tls::PairError;
@@ -442,7 +442,11 @@ fn of_file(error: impl std::error::Error + 'static) -> Error {
 
 /// The error with which another member has responded.
 fn relayed(code: u16, message: String, retry_after: Option<Duration>) -> Error {
-    let error = Error::new(StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), message);
+    let error = match message.split_once(CAUSE_SEPARATOR).filter(|_| code == 500) {
+        // It came from a control socket, and this handler's caller may be remote.
+        Some((public, cause)) => Error::internal(public).caused_by(cause),
+        None => Error::new(StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), message),
+    };
     match retry_after {
         Some(after) => error.retry_after(u32::try_from(after.as_secs()).unwrap_or(u32::MAX)),
         None => error,
@@ -504,9 +508,7 @@ impl From<client::Error> for Error {
 impl From<TaskLost> for Error {
     fn from(lost: TaskLost) -> Error {
         match lost {
-            TaskLost::Panicked { .. } => {
-                Error::internal("internal error; see the daemon's log for details").caused_by(lost)
-            }
+            TaskLost::Panicked { .. } => Error::hidden(lost),
             TaskLost::CutOff { .. } => {
                 Error::timeout("the daemon stopped before the request completed; its outcome is unknown")
                     .caused_by(lost)

@@ -74,6 +74,7 @@ mod tests {
             "GET /core/1.0/daemon/config",
             "GET /core/1.0/daemon/servers",
             "GET /core/1.0/daemon/servers/status",
+            "GET /core/1.0/daemon/servers/names",
             "GET /core/1.0/daemon/status",
             "GET /core/1.0/daemon/probe",
             "GET /core/1.0/database/progress",

@@ -1,6 +1,7 @@
 //! Restores the application's tables in a running cluster.
 
 mod credentials;
+mod declarations;
 mod schema_compatibility;
 
 use std::io::{self, Read};
@@ -270,6 +271,7 @@ async fn replace_tables(
             (found, Some(version))
         }
     };
+    then.extend(node.upgrades.checksums.reset(&file_level).into_iter().map(Statement::new));
     let (schema, is_upgrading) = schema_versions(file_level, node.upgrades.restorable_level().await?)?;
 
     let (replaced, granted, current) = keep_credentials(node, restores, file.path(), takes_credentials).await?;

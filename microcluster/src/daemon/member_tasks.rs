@@ -204,6 +204,10 @@ impl CoreShared {
             running.tasks.spawn_until_stop("newer members", watch_versions(hooks, state, node.clone()));
             // Not earlier, because a bootstrap that is rolled back must not have claimed an S3 prefix.
             running.tasks.spawn_until_stop("backups", run_backup_schedule(self.state.clone(), node.clone()));
+            if let Some(restores) = self.state.shared::<Restores>() {
+                let checked = restores.check_declarations(node.clone());
+                running.tasks.spawn_until_stop("declarations", async { drop(checked.await) });
+            }
             let rebuild = rebuild_in_turn(self.state.clone(), node.clone(), self.control.clone());
             running.tasks.spawn_until_stop("rebuild", rebuild);
             running.tasks.spawn_until_stop("index mismatches", node.source_check.clone().compare_mismatches());

@@ -22,7 +22,7 @@ use super::{
     Application, COMMANDS_MAX, Core, CoreShared, Handle, StartError, auto_init, dns_refresh, identity_check,
     registration,
 };
-use crate::api::{Api, Description, HeldSessions, ListenerKind};
+use crate::api::{Api, Description, HeldSessions, ListenerKind, OtherListeners};
 use crate::audit::AuditLog;
 use crate::backup::{Backups, Restores};
 use crate::changes::Feeds;
@@ -97,6 +97,8 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let (control, internal) = mpsc::channel(COMMANDS_MAX);
     let Described { core: routes, roots, additional, .. } = described;
     values.insert(Arc::new(Description::new(&routes)));
+    let additional_routes = additional.iter().map(|server| (&server.name, &server.routes[..]));
+    values.insert(Arc::new(OtherListeners::new(&routes, additional_routes)));
     let audit = application.audit_log.map(open_audit_log).transpose()?;
     let state = State::new(settings, values, roots, dir, CertificateCell::new(server), commands_in, audit);
     let loading = state.clone();

@@ -253,9 +253,16 @@ impl Endpoint {
         Endpoint { paths: vec![path.into()], actions: Vec::new() }
     }
 
-    /// Adds another path for this endpoint. It must have the same path parameters.
+    /// Adds another path for this endpoint. The log warns unless it has the same path parameters in the same order.
     pub fn alias(mut self, path: impl Into<String>) -> Endpoint {
-        self.paths.push(path.into());
+        fn parameters(path: &str) -> impl Iterator<Item = &str> {
+            path.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0.trim_start_matches('*')))
+        }
+        let alias = path.into();
+        if let Some(path) = self.paths.first().filter(|path| !parameters(path).eq(parameters(&alias))) {
+            tracing::warn!(path, alias, "an alias has other path parameters, so `Path` may fail or swap them");
+        }
+        self.paths.push(alias);
         self
     }
 

@@ -12,6 +12,7 @@ const LAYERS: &[&[&str]] = &[
         "error",
         "fair_share",
         "fuzz",
+        "logging",
         "memory_budget",
         "memory_release",
         "metrics",

@@ -63,6 +63,13 @@ async fn list(client: &Client, format: Format) -> anyhow::Result<()> {
         _ => format.print(&servers, listing)?,
     }
     warn(servers.values());
+    let names = match client.server_names().await {
+        Err(error) if error.code() == Some(404) => Vec::new(),
+        names => names?,
+    };
+    for name in names.iter().filter(|name| !servers.contains_key(*name)) {
+        note(&format!("The server {name} has no address; open it with `microctl servers set {name}=IP:PORT`"));
+    }
     Ok(())
 }
 

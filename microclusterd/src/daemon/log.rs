@@ -1,6 +1,5 @@
 //! The daemon's logging: to standard error or a file, as text, JSON or journald lines.
 
-mod escaped;
 mod file;
 mod journald;
 mod levels;
@@ -13,11 +12,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
+use microcluster::Escaped;
 use tracing_subscriber::{Layer, Registry, fmt};
 
 use super::environment::without_comment;
 use super::switch::SWITCH;
-use escaped::Escaped;
 pub(super) use file::LogFile;
 use journald::Journald;
 use levels::{Levels, SetLevels};
@@ -92,7 +91,7 @@ impl Log {
             None => stderr.clone(),
         };
         queue_panics(lines.clone(), stderr.clone());
-        Ok(Running { levels: levels.install(self.layer(lines.clone())), file, lines, stderr })
+        Ok(Running { levels: levels.install(self.layer(lines.clone()))?, file, lines, stderr })
     }
 
     /// Formats the lines.

@@ -39,7 +39,7 @@ pub fn main() -> ExitCode {
         crate::absent_feature::exit(&flag);
     }
     let flags: Microclusterd = parse();
-    flags.options.run(flags.state_dir, |builder| {
+    let describe = |builder: microcluster::Builder| {
         #[cfg(feature = "apiserver")]
         let builder = flags.api_server.configure(match flags.hrana {
             true => builder.module(microcluster_hrana::Hrana::new().with_version_1()),
@@ -49,7 +49,9 @@ pub fn main() -> ExitCode {
         #[cfg(not(feature = "apiserver"))]
         let builder = builder.without_module("apiserver");
         builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since(3_054_001)
-    })
+    };
+    // None of its handlers blocks, so one worker is enough on a small machine.
+    flags.options.run_boxed(flags.state_dir, super::worker_threads(), Box::new(describe))
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ pub(super) const ROUTES: &[Row] = &[
     ("PATCH /core/1.0/daemon/config", "{}", [200, 200, 403, 403, 403, 503]),
     ("GET /core/1.0/daemon/servers", "", [200, 200, 403, 403, 403, 503]),
     ("GET /core/1.0/daemon/servers/status", "", [200, 200, 403, 403, 403, 200]),
+    ("GET /core/1.0/daemon/servers/names", "", [200, 200, 403, 403, 403, 200]),
     ("PATCH /core/1.0/daemon/servers", "{}", [200, 200, 403, 403, 403, 200]),
     ("PUT /core/1.0/daemon/servers", "{}", [200, 200, 403, 403, 403, 503]),
     ("GET /core/1.0/daemon/status", "", [200, 200, 403, 403, 403, 503]),

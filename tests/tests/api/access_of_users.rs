@@ -18,6 +18,7 @@ const USERS: &[(&str, [u16; 5])] = &[
     ("PATCH /core/1.0/daemon/config", [200, 403, 403, 403, 401]),
     ("GET /core/1.0/daemon/servers", [200, 200, 403, 403, 401]),
     ("GET /core/1.0/daemon/servers/status", [200, 200, 403, 403, 401]),
+    ("GET /core/1.0/daemon/servers/names", [200, 200, 403, 403, 401]),
     ("PATCH /core/1.0/daemon/servers", [200, 403, 403, 403, 401]),
     ("PUT /core/1.0/daemon/servers", [200, 403, 403, 403, 401]),
     ("GET /core/1.0/daemon/status", [200, 200, 403, 403, 401]),

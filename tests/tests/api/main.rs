@@ -15,6 +15,7 @@ mod kubernetes;
 mod languages;
 mod limit_flags;
 mod log;
+mod mistakes;
 mod openapi;
 mod query;
 mod ready;

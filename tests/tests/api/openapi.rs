@@ -30,6 +30,7 @@ fn requests() -> Vec<(&'static str, &'static str, Value)> {
         ("get", "/core/1.0/daemon/servers", Value::Null),
         ("patch", "/core/1.0/daemon/servers", json!({"metrics": {"address": "127.0.0.1:9443"}})),
         ("get", "/core/1.0/daemon/servers/status", Value::Null),
+        ("get", "/core/1.0/daemon/servers/names", Value::Null),
         ("get", "/core/1.0/cluster", Value::Null),
         ("get", "/core/1.0/cluster/c1", Value::Null),
         ("get", "/core/1.0/cluster/nobody", Value::Null),

@@ -62,6 +62,12 @@ impl Internal<Counter> {
         Ok(self.jump.iter().map(|sql| Statement::new(sql).bind(next)).collect())
     }
 
+    /// Runs the counter's statements on a copy of the schema, and returns the first that fails.
+    pub fn try_on(&self, copy: &Connection) -> Result<(), (&str, rusqlite::Error)> {
+        copy.prepare(&self.newest).map_err(|error| (self.newest.as_str(), error))?;
+        self.jump.iter().try_for_each(|sql| copy.execute(sql, [FAR]).map(drop).map_err(|error| (sql.as_str(), error)))
+    }
+
     /// The same counter, whose table the restore creates if the backup does not have it.
     pub fn in_table(self, create: String) -> Counter {
         Counter { table: Some(create), ..self.0 }

@@ -72,7 +72,7 @@ async fn run_check(check: &AccessCheck, state: &State, caller: Caller, head: Hea
     let checked = AssertUnwindSafe((check.run)(state.clone(), caller, head)).catch_unwind();
     checked.await.unwrap_or_else(|panic| {
         tracing::error!(path = head.uri.path(), panic = panic_message(&*panic), "an access check panicked");
-        Err(Error::internal("internal error; see the daemon's log for details"))
+        Err(Error::hidden(format!("the access check panicked: {}", panic_message(&*panic))))
     })
 }
 

@@ -45,7 +45,7 @@ impl Authenticator {
         let call = AssertUnwindSafe(async { (self.0)(context.state.clone(), client.clone(), head).await });
         let user = call.catch_unwind().await.unwrap_or_else(|panic| {
             tracing::error!(panic = panic_message(&*panic), "the application's authenticator panicked");
-            Err(Error::internal("internal error; see the daemon's log for details"))
+            Err(Error::hidden(format!("the authenticator panicked: {}", panic_message(&*panic))))
         });
         let Some(user) = user? else { return Ok(None) };
         context.user = Some(Arc::new(Credential::of_application(user.clone(), context.state.joined_node()?.now())));

@@ -1,5 +1,7 @@
 //! Decides where and for how long an admitted request runs: on this member or another, and with or without its client.
 
+use std::any::Any;
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +25,7 @@ use crate::api::route::Route;
 use crate::api::streams::file_ranges::RangeRequest;
 use crate::db::Requester;
 use crate::error::Error;
+use crate::runtimes::WatchedHandler;
 use crate::state::State;
 use crate::tasks::panic_message;
 
@@ -67,9 +70,11 @@ pub(super) async fn run(
         let (mut request, revocation) = (std::mem::take(request), revocation.filter(|_| !route.is_core()).cloned());
         let run = Box::pin(scope.enter(async move {
             let unfinished = Unfinished(&route);
-            let response = forward_or_handle(&route, state, metered, access.as_ref(), &mut request).await;
+            let done = AssertUnwindSafe(forward_or_handle(&route, state, metered, access.as_ref(), &mut request))
+                .catch_unwind()
+                .await;
             std::mem::forget(unfinished);
-            response
+            done.unwrap_or_else(|panic| panicked(&route, &*panic))
         }));
         let run = async move {
             match revocation {
@@ -95,10 +100,26 @@ pub(super) async fn run(
     } else {
         run.await
     };
-    done.unwrap_or_else(|panic| {
-        tracing::error!(path = &*route.path, panic = panic_message(&*panic), "a handler panicked");
-        Error::internal("internal error; see the daemon's log for details").into_response()
-    })
+    done.unwrap_or_else(|panic| panicked(route, &*panic))
+}
+
+/// Logs the panic at once, because the client of a detached handler may have left.
+fn panicked(route: &Route, panic: &(dyn Any + Send)) -> Response {
+    tracing::error!(path = &*route.path, panic = panic_message(panic), "a handler panicked");
+    Error::hidden(format!("the handler panicked: {}", panic_message(panic))).into_response()
+}
+
+/// Makes the log name an application's handler that blocks its thread.
+pub(super) fn watched(mut route: Route) -> Route {
+    if !route.is_core() {
+        let method = route.method.as_ref().map_or("*", http::Method::as_str);
+        let (watched, handler) = (WatchedHandler::new(format!("{method} {}", route.path)), route.handler);
+        route.handler = Arc::new(move |request, state| {
+            let (watched, mut response) = (watched.clone(), handler(request, state));
+            Box::pin(poll_fn(move |context| watched.poll(|| response.as_mut().poll(context))))
+        });
+    }
+    route
 }
 
 /// Logs a detached handler that a shutdown drops. Its client may have left, so nobody else would learn of it.
@@ -106,9 +127,7 @@ struct Unfinished<'a>(&'a Route);
 
 impl Drop for Unfinished<'_> {
     fn drop(&mut self) {
-        if !std::thread::panicking() {
-            log_dropped(self.0);
-        }
+        log_dropped(self.0);
     }
 }
 

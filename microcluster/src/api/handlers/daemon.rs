@@ -115,6 +115,11 @@ pub async fn servers_show(state: State) -> Result<ApiResponse<BTreeMap<Name, Ser
     Ok(ApiResponse(state.server_reports()))
 }
 
+/// GET `/core/1.0/daemon/servers/names`
+pub async fn server_names_list(state: State) -> ApiResponse<Vec<Name>> {
+    ApiResponse(state.settings().servers.keys().cloned().collect())
+}
+
 /// GET `/core/1.0/daemon/status`
 pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<DaemonReport>> {
     let node = state.node()?;

@@ -92,6 +92,11 @@ pub(super) fn routes() -> Vec<Route> {
                 "Returns each server that has an address, the certificate that it presents, and whether that is \
                  valid for the address. This also works before bootstrap or join.",
             ),
+        get("/core/1.0/daemon/servers/names", "List all additional servers", daemon::server_names_list)
+            .groups(&[VIEWERS])
+            .phase(Phase::Always)
+            .target()
+            .details("Includes the servers that have no address. This also works before bootstrap or join."),
         get("/core/1.0/daemon/status", "Show the member's status", daemon::status_show)
             .without_quorum()
             .reserved()

@@ -29,6 +29,7 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/1.0/daemon/servers", "PUT", "ut", Access::Member, Phase::Member, Done::Target),
     ("/core/1.0/daemon/servers", "PATCH", "ut", Access::Member, Phase::Always, Done::Target),
     ("/core/1.0/daemon/servers/status", "GET", "ut", Access::Member, Phase::Always, Done::Target),
+    ("/core/1.0/daemon/servers/names", "GET", "ut", Access::Member, Phase::Always, Done::Target),
     ("/core/1.0/daemon/status", "GET", "ut", Access::Member, Phase::Member, Done::Target),
     ("/core/1.0/daemon/probe", "GET", "ut", Access::Member, Phase::Member, Done::Target),
     ("/core/1.0/daemon/debug", "GET", "ut", Access::Member, Phase::Member, Done::Target),

@@ -42,14 +42,18 @@ impl Levels {
     }
 
     /// Makes `lines` the log of the process, with these levels.
-    pub fn install(self, lines: Box<dyn Layer<Registry> + Send + Sync>) -> SetLevels {
+    pub fn install(self, lines: Box<dyn Layer<Registry> + Send + Sync>) -> anyhow::Result<SetLevels> {
         let current = Mutex::new(self.text.clone());
         let (filter, handle) = reload::Layer::new(self);
-        tracing_subscriber::registry().with(lines).with(filter).init();
+        tracing_subscriber::registry()
+            .with(lines)
+            .with(filter)
+            .try_init()
+            .context("Options::run sets up the log itself; remove the call of log_to_stderr or of another logger")?;
         if let Err(reason) = reject_bare_targets(&current.lock()) {
             tracing::warn!("check MICROCLUSTERD_LOG: {reason}");
         }
-        Arc::new(move |change| {
+        Ok(Arc::new(move |change| {
             let mut current = current.lock();
             if let Some(text) = change {
                 reject_bare_targets(text)?;
@@ -58,7 +62,7 @@ impl Levels {
                 text.clone_into(&mut current);
             }
             Ok(current.clone())
-        })
+        }))
     }
 
     fn shows(&self, line: &Metadata<'_>) -> bool {

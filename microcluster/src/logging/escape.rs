@@ -6,17 +6,17 @@
 use std::borrow::Cow;
 
 /// Escapes a text, but keeps its tabs and its LF and CRLF line endings.
-pub(crate) fn text(text: &str) -> Cow<'_, str> {
+pub fn text(text: &str) -> Cow<'_, str> {
     escape(text, |rest| rest.starts_with(['\t', '\n']) || rest.starts_with("\r\n"))
 }
 
 /// Escapes a value that must stay on one line.
-pub(crate) fn line(text: &str) -> Cow<'_, str> {
+pub fn line(text: &str) -> Cow<'_, str> {
     escape(text, |_| false)
 }
 
 /// Escapes a cell of a table, which can have several lines.
-pub(crate) fn cell(text: &str) -> Cow<'_, str> {
+pub fn cell(text: &str) -> Cow<'_, str> {
     escape(text, |rest| rest.starts_with('\n'))
 }
 

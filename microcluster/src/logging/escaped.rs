@@ -8,10 +8,10 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::escape;
+use super::escape;
 
 /// Escapes the output of a formatter: of whole events, or only of their fields if the rest of the line has colours.
-pub(super) struct Escaped<F>(pub F);
+pub struct Escaped<F>(pub F);
 
 impl<'writer, F: for<'a> FormatFields<'a>> FormatFields<'writer> for Escaped<F> {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {

@@ -1,0 +1,38 @@
+//! A log for applications that have no subscriber of their own.
+
+pub mod escape;
+pub mod escaped;
+
+use std::io;
+
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+
+use escaped::Escaped;
+
+/// `RUST_LOG` overrides these. openraft logs errors on healthy members, and the daemon reports what matters of them.
+const BASE_LEVELS: &str = "warn,openraft=off";
+const DEFAULT_LEVELS: &str = "info,microcluster=warn";
+
+/// Writes the log to standard error: the daemon's warnings and errors, and your own `tracing` events from the info
+/// level up. `RUST_LOG` selects other levels, such as `info` or `microcluster=debug`. Call it at the start of `main`.
+///
+/// The SDK installs no subscriber unless you call this, and this keeps one that is already installed. A thread that
+/// logs waits for standard error. `microclusterd::daemon::Options` instead sets up a log that never blocks, with flags
+/// for files and formats.
+pub fn log_to_stderr() {
+    let parse = |levels: &str| format!("{BASE_LEVELS},{levels}").parse::<Targets>();
+    let chosen = std::env::var("RUST_LOG").ok().filter(|levels| !levels.trim().is_empty());
+    let (levels, invalid) = match parse(chosen.as_deref().unwrap_or(DEFAULT_LEVELS).trim()) {
+        Ok(levels) => (levels, None),
+        Err(error) => (parse(DEFAULT_LEVELS).unwrap_or_default(), Some(error)),
+    };
+    // The library would report its own errors with `eprintln!`, which panics if standard error is closed.
+    let lines = tracing_subscriber::fmt::layer().with_writer(io::stderr).with_ansi(false).log_internal_errors(false);
+    if tracing_subscriber::registry().with(lines.map_fmt_fields(Escaped)).with(levels).try_init().is_ok()
+        && let Some(error) = invalid
+    {
+        tracing::warn!(%error, "RUST_LOG is ignored; use levels such as `info` or `microcluster=debug`");
+    }
+}

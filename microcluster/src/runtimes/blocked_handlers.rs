@@ -1,0 +1,107 @@
+//! Names the handlers that block their thread. Each thread publishes the handler that it is polling, so that one that
+//! never returns is named too.
+
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+use crate::aligned_timers::due;
+
+/// How long one poll may take, and how often the threads are checked.
+const POLL_MAX: Duration = Duration::from_secs(1);
+/// How often one handler is logged at most.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+type Slot = Mutex<Option<RunningPoll>>;
+
+static THREADS: Mutex<Vec<Weak<Slot>>> = Mutex::new(Vec::new());
+
+thread_local! {
+    static CURRENT: Arc<Slot> = {
+        let slot = Arc::default();
+        THREADS.lock().push(Arc::downgrade(&slot));
+        slot
+    };
+}
+
+/// A handler of the application.
+pub(crate) struct WatchedHandler {
+    route: String,
+    logged_at: Mutex<Option<Instant>>,
+}
+
+#[derive(Clone)]
+struct RunningPoll {
+    handler: Arc<WatchedHandler>,
+    since: Instant,
+    /// Whether a check has met this poll. Only then can it be too long, so the others read the clock just once.
+    is_seen: bool,
+}
+
+/// Ends the thread's poll, also after a panic.
+struct PollGuard<'a>(&'a Slot);
+
+impl WatchedHandler {
+    pub fn new(route: String) -> Arc<WatchedHandler> {
+        Arc::new(WatchedHandler { route, logged_at: Mutex::default() })
+    }
+
+    /// Runs one poll of the handler.
+    pub fn poll<T>(self: &Arc<Self>, poll: impl FnOnce() -> T) -> T {
+        CURRENT.with(|slot| {
+            *slot.lock() = Some(RunningPoll { handler: self.clone(), since: Instant::now(), is_seen: false });
+            let _guard = PollGuard(slot);
+            poll()
+        })
+    }
+}
+
+impl RunningPoll {
+    fn log_if_too_long(&self) {
+        let (blocked_for, mut logged_at) = (self.since.elapsed(), self.handler.logged_at.lock());
+        if blocked_for < POLL_MAX || logged_at.is_some_and(|at| at.elapsed() < LOG_INTERVAL) {
+            return;
+        }
+        *logged_at = Some(Instant::now());
+        drop(logged_at);
+        tracing::warn!(
+            route = self.handler.route,
+            ?blocked_for,
+            "a handler blocks its thread, which can delay other requests; use asynchronous calls such as \
+             tokio::process::Command, or tokio::task::spawn_blocking"
+        );
+    }
+}
+
+impl Drop for PollGuard<'_> {
+    fn drop(&mut self) {
+        let ended = self.0.lock().take();
+        if let Some(poll) = ended.filter(|poll| poll.is_seen) {
+            poll.log_if_too_long();
+        }
+    }
+}
+
+/// Checks the threads until it is dropped. It must not run on `app`, which is the handlers' runtime.
+pub(crate) async fn watch_handlers(app: Handle) {
+    loop {
+        due(POLL_MAX).await;
+        let mut running = Vec::new();
+        THREADS.lock().retain(|slot| {
+            let Some(slot) = slot.upgrade() else { return false };
+            if let Some(poll) = &mut *slot.lock() {
+                poll.is_seen = true;
+                running.push(poll.clone());
+            }
+            true
+        });
+        if !running.is_empty() {
+            // Only one of Tokio's workers waits for I/O and timers. If that one is blocked, the others sleep until a
+            // new task wakes them.
+            app.spawn(async {});
+        }
+        running.iter().for_each(RunningPoll::log_if_too_long);
+    }
+}

@@ -1,0 +1,106 @@
+//! A product with a programmer's mistakes, for `tests/upgrade/migration_lists.rs` and `tests/api/mistakes.rs`.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Parser;
+use http::Method;
+use microcluster::changes::{Columns, History, Kept};
+use microcluster::db::Counter;
+use microcluster::{
+    App, Builder, Daemon, Endpoint, Module, Name, Path, Resources, Result, SchemaUpdate, Server, State, action,
+};
+
+/// A daemon for tests of the SDK's checks
+#[derive(Parser)]
+struct Arguments {
+    /// State directory of this member
+    #[arg(long)]
+    state_dir: PathBuf,
+    /// SQL, or `panics` for a function that panics at a price of 5
+    #[arg(long)]
+    migration: Vec<String>,
+    /// SQL of the module `shop`
+    #[arg(long)]
+    module_migration: Vec<String>,
+    /// Declare tables and paths incorrectly
+    #[arg(long)]
+    misdeclared: bool,
+    /// Start as the README's example does
+    #[arg(long)]
+    plain: bool,
+    #[command(flatten)]
+    options: microclusterd::daemon::Options,
+}
+
+fn main() -> ExitCode {
+    let Arguments { state_dir, migration, module_migration, misdeclared, plain, options } = Arguments::parse();
+    let dir = state_dir.clone();
+    let product = |builder: Builder| {
+        let mistake = action(move |state, Path(kind)| mistake(state, dir.clone(), kind)).proxy_target();
+        let routes =
+            |path: &str| Resources::at("1.0").endpoint(Endpoint::new(path).get(mistake.clone()).post(mistake.clone()));
+        let builder = if misdeclared { builder.module(misdeclared_module()) } else { builder };
+        builder
+            .schema(migration.into_iter().map(schema_update))
+            .module(Module::new("shop").schema(module_migration))
+            .server("local", Server::core_api().serve_unix().resources(routes("mistakes/{kind}")))
+            .server("members", Server::core_api().resources(routes("members/{kind}")))
+            .server("public", Server::listen("").resources(routes("public/{kind}")))
+    };
+    if !plain {
+        return options.run(state_dir, product);
+    }
+    microcluster::log_to_stderr();
+    match tokio::runtime::Runtime::new().map(|runtime| runtime.block_on(product(Daemon::builder(state_dir)).run())) {
+        Ok(Ok(())) => ExitCode::SUCCESS,
+        _ => ExitCode::FAILURE,
+    }
+}
+
+fn misdeclared_module() -> Module {
+    let history =
+        |table| History::new(Columns { table, number: "id", time: "at", carried: &[] }, Kept::default(), |_| Ok(()));
+    let swapped = Endpoint::new("{zone}/{host}").alias("old/{host}/{zone}").get(async || ());
+    Module::new("m")
+        .schema(["CREATE TABLE m_good (id INTEGER PRIMARY KEY, at);
+                  CREATE TABLE m_bad (id INTEGER PRIMARY KEY, at NOT NULL REFERENCES m_good)"])
+        .history(&history("m_good"))
+        .history(&history("m_bad"))
+        .counter(Counter::new("SELECT max(typo) FROM m_bad", [""; 0]))
+        .credential_table("m_good")
+        .credential_table("m_bad")
+        .credential_table("m_typo")
+        .access_query("SELECT id, at FROM m_good")
+        .access_query("SELECT id FROM m_bad")
+        .server("m", Server::core_api().resources(Resources::at("m").endpoint(swapped)))
+}
+
+fn schema_update(text: String) -> SchemaUpdate {
+    if text != "panics" {
+        return text.into();
+    }
+    SchemaUpdate::named_function("check prices", |tx| {
+        assert_ne!(tx.query_row("SELECT amount FROM prices", (), |row| row.get::<_, i64>(0))?, 5, "a bad row");
+        tx.execute_batch("UPDATE prices SET amount = amount + 1")
+    })
+}
+
+async fn mistake(state: State, dir: PathBuf, kind: String) -> Result<()> {
+    match kind.as_str() {
+        "sql" => state.database()?.execute("DELETE FROM \"typo\u{1b}\"", ()).await.map(drop)?,
+        "io" => std::fs::read(dir.join("missing")).map(drop)?,
+        "json" => serde_json::from_str("\"secret\"")?,
+        "name" => "a secret".parse::<Name>().map(drop)?,
+        "relayed" => App::new(dir).local_client().query(Method::GET, "/1.0/mistakes/io", ()).await?,
+        "panic" => panic!("a secret"),
+        "block" => {
+            while !dir.join("unblock").exists() {
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}

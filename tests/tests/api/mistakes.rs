@@ -1,0 +1,87 @@
+//! A programmer's mistakes explain themselves.
+
+use cluster_tests::{Daemon, TestCluster, eventually, microctl};
+use http::Method;
+
+fn product(name: &str, arguments: &[&str]) -> Daemon {
+    let mut daemon = Daemon::new(name);
+    daemon.run_program(env!("CARGO_BIN_EXE_mistaken-daemon"));
+    daemon.arguments(arguments.iter().copied());
+    daemon
+}
+
+#[tokio::test]
+async fn only_the_control_socket_and_the_log_show_the_cause_of_a_500() {
+    let cluster = TestCluster::of(vec![product("c1", &["--plain"]), product("c2", &[])]).await;
+    let daemon = &cluster.members[0];
+    let (local, remote) = (daemon.client(), daemon.tls_client(&daemon.trust()));
+    for (kind, cause) in [
+        ("sql", "no such table: typo"),
+        ("io", "No such file"),
+        ("relayed", "No such file"),
+        ("json", "string \"secret\""),
+        ("panic", "the handler panicked: a secret"),
+    ] {
+        for (method, target) in [(Method::GET, "c1"), (Method::POST, "c1"), (Method::POST, "c2")] {
+            let path = format!("/1.0/mistakes/{kind}?target={target}");
+            for (client, is_shown) in [(&local, true), (&remote, false)] {
+                let error = client.query::<()>(method.clone(), &path, ()).await.unwrap_err();
+                assert_eq!((error.code(), error.to_string().contains(cause)), (Some(500), is_shown), "{path}: {error}");
+            }
+        }
+        assert!(daemon.log().contains(cause), "{cause}");
+    }
+    assert!(!daemon.log().contains('\u{1b}'));
+    let error = remote.query::<()>(Method::GET, "/1.0/mistakes/name", ()).await.unwrap_err();
+    assert!(error.code() == Some(400) && !error.to_string().contains("secret"), "{error}");
+}
+
+#[tokio::test]
+async fn routes_of_other_listeners_and_servers_without_an_address_are_named() {
+    let mut daemon = product("c1", &[]);
+    daemon.start_again().await;
+    assert!(microctl(&daemon, &["servers", "list"]).await.stderr.contains("microctl servers set public="));
+    daemon.bootstrap().await;
+    for (path, advice) in [("/1.0/members/a", "serve_unix()"), ("/1.0/public/a", "the server public")] {
+        let error = daemon.client().query::<()>(Method::GET, path, ()).await.unwrap_err();
+        assert!(error.code() == Some(404) && error.to_string().contains(advice), "{error}");
+    }
+    for (client, path) in [(daemon.client(), "/1.0/typo"), (daemon.tls_client(&daemon.trust()), "/1.0/public/a")] {
+        let error = client.query::<()>(Method::GET, path, ()).await.unwrap_err();
+        assert_eq!(error.to_string(), format!("no route matches {path}"));
+    }
+}
+
+#[tokio::test]
+async fn a_handler_that_blocks_is_named_while_other_requests_continue() {
+    let cluster = TestCluster::of(vec![product("c1", &[])]).await;
+    let daemon = cluster.any();
+    let call =
+        async |method, kind: &str| daemon.client().query::<()>(method, &format!("/1.0/mistakes/{kind}"), ()).await;
+    let other = async {
+        eventually("the handler is named", async || {
+            let names = |line: &str| line.contains("blocks its thread") && line.contains("POST /1.0/mistakes/{kind}");
+            daemon.log().lines().any(names).then_some(()).ok_or("not yet")
+        })
+        .await;
+        assert_eq!(call(Method::GET, "name").await.unwrap_err().code(), Some(400));
+        std::fs::write(daemon.dir().join("unblock"), "").unwrap();
+    };
+    tokio::join!(call(Method::POST, "block"), other).0.unwrap();
+}
+
+#[tokio::test]
+async fn declarations_that_do_not_match_are_logged() {
+    let cluster = TestCluster::of(vec![product("c1", &["--misdeclared"])]).await;
+    for warning in [
+        "an alias has other path parameters",
+        "NOT NULL constraint failed: m_bad.at",
+        "no such column: typo",
+        "m_bad has a foreign key",
+        "m_typo does not exist",
+        "needs two columns",
+    ] {
+        eventually(warning, async || cluster.any().log().contains(warning).then_some(()).ok_or("not yet")).await;
+    }
+    assert!(!cluster.any().log().contains("m_good"));
+}
