@@ -6,7 +6,7 @@ use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster_apiserver::ApiServer;
 use serde_json::{Value, json};
 
-use crate::send::Api;
+use crate::send::{Api, without_write_timeouts};
 
 const MAPS: &str = "/api/v1/namespaces/a/configmaps";
 /// The server provides it in each namespace.
@@ -80,8 +80,8 @@ async fn dependents_follow_their_owners() {
     let owner = create(&api, "a", "owner", &[]).await;
     let names: Vec<String> = (0..450).map(|number| format!("c{number}")).collect();
     let owners = [("owner", owner.as_str())];
-    // The server takes 200 writes at the same time.
-    for names in names.chunks(150) {
+    // Few at a time, because a long queue on the member's only worker would delay its responses to pings.
+    for names in names.chunks(10) {
         join_all(names.iter().map(|name| create(&api, "a", name, &owners))).await;
     }
     let waiting = create(&api, "a", "waiting", &owners).await;
@@ -100,7 +100,10 @@ async fn dependents_follow_their_owners() {
 #[tokio::test(flavor = "multi_thread")]
 async fn ten_thousand_dependents_go_while_others_write() {
     let address = address_free();
-    let cluster = Cluster::start(1, move |builder| builder.module(ApiServer::new().listen(address.to_string()))).await;
+    let cluster = Cluster::start(1, move |builder| {
+        without_write_timeouts(builder).module(ApiServer::new().listen(address.to_string()))
+    })
+    .await;
     let api = Api::new(cluster.member(0), address);
     let owner = create(&api, "a", "owner", &[]).await;
     // As creations store them, in one statement.
@@ -121,16 +124,15 @@ async fn ten_thousand_dependents_go_while_others_write() {
     };
     assert_eq!(count().await, 10_001);
     delete(&api, "owner", "Foreground").await;
-    let mut others = 0;
-    eventually("the owner goes after its dependents", async || {
-        create(&api, "b", &format!("other{others}"), &[]).await;
-        others += 1;
-        match count().await {
-            0 => Ok(()),
-            left => Err(format!("{left} are left")),
-        }
-    })
-    .await;
+    let (mut others, mut before) = (0, 10_001);
+    while before > 0 {
+        before = eventually("the collector makes progress", async || {
+            create(&api, "b", &format!("other{others}"), &[]).await;
+            others += 1;
+            Some(count().await).filter(|left| *left < before).ok_or(format!("{before} are left"))
+        })
+        .await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

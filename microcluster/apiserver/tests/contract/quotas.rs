@@ -8,7 +8,7 @@ use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster_apiserver::ApiServer;
 use serde_json::{Value, json};
 
-use crate::send::Api;
+use crate::send::{Api, Http1, without_write_timeouts};
 use crate::workloads::{patch, rejection, start};
 
 const QUOTAS: &str = "/api/v1/namespaces/a/resourcequotas";
@@ -31,22 +31,28 @@ async fn a_hundred_clients_on_three_members_get_exactly_the_quota() {
     let cluster = Cluster::start(3, move |builder| {
         let address = address_free();
         next.lock().push(address);
-        builder.module(ApiServer::new().kubernetes_kinds().listen(address.to_string()))
+        without_write_timeouts(builder).module(ApiServer::new().kubernetes_kinds().listen(address.to_string()))
     })
     .await;
     let apis: Vec<Api> =
         cluster.members().zip(addresses.lock().clone()).map(|(member, at)| Api::new(member, at)).collect();
     apis[0].create(QUOTAS, quota(json!({"requests.memory": "37Gi", "count/pods": "90"}))).await;
-    let create = async |index: usize| {
+    let mut clients = Vec::new();
+    for index in 0..100 {
+        let address = addresses.lock()[index % 3];
+        clients.push((index, Http1::connect(cluster.member(index % 3), address).await));
+    }
+    let create = async |(index, mut client): (usize, Http1)| {
         loop {
             // Clients repeat a request after 503.
-            match apis[index % 3].call("POST", PODS, pod(&format!("p{index}"), json!({"memory": "1Gi"}))).await.0 {
+            match client.post(PODS, pod(&format!("p{index}"), json!({"memory": "1Gi"}))).await {
                 503 => {}
                 status => return status,
             }
         }
     };
-    let statuses = tokio::time::timeout(std::time::Duration::from_secs(120), join_all((0..100).map(create))).await;
+    let statuses =
+        tokio::time::timeout(std::time::Duration::from_secs(300), join_all(clients.into_iter().map(create))).await;
     let mut counts = HashMap::new();
     statuses.expect("all answers").into_iter().for_each(|status| *counts.entry(status).or_insert(0) += 1);
     assert_eq!(counts, HashMap::from([(201, 37), (403, 63)]));

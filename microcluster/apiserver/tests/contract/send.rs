@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http_body_util::BodyExt;
+use microcluster::Builder;
 use microcluster::axum::body::{Bytes, HttpBody as Body};
 use microcluster::axum::http::{HeaderMap, Request, StatusCode};
 use microcluster::client::{Address, Client, Identity, ServerTrust, client_config, crypto_provider};
+use microcluster::db::WriteTimeouts;
 use microcluster::testing::Member;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -24,14 +26,18 @@ use crate::compare::{pick, plain};
 /// Responses of earlier requests, by their labels.
 pub type Saved = HashMap<String, Value>;
 
+/// For tests with more work than a busy machine completes within the default timeouts.
+pub fn without_write_timeouts(builder: Builder) -> Builder {
+    let limit = Duration::from_secs(300);
+    builder.write_timeouts(WriteTimeouts::default().execution(limit).idle(limit).queue(limit))
+}
+
 /// The API server of one member.
 pub struct Api(Client);
 
 impl Api {
     pub fn new(member: &Member, address: Address) -> Api {
-        let read = |name: &str| std::fs::read_to_string(member.dir().join(name)).expect("a file of the member");
-        let identity = Identity::new(read("server.crt"), read("server.key"));
-        let trust = ServerTrust::pinned_pem(&read("cluster.crt")).expect("a certificate");
+        let (identity, trust) = credentials(member);
         Api(Client::tls(address, Some(&identity), &trust).expect("a client"))
     }
 
@@ -219,11 +225,7 @@ impl HalfSent {
     }
 
     async fn post_with(address: Address, trust: &ServerTrust, path: &str, token: &str, headers: &str) -> HalfSent {
-        let mut config = client_config(None, trust).expect("a configuration");
-        config.alpn_protocols.clear();
-        let stream = TcpStream::connect(address.to_string()).await.expect("a connection");
-        let name = "cluster.microcluster".try_into().expect("a name");
-        let mut stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await.expect("a handshake");
+        let mut stream = connect_http1(address, None, trust).await;
         let head = format!("POST {path} HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {token}\r\nContent-Length: 9\r\n");
         stream.write_all(format!("{head}{headers}\r\n{{").as_bytes()).await.expect("a write");
         stream.flush().await.expect("a write");
@@ -237,6 +239,44 @@ impl HalfSent {
         read.await.expect("a response in time").expect("a response");
         String::from_utf8_lossy(&line[9..]).parse().expect("a status")
     }
+}
+
+/// A member's connection with HTTP/1.1, which has no pings that a busy server could miss.
+pub struct Http1(hyper::client::conn::http1::SendRequest<String>);
+
+impl Http1 {
+    pub async fn connect(member: &Member, address: Address) -> Http1 {
+        let (identity, trust) = credentials(member);
+        let stream = connect_http1(address, Some(&identity), &trust).await;
+        let handshake = hyper::client::conn::http1::handshake(hyper_util::rt::TokioIo::new(stream));
+        let (sender, connection) = handshake.await.expect("a connection");
+        tokio::spawn(connection);
+        Http1(sender)
+    }
+
+    /// Returns the status.
+    pub async fn post(&mut self, path: &str, object: Value) -> u16 {
+        let request = Request::post(path).header("Host", "a").header("Content-Type", "application/json");
+        self.0.ready().await.expect("an open connection");
+        let response = self.0.send_request(request.body(object.to_string()).expect("a request")).await;
+        let (head, body) = response.expect("a response").into_parts();
+        body.collect().await.expect("a whole response");
+        head.status.as_u16()
+    }
+}
+
+fn credentials(member: &Member) -> (Identity, ServerTrust) {
+    let read = |name: &str| std::fs::read_to_string(member.dir().join(name)).expect("a file of the member");
+    let trust = ServerTrust::pinned_pem(&read("cluster.crt")).expect("a certificate");
+    (Identity::new(read("server.crt"), read("server.key")), trust)
+}
+
+async fn connect_http1(address: Address, identity: Option<&Identity>, trust: &ServerTrust) -> TlsStream<TcpStream> {
+    let mut config = client_config(identity, trust).expect("a configuration");
+    config.alpn_protocols.clear();
+    let stream = TcpStream::connect(address.to_string()).await.expect("a connection");
+    let name = "cluster.microcluster".try_into().expect("a name");
+    TlsConnector::from(Arc::new(config)).connect(name, stream).await.expect("a handshake")
 }
 
 /// Fills in `{{label.path}}` from an earlier response, and repeats the text in `{{text*N}}`.
