@@ -47,7 +47,11 @@ fn main() -> ExitCode {
             .module(Module::new("shop").schema(module_migration))
             .server("local", Server::core_api().serve_unix().resources(routes("mistakes/{kind}")))
             .server("members", Server::core_api().resources(routes("members/{kind}")))
-            .server("public", Server::listen("").resources(routes("public/{kind}")))
+            .server(
+                "public",
+                Server::listen("")
+                    .resources(Resources::at("1.0").endpoint(Endpoint::new("public/{kind}").get(async || ()))),
+            )
     };
     if !plain {
         return options.run(state_dir, product);
