@@ -1,4 +1,5 @@
 //! Detects which rusqlite the application has chosen, because version 0.44 changed the signature of `ToSql::to_sql`.
+//! The client crate shares this script.
 
 use std::path::PathBuf;
 

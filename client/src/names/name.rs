@@ -145,6 +145,19 @@ impl From<Name> for String {
     }
 }
 
+#[cfg(feature = "rusqlite")]
+impl rusqlite::ToSql for Name {
+    #[cfg(rusqlite_before_0_44)]
+    fn to_sql(&self) -> rusqlite::Result<rusqlite::types::ToSqlOutput<'_>> {
+        self.as_str().to_sql()
+    }
+
+    #[cfg(not(rusqlite_before_0_44))]
+    fn to_sql(&self, target: rusqlite::types::Assign<'_>) -> rusqlite::Result<()> {
+        self.as_str().to_sql(target)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -34,7 +34,7 @@ pub struct Envelope<T> {
     pub error_code: u16,
     /// The error message, with the cause and the next step; empty on success.
     pub error: Cow<'static, str>,
-    /// The result, `null` on an error.
+    /// The result. On an error: `null`, or the value that an application returned with it.
     pub metadata: Option<T>,
 }
 

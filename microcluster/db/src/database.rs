@@ -56,7 +56,6 @@ use crate::support::tasks::{self, Erased, unerase};
 
 pub use clock_offset::ClockOffset;
 pub use declared_types::DeclaredTypes;
-pub use deserialize::from_row;
 pub use log_chunk::LogChunk;
 pub use migrations::{ChildRows, Journal, JournalReport, ModuleSchemas, SchemaUpdate, Upgrade, level_in};
 pub use open::OpenError;

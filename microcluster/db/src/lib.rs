@@ -35,11 +35,11 @@ pub(crate) mod tests;
 
 pub use database::{
     ChildRows, Consistency, Database, OpenError, RemainingRows, SchemaUpdate, Session, SessionError, Verdict,
-    Verification, from_row,
+    Verification,
 };
 pub use entry::{
     Column, Counter, Description, Error, Named, NodeId, Parameters, Params, Peer, QueryResult, Statement,
-    StatementResult, Value,
+    StatementResult, Value, from_row,
 };
 pub use raft::{RaftState, Status};
 pub use rusqlite;

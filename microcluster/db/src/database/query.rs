@@ -103,6 +103,24 @@ impl Database {
         .await
     }
 
+    /// The same as [`Database::query_row`], under the name that it has in transactions.
+    ///
+    /// # Errors
+    /// Same as [`Database::query`].
+    pub async fn query_optional<T, F>(
+        &self,
+        consistency: Consistency,
+        sql: &str,
+        parameters: impl Parameters,
+        map: F,
+    ) -> Result<Option<T>, Error>
+    where
+        T: Send + 'static,
+        F: Fn(&Row<'_>) -> rusqlite::Result<T> + Send + Sync + 'static,
+    {
+        self.query_row(consistency, sql, parameters, map).await
+    }
+
     fn new_query(&self, sql: &str, parameters: impl Parameters) -> Result<Query, Error> {
         Ok(Query { statement: Statement::with(sql, parameters)?, permissions: self.caller.permissions.clone() })
     }

@@ -11,6 +11,14 @@ use crate::state::reads::local_queries;
 use crate::support::internal_handle::AsInternal;
 
 impl Database {
+    /// Executes a script of statements without parameters, in one transaction.
+    ///
+    /// # Errors
+    /// Same as [`Database::sql`].
+    pub async fn execute_batch(&self, sql: &str) -> Result<(), Error> {
+        self.sql(sql, Vec::new(), Consistency::Linearizable).await.map(drop)
+    }
+
     /// Executes an SQL script in one transaction, as the REST API does. `consistency` applies if the script is
     /// read-only. Numbered `parameters` (`?1`) are shared by all statements; each unnumbered parameter binds the next
     /// value.

@@ -1,4 +1,4 @@
-//! Passes values to SQLite with every supported version of rusqlite. This is the only code that differs between them.
+//! Passes values to SQLite with every supported version of rusqlite. No other module depends on the version.
 
 use rusqlite::ToSql;
 use rusqlite::types::ValueRef;

@@ -1,5 +1,7 @@
 //! Converts the caller's values to the parameters of a statement.
 
+use std::num::TryFromIntError;
+
 use rusqlite::{Connection, ParamsFromIter, Row, Statement, ToSql};
 
 use super::error::Error;
@@ -10,11 +12,14 @@ use crate::sql::tokens;
 /// must implement rusqlite's [`ToSql`]. For more values, use [`params!`](crate::params) or
 /// [`params_from_iter`](rusqlite::params_from_iter). For named parameters, use [`Named`](crate::Named), or
 /// `rusqlite::named_params!` in a closure.
+///
+/// A `u64` or `usize` above `i64::MAX` fails with [`Error::Sql`], because SQLite's integers are signed.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be used as the parameters of an SQL statement",
     label = "pass a tuple such as `(name,)`, an array, or `()` for no parameters",
     note = "a tuple holds at most eight values; for more, pass a `Vec<db::Value>`, such as `vec![a.into(), b.into()]`",
-    note = "each value must be a number, a string, a blob, an `Option` of one, or another `rusqlite::ToSql` type"
+    note = "each value must be a number, a string, a `Name`, a blob, an `Option` of one, or another \
+            `rusqlite::ToSql` type"
 )]
 pub trait Parameters {
     /// Returns the values in the order of the parameters in `sql`.
@@ -35,7 +40,12 @@ fn with_echo<T>(sql: &str, run: impl FnOnce(&mut Statement<'_>) -> rusqlite::Res
     }
     SQLITE.with(|connection| {
         let connection = connection.as_ref().map_err(|error| Error::Fatal(error.to_string()))?;
-        Ok(run(&mut *connection.prepare_cached(sql)?)?)
+        run(&mut *connection.prepare_cached(sql)?).map_err(|error| match error {
+            rusqlite::Error::ToSqlConversionFailure(cause) if cause.is::<TryFromIntError>() => Error::Sql {
+                message: format!("a parameter exceeds SQLite's largest integer, {}; store it as text", i64::MAX),
+            },
+            error => error.into(),
+        })
     })
 }
 

@@ -1,12 +1,13 @@
 //! The handle through which a closure uses its transaction.
 
 use rusqlite::{OptionalExtension, Row, params_from_iter};
+use serde::de::DeserializeOwned;
 
 use super::prepared::Prepared;
 use super::rows::required;
 use super::run::{Access, Run, affected};
 use super::savepoint::Savepoint;
-use crate::entry::{Error, Parameters};
+use crate::entry::{Error, Parameters, from_row, require_returning};
 use crate::state::reserve_row;
 
 /// A closure's handle on its transaction: see [`Database::try_transaction`](crate::Database::try_transaction).
@@ -107,6 +108,49 @@ impl Transaction<'_> {
         }
         let map = |row: &Row<'_>| reserve_row(row).and_then(|()| map(row));
         self.read_in_place(sql, |statement| statement.query_map(params_from_iter(values), map)?.collect())
+    }
+
+    /// Deserializes each row into a `T`: a struct, a tuple or a single value, as [`from_row`] describes.
+    ///
+    /// # Errors
+    /// See [`Transaction`]. If a column cannot be converted, [`Error::Sql`] names it, and a write stays in the
+    /// transaction.
+    pub fn query_as<T: DeserializeOwned>(&self, sql: &str, parameters: impl Parameters) -> Result<Vec<T>, Error> {
+        self.query(sql, parameters, from_row)
+    }
+
+    /// Like [`Transaction::query_as`], but returns only the first row, or `None` if there is no row.
+    ///
+    /// # Errors
+    /// Same as [`Transaction::query_as`].
+    pub fn query_row_as<T: DeserializeOwned>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+    ) -> Result<Option<T>, Error> {
+        self.query_optional(sql, parameters, from_row)
+    }
+
+    /// Runs one write, and deserializes each row of its `RETURNING` clause into a `T`.
+    ///
+    /// # Errors
+    /// Same as [`Transaction::query_as`]. A write without `RETURNING` fails with [`Error::Sql`], and does not run.
+    pub fn execute_as<T: DeserializeOwned>(&self, sql: &str, parameters: impl Parameters) -> Result<Vec<T>, Error> {
+        require_returning(sql)?;
+        self.query_as(sql, parameters)
+    }
+
+    /// Like [`Transaction::execute_as`], for a statement that writes one row. Returns `None` if no row was written.
+    ///
+    /// # Errors
+    /// Same as [`Transaction::execute_as`].
+    pub fn execute_row_as<T: DeserializeOwned>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+    ) -> Result<Option<T>, Error> {
+        require_returning(sql)?;
+        self.query_row_as(sql, parameters)
     }
 
     /// Compiles a statement for repeated use.

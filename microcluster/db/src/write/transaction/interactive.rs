@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 use rusqlite::Row;
+use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Transactions;
@@ -18,7 +19,7 @@ use super::prepared::{as_results, expect_one_row};
 use super::queue::{Queued, Work};
 use super::rows::{Rows, required};
 use super::run::{self, Run, affected, lock_lost};
-use crate::entry::{Error, Parameters, Premises, Statement};
+use crate::entry::{Error, Parameters, Premises, Statement, from_row, require_returning};
 use crate::state::operation::{CancelOnDrop, Operation, Stopped};
 use crate::write::Caller;
 
@@ -159,6 +160,40 @@ impl AsyncTransaction {
         map: impl FnMut(&Row<'_>) -> rusqlite::Result<T>,
     ) -> Result<Vec<T>, Error> {
         self.rows(sql, parameters, usize::MAX).await?.map(map)
+    }
+
+    /// See [`Transaction::query_as`](super::Transaction::query_as).
+    pub async fn query_as<T: DeserializeOwned>(&self, sql: &str, parameters: impl Parameters) -> Result<Vec<T>, Error> {
+        self.query(sql, parameters, from_row).await
+    }
+
+    /// See [`Transaction::query_row_as`](super::Transaction::query_row_as).
+    pub async fn query_row_as<T: DeserializeOwned>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+    ) -> Result<Option<T>, Error> {
+        self.query_optional(sql, parameters, from_row).await
+    }
+
+    /// See [`Transaction::execute_as`](super::Transaction::execute_as).
+    pub async fn execute_as<T: DeserializeOwned>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+    ) -> Result<Vec<T>, Error> {
+        require_returning(sql)?;
+        self.query_as(sql, parameters).await
+    }
+
+    /// See [`Transaction::execute_row_as`](super::Transaction::execute_row_as).
+    pub async fn execute_row_as<T: DeserializeOwned>(
+        &self,
+        sql: &str,
+        parameters: impl Parameters,
+    ) -> Result<Option<T>, Error> {
+        require_returning(sql)?;
+        self.query_row_as(sql, parameters).await
     }
 
     /// Compiles a statement for repeated use.

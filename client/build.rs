@@ -1,0 +1,1 @@
+../microcluster/db/build.rs
