@@ -39,13 +39,13 @@ pub(crate) use dispatch::cors::{AllowedOrigin, OriginError};
 pub(crate) use dispatch::other_listeners::OtherListeners;
 pub(crate) use dispatch::release_signal::ReleaseSignal;
 pub(crate) use dispatch::{Api, allow_header};
-pub(crate) use envelope::ApiResponse;
+pub(crate) use envelope::{enveloped, fit_to_status};
 pub(crate) use extract::parse_json;
 pub(crate) use handlers::metrics::metrics_show;
 pub(crate) use handlers::sql::HeldSessions;
 pub(crate) use limits::admission_control::{Admission, ConnectionSlot, user_key};
 pub(crate) use limits::body_limits::{BODY_MAX, may_stay_unread, read_body};
-pub(crate) use mounted_service::{for_service, without_path};
+pub(crate) use mounted_service::{ServiceUri, for_service, without_path};
 #[cfg(test)]
 pub(crate) use openapi::tests as openapi_rules;
 pub use openapi::{Describe, IntoOperation};

@@ -8,6 +8,7 @@ mod layers;
 mod metrics;
 mod operation;
 mod pagination;
+mod query_string;
 mod resources;
 mod response;
 mod server;

@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::response::{IntoResponse, Response};
-use http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS};
+use bytes::Bytes;
+use http::header::{
+    CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+};
 use http::{HeaderValue, StatusCode};
 use microcluster_client::{Empty, Envelope};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 use crate::error::{Chain, Error};
 
@@ -21,9 +25,69 @@ impl<T: Serialize> IntoResponse for ApiResponse<T> {
     fn into_response(self) -> Response {
         match serde_json::to_vec(&Envelope::success(self.0)) {
             Ok(json) => json_response(StatusCode::OK, json),
-            Err(e) => Error::internal("cannot serialize the response").caused_by(e).into_response(),
+            Err(e) => unserializable(e),
         }
     }
+}
+
+/// In the extensions of a response: its body, a success envelope.
+#[derive(Clone)]
+struct Provisional(Bytes);
+
+/// An application's result in its envelope. The application can still set an error status: see [`fit_to_status`].
+pub(crate) fn enveloped(metadata: impl Serialize) -> Response {
+    provisional(serde_json::to_vec(&Envelope::success(metadata)))
+}
+
+fn provisional(json: serde_json::Result<Vec<u8>>) -> Response {
+    json.map(Bytes::from).map_or_else(unserializable, |json| {
+        let mut response = json_response(StatusCode::OK, json.clone());
+        response.extensions_mut().insert(Provisional(json));
+        response
+    })
+}
+
+fn unserializable(cause: serde_json::Error) -> Response {
+    Error::internal("cannot serialize the response").caused_by(cause).into_response()
+}
+
+/// Turns a success envelope with an error status into an error envelope with the same `metadata`.
+pub(crate) fn fit_to_status(mut response: Response) -> Response {
+    let status = response.status();
+    if status >= StatusCode::BAD_REQUEST
+        && let Some(Provisional(success)) = response.extensions_mut().remove()
+        // A body that a middleware has replaced stays. One that it compresses has no length.
+        && response.body().size_hint().exact().is_none_or(|length| length == success.len() as u64)
+        && let Ok(json) = as_error(status, &success)
+    {
+        *response.body_mut() = json.into();
+        response.headers_mut().remove(CONTENT_ENCODING);
+        response.headers_mut().remove(CONTENT_LENGTH);
+    }
+    response
+}
+
+fn as_error(http_status: StatusCode, success: &[u8]) -> serde_json::Result<Vec<u8>> {
+    let Envelope::<&RawValue> { metadata, .. } = serde_json::from_slice(success)?;
+    let message = metadata.and_then(message_in).unwrap_or_else(|| http_status.to_string());
+    let Envelope { kind, status, status_code, operation, error_code, error, .. } =
+        Envelope::error(http_status.as_u16(), message);
+    serde_json::to_vec(&Envelope { kind, status, status_code, operation, error_code, error, metadata })
+}
+
+fn message_in(payload: &RawValue) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Fields<'a> {
+        #[serde(borrow)]
+        message: Option<&'a RawValue>,
+        error: Option<&'a RawValue>,
+    }
+    let text = |json: &RawValue| serde_json::from_str::<String>(json.get()).ok().filter(|text| !text.is_empty());
+    if !payload.get().starts_with('{') {
+        return text(payload);
+    }
+    let Fields { message, error } = serde_json::from_str(payload.get()).ok()?;
+    message.and_then(text).or_else(|| text(error?))
 }
 
 impl IntoResponse for Error {

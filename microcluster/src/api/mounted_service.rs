@@ -19,10 +19,16 @@ use super::route::Peer;
 #[derive(Clone, Copy)]
 struct WithoutPath;
 
+/// In the extensions of a request to a service: its URI before a mount or a nested router has removed a prefix.
+#[derive(Clone)]
+pub(crate) struct ServiceUri(pub Uri);
+
 /// The request as a mounted service receives it.
 pub(crate) fn for_service(request: Request) -> Request {
     let full = RequestContext::of(request.extensions()).ok().and_then(|context| context.full_uri.as_deref().cloned());
     let mut request = without_path(request);
+    let uri = ServiceUri(full.as_ref().unwrap_or(request.uri()).clone());
+    request.extensions_mut().insert(uri);
     if let Some(uri) = full {
         request.extensions_mut().extend(original_uri(uri));
     }

@@ -11,11 +11,13 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use axum::response::Response;
+use futures_util::FutureExt;
 use http::{HeaderMap, Method, Uri, Version};
 use microcluster_client::Fingerprint;
 
 use super::auth::user_authentication::ConnectionUser;
 use super::caller::{Caller, ClientCertificates};
+use super::envelope::fit_to_status;
 use super::limits::admission_control::ConnectionSlot;
 use super::openapi::Operation;
 use super::rbac::Users;
@@ -272,7 +274,7 @@ where
     H: axum::handler::Handler<T, State>,
     T: 'static,
 {
-    Arc::new(move |request, state| Box::pin(handler.clone().call(request, state)))
+    Arc::new(move |request, state| Box::pin(handler.clone().call(request, state).map(fit_to_status)))
 }
 
 /// Whether the handler's last extractor is the raw body or the whole request. `T` is a tuple of the extractors, and no

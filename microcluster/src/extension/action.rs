@@ -60,6 +60,8 @@ pub struct Action {
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is neither a microcluster handler nor an action",
     label = "this must be an async function that takes extractors and returns a response, or `action(..)` of one",
+    note = "is a derive missing? A type in a `Json`, `Query` or `Path` argument needs `#[derive(Deserialize)]`, and a \
+            type in a `Json` result needs `#[derive(Serialize)]`",
     note = "a handler's extractors are `State`, `Path`, `Query`, `Caller`, `Shared` and those of axum; `Json`, or any \
             other extractor that consumes the body, must come last",
     note = "pass parameters by value, not by reference: `state: State`; wrap a custom type in an extractor: \

@@ -8,11 +8,15 @@ use http::request::Parts;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::api::{ApiResponse, RequestContext, parse_json, read_body};
+use super::query_string;
+use crate::api::{RequestContext, enveloped, parse_json, read_body};
 use crate::error::Error;
 
 /// A JSON value. As an extractor, it parses the request body regardless of its content type. As a response, it wraps
 /// the value in the envelope.
+///
+/// With an error status, as in `(StatusCode::CONFLICT, Json(value))`, that is an error envelope with the value in
+/// `metadata`. Its message is the value if that is a string, or the value's field `message` or `error`, or the status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Json<T>(pub T);
 
@@ -21,6 +25,9 @@ pub struct Json<T>(pub T);
 pub struct Path<T>(pub T);
 
 /// Extracts the query string into a struct.
+///
+/// A `Vec` field collects a repeated key, as in `?name=a&name=b`; add `#[serde(default)]` to make it optional. `target`
+/// selects a member, and is ignored unless the type accepts it, even with `#[serde(deny_unknown_fields)]`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Query<T>(pub T);
 
@@ -38,7 +45,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
-        ApiResponse(self.0).into_response()
+        enveloped(self.0)
     }
 }
 
@@ -54,9 +61,8 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T>
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
     type Rejection = Error;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
-        let query = axum::extract::Query::from_request_parts(parts, state).await;
-        query.map(|axum::extract::Query(value)| Query(value)).map_err(|e| Error::bad_request(e.body_text()))
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Error> {
+        query_string::parse(parts).map(Query)
     }
 }
 

@@ -69,7 +69,7 @@ where
         let service = service.clone();
         Box::pin(async move {
             let Ok(response) = service.oneshot(request).await;
-            response
+            api::fit_to_status(response)
         })
     })
 }

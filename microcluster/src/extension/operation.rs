@@ -36,6 +36,9 @@ use crate::api::{Describe, IntoOperation, Success, Types};
 /// [`JsonSchema`](schemars::JsonSchema), and their doc comments become descriptions. A [`Response`] is untyped, so
 /// return `Json` where clients need the type. The description covers only operations of
 /// [`Server::core_api`](crate::Server::core_api), where it is served.
+///
+/// A handler can also use text, bytes, `()`, axum's extractors and responses, and tuples with a status or headers.
+/// `impl IntoResponse` hides its type, so wrap it in [`Response::raw`].
 #[doc(alias = "openapi")]
 pub fn operation<M>(summary: impl Into<String>, handler: impl IntoOperation<M>) -> Action {
     let described = handler.into_operation(summary.into());
@@ -69,6 +72,7 @@ fn list_query(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "properties": {
             "after": { "type": "string", "description": "Start the page after the item with this key." },
+            "after-key": { "type": "string", "description": "An opaque cursor from `next`, in place of `after`." },
             "limit": { "type": "integer", "description": "The maximum number of items per page." },
         },
         "additionalProperties": { "type": "string", "description": "Filters items by the value of this field." },
@@ -78,8 +82,18 @@ fn list_query(_: &mut SchemaGenerator) -> Schema {
 // The path of the route names its parts.
 impl<T> Describe for Path<T> {}
 impl<T> Describe for Shared<T> {}
-impl Describe for Response {}
-impl Describe for WebSocketUpgrade {}
+
+impl Describe for Response {
+    fn describe_response(types: &mut Types) {
+        <axum::response::Response>::describe_response(types);
+    }
+}
+
+impl Describe for WebSocketUpgrade {
+    fn describe_request(types: &mut Types) {
+        <axum::extract::WebSocketUpgrade>::describe_request(types);
+    }
+}
 
 #[cfg(test)]
 mod tests {
@@ -156,12 +170,12 @@ mod tests {
         let document = described();
         let schemas = &document["components"]["schemas"];
         let required = |name: &str| schemas[name]["required"].as_array().unwrap().len();
-        assert_eq!((required("Host"), required("Host2")), (2, 1));
+        assert_eq!((required("Host"), required("HostInput")), (2, 1));
         let put = &document["paths"]["/1.0/hosts/{name}"]["put"];
         let body = &put["requestBody"]["content"]["application/json"]["schema"]["$ref"];
-        assert_eq!(body, "#/components/schemas/Host2");
-        assert!(schemas["Role2"]["properties"]["rights"].is_object(), "the Core API has another Role");
-        assert!(schemas["Name2"].is_null(), "the same type as in the Core API");
+        assert_eq!(body, "#/components/schemas/HostInput");
+        assert!(schemas["AppRole"]["properties"]["rights"].is_object(), "the Core API has another Role");
+        assert!(schemas["AppName"].is_null(), "the same type as in the Core API");
         assert!(schemas[&*Change::schema_name()].is_object());
     }
 }

@@ -1,16 +1,24 @@
 //! Filtering and pagination for a list that comes from one `SELECT`.
 
+mod cursor;
+mod keyset;
+
+use std::any::type_name;
 use std::collections::BTreeMap;
 
 use axum::extract::FromRequestParts;
 use http::request::Parts;
-use rusqlite::types::ValueRef;
-use rusqlite::{Connection, Row, params_from_iter};
+use parking_lot::Mutex;
+use rusqlite::Connection;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use self::cursor::{AFTER, AFTER_KEY, Cursor};
+use self::keyset::Keyset;
 use super::extract::{Json, Query};
+use super::query_string::TARGET;
+use crate::api::{RequestContext, ServiceUri};
 use crate::db::{Consistency, Parameters, Value, from_row, identifier};
 use crate::error::{Error, Result};
 use crate::state::State;
@@ -21,10 +29,7 @@ const LIMIT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 /// Most values of all filters together.
 const VALUES_MAX: usize = 100;
-/// The parameters of the query that are no filters. `target` chooses the member that responds.
-const AFTER: &str = "after";
 const LIMIT_NAME: &str = "limit";
-const TARGET: &str = "target";
 
 /// An extractor for the filter and pagination parameters of a list request: `?status=up&after=h7&limit=50`.
 ///
@@ -47,7 +52,8 @@ const TARGET: &str = "target";
 /// - Each column of the `SELECT` is a filter: `?status=up` returns the rows with that value, and
 ///   `?status=up&status=new` those with either value. An unknown name results in a 400 that lists the filters.
 /// - `limit` is the page size: 100 by default, 1000 at most.
-/// - `after` continues after the row with this key. [`Page::next`] has the path and query of the next page.
+/// - `after` continues after the row with this key. [`Page::next`] has the path and query of the next page. It
+///   uses the opaque `after-key` for a key that text cannot express, such as a blob or several columns.
 ///
 /// Any member can serve any page. A row that exists throughout the listing is returned exactly once, even if other rows
 /// are inserted or deleted between pages.
@@ -58,13 +64,14 @@ pub struct List {
     /// The query as the client wrote it.
     query: String,
     filters: BTreeMap<String, Vec<String>>,
-    after: Option<String>,
+    after: Option<Cursor>,
     limit: usize,
     is_descending: bool,
 }
 
 /// One page of a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "{T}Page")]
 pub struct Page<T> {
     /// The rows, in key order.
     pub items: Vec<T>,
@@ -78,7 +85,9 @@ impl<S: Send + Sync> FromRequestParts<S> for List {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
         let Query(pairs) = Query::<Vec<(String, String)>>::from_request_parts(parts, state).await?;
-        List::parse(parts.uri.path(), parts.uri.query().unwrap_or_default(), pairs)
+        let mounted = || RequestContext::of(&parts.extensions).ok()?.full_uri.as_deref();
+        let uri = parts.extensions.get().map(|ServiceUri(uri)| uri).or_else(mounted).unwrap_or(&parts.uri);
+        List::parse(uri.path(), parts.uri.query().unwrap_or_default(), pairs)
     }
 }
 
@@ -89,14 +98,15 @@ impl List {
         List { is_descending: true, ..self }
     }
 
-    /// Returns the requested page of a `SELECT`, ordered by `key`. `key` must be a result column with unique values,
-    /// such as the primary key. Columns map to the fields of `T` by name, as in
+    /// Returns the requested page of a `SELECT`, ordered by `key`. `key` is a result column of any type, or several,
+    /// such as `"member, name"`. It must be unique. Columns map to the fields of `T` by name, as in
     /// [`Database::query_as`](crate::db::Database::query_as).
     ///
     /// Index the key to keep long lists fast.
     ///
     /// # Errors
-    /// 400 for an unknown filter, or any error of [`Database::read`](crate::db::Database::read).
+    /// 400 for an unknown filter or an invalid cursor. 500 if `key` is no column, or if a page would end between two
+    /// rows with the same key. Or any error of [`Database::read`](crate::db::Database::read).
     pub async fn page<T>(&self, state: &State, select: &str, key: &str) -> Result<Json<Page<T>>>
     where
         T: DeserializeOwned + Send + 'static,
@@ -140,7 +150,8 @@ impl List {
         }
         for (name, value) in pairs {
             match name.as_str() {
-                AFTER => list.after = Some(value),
+                AFTER => list.after = Some(Cursor::Text(value)),
+                AFTER_KEY => list.after = Some(Cursor::decode(&value)?),
                 LIMIT_NAME => {
                     let limit = value.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit));
                     let wrong = || Error::bad_request(format!("invalid limit {value:?}; use 1 to {LIMIT_MAX} rows"));
@@ -153,7 +164,7 @@ impl List {
         Ok(list)
     }
 
-    /// Reads a page. The outer error is one of the database, the inner one a mistake in the request.
+    /// Reads a page. The outer error is one of the database, the inner one a mistake in the request or the key.
     fn read<T: DeserializeOwned>(
         &self,
         connection: &Connection,
@@ -179,33 +190,44 @@ impl List {
             }
             conditions.push(format!("({condition})"));
         }
-        let (beyond, order) = if self.is_descending { ("<", "DESC") } else { (">", "ASC") };
-        if let Some(after) = &self.after {
-            conditions.push(format!("{} {beyond} {}", identifier(key), bind(after)));
-        }
-        let filter = if conditions.is_empty() { String::new() } else { format!("WHERE {}", conditions.join(" AND ")) };
-        let (key_column, limit) = (identifier(key), self.limit);
-        // One row more tells whether there is another page.
-        let sql = format!("SELECT * FROM ({select}\n) {filter} ORDER BY {key_column} {order} LIMIT {}", limit + 1);
-        let mut statement = connection.prepare(&sql)?;
-        let mut rows = statement.query(params_from_iter(&parameters))?;
-        let (mut items, mut last) = (Vec::new(), String::new());
-        while let Some(row) = rows.next()? {
-            if items.len() == limit {
-                return Ok(Ok(Page { items, next: Some(self.next(&last)) }));
-            }
-            last = key_text(row, key)?;
-            items.push(from_row(row)?);
-        }
-        Ok(Ok(Page { items, next: None }))
+        let Some(key_columns) = keyset::key_columns(connection, select, key)? else {
+            return Ok(Err(Error::internal(format!(
+                "the key {key:?} of this list is not among its columns; pass the names of selected columns to \
+                 List::page, separated by commas"
+            ))));
+        };
+        let is_descending = self.is_descending;
+        let keyset = Keyset { connection, select, conditions, parameters, key_columns, is_descending };
+        self.read_rows(&keyset, key)
     }
 
-    /// The address of the page behind the row with this key.
-    fn next(&self, last: &str) -> String {
-        let is_after = |pair: &&str| pair.split('=').next() == Some(AFTER);
-        let kept = self.query.split('&').filter(|pair| !pair.is_empty() && !is_after(pair));
-        let after = format!("{AFTER}={}", percent_encoded(last));
-        let query: Vec<&str> = kept.chain([after.as_str()]).collect();
+    fn read_rows<T: DeserializeOwned>(&self, keyset: &Keyset<'_>, key: &str) -> rusqlite::Result<Result<Page<T>>> {
+        let after = self.after.as_ref().map(|cursor| keyset.resolve(cursor)).transpose()?;
+        if after.as_ref().is_some_and(|after| after.len() != keyset.key_columns.len()) {
+            return Ok(Err(cursor::invalid()));
+        }
+        let mut items = Vec::new();
+        // One row more tells whether there is another page.
+        let keys = keyset.scan(after.as_deref(), self.limit + 1, &mut |row| {
+            if items.len() < self.limit {
+                items.push(from_row(row)?);
+            }
+            Ok(())
+        })?;
+        if keys.windows(2).any(|pair| pair[0] == pair[1]) {
+            warn_once(format!("{}: {}", type_name::<Page<T>>(), not_unique(key)));
+        }
+        let Some([last, following]) = keys.get(self.limit - 1..) else { return Ok(Ok(Page { items, next: None })) };
+        let cursor = keyset.cursor_between(last, following)?.ok_or_else(|| Error::internal(not_unique(key)));
+        Ok(cursor.map(|cursor| Page { items, next: Some(self.next(&cursor)) }))
+    }
+
+    /// The address of the page after the cursor.
+    fn next(&self, cursor: &Cursor) -> String {
+        let is_cursor = |pair: &&str| matches!(pair.split('=').next(), Some(AFTER | AFTER_KEY));
+        let kept = self.query.split('&').filter(|pair| !pair.is_empty() && !is_cursor(pair));
+        let cursor = cursor.parameter();
+        let query: Vec<&str> = kept.chain([cursor.as_str()]).collect();
         format!("{}?{}", self.path, query.join("&"))
     }
 }
@@ -233,25 +255,22 @@ fn unknown_filter(name: &str, columns: &BTreeMap<String, String>) -> Error {
     ))
 }
 
-/// The key of a row as the next request sends it.
-fn key_text(row: &Row<'_>, key: &str) -> rusqlite::Result<String> {
-    Ok(match row.get_ref(key)? {
-        ValueRef::Integer(number) => number.to_string(),
-        ValueRef::Real(number) => number.to_string(),
-        ValueRef::Text(text) => String::from_utf8_lossy(text).into_owned(),
-        other => return Err(rusqlite::Error::InvalidColumnType(0, key.to_owned(), other.data_type())),
-    })
+fn not_unique(key: &str) -> String {
+    format!(
+        "the key {key:?} of this list is not unique and stable, so pages would lose rows; add a unique column to the \
+         key of List::page, as in \"{key}, id\""
+    )
 }
 
-fn percent_encoded(text: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => encoded.push(byte.into()),
-            _ => encoded.push_str(&format!("%{byte:02X}")),
-        }
+fn warn_once(message: String) {
+    // Bounded, because an application may let its clients choose the key.
+    const WARNINGS_MAX: usize = 100;
+    static WARNED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+    let mut warned = WARNED.lock();
+    if warned.len() < WARNINGS_MAX && !warned.contains(&message) {
+        tracing::warn!("{message}");
+        warned.push(message);
     }
-    encoded
 }
 
 #[cfg(test)]

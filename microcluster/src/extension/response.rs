@@ -12,7 +12,7 @@ use microcluster_client::Empty;
 use serde::Serialize;
 use tokio_util::io::ReaderStream;
 
-use crate::api::{ApiResponse, ENDLESS, ServedFile};
+use crate::api::{ENDLESS, ServedFile, enveloped};
 use crate::error::{Error, Result};
 
 /// A handler's response: JSON in the envelope, a stream, a file, or any axum response. A handler can also return
@@ -37,13 +37,13 @@ impl Response {
     /// Returns a successful response with an empty envelope.
     #[must_use]
     pub fn empty() -> Response {
-        Response(ApiResponse(Empty {}).into_response())
+        Response(enveloped(Empty {}))
     }
 
     /// Returns a successful response with `metadata` in the envelope.
     #[must_use]
     pub fn json(metadata: impl Serialize) -> Response {
-        Response(ApiResponse(metadata).into_response())
+        Response(enveloped(metadata))
     }
 
     /// Returns an axum response as is, without the envelope.
@@ -112,7 +112,7 @@ impl Response {
         Ok(Response::raw(([(CONTENT_TYPE, content_type)], ServedFile::respond(file.into_std().await, &metadata))))
     }
 
-    /// Sets the HTTP status.
+    /// Sets the HTTP status. From 400 on, the envelope is an error envelope, as for [`Json`](crate::Json).
     #[must_use]
     pub fn status(mut self, status: StatusCode) -> Response {
         *self.0.status_mut() = status;

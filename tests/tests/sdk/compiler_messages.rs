@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 /// The beginning of each program.
 const USES: &str = "
-    use microcluster::{Endpoint, Response, State, db::{Database, Error}};
+    use microcluster::{Endpoint, Json, Response, State, action, operation, db::{Database, Error}};
     pub struct Zone(pub String);
 ";
 
@@ -37,6 +37,8 @@ fn the_compiler_says_what_to_do() {
             "pub async fn f(db: Database) -> Result<u64, Error> { db.execute(\"\", \"h1\").await }",
             "pass a tuple such as `(name,)`",
         ),
+        ("async fn h(_: Json<Zone>) {} pub fn f() { action(h); }", "`#[derive(Deserialize)]`"),
+        ("async fn h() -> Json<Zone> { todo!() } pub fn f() { operation(\"\", h); }", "`#[derive(Serialize)]`"),
     ] {
         let said = compile(&sdk, program).expect_err(program);
         assert!(said.contains(expected), "{program}\nmust say {expected:?}:\n{said}");

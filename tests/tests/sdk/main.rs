@@ -10,6 +10,7 @@ mod feeds;
 mod forwarding;
 mod from_go;
 mod go_hooks;
+mod handlers;
 mod invalid_configuration;
 mod jobs;
 mod layers;

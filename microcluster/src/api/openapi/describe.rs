@@ -1,11 +1,11 @@
 //! Builds the OpenAPI description of one operation from its route and handler.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use http::Method;
-use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
+use super::axum_types::BINARY;
 use super::operation::{Operation, Success, Type};
 use super::schemas::Schemas;
 use crate::api::rbac::Users;
@@ -13,15 +13,9 @@ use crate::api::route::{Access, ListenerKind, Phase, Route};
 
 /// An operation as the document has it.
 pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: &mut Schemas) -> Value {
-    let mut parameters = parameters(route, operation, &mut schemas.requests);
+    let mut parameters = parameters(route, operation, schemas);
     let description = format!("{} {} {}", operation.details, over(route), callers(route));
-    let mut responses = Map::new();
-    for (code, reasons) in errors(route, operation, !parameters.is_empty()) {
-        let schema = json!({ "$ref": "#/components/schemas/ErrorEnvelope" });
-        let content = json!({ "application/json": { "schema": schema } });
-        responses.insert(code.to_string(), json!({ "description": reasons.join(" "), "content": content }));
-    }
-    responses.insert("200".into(), success(operation, &mut schemas.responses));
+    let responses = responses(route, operation, !parameters.is_empty(), schemas);
     let security = match (needs_certificate(route.access), &route.users) {
         (false, _) => json!([]),
         (true, Users::None) => json!([{ "member": [] }]),
@@ -38,14 +32,55 @@ pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: 
         "responses": responses,
     });
     parameters.extend(route.target.then(target));
+    // Several extractors can read the same parameter.
+    let mut seen = BTreeSet::new();
+    parameters.retain(|parameter| seen.insert(format!("{} {}", parameter["in"], parameter["name"])));
     if !parameters.is_empty() {
         described["parameters"] = Value::Array(parameters);
     }
-    if let Some(body) = operation.body {
-        let schema = body(&mut schemas.requests);
-        described["requestBody"] = json!({ "required": true, "content": { "application/json": { "schema": schema } } });
+    if let Some(content) = request_content(route, operation, schemas) {
+        described["requestBody"] = json!({ "required": !operation.is_body_optional, "content": content });
     }
     described
+}
+
+fn request_content(route: &Route, operation: &Operation, schemas: &mut Schemas) -> Option<Value> {
+    if let Some(body) = operation.body {
+        return Some(json!({ "application/json": { "schema": schemas.request(body) } }));
+    }
+    // Other handlers take the whole request for its head.
+    let has_body = !route.is_core() && matches!(route.method, Some(Method::POST | Method::PUT | Method::PATCH));
+    (has_body && operation.has_raw_body).then(|| json!({ BINARY: binary() }))
+}
+
+fn binary() -> Value {
+    json!({ "schema": { "type": "string", "format": "binary" } })
+}
+
+/// A response for every status.
+fn responses(route: &Route, operation: &Operation, has_parameters: bool, schemas: &mut Schemas) -> Map<String, Value> {
+    let error = |description: &str| match route.errors {
+        Some(_) => json!({ "description": description }),
+        None => {
+            let schema = json!({ "$ref": "#/components/schemas/ErrorEnvelope" });
+            json!({ "description": description, "content": { "application/json": { "schema": schema } } })
+        }
+    };
+    let mut responses = Map::new();
+    for (code, reasons) in errors(route, operation, has_parameters) {
+        responses.insert(code.to_string(), error(&reasons.join(" ")));
+    }
+    responses.insert("default".into(), error("Any other error."));
+    let success = success(operation, schemas);
+    if operation.sets_status && !route.is_core() {
+        responses.insert("2XX".into(), success.clone());
+        responses.insert("3XX".into(), json!({ "description": "A redirect, or not modified." }));
+    }
+    if operation.is_websocket {
+        responses.insert("101".into(), json!({ "description": "The connection is now a WebSocket." }));
+    }
+    responses.insert("200".into(), success);
+    responses
 }
 
 /// The method in lower case. Each described route has one.
@@ -54,7 +89,7 @@ pub(super) fn method_name(route: &Route) -> String {
 }
 
 /// The parameters in the path and in the query, except `target`.
-fn parameters(route: &Route, operation: &Operation, schemas: &mut SchemaGenerator) -> Vec<Value> {
+fn parameters(route: &Route, operation: &Operation, schemas: &mut Schemas) -> Vec<Value> {
     let in_path = route.path.split(['{', '}']).skip(1).step_by(2).map(|name| {
         let schema = match name {
             "name" if route.is_core() => json!({ "$ref": "#/components/schemas/Name" }),
@@ -75,8 +110,8 @@ fn parameters(route: &Route, operation: &Operation, schemas: &mut SchemaGenerato
 }
 
 /// The fields of an object as parameters in the query.
-fn fields_as_parameters(query: Type, generator: &mut SchemaGenerator) -> Vec<Value> {
-    let object = query(generator).to_value();
+fn fields_as_parameters(query: Type, schemas: &mut Schemas) -> Vec<Value> {
+    let object = schemas.request(query);
     let is_required = |name: &str| object["required"].as_array().is_some_and(|all| all.iter().any(|one| one == name));
     let fields = object["properties"].as_object().into_iter().flatten();
     let mut parameters: Vec<Value> = fields
@@ -90,31 +125,38 @@ fn fields_as_parameters(query: Type, generator: &mut SchemaGenerator) -> Vec<Val
         .collect();
     if let Some(others) = object.get("additionalProperties").filter(|others| others.is_object()) {
         let schema = json!({ "type": "object", "additionalProperties": others });
-        let description = &others["description"];
+        let description = others["description"].as_str().unwrap_or("Any other parameters.");
         parameters.push(json!({ "name": "others", "in": "query", "description": description, "schema": schema }));
     }
     parameters
 }
 
-fn success(operation: &Operation, schemas: &mut SchemaGenerator) -> Value {
+fn success(operation: &Operation, schemas: &mut Schemas) -> Value {
     let (description, media_type, content) = match operation.success {
         Success::Any => return json!({ "description": "Done." }),
         Success::Enveloped(metadata) => {
-            let result = json!({ "properties": { "type": { "const": "sync" }, "metadata": metadata(schemas) } });
+            let result = json!({ "properties": { "metadata": schemas.response(metadata) }, "required": ["metadata"] });
             let schema = json!({ "allOf": [{ "$ref": "#/components/schemas/Envelope" }, result] });
             ("Done.", "application/json", json!({ "schema": schema }))
         }
+        Success::Bare(body) => ("Done.", "application/json", json!({ "schema": schemas.response(body) })),
         Success::Events(event) => {
             let description = "Server-sent events. The `data` of each event has this type.";
-            (description, "text/event-stream", json!({ "schema": event(schemas) }))
+            (description, "text/event-stream", json!({ "schema": schemas.response(event) }))
         }
         Success::Json(description) => (description, "application/json", json!({ "schema": { "type": "object" } })),
         Success::Text(media_type, description) => (description, media_type, json!({ "schema": { "type": "string" } })),
-        Success::File(media_type, description) => (description, media_type, json!({})),
+        // Some generators know no other media type for bytes.
+        Success::File(media_type, description) => {
+            return json!({ "description": description, "content": { media_type: binary(), BINARY: binary() } });
+        }
     };
     let mut success = json!({ "description": description, "content": { media_type: content } });
     if let Some((media_type, json_type)) = operation.other_success {
         success["content"][media_type] = json!({ "schema": { "type": json_type } });
+        if json_type == "array" {
+            success["content"][media_type]["schema"]["items"] = json!({});
+        }
     }
     success
 }

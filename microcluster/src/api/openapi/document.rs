@@ -5,11 +5,13 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use microcluster_client::{Envelope, Fingerprint, Name};
-use serde_json::{Value, json};
+use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, SchemaGenerator};
+use serde_json::{Map, Value, json};
 
 use super::describe::{describe, method_name};
 use super::operation::Operation;
-use super::schemas::{Schemas, unused};
+use super::schemas::{Schemas, unused, warn_of_numbered};
 use crate::api::route::Route;
 use crate::api::route_table::{CHAPTERS, table};
 
@@ -45,13 +47,12 @@ impl Description {
 
 /// The document of the Core API with these routes of the application.
 pub(super) fn document(application: &[Route]) -> Value {
-    let (mut paths, mut ids, mut all_schemas) =
-        (json!({}), BTreeSet::new(), json!({ "ErrorEnvelope": error_envelope() }));
+    let (mut paths, mut ids, mut all_schemas) = (json!({}), BTreeSet::new(), Map::new());
     // The Core API comes first, so that its operations and types keep their names.
     for routes in [&table(), application] {
         let mut schemas = Schemas::new();
         // The description refers to these types by their names.
-        schemas.responses.subschema_for::<(Envelope<Value>, Name, Fingerprint)>();
+        schemas.response(SchemaGenerator::subschema_for::<(Name, Fingerprint)>);
         for route in routes {
             let Some(operation) = &route.operation else { continue };
             let id = unused(&id_of(route, operation), |id| ids.contains(id));
@@ -61,7 +62,9 @@ pub(super) fn document(application: &[Route]) -> Value {
             ids.insert(id);
         }
         schemas.add_to(&mut all_schemas, &mut paths);
+        all_schemas.extend(envelopes());
     }
+    warn_of_numbered(&all_schemas);
     let servers: BTreeSet<&str> =
         application.iter().filter_map(|route| Some(&*route.operation.as_ref()?.tag)).collect();
     let tags = CHAPTERS.iter().map(|chapter| (chapter.name, chapter.about));
@@ -84,13 +87,22 @@ pub(super) fn document(application: &[Route]) -> Value {
     })
 }
 
-fn error_envelope() -> Value {
-    json!({
-        "description": "An error. The code is the HTTP status; the message gives the cause and the next step.",
-        "allOf": [{ "$ref": "#/components/schemas/Envelope" }, {
-            "properties": { "type": { "const": "error" }, "error": { "minLength": 1 }, "metadata": { "type": "null" } },
-        }],
-    })
+/// Two independent schemas, because generators cannot narrow the `type` of a common one.
+fn envelopes() -> [(String, Value); 2] {
+    let envelope = |name: &str, kind: &str, description: &str, metadata: &str| {
+        let mut generator = SchemaSettings::draft2020_12().for_serialize().into_generator();
+        let mut schema = Envelope::<Value>::json_schema(&mut generator).to_value();
+        schema["description"] = description.into();
+        schema["properties"]["type"] =
+            json!({ "type": "string", "const": kind, "description": "The kind of envelope." });
+        schema["properties"]["metadata"] = json!({ "description": metadata });
+        (name.to_owned(), schema)
+    };
+    let error = "An error. The code is the HTTP status; the message gives the cause and the next step.";
+    [
+        envelope("Envelope", "sync", "The JSON envelope of every result.", "The result."),
+        envelope("ErrorEnvelope", "error", error, "`null`, or the value that an application returned with the error."),
+    ]
 }
 
 fn id_of(route: &Route, operation: &Operation) -> String {

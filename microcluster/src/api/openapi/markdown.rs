@@ -58,7 +58,9 @@ fn describe(out: &mut String, path: &str, method: &str, operation: &Value) {
     };
     let _ = writeln!(out, "- Response: {reply}\n");
     let _ = writeln!(out, "| status | cause |\n|---|---|");
-    for (code, response) in object(&operation["responses"]).filter(|(code, _)| *code != "200") {
+    for (code, response) in
+        object(&operation["responses"]).filter(|(code, _)| !matches!(code.as_str(), "200" | "default"))
+    {
         let _ = writeln!(out, "| {code} | {} |", response["description"].as_str().unwrap_or_default());
     }
     out.push('\n');
@@ -121,13 +123,10 @@ fn type_text(schema: &Value) -> String {
 fn kind_text(kind: &str, schema: &Value) -> String {
     match kind {
         "array" => format!("list of {}", type_text(&schema["items"])),
-        "object" => {
-            let patterns = object(&schema["patternProperties"]).map(|(_, value)| value).next();
-            match patterns.or_else(|| schema.get("additionalProperties")) {
-                Some(values) if !values.is_boolean() => format!("map of name to {}", type_text(values)),
-                _ => "object".into(),
-            }
-        }
+        "object" => match schema.get("additionalProperties") {
+            Some(values) if !values.is_boolean() => format!("map of name to {}", type_text(values)),
+            _ => "object".into(),
+        },
         kind => kind.to_owned(),
     }
 }

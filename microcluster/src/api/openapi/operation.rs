@@ -2,14 +2,9 @@
 
 use std::future::Future;
 
-use axum::Extension;
-use axum::extract::{Path, Request};
-use axum::response::Response;
-use http::{HeaderMap, Method, Uri};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
-use crate::api::caller::{Caller, ClientCertificates, Notification};
-use crate::api::context::RequestContext;
+use crate::api::caller::{Caller, ClientAddress, ClientCertificates, Notification};
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::{Body, BothBodies, Flags, MapBody, PathName};
 use crate::api::route::{Handler, erase, takes_raw_body};
@@ -29,7 +24,13 @@ pub(crate) struct Operation {
     /// Further parameters in the query, except `target`.
     pub parameters: Vec<Parameter>,
     pub body: Option<Type>,
+    /// The handler takes bytes or text, whatever their media type.
+    pub has_raw_body: bool,
+    pub is_body_optional: bool,
     pub success: Success,
+    /// The handler can succeed with another status than 200.
+    pub sets_status: bool,
+    pub is_websocket: bool,
     /// The media type and the JSON type of a response that a parameter selects.
     pub other_success: Option<(&'static str, &'static str)>,
     /// Codes and reasons, except those that follow from the route.
@@ -56,6 +57,8 @@ pub(crate) enum Success {
     Any,
     /// This type in the envelope.
     Enveloped(Type),
+    /// This type without the envelope.
+    Bare(Type),
     /// Server-sent events with this type.
     Events(Type),
     /// A JSON object without the envelope, with a description.
@@ -106,6 +109,9 @@ pub struct Described {
     message = "`{Self}` is not a handler that can be described in OpenAPI",
     label = "this must be an async function whose extractors and response can be described",
     note = "types in `Json` and `Query` need `#[derive(schemars::JsonSchema)]`",
+    note = "is a derive missing? A type in a `Json`, `Query` or `Path` argument needs `#[derive(Deserialize)]`, and a \
+            type in a `Json` result needs `#[derive(Serialize)]`",
+    note = "wrap an `impl IntoResponse` in `Response::raw`; a custom extractor needs `impl Describe for …{{}}`",
     note = "use `action(..)` instead of `operation(..)` to accept any handler, without a description"
 )]
 pub trait IntoOperation<Marker> {
@@ -156,7 +162,19 @@ fn name<F>() -> String {
     if name.starts_with('{') { String::new() } else { name.to_owned() }
 }
 
+impl<T: Describe> Describe for Option<T> {
+    fn describe_request(types: &mut Types) {
+        T::describe_request(types);
+        // The body is the last argument, so a body at this point is that of `T`.
+        types.0.is_body_optional = types.0.body.is_some();
+    }
+}
+
 impl<T: Describe, E> Describe for Result<T, E> {
+    fn describe_request(operation: &mut Types) {
+        T::describe_request(operation);
+    }
+
     fn describe_response(operation: &mut Types) {
         T::describe_response(operation);
     }
@@ -188,18 +206,12 @@ impl<A: JsonSchema, B: JsonSchema> Describe for BothBodies<A, B> {
 }
 
 // The path of the route names its parts, and its row the parameters in the query.
-impl<T> Describe for Path<T> {}
 impl Describe for PathName {}
 impl Describe for Flags {}
-impl Describe for Extension<RequestContext> {}
-impl Describe for Request {}
-impl Describe for Response {}
 impl Describe for State {}
 impl Describe for Caller {}
 impl Describe for crate::api::Revocation {}
 impl Describe for Notification {}
-impl Describe for HeaderMap {}
-impl Describe for Method {}
-impl Describe for Uri {}
-
+impl Describe for ClientAddress {}
 impl Describe for ClientCertificates {}
+impl Describe for crate::error::Error {}

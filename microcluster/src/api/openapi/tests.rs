@@ -42,15 +42,13 @@ fn every_operation_says_what_it_does_and_how_it_fails() {
         assert!(operation["description"].as_str().unwrap().ends_with('.'), "{place}");
         assert!(tags.contains(&&operation["tags"][0]), "{place} has an unknown tag");
         let responses = operation["responses"].as_object().unwrap();
-        assert!(responses.contains_key("200") && responses.len() >= 2, "{place}");
+        assert!(responses.contains_key("200") && responses.contains_key("default"), "{place}");
         for (code, response) in responses {
-            let code: u16 = code.parse().unwrap();
+            let code: u16 = if code == "default" { 500 } else { code.parse().unwrap() };
             assert!(code == 200 || (400..600).contains(&code), "{place}");
             assert!(response["description"].as_str().is_some_and(|text| text.ends_with('.')), "{place}: {code}");
             let content = response["content"].as_object().unwrap();
-            // A file has no schema.
-            let mut described = content.iter().filter(|(kind, _)| *kind != "application/gzip");
-            assert!(described.all(|(_, of_type)| of_type["schema"].is_object()) && !content.is_empty(), "{place}");
+            assert!(content.values().all(|of_type| of_type["schema"].is_object()) && !content.is_empty(), "{place}");
             assert!(code == 200 || content.contains_key("application/json"), "{place}: {code}");
         }
     }

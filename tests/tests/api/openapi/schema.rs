@@ -59,12 +59,7 @@ impl<'a> Schema<'a> {
             }
             "items" => value.as_array().into_iter().flatten().try_for_each(|item| of(argument).check(item)),
             // Maps by name. Other tests check the keys.
-            "patternProperties" => {
-                let values = value.as_object().into_iter().flat_map(|fields| fields.values());
-                let schema = argument.as_object().unwrap().values().next().unwrap();
-                values.into_iter().try_for_each(|field| of(schema).check(field))
-            }
-            "additionalProperties" if self.schema.get("patternProperties").is_some() => Ok(()),
+            "propertyNames" => Ok(()),
             "additionalProperties" => {
                 let values = value.as_object().into_iter().flat_map(|fields| fields.values());
                 values.into_iter().try_for_each(|field| of(argument).check(field))

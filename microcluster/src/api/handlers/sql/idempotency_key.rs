@@ -56,7 +56,7 @@ impl IdempotencyKey {
     }
 }
 
-impl Describe for Option<IdempotencyKey> {}
+impl Describe for IdempotencyKey {}
 
 impl<S: Sync> OptionalFromRequestParts<S> for IdempotencyKey {
     type Rejection = Error;

@@ -1,0 +1,156 @@
+//! Deserializes a query string as axum's `Query` does, and also collects repeated keys and skips `target`.
+//!
+//! `serde_html_form` would change what existing handlers see: it reads `?id=` as no number instead of rejecting it, and
+//! rejects a repeated key in a map.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use axum::extract::Query;
+use http::request::Parts;
+use serde::de::value::{Error as ValueError, MapDeserializer, SeqDeserializer};
+use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
+use serde::forward_to_deserialize_any;
+
+use crate::api::RequestContext;
+use crate::error::Error;
+
+/// The parameter that selects the member.
+pub(super) const TARGET: &str = "target";
+
+pub(super) fn parse<T: DeserializeOwned>(parts: &Parts) -> Result<T, Error> {
+    let Query(pairs) =
+        Query::<Vec<(String, String)>>::try_from_uri(&parts.uri).map_err(|e| Error::bad_request(e.body_text()))?;
+    let read = |skips_target| serde_path_to_error::deserialize(&mut Pairs::new(&pairs, skips_target));
+    // A map, an enum or a flattened struct does not list its keys, so only an attempt shows whether it takes `target`.
+    let parsed = read(false).or_else(|error| if targets_this_member(parts, &pairs) { read(true) } else { Err(error) });
+    parsed.map_err(|error| Error::bad_request(format!("Failed to deserialize query string: {error}")))
+}
+
+fn targets_this_member(parts: &Parts, pairs: &[(String, String)]) -> bool {
+    let name = RequestContext::of(&parts.extensions).ok().and_then(|context| context.state.name());
+    name.is_some_and(|name| pairs.iter().any(|(key, value)| key == TARGET && value == name.as_str()))
+}
+
+struct Pairs<'a> {
+    in_order: &'a [(String, String)],
+    by_key: BTreeMap<&'a str, Values<'a>>,
+    skips_target: bool,
+}
+
+/// All values of one key.
+#[derive(Default)]
+struct Values<'a> {
+    texts: Vec<&'a str>,
+    is_collected: Cell<bool>,
+}
+
+impl<'a> Pairs<'a> {
+    fn new(in_order: &'a [(String, String)], skips_target: bool) -> Self {
+        let mut by_key = BTreeMap::<_, Values<'_>>::new();
+        for (key, value) in in_order {
+            by_key.entry(key.as_str()).or_default().texts.push(value);
+        }
+        Pairs { in_order, by_key, skips_target }
+    }
+
+    /// Each pair, except the repetitions of a key that a sequence has collected.
+    fn entries(&self) -> impl Iterator<Item = (Text<'_>, Text<'_>)> {
+        self.in_order.iter().filter_map(|(key, value)| {
+            let values = &self.by_key[key.as_str()];
+            let is_skipped = values.is_collected.get() || self.skips_target && key == TARGET;
+            (!is_skipped).then_some((Text(key, None), Text(value, Some(values))))
+        })
+    }
+}
+
+impl<'de> Deserializer<'de> for &'de mut Pairs<'_> {
+    type Error = ValueError;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ValueError> {
+        visitor.visit_map(MapDeserializer::new(self.entries()))
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, ValueError> {
+        self.skips_target = !fields.contains(&TARGET);
+        self.deserialize_any(visitor)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ValueError> {
+        visitor.visit_seq(MapDeserializer::new(self.entries()))
+    }
+
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ValueError> {
+        MapDeserializer::new(self.entries()).end().and_then(|()| visitor.visit_unit())
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit_struct newtype_struct
+        tuple tuple_struct map enum identifier ignored_any
+    }
+}
+
+/// A key, an item of a sequence, or a value with the other values of its key.
+struct Text<'a>(&'a str, Option<&'a Values<'a>>);
+
+impl<'de> IntoDeserializer<'de> for Text<'de> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+macro_rules! parsed {
+    ($($method:ident $visit:ident,)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ValueError> {
+            visitor.$visit(self.0.parse().map_err(ValueError::custom)?)
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for Text<'de> {
+    type Error = ValueError;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ValueError> {
+        visitor.visit_borrowed_str(self.0)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ValueError> {
+        let Some(values) = self.1 else { return self.deserialize_any(visitor) };
+        values.is_collected.set(true);
+        SeqDeserializer::new(values.texts.iter().map(|text| Text(text, None))).deserialize_any(visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ValueError> {
+        visitor.visit_some(self)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, ValueError> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, ValueError> {
+        visitor.visit_enum(self.0.into_deserializer())
+    }
+
+    parsed! {
+        deserialize_bool visit_bool, deserialize_f32 visit_f32, deserialize_f64 visit_f64,
+        deserialize_i8 visit_i8, deserialize_i16 visit_i16, deserialize_i32 visit_i32, deserialize_i64 visit_i64,
+        deserialize_u8 visit_u8, deserialize_u16 visit_u16, deserialize_u32 visit_u32, deserialize_u64 visit_u64,
+    }
+
+    forward_to_deserialize_any! {
+        char str string bytes byte_buf unit unit_struct tuple tuple_struct map struct identifier ignored_any
+    }
+}
