@@ -103,6 +103,7 @@ pub use types::{
     RegistrationState, RemovalHook, RenewedCertificate, RepairProgress, ResetRequest, RestoreReport, Role, RoleWish,
     RunningStatement, ServerConfig, ServerReport, ServerStatus, ShutdownReport, ShutdownRequest, SignedIn, SqlBatch,
     SqlDump, SqlGrant, SqlPermissions, SqlRequest, SqlResult, SqlResultType, SqlResults, SqlStatement, StatementKind,
-    StepProgress, TicketRecord, TicketRequest, Timestamp, TimestampError, TokenRecord, TokenRequest, UpgradeMember,
-    UpgradeReport, UpgradeRequest, UpgradeStatus, UserRecord, UserRemoval, UserRequest, Verdict, Verification, WhoAmI,
+    StepProgress, TaskStatus, TicketRecord, TicketRequest, Timestamp, TimestampError, TokenRecord, TokenRequest,
+    UpgradeMember, UpgradeReport, UpgradeRequest, UpgradeStatus, UserRecord, UserRemoval, UserRequest, Verdict,
+    Verification, WhoAmI,
 };

@@ -50,7 +50,7 @@ pub use envelope::{Empty, Envelope, EnvelopeType};
 pub use event::{ClusterEvent, EventKind};
 pub use hook::{Hook, NewMemberHook, RemovalHook};
 pub use init_config::{InitConfig, InitConfigError};
-pub use jobs::JobStatus;
+pub use jobs::{JobStatus, TaskStatus};
 pub use join::{JoinRequest, JoinResponse};
 pub use labels::{Labels, MemberUpdate, RoleWish};
 pub use log::LogLevels;

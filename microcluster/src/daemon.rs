@@ -50,7 +50,6 @@ use crate::cluster::{HookError, TooOld};
 use crate::error::{Chain, Fatal};
 use crate::hooks::Event;
 use crate::listener::Listener;
-use crate::readiness::release_clients_while_unready;
 use crate::runtimes::ReservedThreads;
 use crate::state::{Command, InitError, InitRequest, InitialRestore, Lifecycle, State};
 use crate::tasks::Tasks;
@@ -242,13 +241,15 @@ struct CoreShared {
 
 impl Core {
     async fn run(mut self, done: oneshot::Sender<Result<(), Fatal>>) {
-        let release = release_clients_while_unready(self.shared.state.clone());
-        self.shared.changes.spawn_until_stop("client release", release);
+        let supervisor = self.shared.state.supervisor();
         let (state, asked_to_stop) = (self.shared.state.clone(), CancellationToken::new());
         let mut delay = Box::pin(shutdown_delay::run(state, asked_to_stop.clone()));
         let ended = loop {
             tokio::select! {
                 biased;
+                panic = supervisor.fatal_panic() => {
+                    break Err(Fatal::new(format!("{panic}; start the daemon again, and report this as a bug")));
+                }
                 () = &mut delay => break Ok(()),
                 // Never closed, because `shared.state` holds a sender.
                 Some(command) = self.commands.recv() => match command {
@@ -322,7 +323,7 @@ impl Core {
         }
         shared.state.set_lifecycle(Lifecycle::Initialising(None));
         let initialise = async move { shared.initialise(request, restore, response).await };
-        self.shared.changes.spawn("initialise", initialise.instrument(span));
+        self.shared.spawn_transition("initialise", initialise.instrument(span));
     }
 }
 
@@ -330,7 +331,7 @@ impl CoreShared {
     /// Runs the application's hook `on_start`. The daemon is ready after that.
     fn begin_on_start(self: &Arc<Self>) {
         let shared = self.clone();
-        self.changes.spawn("on_start", async move {
+        self.spawn_transition("on_start", async move {
             tokio::select! {
                 () = shared.state.stopping().cancelled() => return,
                 () = shared.state.has_settled() => {}
@@ -341,6 +342,12 @@ impl CoreShared {
                 Err(e) => shared.give_up(Fatal::new("the application's hook on_start failed").caused_by(e)).await,
             }
         });
+    }
+
+    /// Starts a change of the lifecycle. A panic would leave it half done, so the daemon exits, and its next start
+    /// recovers as from a crash.
+    fn spawn_transition(&self, name: &'static str, transition: impl Future<Output = ()> + Send + 'static) {
+        self.changes.spawn(name, self.state.supervisor().critical(name, Box::pin(transition)));
     }
 
     /// Stops the daemon because of an error.

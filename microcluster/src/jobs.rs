@@ -1,4 +1,4 @@
-//! Jobs: application work that runs on one cluster member at a time.
+//! Jobs: application work that runs on one cluster member at a time, or on every member (`member_job`).
 //!
 //! A replicated row records which member is the job runner. The leader takes that role if it is serving requests;
 //! otherwise another serving member does (`runner_election`). Each takeover is a log entry with a new generation. A
@@ -6,6 +6,9 @@
 //! it applies them (`db::Fence`). A former runner that has not yet learned of its successor therefore cannot write.
 
 mod definition;
+mod execution;
+mod member_job;
+mod member_job_wait;
 mod progress;
 mod retry_backoff;
 mod runner_election;
@@ -13,5 +16,7 @@ mod runner_failover;
 mod scheduler;
 
 pub(crate) use definition::{Job, Kind, check};
+pub(crate) use member_job::{MemberJobs, RunOutcome, spawn_member_jobs};
+pub(crate) use member_job_wait::{RunRequest, wait_for_local_run};
 pub(crate) use progress::{Progress, Running, report};
 pub(crate) use runner_failover::run_jobs;

@@ -36,6 +36,7 @@ use self::limits::Limits;
 pub(crate) use self::proxy_protocol::Proxies;
 use self::serve::Server;
 use crate::api::{Api, ListenerKind};
+use crate::supervisor::Supervisor;
 use crate::tasks::Tasks;
 
 /// How long the response to a cancelled request may take to reach the client.
@@ -139,15 +140,18 @@ impl Listener {
     {
         let (tasks, control) = (Tasks::new(purpose), api.runtimes().control);
         let limits = limits.for_memory(api.memory_budget());
+        let supervisor = api.shared::<Supervisor>().unwrap_or_default();
         let accepting = accept(Server { api, limits, tasks: tasks.clone() });
         let released = CancellationToken::new();
         let release = released.clone().drop_guard();
-        tasks.spawn_on(&control, "listener", async move {
+        let listen = async move {
             let _release = release;
             if let Err(e) = accepting.await {
                 tracing::error!(error = %e, purpose, "cannot start a listener");
             }
-        });
+        };
+        // Critical, because a panic closes the socket.
+        tasks.spawn_on(&control, "listener", supervisor.critical(purpose, Box::pin(listen)));
         Listener { tasks, socket: None, released }
     }
 }

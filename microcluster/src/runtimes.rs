@@ -12,6 +12,8 @@ use std::time::Duration;
 pub(crate) use microcluster_db::internal::support::tasks::run_on;
 use tokio::runtime::{Builder, Handle, Runtime};
 
+use crate::supervisor::Supervisor;
+
 pub(crate) use blocked_handlers::WatchedHandler;
 use watchdog::{STUCK_MAX, Watchdog};
 
@@ -38,14 +40,14 @@ pub(crate) struct ReservedThreads(Vec<Runtime>);
 
 impl Runtimes {
     /// Starts the reserved threads next to the current runtime.
-    pub fn start() -> io::Result<(Runtimes, ReservedThreads)> {
+    pub fn start(supervisor: &Supervisor) -> io::Result<(Runtimes, ReservedThreads)> {
         let (app, mut threads) = (Handle::current(), ReservedThreads(Vec::new()));
         let raft = threads.add("raft", 1)?;
         // The first task of the only worker. It returns immediately, so it needs no owner.
         raft.spawn(async { log_limit::install() });
         let control = threads.add("control", app.metrics().num_workers().min(CONTROL_WORKERS_MAX))?;
-        control.spawn(blocked_handlers::watch_handlers(app.clone()));
-        let watchdog = Some(Watchdog::start(&raft, STUCK_MAX));
+        control.spawn(supervisor.restarting("blocked handlers", &app, |app, _| blocked_handlers::watch_handlers(app)));
+        let watchdog = Some(Watchdog::start(&raft, STUCK_MAX, supervisor));
         Ok((Runtimes { app, raft, control, watchdog }, threads))
     }
 

@@ -37,6 +37,7 @@ use crate::metrics::Metrics;
 use crate::oidc::Issuers;
 use crate::runtimes::Runtimes;
 use crate::state_dir::StateDir;
+use crate::supervisor::Supervisor;
 use crate::tls::CertificateCell;
 use crate::trust_store::TrustedMember;
 
@@ -430,6 +431,10 @@ impl State {
         self.shared::<Runtimes>().map_or_else(Runtimes::current, Arc::unwrap_or_clone)
     }
 
+    pub(crate) fn supervisor(&self) -> Supervisor {
+        self.shared().map(Arc::unwrap_or_clone).unwrap_or_default()
+    }
+
     /// The audit log, if the daemon has one.
     pub(crate) fn audit(&self) -> Option<&AuditLog> {
         self.0.audit.as_ref()
@@ -476,8 +481,8 @@ impl State {
     }
 
     /// The state for a job, whose writes are rejected once the fence is closed.
-    pub(crate) fn for_job(&self, node: Arc<Node>, cancelled: CancellationToken, fence: Fence) -> State {
-        let call = HookCall { node: Some(node), cancelled, new_identity: None, departure: None, fence: Some(fence) };
+    pub(crate) fn for_job(&self, node: Arc<Node>, cancelled: CancellationToken, fence: Option<Fence>) -> State {
+        let call = HookCall { node: Some(node), cancelled, new_identity: None, departure: None, fence };
         State(self.0.clone(), Some(Arc::new(call)))
     }
 

@@ -1,4 +1,4 @@
-//! The status of the cluster's jobs.
+//! The status of the cluster's jobs, and of each member's background tasks.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,4 +26,20 @@ pub struct JobStatus {
     /// The error of the last run. Absent if it succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+}
+
+/// The last error of a background task or a member job on one member.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TaskStatus {
+    /// The last error or panic. It remains after the task has recovered.
+    pub last_error: String,
+    /// When that error occurred.
+    pub failed_at: Timestamp,
+    /// Whether the task needs attention. False after a recovery, and while the error may be transient.
+    pub is_failing: bool,
+    /// How often the task was restarted after a panic.
+    pub restarts: u64,
 }

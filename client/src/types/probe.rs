@@ -55,6 +55,9 @@ pub struct MemberProbe {
     /// The failures that the cluster would survive. Only the leader reports them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault_tolerance: Option<crate::FaultTolerance>,
+    /// The member's background tasks and member jobs that have had an error, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tasks: BTreeMap<String, crate::TaskStatus>,
 }
 
 /// The result of a test write or a ping.

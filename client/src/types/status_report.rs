@@ -8,7 +8,7 @@ use super::activity::RunningStatement;
 use super::backup::BucketStatus;
 use super::daemon::DaemonStatus;
 use super::event::ClusterEvent;
-use super::jobs::JobStatus;
+use super::jobs::{JobStatus, TaskStatus};
 use super::lenient;
 use super::timestamp::Timestamp;
 use crate::{Address, ClusterName, Name};
@@ -84,6 +84,9 @@ pub struct DaemonReport {
     /// The cluster has a leader that joined while this member was down, and that this member therefore does not trust.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_unknown_leader: bool,
+    /// The member's background tasks and member jobs that have had an error, by name.
+    #[serde(default, deserialize_with = "lenient::null_default", skip_serializing_if = "BTreeMap::is_empty")]
+    pub tasks: BTreeMap<String, TaskStatus>,
 }
 
 /// The status of a member's scheduled backups.
@@ -169,6 +172,7 @@ impl DaemonReport {
             blocked_hook: None,
             operations: BTreeMap::new(),
             has_unknown_leader: false,
+            tasks: BTreeMap::new(),
         }
     }
 }

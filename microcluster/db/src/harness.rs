@@ -266,6 +266,7 @@ impl Cluster {
             *update = crate::state::KEY_PROBE_TABLE;
         }
         let options = Options {
+            supervisor: Default::default(),
             runtime: tokio::runtime::Handle::current(),
             is_member: self.dirs[&id].path().join("log").exists(),
             dir: self.dirs[&id].path().to_owned(),

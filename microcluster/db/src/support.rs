@@ -19,6 +19,7 @@ pub(crate) mod pace;
 pub(crate) mod precise_timer;
 pub mod progress;
 pub mod requester;
+pub mod supervisor;
 pub mod tasks;
 pub mod test_breakpoints;
 pub(crate) mod worker;

@@ -78,6 +78,47 @@ impl Builder {
         self.add_job(Job::new(name, Kind::Continuous, work))
     }
 
+    /// Adds a job that runs on every member, to keep its machine in step with the database.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use microcluster::db::Consistency;
+    /// use microcluster::{Daemon, Result, State};
+    ///
+    /// async fn render(state: State) -> Result<()> {
+    ///     let sql = "SELECT name FROM hosts ORDER BY name";
+    ///     let hosts: Vec<String> = state.database()?.query_as(Consistency::Local, sql, ()).await?;
+    ///     Ok(std::fs::write(state.state_dir().join("hosts.conf"), hosts.join("\n"))?)
+    /// }
+    ///
+    /// let daemon = Daemon::builder("/var/lib/myapp").member_job("hosts", ["hosts"], Duration::from_secs(60), render);
+    /// ```
+    ///
+    /// - **Schedule.** The job runs when the member has started and caught up, after changes of `tables`, the schema or
+    ///   the members, and once per interval. Runs never overlap, and changes coalesce. Make the job idempotent.
+    /// - **Failure.** A run fails if it returns an error, panics or times out, or if one of `tables` does not exist. It
+    ///   is retried after the next change, or with a backoff of up to a minute. `microctl status` shows the error on
+    ///   every member.
+    /// - **Writes.** The daemon writes nothing to the Raft log for a run. The job's own writes are not fenced. If they
+    ///   keep triggering the job, the daemon logs a warning and slows it to one run per second.
+    ///
+    /// [`State::wait_for_job`] waits for the runs that follow a write. Names, intervals and timeouts follow the rules
+    /// of [`Builder::job`]. To watch only the members, pass `[""; 0]`.
+    pub fn member_job<F, R>(
+        self,
+        name: &str,
+        tables: impl IntoIterator<Item: AsRef<str>>,
+        interval: Duration,
+        work: F,
+    ) -> Self
+    where
+        F: Fn(State) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<()>> + Send + 'static,
+    {
+        self.add_job(Job::new(name, Kind::Member(interval), work).watching(tables))
+    }
+
     /// Declares a presence group, with a handler that is called for each name that misses its heartbeat. See
     /// [`State::presence`].
     ///

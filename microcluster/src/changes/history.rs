@@ -5,6 +5,7 @@
 //! with a NULL time is only a placeholder for that number.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,9 +15,11 @@ use rusqlite::{Connection, Row};
 use tokio::sync::{Notify, Semaphore};
 
 use super::retention::{Kept, shorten};
-use super::ring_buffer::{CHANGES_MAX, Ring};
+use super::ring_buffer::{CHANGES_MAX, Head, Ring};
 use super::subscriber::{FollowError, Follower};
-use crate::db::{Consistency, Counter, Database, Error, Statement, identifier};
+use crate::db::{AsInternal, Consistency, Counter, Database, Error, Statement, identifier};
+use crate::supervisor::{RetryPolicy, Task};
+use crate::tasks::panic_message;
 
 /// The maximum number of changes in one read, and its approximate size in bytes.
 const PAGE: PageSize = PageSize { changes: 500, bytes: 4 << 20, skips_gaps: true };
@@ -34,8 +37,6 @@ const SUBSCRIBERS_MAX: usize = 1 << 16;
 const SUBSCRIBER_DELAY: Duration = Duration::from_micros(10);
 /// Shorter pauses are left out.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
-/// Pause after a read that failed.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The names of a history's table and of the columns that it uses.
 ///
@@ -150,7 +151,8 @@ impl<T> History<T> {
 }
 
 impl<T: Send + Sync + 'static> History<T> {
-    /// Defines a history. `decode` builds a change from a row with the named columns.
+    /// Defines a history. `decode` builds a change from a row with the named columns. If it fails or panics, the
+    /// subscribers wait while the read is retried, and `microctl status` reports the error.
     pub fn new(
         columns: Columns<'_>,
         kept: Kept,
@@ -204,10 +206,18 @@ impl<T: Send + Sync + 'static> History<T> {
     pub(super) async fn run_sharing(&self, database: &Database, readers: &Semaphore) -> Result<(), Error> {
         self.0.ring.open();
         let _closing = Closing(&self.0.ring);
+        let (supervisor, table) = (database.internal().supervisor(), &self.0.table);
+        let reader = supervisor.restarting(&format!("history {table}"), &self.0, |history, task| async move {
+            history.read_changes(database, readers, &task).await.ok();
+        });
+        let retention = supervisor.restarting(&format!("retention {table}"), &self.0, |history, task| async move {
+            shorten(&history, database, readers, &task).await.ok();
+        });
         tokio::select! {
-            ended = self.0.read_changes(database, readers) => ended,
-            ended = shorten(&self.0, database, readers) => ended,
+            () = reader => {}
+            () = retention => {}
         }
+        Err(Error::ShuttingDown)
     }
 
     /// Subscribes to the changes after a sequence number or, with `None`, to all changes after this call.
@@ -305,14 +315,24 @@ impl<T: Send + Sync + 'static> History<T> {
 }
 
 impl<T: Send + Sync + 'static> Inner<T> {
-    async fn read_changes(self: &Arc<Self>, database: &Database, readers: &Semaphore) -> Result<(), Error> {
-        self.wanted.notified().await;
+    async fn read_changes(
+        self: &Arc<Self>,
+        database: &Database,
+        readers: &Semaphore,
+        task: &Task,
+    ) -> Result<(), Error> {
+        // After a restart, the subscribers are already there.
+        if self.ring.head() == Head::Unknown && self.followers.available_permits() == SUBSCRIBERS_MAX {
+            self.wanted.notified().await;
+        }
+        task.set_policy(RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::DEFAULT });
         // Before the first read, so that no write is missed between the two.
         let mut watch = database.watch([&self.table]);
         let mut after = None;
         loop {
             match with_permit(readers, self.read_page(database, after)).await {
                 Ok(Reading { end, is_full, woken }) => {
+                    task.succeeded();
                     after = Some(end);
                     let pause = SUBSCRIBER_DELAY * u32::try_from(woken).unwrap_or(u32::MAX);
                     if pause >= PAUSE_MIN {
@@ -324,8 +344,8 @@ impl<T: Send + Sync + 'static> Inner<T> {
                 }
                 Err(Error::ShuttingDown) => return Err(Error::ShuttingDown),
                 Err(error) => {
-                    tracing::warn!(table = self.table, %error, "cannot read changes");
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                    task.failed(&error.to_string());
+                    task.retry_due().await;
                 }
             }
         }
@@ -370,6 +390,14 @@ impl<T: Send + Sync + 'static> Inner<T> {
         Ok(page)
     }
 
+    /// Turns a panic of the application's decoder into an error.
+    fn decode_row(&self, number: i64, row: &Row<'_>) -> rusqlite::Result<T> {
+        catch_unwind(AssertUnwindSafe(|| (self.decode)(row))).unwrap_or_else(|panic| {
+            let message = format!("the decoder panicked at change {number}: {}", panic_message(&*panic));
+            Err(rusqlite::Error::UserFunctionError(message.into()))
+        })
+    }
+
     fn read_from(&self, connection: &Connection, start: i64, size: PageSize) -> rusqlite::Result<Page<T>> {
         let newest: i64 = connection.prepare_cached(&self.bounds_sql)?.query_row([], |row| row.get(1))?;
         let mut page = Page { after: start.min(newest), changes: Vec::new(), is_full: false };
@@ -393,7 +421,7 @@ impl<T: Send + Sync + 'static> Inner<T> {
             if is_change {
                 let length = row_bytes(row)?;
                 bytes += length;
-                page.changes.push((Arc::new((self.decode)(row)?), length));
+                page.changes.push((Arc::new(self.decode_row(number, row)?), length));
             }
             if page.changes.len() >= size.changes || bytes >= size.bytes {
                 page.is_full = true;

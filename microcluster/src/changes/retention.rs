@@ -10,6 +10,7 @@ use tokio::sync::Semaphore;
 
 use super::history::{Inner, with_permit};
 use crate::db::{AsInternal, Consistency, Database, Error};
+use crate::supervisor::Task;
 
 /// The maximum number of changes in a chunk.
 const CHUNK_CHANGES_MAX: u64 = 1000;
@@ -19,8 +20,6 @@ const CHUNK_BYTES_MAX: u64 = 1 << 20;
 const CHUNKS_MIN: u64 = 20;
 /// Pause between two looks at a busy history.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Pause after an error.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// The longest wait for the age of a change.
 const AGE_WAIT_MAX: Duration = Duration::from_secs(3600);
 
@@ -43,7 +42,12 @@ impl Default for Kept {
 }
 
 /// Shortens a history for as long as the database is open, and this member leads.
-pub(super) async fn shorten<T>(history: &Inner<T>, database: &Database, readers: &Semaphore) -> Result<(), Error> {
+pub(super) async fn shorten<T>(
+    history: &Inner<T>,
+    database: &Database,
+    readers: &Semaphore,
+    task: &Task,
+) -> Result<(), Error> {
     let mut status = database.status_watch();
     let mut watch = database.watch([&history.table]);
     loop {
@@ -51,23 +55,29 @@ pub(super) async fn shorten<T>(history: &Inner<T>, database: &Database, readers:
         let mut chunks = Chunks::new(history.kept);
         while database.status().is_leader() {
             let wait = match shorten_now(history, database, readers, &mut chunks).await {
-                Ok(()) => chunks.due_in(database.internal().now_ms()).clamp(PAUSE, AGE_WAIT_MAX),
+                Ok(()) => {
+                    task.succeeded();
+                    chunks.due_in(database.internal().now_ms()).clamp(PAUSE, AGE_WAIT_MAX)
+                }
                 Err(Error::ShuttingDown) => return Err(Error::ShuttingDown),
                 Err(error) => {
-                    tracing::debug!(table = history.table, %error, "cannot trim the history");
+                    task.failed(&error.to_string());
                     chunks = Chunks::new(history.kept);
-                    RETRY_PAUSE
+                    AGE_WAIT_MAX
                 }
             };
             let deposed = async { status.wait_for(|status| !status.is_leader()).await.map(|_| ()) };
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
+                () = task.retry_due() => {}
                 changed = watch.changed() => drop(changed?),
                 ended = deposed => ended.map_err(|_| Error::ShuttingDown)?,
             }
             // One look for many writes.
             tokio::time::sleep(PAUSE).await;
         }
+        // The next leader continues.
+        task.succeeded();
     }
 }
 

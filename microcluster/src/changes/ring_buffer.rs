@@ -108,10 +108,11 @@ impl<T> Ring<T> {
         let mut content = self.content.lock();
         for (change, size) in changes {
             let number = content.end + 1;
-            (content.end, content.bytes) = (number, content.bytes + size);
+            // First, because the application's function may panic.
             if !content.topics.is_empty() {
                 content.topics.extend(self.topics(&change), number);
             }
+            (content.end, content.bytes) = (number, content.bytes + size);
             content.changes.push_back((change, size));
             while content.changes.len() > CHANGES_MAX || (content.bytes > BYTES_MAX && content.changes.len() > 1) {
                 self.shorten(&mut content);

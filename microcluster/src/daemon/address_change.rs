@@ -46,7 +46,7 @@ impl Core {
         // Not in the task, so that no removal and no rebuild begins at the same time.
         shared.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
         let readdress = async move { drop(response.send(shared.readdress(&node, to, on_rejection, tcp).await)) };
-        self.shared.changes.spawn("readdress", readdress.instrument(span));
+        self.shared.spawn_transition("readdress", readdress.instrument(span));
     }
 }
 

@@ -10,6 +10,7 @@ use crate::cluster::Node;
 use crate::cluster::dns::{self, Advertised, HostError};
 use crate::config::MemberConfig;
 use crate::state::{InitError, OnRejection, State};
+use crate::supervisor::{RetryPolicy, Task};
 use crate::tasks::blocking;
 
 /// How long a member that cannot listen waits for its DNS record to catch up, before the start fails.
@@ -49,17 +50,13 @@ pub(super) async fn resolve_at_start(state: &State, config: &mut MemberConfig) -
 }
 
 /// Moves a running member whenever its name resolves to another address, until the tasks are stopped.
-pub(super) async fn follow_host(state: State, node: Arc<Node>) {
+pub(super) async fn follow_host(state: State, node: Arc<Node>, task: Arc<Task>) {
     let Some(name) = node.config.current().host else { return };
-    let mut last_error = None;
+    task.set_policy(RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::DEFAULT });
     loop {
         let is_settled = node.system_db.status().has_quorum && node.announcer.check_recorded().await.is_ok();
-        tokio::time::sleep(if is_settled { INTERVAL } else { RETRY_INTERVAL }).await;
-        let error = move_if_changed(&state, &node, &name).await.err().map(|error| error.to_string());
-        if error.is_some() && error != last_error {
-            tracing::warn!(error, address = %node.address, "cannot follow this member's DNS name");
-        }
-        last_error = error;
+        tokio::time::timeout(if is_settled { INTERVAL } else { RETRY_INTERVAL }, task.retry_due()).await.ok();
+        task.note(move_if_changed(&state, &node, &name).await);
     }
 }
 

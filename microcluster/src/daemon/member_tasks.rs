@@ -25,12 +25,14 @@ use crate::cluster::{
 use crate::config::MemberConfig;
 use crate::db::{AsInternal, Internal};
 use crate::db::{Database, Options, RaftState, Timings};
-use crate::jobs::run_jobs;
+use crate::hooks::Runner;
+use crate::jobs::{run_jobs, spawn_member_jobs};
 use crate::listener::Listener;
 use crate::oidc::Issuers;
 use crate::presence::Memory;
 use crate::runtimes::Runtimes;
 use crate::state::{InitError, State};
+use crate::supervisor::Task;
 use crate::tasks::Tasks;
 use crate::tls::{self, CertificateCell, ClusterResolver, KeyPair};
 use crate::trust_store::Trust;
@@ -52,6 +54,16 @@ pub(super) struct Identity {
     pub is_member: bool,
     pub trust: Trust,
     pub cluster: KeyPair,
+}
+
+/// The values from which a background task starts, and restarts after a panic.
+#[derive(Clone)]
+struct TaskContext {
+    state: State,
+    node: Arc<Node>,
+    hooks: Runner,
+    control: mpsc::Sender<TaskMessage>,
+    tasks: Tasks,
 }
 
 impl Running {
@@ -95,6 +107,7 @@ impl CoreShared {
             timings: Timings { writes: self.application.write_timeouts, ..Timings::default() },
             budgets: state.budgets().clone(),
             runtime: state.runtimes().raft,
+            supervisor: state.supervisor(),
         };
         // In a task of its own, because Raft keeps the span in which it is opened, and outlives the request that opens
         // it.
@@ -142,83 +155,107 @@ impl CoreShared {
         let config = tls::server_config(resolver).map_err(|e| InitError::Tls(e.into()))?;
         let api = Api::core(ListenerKind::Tls, &self.application.routes, &self.state, &self.requests);
         let listener = Listener::tls(tcp, config, ListenerKind::Tls, api);
-        let tasks = Tasks::new("keepers");
-        let settings = self.state.settings();
-        let (interval, verify_interval) = (settings.heartbeat_interval, settings.verify_interval);
-        tasks.spawn_until_stop("trust", refresh_trust_store(node.trust_refresher.clone()));
-        tasks.spawn_until_stop("search for members", discover_peers(node.trust_refresher.clone()));
-        tasks.spawn("time", correct_clock_skew(node.liveness.clone(), tasks.clone()));
-        tasks.spawn_until_stop("users", refresh_users(node.users.clone(), node.liveness.clone()));
-        if let Some(issuers) = self.state.shared::<Issuers>() {
-            let state = self.state.clone();
-            tasks.spawn_until_stop("issuers", async move { issuers.refresh_keys(state.state_dir()).await });
-        }
-        tasks.spawn("tickets and machines", track_registrations(node.fleet.clone(), tasks.clone()));
-        tasks.spawn_until_stop("certificates", install_certificates(node.certificates.clone()));
-        let own_certificate = rotate_member_certificate(node.certificates.clone(), node.upgrades.clone());
-        tasks.spawn_until_stop("own certificate", own_certificate);
+        let tasks = Tasks::new("background tasks");
         self.servers.attach(node);
-        tasks.spawn("servers", reconcile_servers(self.servers.clone(), node.clone(), tasks.clone()));
-        tasks.spawn("own row", publish_failure_domain(node.local.clone(), node.config.clone(), tasks.clone()));
-        tasks.spawn("reconciler", reconcile_membership(node.membership.clone(), tasks.clone()));
-        let Runtimes { app, control, .. } = self.state.runtimes();
-        let heartbeat = send_heartbeats(node.hooks.clone(), interval, tasks.clone(), app);
-        tasks.spawn_on(&control, "heartbeat", heartbeat);
-        let verification = detect_divergence(node.local.clone(), node.upgrades.clone(), verify_interval, tasks.clone());
-        tasks.spawn("verification", verification);
-        tasks.spawn("upgrade", report_if_too_old(node.clone(), self.control.clone(), tasks.clone()));
-        if !self.application.jobs.is_empty() {
-            let (jobs, state) = (self.application.jobs.clone(), self.state.clone());
-            tasks.spawn("jobs", run_jobs(jobs, state, node.clone(), tasks.clone()));
-        }
-        if let Some(heartbeats) = self.state.shared::<Memory>() {
-            tasks.spawn_until_stop("presence", heartbeats.track_uptime(node.system_db.clone()));
-        }
-        tasks.spawn_until_stop("feeds", maintain_feeds(node.upgrades.clone()));
-        tasks.spawn_until_stop("events", run_event_log(node.events.clone()));
-        tasks.spawn("size of the database", vacuum_when_due(node.system_db.clone(), node.id, tasks.clone()));
-        let mut counters = self.state.shared::<Restores>().map_or_else(Vec::new, |restores| restores.counters());
-        counters.extend(node.feeds.counters().into_iter().chain([node.events.history.counter()]));
-        tasks.spawn_until_stop(
-            "counters",
-            record_recovery_counters(node.system_db.clone(), node.upgrades.clone(), counters),
-        );
-        tasks.spawn_until_stop("histories", run_histories(self.application.histories.clone(), node.clone()));
-        tasks.spawn("database watch", watch_database(node.system_db.clone(), self.control.clone(), tasks.clone()));
+        self.spawn_node_tasks(node, &tasks);
         *self.running.lock().await = Some(Running { node: node.clone(), listener, tasks });
         Ok(())
     }
 
+    /// Starts the tasks that a joiner needs too.
+    fn spawn_node_tasks(&self, node: &Arc<Node>, tasks: &Tasks) {
+        let (supervisor, context) = (self.state.supervisor(), self.task_context(node, tasks));
+        supervisor.spawn(tasks, "trust store", &node.trust_refresher, refresh_trust_store);
+        supervisor.spawn(tasks, "peer discovery", &node.trust_refresher, |refresher, _| discover_peers(refresher));
+        supervisor.spawn(tasks, "cluster time", &node.liveness, correct_clock_skew);
+        supervisor
+            .spawn(tasks, "users", node, |node, task| refresh_users(node.users.clone(), node.liveness.clone(), task));
+        supervisor.spawn(tasks, "issuers", &self.state, |state, _| async move {
+            if let Some(issuers) = state.shared::<Issuers>() {
+                issuers.refresh_keys(state.state_dir()).await;
+            }
+        });
+        supervisor.spawn(tasks, "registrations", &node.fleet, track_registrations);
+        supervisor.spawn(tasks, "certificates", &node.certificates, install_certificates);
+        supervisor.spawn(tasks, "certificate renewal", node, |node, task| {
+            rotate_member_certificate(node.certificates.clone(), node.upgrades.clone(), task)
+        });
+        let servers = self.servers.clone();
+        supervisor.spawn(tasks, "servers", node, move |node, task| reconcile_servers(servers.clone(), node, task));
+        supervisor.spawn(tasks, "failure domain", node, |node, task| {
+            publish_failure_domain(node.local.clone(), node.config.clone(), task)
+        });
+        supervisor.spawn(tasks, "membership", &context, |it, task| {
+            reconcile_membership(it.node.membership.clone(), it.tasks, task)
+        });
+        let Runtimes { app, control, .. } = self.state.runtimes();
+        let heartbeats = supervisor.restarting("heartbeats", &context, move |it, task| {
+            send_heartbeats(it.node.hooks.clone(), it.state.settings().heartbeat_interval, it.tasks, app.clone(), task)
+        });
+        tasks.spawn_on(&control, "heartbeats", heartbeats);
+        let interval = self.state.settings().verify_interval;
+        supervisor.spawn(tasks, "verification", node, move |node, task| {
+            detect_divergence(node.local.clone(), node.upgrades.clone(), interval, task)
+        });
+        supervisor.spawn(tasks, "upgrades", &context, run_upgrades);
+        if !self.application.jobs.is_empty() {
+            // Critical, because nothing else would cancel the jobs when another member takes over.
+            let runner = run_jobs(self.application.jobs.clone(), self.state.clone(), node.clone(), tasks.clone());
+            tasks.spawn("job runner", supervisor.critical("job runner", Box::pin(runner)));
+        }
+        spawn_member_jobs(&self.state, node, tasks);
+        if let Some(heartbeats) = self.state.shared::<Memory>() {
+            supervisor.spawn(tasks, "presence", &node.system_db, move |db, _| heartbeats.clone().track_uptime(db));
+        }
+        supervisor.spawn(tasks, "feeds", &node.upgrades, maintain_feeds);
+        supervisor.spawn(tasks, "events", &node.events, run_event_log);
+        supervisor.spawn(tasks, "vacuum", node, |node, task| vacuum_when_due(node.system_db.clone(), node.id, task));
+        let mut counters = self.state.shared::<Restores>().map_or_else(Vec::new, |restores| restores.counters());
+        counters.extend(node.feeds.counters().into_iter().chain([node.events.history.counter()]));
+        supervisor.spawn(tasks, "counters", node, move |node, task| {
+            record_recovery_counters(node.system_db.clone(), node.upgrades.clone(), counters.clone(), task)
+        });
+        let histories = self.application.histories.clone();
+        supervisor.spawn(tasks, "histories", node, move |node, _| run_histories(histories.clone(), node));
+        supervisor.spawn(tasks, "database watch", &context, |it, _| {
+            watch_database(it.node.system_db.clone(), it.control, it.tasks)
+        });
+        supervisor.spawn(tasks, "quorum watch", &node.system_db, |db, _| retry_after_outages(db));
+    }
+
     /// Starts the tasks that run only once a bootstrap or a join is complete.
     pub(super) async fn watch_membership(&self, node: &Arc<Node>) {
-        if let Some(running) = &*self.running.lock().await {
-            let (kept, control) =
-                (announce_address(node.announcer.clone(), running.tasks.clone()), self.control.clone());
-            running.tasks.spawn("address", async move {
-                if let Err(fatal) = kept.await {
-                    control.send(TaskMessage::Fatal(fatal)).await.ok();
-                }
-            });
-            let (hooks, state) = (self.application.hooks.clone(), self.state.clone());
-            running.tasks.spawn_until_stop("hooks", hooks.clone().deliver_missed_changes(state.clone(), node.clone()));
-            running.tasks.spawn_until_stop("newer members", watch_versions(hooks, state, node.clone()));
-            // Not earlier, because a bootstrap that is rolled back must not have claimed an S3 prefix.
-            running.tasks.spawn_until_stop("backups", run_backup_schedule(self.state.clone(), node.clone()));
-            if let Some(restores) = self.state.shared::<Restores>() {
-                let checked = restores.check_declarations(node.clone());
-                running.tasks.spawn_until_stop("declarations", async { drop(checked.await) });
+        let running = self.running.lock().await;
+        let Some(Running { tasks, .. }) = &*running else { return };
+        let (supervisor, context) = (self.state.supervisor(), self.task_context(node, tasks));
+        supervisor.spawn(tasks, "address", &context, |it, task| async move {
+            let fatal = announce_address(it.node.announcer.clone(), task).await;
+            it.control.send(TaskMessage::Fatal(fatal)).await.ok();
+        });
+        supervisor
+            .spawn(tasks, "late hooks", &context, |it, task| it.hooks.deliver_missed_changes(it.state, it.node, task));
+        supervisor.spawn(tasks, "newer members", &context, |it, _| watch_versions(it.hooks, it.state, it.node));
+        // Not earlier, because a bootstrap that is rolled back must not have claimed an S3 prefix.
+        supervisor.spawn(tasks, "backups", &context, |it, _| run_backup_schedule(it.state, it.node));
+        supervisor.spawn(tasks, "declarations", &context, |it, task| async move {
+            let Some(restores) = it.state.shared::<Restores>() else { return };
+            if let Err(error) = restores.check_declarations(it.node).await {
+                task.warn(&format!("cannot check the application's counters and credential tables: {error}"));
             }
-            let rebuild = rebuild_in_turn(self.state.clone(), node.clone(), self.control.clone());
-            running.tasks.spawn_until_stop("rebuild", rebuild);
-            running.tasks.spawn_until_stop("index mismatches", node.source_check.clone().compare_mismatches());
-            running.tasks.spawn_until_stop("DNS name", follow_host(self.state.clone(), node.clone()));
-            let (keeper, control, tasks) = (node.trust_refresher.clone(), self.control.clone(), running.tasks.clone());
-            running.tasks.spawn("membership", async move {
-                if removal_found(keeper, tasks).await {
-                    control.send(TaskMessage::Removed).await.ok();
-                }
-            });
-        }
+        });
+        supervisor.spawn(tasks, "rebuild turn", &context, |it, _| rebuild_in_turn(it.state, it.node, it.control));
+        supervisor.spawn(tasks, "index mismatches", &node.source_check, |check, task| check.compare_mismatches(task));
+        supervisor.spawn(tasks, "DNS name", &context, |it, task| follow_host(it.state, it.node, task));
+        supervisor.spawn(tasks, "removal detection", &context, |it, _| async move {
+            if removal_found(it.node.trust_refresher.clone()).await {
+                it.control.send(TaskMessage::Removed).await.ok();
+            }
+        });
+    }
+
+    fn task_context(&self, node: &Arc<Node>, tasks: &Tasks) -> TaskContext {
+        let (state, hooks, control) = (self.state.clone(), self.application.hooks.clone(), self.control.clone());
+        TaskContext { state, node: node.clone(), hooks, control, tasks: tasks.clone() }
     }
 
     /// Stops the running parts of a member, if there are any.
@@ -242,9 +279,17 @@ async fn run_histories(histories: Histories, node: Arc<Node>) {
 }
 
 /// Carries out upgrades, and tells the daemon if the cluster was upgraded past its version.
-async fn report_if_too_old(node: Arc<Node>, control: mpsc::Sender<TaskMessage>, tasks: Tasks) {
-    if let Err(too_old) = coordinate_upgrades(node.upgrades.clone(), tasks).await {
+async fn run_upgrades(TaskContext { node, control, .. }: TaskContext, task: Arc<Task>) {
+    if let Err(too_old) = coordinate_upgrades(node.upgrades.clone(), task).await {
         control.send(TaskMessage::TooOld(too_old)).await.ok();
+    }
+}
+
+/// Retries the failing tasks whenever the quorum returns, so that their errors do not outlast its loss.
+async fn retry_after_outages(db: Database) {
+    let mut status = db.status_watch();
+    while status.wait_for(|now| !now.has_quorum).await.is_ok() && status.wait_for(|now| now.has_quorum).await.is_ok() {
+        db.internal().supervisor().retry_all();
     }
 }
 

@@ -18,7 +18,7 @@ impl Core {
             return Err(Fatal::new("the daemon cannot be a member").caused_by(too_old));
         };
         shared.wait_for_new_version(&node, &too_old);
-        self.shared.changes.spawn("left behind", async move { shared.stop_member(Duration::ZERO).await });
+        self.shared.spawn_transition("left behind", async move { shared.stop_member(Duration::ZERO).await });
         Ok(())
     }
 }
@@ -27,6 +27,11 @@ impl CoreShared {
     pub(super) fn wait_for_new_version(&self, node: &Node, too_old: &TooOld) {
         tracing::error!("the cluster was upgraded without this member, which is now waiting: {too_old}");
         self.state.set_lifecycle(Lifecycle::LeftBehind { name: node.name.clone(), address: node.address });
-        self.changes.spawn("upgrade needed", while_left_behind(self.application.hooks.clone(), self.state.clone()));
+        let context = (self.application.hooks.clone(), self.state.clone());
+        let calls = self
+            .state
+            .supervisor()
+            .restarting("upgrade needed", &context, |(hooks, state), _| while_left_behind(hooks, state));
+        self.changes.spawn("upgrade needed", calls);
     }
 }

@@ -63,7 +63,7 @@ impl Core {
         // keeps clients from reading corrupt data.
         shared.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
         shared.is_rebuilding.store(true, Ordering::Relaxed);
-        self.shared.changes.spawn("rebuild", async move {
+        self.shared.spawn_transition("rebuild", async move {
             // On disk before the others are asked, because this id is invalid as soon as they agree.
             node.system_db.internal().mark_for_rebuild(reason.clone()).await;
             shared.rebuild(corrupt, reason).await;

@@ -27,7 +27,7 @@ impl Core {
         response.send(Ok(())).ok();
         span.in_scope(|| tracing::warn!("this member was removed from its cluster and is resetting"));
         let reset = async move { shared.reset(force).await };
-        self.shared.changes.spawn("reset", reset.instrument(span.clone()));
+        self.shared.spawn_transition("reset", reset.instrument(span.clone()));
     }
 
     /// Forgets a cluster that removed this member while it was away. The database is kept, because it may have data
@@ -43,7 +43,7 @@ impl Core {
              database.removed"
         );
         let shared = self.shared.clone();
-        self.shared.changes.spawn("leave", async move {
+        self.shared.spawn_transition("leave", async move {
             match shared.mark_reset_keeping_database().await {
                 Ok(()) => shared.reset(true).await,
                 Err(fatal) => shared.give_up(fatal).await,
@@ -114,8 +114,10 @@ impl CoreShared {
 
     /// Runs this member's own `post_remove` in the background, if it is still due.
     pub(super) fn retry_own_removal(&self) {
-        let retries = self.application.hooks.clone().retry_own_removal(self.state.clone());
-        self.changes.spawn_until_stop("own post_remove", retries);
+        let context = (self.application.hooks.clone(), self.state.clone());
+        self.state.supervisor().spawn(&self.changes, "own post_remove", &context, |(hooks, state), task| {
+            hooks.retry_own_removal(state, task)
+        });
     }
 
     /// Removes the files that belong to the cluster.

@@ -8,18 +8,18 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use microcluster_client::{Address, Name};
+use microcluster_client::{Address, Backoff, Name};
 use tokio::sync::Mutex;
 
 use crate::aligned_timers;
 use crate::api::Api;
-use crate::backoff::Backoff;
 use crate::cluster::Node;
 use crate::config::Settings;
 use crate::error::Chain;
 use crate::extension::Additional;
 use crate::listener::{self, Listener};
 use crate::state::{Lifecycle, ServerCertificateError, State};
+use crate::supervisor::{RetryPolicy, Task};
 use crate::tasks::{Tasks, join_all};
 use crate::tls::{self, listener_names};
 
@@ -28,6 +28,8 @@ use certificate_selection::{Resolver, ServerCertificate};
 /// How often the daemon looks for new key pairs in `certificates/`, and how soon it retries to open a server. Further
 /// retries have growing pauses.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+const RETRY_POLICY: RetryPolicy = RetryPolicy::reported_elsewhere(Backoff::new(LOOK_INTERVAL, Duration::from_secs(60)));
+const NOT_LISTENING: &str = "a server could not be opened";
 /// How long closing a server may take beyond its drain time.
 const CLOSE_MARGIN: Duration = Duration::from_secs(10);
 
@@ -294,43 +296,39 @@ pub(super) fn check_plain_http(
 
 /// Until the daemon stops, makes the open servers present new certificates. While the daemon is uninitialised this also
 /// retries to open the servers of that phase.
-pub(super) async fn reload_certificates(servers: Arc<Servers>) {
+pub(super) async fn reload_certificates(servers: Arc<Servers>, task: Arc<Task>) {
     if servers.described.is_empty() {
         return;
     }
-    let mut backoff = Backoff::default();
+    task.set_policy(RETRY_POLICY);
     loop {
-        tokio::select! {
-            () = servers.state.stopping().cancelled() => return,
-            () = aligned_timers::due(LOOK_INTERVAL) => {}
-        }
+        aligned_timers::due(LOOK_INTERVAL).await;
         servers.reload_certificates().await;
-        if matches!(servers.state.lifecycle(), Lifecycle::Uninitialised) && backoff.is_time() {
-            backoff.note(servers.open_each_pre_init().await.is_empty());
+        if matches!(servers.state.lifecycle(), Lifecycle::Uninitialised) && !task.is_backing_off() {
+            if servers.open_each_pre_init().await.is_empty() { task.succeeded() } else { task.failed(NOT_LISTENING) }
         }
     }
 }
 
 /// Keeps the servers of a member open at the addresses in its configuration, until the tasks are stopped.
-pub(super) async fn reconcile_servers(servers: Arc<Servers>, node: Arc<Node>, tasks: Tasks) {
+pub(super) async fn reconcile_servers(servers: Arc<Servers>, node: Arc<Node>, task: Arc<Task>) {
+    task.set_policy(RETRY_POLICY);
     let mut config = node.config.watch();
-    let mut backoff = Backoff::default();
     loop {
-        if backoff.is_time() {
-            let wanted = config.borrow_and_update().servers.clone();
-            let moved = wanted.iter().map(|(name, server)| (name.clone(), server.address)).collect();
-            let failed = servers.open_each(&moved).await;
-            backoff.note(failed.is_empty());
-            node.config.servers_opened(wanted, failed);
+        let wanted = config.borrow_and_update().servers.clone();
+        let moved = wanted.iter().map(|(name, server)| (name.clone(), server.address)).collect();
+        let failed = servers.open_each(&moved).await;
+        let are_open = failed.is_empty();
+        if are_open {
+            task.succeeded()
+        } else {
+            task.failed(NOT_LISTENING)
         }
+        node.config.servers_opened(wanted, failed);
         tokio::select! {
-            () = tasks.stopping() => return,
-            changed = config.changed() => match changed {
-                // The operator who has changed it waits for the result, so this retries immediately.
-                Ok(()) => backoff = Backoff::default(),
-                Err(_) => return,
-            },
-            () = aligned_timers::due(LOOK_INTERVAL) => {}
+            changed = config.changed() => if changed.is_err() { return },
+            () = task.retry_due() => {}
+            () = aligned_timers::due(LOOK_INTERVAL), if are_open => {}
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::cluster::StopIntent;
 use crate::db::AsInternal;
 use crate::error::Chain;
 use crate::hooks::Event;
-use crate::jobs::Progress;
+use crate::jobs::{MemberJobs, Progress};
 use crate::state::Lifecycle;
 use crate::tasks::blocking;
 
@@ -72,9 +72,9 @@ impl Core {
 impl CoreShared {
     /// Waits for the jobs that run on this member, which end by themselves when the daemon stops.
     async fn has_ended_jobs(&self, limit: Duration) {
-        if let Some(progress) = self.state.shared::<Progress>() {
-            tokio::time::timeout(limit, progress.has_ended()).await.ok();
-        }
+        let progress = self.state.shared::<Progress>().unwrap_or_default();
+        let member_jobs = self.state.shared::<MemberJobs>().unwrap_or_default();
+        tokio::time::timeout(limit, async { tokio::join!(progress.has_ended(), member_jobs.are_idle()) }).await.ok();
     }
 
     async fn on_stop(&self, limit: Duration) {

@@ -33,14 +33,15 @@ use crate::db::AsInternal;
 use crate::error::Chain;
 use crate::extension::{self, Described};
 use crate::hooks::Runner;
-use crate::jobs::{self, Job, Progress};
+use crate::jobs::{self, Job, MemberJobs, Progress};
 use crate::listener::{self, Listener, Proxies, group_id, raise_files_max};
 use crate::memory_release::release_free_memory;
 use crate::presence::Memory;
-use crate::readiness::Health;
+use crate::readiness::{Health, release_clients_while_unready};
 use crate::recovery;
 use crate::runtimes::Runtimes;
 use crate::state::{InitError, Lifecycle, Measurements, PendingRebuild, State};
+use crate::supervisor::Supervisor;
 use crate::tasks::{Tasks, blocking};
 use crate::tls::CertificateCell;
 use crate::trust_store::Trust;
@@ -68,11 +69,15 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     values.insert(Arc::new(ModuleTables::new(settings.modules.keys(), &module_schemas, &credentials.tables)));
     values.insert(Arc::new(Restores::new(application.counters, credentials)));
     let no_threads = |source| StartError::File { action: "start", path: "threads".into(), source };
-    let (runtimes, threads) = Runtimes::start().map_err(no_threads)?;
+    let supervisor = Supervisor::default();
+    let (runtimes, threads) = Runtimes::start(&supervisor).map_err(no_threads)?;
     values.insert(Arc::new(runtimes));
     values.insert(Arc::new(Backups::default()));
     values.insert(Arc::new(PendingRebuild::default()));
     values.insert(Arc::new(Progress::default()));
+    values.insert(Arc::new(supervisor));
+    let (member_jobs, jobs) = MemberJobs::split_off(jobs);
+    values.insert(Arc::new(member_jobs));
     values.insert(Arc::new(HeldSessions::default()));
     let presence_groups = jobs.iter().filter_map(Job::presence_group).map(str::to_owned);
     values.insert(Arc::new(Memory::new(presence_groups)));
@@ -223,7 +228,7 @@ impl CoreShared {
             Stored::Joiner(record) => {
                 self.state.set_lifecycle(Lifecycle::Initialising(None));
                 let shared = self.clone();
-                self.changes.spawn("join", async move { shared.resume_join(*record).await });
+                self.spawn_transition("join", async move { shared.resume_join(*record).await });
             }
             Stored::Member(mut stored) => {
                 identity_check::check_not_running(&self.state, &stored).await?;
@@ -269,7 +274,7 @@ impl CoreShared {
                 drop(tcp);
                 self.state.set_lifecycle(Lifecycle::Initialising(None));
                 let shared = self.clone();
-                self.changes.spawn("rebuild", async move { shared.rebuild(corrupt, e.to_string()).await });
+                self.spawn_transition("rebuild", async move { shared.rebuild(corrupt, e.to_string()).await });
                 return Ok(());
             }
             Err(InitError::Open(db::OpenError::Damaged { dir, message })) => {
@@ -338,11 +343,13 @@ impl CoreShared {
     /// Starts the tasks that run until the daemon stops.
     fn begin_background_tasks(&self) {
         self.retry_own_removal();
-        self.changes.spawn_until_stop("unattended join", registration::join_automatically(self.state.clone()));
-        self.changes.spawn("server certificates", reload_certificates(self.servers.clone()));
-        self.changes.spawn_until_stop("memory", release_free_memory(self.state.budgets().memory.clone()));
+        let (supervisor, tasks, state) = (self.state.supervisor(), &self.changes, &self.state);
+        supervisor.spawn(tasks, "client release", state, |state, _| release_clients_while_unready(state));
+        supervisor.spawn(tasks, "unattended join", state, |state, _| registration::join_automatically(state));
+        supervisor.spawn(tasks, "server certificates", &self.servers, reload_certificates);
+        supervisor.spawn(tasks, "memory", &state.budgets().memory, |budget, _| release_free_memory(budget));
         if let Some(import) = self.application.import.clone() {
-            self.changes.spawn_until_stop("imported file", import.watch(self.state.clone()));
+            supervisor.spawn(tasks, "imported file", state, move |state, _| import.clone().watch(state));
         }
     }
 }

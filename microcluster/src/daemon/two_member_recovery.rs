@@ -31,7 +31,7 @@ impl Core {
         // Not in the task, so that no removal and no rebuild begins at the same time.
         shared.state.set_lifecycle(Lifecycle::Initialising(None));
         let alone = async move { drop(response.send(shared.continue_alone(&node, lost).await)) };
-        self.shared.changes.spawn("recovery", alone.instrument(span));
+        self.shared.spawn_transition("recovery", alone.instrument(span));
     }
 }
 

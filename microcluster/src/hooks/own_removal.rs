@@ -1,12 +1,15 @@
 //! The `post_remove` of a member that was removed itself. With `reconcile_hooks`, a file records that it is due, so
 //! that neither a failure nor a restart loses it.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use super::order_and_failures::Event;
 use super::reconciler::BACKOFF;
 use super::runner::Runner;
-use crate::error::Chain;
 use crate::state::{InitError, Lifecycle, State};
 use crate::state_dir::StateDir;
+use crate::supervisor::{RetryPolicy, Task};
 use crate::tasks::blocking;
 
 impl Runner {
@@ -32,18 +35,18 @@ impl Runner {
     }
 
     /// Repeats [`Runner::finish_own_removal`] after `on_start`, until it succeeds.
-    pub async fn retry_own_removal(self, state: State) {
+    pub async fn retry_own_removal(self, state: State, task: Arc<Task>) {
         state.has_started().await;
-        let mut backoff = BACKOFF;
+        task.set_policy(RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::reported_elsewhere(BACKOFF) });
+        // The hook may have just failed.
+        tokio::time::sleep(BACKOFF.limit()).await;
         loop {
-            backoff.wait().await;
             // During a reset, the file is there before the hook is due.
             state.until(|now| matches!(now, Lifecycle::Uninitialised | Lifecycle::Member(_))).await;
-            if state.is_member() {
+            if state.is_member() || task.note(self.finish_own_removal(&state).await).is_some() {
                 return;
             }
-            let Err(e) = self.finish_own_removal(&state).await else { return };
-            tracing::warn!(error = %Chain(&e), "cannot tell the application of this member's removal; retrying");
+            task.retry_due().await;
         }
     }
 }

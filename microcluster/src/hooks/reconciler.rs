@@ -18,6 +18,7 @@ use crate::cluster::{HookError, Node, departures};
 use crate::db::{self, Consistency};
 use crate::error::Chain;
 use crate::state::State;
+use crate::supervisor::{RetryPolicy, Task};
 
 /// The member list, and the cluster's level.
 const TABLES: [&str; 2] = ["core_cluster_members", "core_schema"];
@@ -38,23 +39,24 @@ enum DeliveryError {
 
 impl Runner {
     /// Delivers the changes that this member has missed, until its database closes.
-    pub async fn deliver_missed_changes(self, state: State, node: Arc<Node>) {
+    pub async fn deliver_missed_changes(self, state: State, node: Arc<Node>, task: Arc<Task>) {
         if !self.is_reconciling() {
             return;
         }
         state.has_started().await;
-        let (mut changes, mut backoff, mut retry_at) = (node.system_db.watch(TABLES), BACKOFF, None);
+        task.set_policy(RetryPolicy::reported_elsewhere(BACKOFF));
+        let mut changes = node.system_db.watch(TABLES);
         loop {
             node.upgrades.wait_until_serving().await;
-            let retries = retry_at.is_none_or(|at| at <= Instant::now());
+            let retries = !task.is_backing_off();
             if self.reconcile(&state, &node, retries).await {
-                (backoff, retry_at) = (BACKOFF, None);
+                task.succeeded();
             } else if retries {
-                retry_at = Some(Instant::now() + backoff.next_delay());
+                task.failed("a change of the members could not be delivered to the hooks");
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {}
+                () = task.retry_due() => {}
             }
         }
     }

@@ -24,6 +24,8 @@ const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 pub(crate) struct Job {
     pub name: Arc<str>,
     pub kind: Kind,
+    /// The tables that a member job watches.
+    pub tables: Vec<String>,
     pub work: Arc<dyn Fn(State) -> BoxFuture<'static, Result<()>> + Send + Sync>,
 }
 
@@ -36,6 +38,8 @@ pub(crate) enum Kind {
     Continuous,
     /// The same, for the absent names of a presence group.
     Absence,
+    /// On every member: after changes, and once per interval.
+    Member(Duration),
 }
 
 impl Job {
@@ -44,7 +48,7 @@ impl Job {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        Job { name: name.into(), kind, work: Arc::new(move |state| Box::pin(work(state))) }
+        Job { name: name.into(), kind, tables: Vec::new(), work: Arc::new(move |state| Box::pin(work(state))) }
     }
 
     /// The job of a presence group.
@@ -54,6 +58,18 @@ impl Job {
         R: Future<Output = Result<()>> + Send + 'static,
     {
         Job::new(&format!("{ABSENCE_PREFIX}{group}"), Kind::Absence, work)
+    }
+
+    pub fn watching(self, tables: impl IntoIterator<Item: AsRef<str>>) -> Job {
+        Job { tables: tables.into_iter().map(|table| table.as_ref().to_owned()).collect(), ..self }
+    }
+
+    /// `None` for a job that keeps running.
+    pub fn interval(&self) -> Option<Duration> {
+        match self.kind {
+            Kind::Interval(interval) | Kind::Member(interval) => Some(interval),
+            Kind::Continuous | Kind::Absence => None,
+        }
     }
 
     /// The presence group of the job, if it has one.
@@ -87,7 +103,7 @@ pub(crate) fn check(jobs: &[Job]) -> Result<(), String> {
         if !names.insert(name) {
             return Err(format!("duplicate {what} {own_name:?}; rename one of them"));
         }
-        if let Kind::Interval(interval) = kind
+        if let Kind::Interval(interval) | Kind::Member(interval) = kind
             && !(INTERVAL_MIN..=INTERVAL_MAX).contains(interval)
         {
             let days = INTERVAL_MAX.as_secs() / 86_400;

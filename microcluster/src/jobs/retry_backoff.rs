@@ -5,7 +5,7 @@ use std::time::Duration;
 use microcluster_client::Backoff;
 
 /// The initial backoff, which doubles with each further failure, and its maximum.
-pub(super) const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The backoff after this many consecutive failures. Jitter does not shorten it below the first delay.

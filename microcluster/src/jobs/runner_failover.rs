@@ -8,9 +8,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::definition::Job;
+use super::execution::GRACE;
 use super::progress::{Progress, ask};
 use super::runner_election::{RunnerLease, Step, TABLE, step};
-use super::scheduler::{GRACE, Runs};
+use super::scheduler::Runs;
 use crate::cluster::Node;
 use crate::db;
 use crate::state::{Lifecycle, State};
@@ -29,7 +30,7 @@ const RETRY: Duration = Duration::from_millis(100);
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 const END_LOOK: Duration = Duration::from_millis(20);
 
-struct Supervisor {
+struct JobRunner {
     jobs: Vec<Job>,
     state: State,
     node: Arc<Node>,
@@ -64,19 +65,28 @@ pub(crate) async fn run_jobs(jobs: Vec<Job>, state: State, node: Arc<Node>, task
     else {
         return;
     };
-    let mut supervisor = Supervisor { jobs, state, node, progress, tasks: tasks.clone(), held: None };
+    let mut runner = JobRunner { jobs, state, node, progress, tasks: tasks.clone(), held: None };
     tokio::select! {
         // Everything ends with the tasks.
         () = tasks.stopping() => return,
         () = stopping.cancelled() => {}
-        () = supervisor.supervise() => {}
+        () = runner.follow_role() => {}
     }
-    supervisor.end().await;
+    runner.end().await;
 }
 
-impl Supervisor {
+impl Drop for JobRunner {
+    fn drop(&mut self) {
+        if let Some(held) = &self.held {
+            held.cancelled.cancel();
+            self.progress.end();
+        }
+    }
+}
+
+impl JobRunner {
     /// Returns when the database is closed.
-    async fn supervise(&mut self) {
+    async fn follow_role(&mut self) {
         let (mut raft, mut rows) = (self.node.system_db.status_watch(), self.node.system_db.watch([TABLE]));
         let mut is_due = false;
         loop {
@@ -152,15 +162,14 @@ impl Supervisor {
         tracing::info!(generation, jobs = self.jobs.len(), "this member is now the job runner");
         self.progress.begin(generation);
         for job in &self.jobs {
-            let run = Runs {
-                job: job.clone(),
-                state: self.state.clone(),
-                node: self.node.clone(),
-                generation,
-                cancelled: cancelled.clone(),
-                progress: self.progress.clone(),
-            };
-            self.tasks.spawn("job", runs.track_future(run.run_on_schedule()));
+            let context =
+                (job.clone(), self.state.clone(), self.node.clone(), cancelled.clone(), self.progress.clone());
+            let run =
+                self.state.supervisor().restarting(&format!("job {}", job.name), &context, move |context, task| {
+                    let (job, state, node, cancelled, progress) = context;
+                    Runs { job, state, node, generation, cancelled, progress, task }.run_on_schedule()
+                });
+            self.tasks.spawn("job", runs.track_future(run));
         }
         self.held = Some(Held { generation, cancelled, runs, confirmed: Instant::now() });
     }

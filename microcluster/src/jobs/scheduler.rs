@@ -1,33 +1,27 @@
-//! Runs one job on the job runner: scheduling, timeouts and recording the outcome.
+//! Runs one job on the job runner: scheduling, and recording the outcome.
 
 use std::convert::Infallible;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::FutureExt;
 use microcluster_client::Timestamp;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::definition::{Job, Kind};
+use super::execution::{Ended, run_once};
 use super::progress::Progress;
-use super::retry_backoff::{PAUSE_MIN, pause};
+use super::retry_backoff::pause;
 use super::runner_election::{fence_of_job, fence_of_part};
 use crate::aligned_timers::due;
 use crate::cluster::Node;
-use crate::db::{AsInternal, Consistency, Database, Error, Requester};
-use crate::error::Chain;
+use crate::db::{AsInternal, Consistency, Database, Error};
 use crate::state::State;
-use crate::tasks::panic_message;
+use crate::supervisor::Task;
 
-/// How long a cancelled run may take to return before it is dropped. When the daemon stops, it has the drain timeout.
-pub(super) const GRACE: Duration = Duration::from_millis(500);
 /// A job that is not periodic has recovered once it runs twice as long as its last failed run, within these bounds.
 const STABLE_AFTER_MIN: Duration = Duration::from_secs(5);
 const STABLE_AFTER_MAX: Duration = Duration::from_secs(60);
-/// The most bytes of an error that are kept.
-const ERROR_BYTES_MAX: usize = 1_000;
 
 /// One job on the job runner.
 pub(super) struct Runs {
@@ -38,14 +32,7 @@ pub(super) struct Runs {
     /// Cancelled when the member has to stop its jobs.
     pub cancelled: CancellationToken,
     pub progress: Arc<Progress>,
-}
-
-/// The outcome of a run.
-struct Ended {
-    /// Why it failed.
-    error: Option<String>,
-    /// It was dropped before it finished, so one of its writes may still be in flight.
-    is_cut_off: bool,
+    pub task: Arc<Task>,
 }
 
 /// What the replicated state says of a job. It has no row before the first failure.
@@ -70,10 +57,11 @@ impl Runs {
             self.progress.change(&self.job.name, |job| {
                 (job.running_since, job.failing_since) = (Some(now()), record.failing_since);
             });
-            let (started_at, cut_off) = (Instant::now(), record.cut_off);
+            let (started_at, cancelled) = (Instant::now(), self.cancelled.child_token());
+            let fence = fence_of_job(self.generation, &self.job.name, record.cut_off);
             let mut is_record_stale = false;
-            let Ended { error, is_cut_off } = tokio::select! {
-                ended = self.once(cut_off) => ended,
+            let Ended { error, is_cut_off, .. } = tokio::select! {
+                ended = run_once(&self.job, &self.state, &self.node, cancelled, Some(fence)) => ended,
                 never = self.clear_failure(&record, last_run, &mut is_record_stale) => match never {},
             };
             last_run = started_at.elapsed();
@@ -101,7 +89,7 @@ impl Runs {
             }
             record = next;
             if let Some(error) = error {
-                let pause = pause(self.interval(), failures);
+                let pause = pause(self.job.interval().unwrap_or_default(), failures);
                 tracing::warn!(job = &*self.job.name, error, failures, again_in = ?pause, "a job failed");
                 self.unless_cancelled(tokio::time::sleep(pause)).await?;
             } else if let Kind::Interval(interval) = self.job.kind {
@@ -126,80 +114,18 @@ impl Runs {
         std::future::pending().await
     }
 
-    /// Runs the job once.
-    async fn once(&self, cut_off: u64) -> Ended {
-        let cancelled = self.cancelled.child_token();
-        let fence = fence_of_job(self.generation, &self.job.name, cut_off);
-        let state = self.state.for_job(self.node.clone(), cancelled.clone(), fence);
-        // Unwind safe: the future is dropped after a panic. The application has to keep its shared values consistent.
-        let requester = Requester::described_as(format!("job {}", self.job.name));
-        let run = AssertUnwindSafe(requester.scope(async { (self.job.work)(state).await })).catch_unwind();
-        let mut run = std::pin::pin!(run);
-        let limit = self.limit();
-        let ended = tokio::select! {
-            ended = &mut run => Some(ended),
-            () = tokio::time::sleep(limit.unwrap_or_default()), if limit.is_some() => None,
-            () = cancelled.cancelled() => None,
-        };
-        let (ended, too_long) = match ended {
-            Some(ended) => (Some(ended), None),
-            None => {
-                let too_long = limit.filter(|_| !cancelled.is_cancelled());
-                cancelled.cancel();
-                let returned = tokio::select! {
-                    biased;
-                    returned = run => Some(returned),
-                    () = self.grace() => None,
-                };
-                (returned, too_long)
-            }
-        };
-        let is_cut_off = !matches!(ended, Some(Ok(_)));
-        let error = match (too_long, ended) {
-            (Some(limit), _) => Some(format!("it was stopped, because it took longer than {limit:?}")),
-            (None, Some(Ok(Ok(())))) => None,
-            (None, Some(Ok(Err(error)))) => Some(Chain(&error).to_string()),
-            (None, Some(Err(panic))) => Some(format!("it panicked: {}", panic_message(&*panic))),
-            (None, None) => Some("it did not return after it was cancelled, and was dropped".to_owned()),
-        };
-        Ended { error: error.map(cut), is_cut_off }
-    }
-
-    /// Completes when a cancelled run has to return.
-    async fn grace(&self) {
-        if self.state.stopping().is_cancelled() {
-            // Without a quorum a write of the job would only wait.
-            let mut raft = self.node.system_db.status_watch();
-            let is_alone = raft.wait_for(|status| !status.has_quorum);
-            if tokio::time::timeout(self.state.settings().drain_timeout, is_alone).await.is_err() {
-                return;
-            }
-        }
-        tokio::time::sleep(GRACE).await;
-    }
-
-    /// How long a run may take.
-    fn limit(&self) -> Option<Duration> {
-        let at_least = self.state.settings().hook_timeout;
-        matches!(self.job.kind, Kind::Interval(_)).then(|| self.interval().max(at_least))
-    }
-
-    fn interval(&self) -> Duration {
-        match self.job.kind {
-            Kind::Interval(interval) => interval,
-            Kind::Continuous | Kind::Absence => Duration::ZERO,
-        }
-    }
-
     /// Retries until it succeeds. Returns `None` when the member has to stop the job.
     async fn retry<T, R: Future<Output = Result<T, Error>>>(&self, work: impl Fn() -> R) -> Option<T> {
         loop {
             match self.unless_cancelled(work()).await? {
-                Ok(done) => return Some(done),
                 Err(Error::Fenced { .. }) => return None,
-                Err(e) => tracing::debug!(error = %e, "cannot read or write the job's status record"),
+                result => {
+                    if let Some(done) = self.task.note(result) {
+                        return Some(done);
+                    }
+                }
             }
-            self.unless_cancelled(tokio::time::sleep(PAUSE_MIN)).await?;
+            self.unless_cancelled(self.task.retry_due()).await?;
         }
     }
 
@@ -241,11 +167,4 @@ impl Record {
 /// The time in whole seconds, for people.
 fn now() -> Timestamp {
     Timestamp::from_unix_seconds(Timestamp::now().unix_seconds()).unwrap_or_default()
-}
-
-/// The error without what is over the limit.
-fn cut(mut error: String) -> String {
-    let end = (0..=ERROR_BYTES_MAX.min(error.len())).rev().find(|end| error.is_char_boundary(*end));
-    error.truncate(end.unwrap_or_default());
-    error
 }

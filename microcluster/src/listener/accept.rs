@@ -24,6 +24,7 @@ use super::reserved_descriptors::SpareFiles;
 use super::serve::Server;
 use crate::api::{ClientCertificates, Connection, ConnectionUser, ListenerKind, Peer, StreamOwner, user_key};
 use crate::fair_share::ClientKey;
+use crate::supervisor::Supervisor;
 use crate::tasks::Tasks;
 
 /// Pause after a failed accept, usually because the process has no free files.
@@ -32,7 +33,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(super) async fn unix_loop(listener: UnixListener, server: Server) {
     let (slots, tasks) = (ConnectionSlots::new(server.limits), &server.tasks);
     let busy_poll = BusyPoll::default();
-    let (polling, owner) = (busy_poll.clone().run(), tasks.clone());
+    let (supervisor, owner) = (server.api.shared::<Supervisor>().unwrap_or_default(), tasks.clone());
+    let polling = supervisor.restarting("busy polling", &busy_poll, |busy_poll, _| busy_poll.run());
     tasks.spawn_on(&server.api.runtimes().app, "busy polling", async move {
         tokio::select! {
             () = owner.stopping() => {}

@@ -29,6 +29,21 @@ impl Module {
         self.add_job(Job::new(name, Kind::Continuous, work))
     }
 
+    /// Adds a job that runs on every member, like [`Builder::member_job`](crate::Builder::member_job).
+    pub fn member_job<F, R>(
+        self,
+        name: &str,
+        tables: impl IntoIterator<Item: AsRef<str>>,
+        interval: Duration,
+        work: F,
+    ) -> Module
+    where
+        F: Fn(State) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<()>> + Send + 'static,
+    {
+        self.add_job(Job::new(name, Kind::Member(interval), work).watching(tables))
+    }
+
     /// Declares a presence group with a handler for absent names, like
     /// [`Builder::on_absent`](crate::Builder::on_absent).
     pub fn on_absent<F, R>(self, group: &str, handler: F) -> Module

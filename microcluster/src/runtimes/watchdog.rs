@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use crate::aligned_timers::due;
+use crate::supervisor::Supervisor;
 
 /// How long the thread may be stuck.
 pub(super) const STUCK_MAX: Duration = Duration::from_secs(60);
@@ -32,12 +33,11 @@ pub(crate) struct Watchdog {
 }
 
 impl Watchdog {
-    pub(super) fn start(runtime: &Handle, stuck_max: Duration) -> Arc<Watchdog> {
+    pub(super) fn start(runtime: &Handle, stuck_max: Duration, supervisor: &Supervisor) -> Arc<Watchdog> {
         let alive_at = Mutex::new(Instant::now());
         let watchdog = Arc::new(Watchdog { runtime: runtime.clone(), stuck_max, alive_at, stat: OnceLock::new() });
-        let shared = Arc::clone(&watchdog);
         // The runtime owns this task, and cancels it when it shuts down.
-        runtime.spawn(async move {
+        runtime.spawn(supervisor.restarting("watchdog", &watchdog, |shared, _| async move {
             if let Ok(thread) = fs::read_link("/proc/thread-self") {
                 shared.stat.get_or_init(|| Path::new("/proc").join(thread).join("stat"));
             }
@@ -45,7 +45,7 @@ impl Watchdog {
                 *shared.alive_at.lock() = Instant::now();
                 due(INTERVAL).await;
             }
-        });
+        }));
         watchdog
     }
 
@@ -83,7 +83,8 @@ mod tests {
     #[tokio::test]
     async fn only_a_blocked_thread_is_stuck() {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let [strict, patient] = [Duration::ZERO, STUCK_MAX].map(|max| Watchdog::start(runtime.handle(), max));
+        let [strict, patient] =
+            [Duration::ZERO, STUCK_MAX].map(|max| Watchdog::start(runtime.handle(), max, &Supervisor::default()));
         // A busy machine can delay the probe.
         let recovers =
             async || tokio::time::timeout(STUCK_MAX, async { while strict.stuck_for().await.is_some() {} }).await;

@@ -7,6 +7,8 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use microcluster::client::Backoff;
 use microcluster::{Error, Hooks, Module, Result, State};
+use microcluster_db::internal::support::errors::chain;
+use microcluster_db::internal::support::supervisor::{RetryPolicy, Supervisor, Task};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -62,15 +64,18 @@ pub(crate) fn add(mut module: Module, auth_filter: &AuthFilter) -> Module {
 
 impl Hooks for MemberTasks {
     async fn on_start(&self, state: &State) -> Result<()> {
-        let mut running = self.running.lock();
-        if let Some(host) = self.host.clone() {
-            running.spawn(follow_host(host));
+        let (mut running, supervisor) = (self.running.lock(), state.shared::<Supervisor>().unwrap_or_default());
+        if let Some(host) = &self.host {
+            running.spawn(supervisor.restarting("host cluster", host, |host, _| follow_host(host)));
         }
-        if let Some(file) = self.client_ca.clone() {
-            running.spawn(follow_client_ca(file));
+        if let Some(file) = &self.client_ca {
+            running.spawn(supervisor.restarting("client CAs", file, follow_client_ca));
         }
         for hook in &self.hooks {
-            running.spawn(hook.clone().run_until_success(state.clone()));
+            let (name, context) = (format!("post-start hook {}", hook.name), (hook.clone(), state.clone()));
+            running.spawn(
+                supervisor.restarting(&name, &context, |(hook, state), task| hook.run_until_success(state, task)),
+            );
         }
         Ok(())
     }
@@ -94,40 +99,35 @@ async fn follow_host(host: Arc<Host>) {
     }
 }
 
-async fn follow_client_ca(file: Arc<ClientCaFile>) {
-    let mut logged = None;
+async fn follow_client_ca(file: Arc<ClientCaFile>, task: Arc<Task>) {
+    task.set_policy(RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::DEFAULT });
     loop {
         sleep(RELOAD_INTERVAL).await;
         let file = file.clone();
         let problem = tokio::task::spawn_blocking(move || file.reload()).await.ok().and_then(|loaded| loaded.err());
-        if let Some(error) = problem.as_ref().filter(|_| problem != logged) {
-            tracing::error!(error, "keeping the API server's current client CAs");
+        match problem {
+            Some(error) => task.failed(&format!("keeping the API server's current client CAs: {error}")),
+            None => task.succeeded(),
         }
-        logged = problem;
     }
 }
 
 impl PostStartHook {
-    async fn run_until_success(self: Arc<Self>, state: State) {
+    async fn run_until_success(self: Arc<Self>, state: State, task: Arc<Task>) {
         *self.failure.lock() = Some("not finished".to_owned());
         while !has_quorum(&state).await {
             sleep(START_POLL_INTERVAL).await;
         }
-        let mut backoff = BACKOFF;
+        task.set_policy(RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::reported_elsewhere(BACKOFF) });
         loop {
             let error = match AssertUnwindSafe(self.run.ask(state.clone())).catch_unwind().await {
                 Ok(Ok(())) => break,
                 Ok(Err(error)) => error,
                 Err(_) => Error::internal("the hook panicked"),
             };
-            tracing::warn!(
-                hook = self.name,
-                error = &error as &dyn std::error::Error,
-                backoff = ?backoff.limit(),
-                "a post-start hook failed; will retry"
-            );
+            task.failed(&chain(&error));
             *self.failure.lock() = Some(error.message().to_owned());
-            backoff.wait().await;
+            task.retry_due().await;
         }
         *self.failure.lock() = None;
     }

@@ -25,6 +25,7 @@ use crate::support::errors::chain;
 use crate::support::internal_handle::Internal;
 use crate::support::opaque::Opaque;
 use crate::support::own_tasks::OwnTasks;
+use crate::support::supervisor::Supervisor;
 use crate::support::tasks::{blocking, run_on};
 use crate::write::{Caller, Forwarder, Sequencer, Transactions};
 
@@ -79,14 +80,15 @@ pub enum OpenError {
 
 impl Database {
     async fn start(options: Options) -> Result<Database, OpenError> {
-        let Options { dir, node_id, is_member, connector, internal_schema, timings, budgets, runtime } = options;
+        let Options { dir, node_id, is_member, connector, internal_schema, timings, budgets, runtime, supervisor } =
+            options;
         let folder = dir.clone();
         let (log, state_machine) = blocking("open", move || open_files(dir, node_id, is_member, budgets))
             .await
             .map_err(|error| OpenError::Raft(error.to_string()))??;
         let (shared, writer) = (Arc::clone(state_machine.shared()), Arc::clone(state_machine.writer()));
         let (tasks, cancelled) = (TaskTracker::new(), CancellationToken::new());
-        let own_tasks = OwnTasks::new(tasks.clone(), runtime.clone());
+        let own_tasks = OwnTasks::new(tasks.clone(), runtime.clone(), supervisor.clone());
         let start = Start { node_id, log: log.clone(), state_machine, connector, timings: timings.clone() };
         log.set_starting(true);
         let started = run_on(&runtime, {
@@ -99,7 +101,7 @@ impl Database {
 
         let (sequencer, task) =
             Sequencer::new(Arc::clone(&consensus), Arc::clone(&shared), Arc::clone(&writer), cancelled.clone());
-        own_tasks.spawn(Arc::clone(&consensus).stop_on_panic(task));
+        own_tasks.spawn_critical("sequencer", task);
         let forwarder = Forwarder::new(
             sequencer.clone(),
             Arc::clone(&consensus.peers),
@@ -109,23 +111,26 @@ impl Database {
             own_tasks.clone(),
             cancelled.clone(),
         );
-        let (state, state_dir) = (Arc::clone(&shared), folder.join("state"));
-        let watch_space = async move { watch_space(&state_dir, &state).await };
+        let context = (folder.join("state"), Arc::clone(&shared));
+        let watch_space = supervisor
+            .restarting("disk space", &context, |(dir, shared), _| async move { watch_space(&dir, &shared).await });
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_space));
-        let watch_files = watch_files(log.clone(), Arc::clone(&shared), Arc::clone(&writer));
+        let files = (log.clone(), Arc::clone(&shared), Arc::clone(&writer));
+        let watch_files = supervisor
+            .restarting("database files", &files, |(log, shared, writer), _| watch_files(log, shared, writer));
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_files));
         let replica_check = ReplicaCheck::new(Arc::clone(&shared), cancelled.clone());
-        own_tasks.spawn(Arc::clone(&replica_check).check_on_request());
-        let (state, trimming) = (Arc::clone(&shared), Arc::clone(&writer));
-        own_tasks
-            .spawn(cancelled.clone().run_until_cancelled_owned(async move { trimming.shrink_idle_wal(&state).await }));
-        let (waiting, freeing) = (log.clone(), Arc::clone(&writer));
-        own_tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move {
+        // A restart would lose the request, and leave a suspect replica unchecked.
+        own_tasks.spawn_critical("replica check", Arc::clone(&replica_check).check_on_request());
+        own_tasks.spawn_restarting("WAL size", &cancelled, &files, |(_, shared, writer)| async move {
+            writer.shrink_idle_wal(&shared).await;
+        });
+        own_tasks.spawn_restarting("log space", &cancelled, &files, |(log, _, writer)| async move {
             loop {
-                waiting.needs_space().await;
-                freeing.free_space().await;
+                log.needs_space().await;
+                writer.free_space().await;
             }
-        }));
+        });
 
         let service = Arc::new(Service {
             node_id,
@@ -137,8 +142,9 @@ impl Database {
         });
         let transactions =
             Transactions::start(Arc::clone(&shared), Arc::clone(&forwarder), own_tasks.clone(), cancelled.clone());
-        let activity = Arc::clone(&shared.activity);
-        own_tasks.spawn(cancelled.clone().run_until_cancelled_owned(async move { activity.watch().await }));
+        own_tasks.spawn_restarting("slow writes", &cancelled, &shared.activity, |activity| async move {
+            activity.watch().await;
+        });
         let caller =
             Caller { scope: Scope::User, permissions: None, fence: None, timeouts: timings.writes, order: None };
         shared.readers.follow(Arc::clone(&shared.tables));
@@ -189,6 +195,11 @@ impl Internal<Database> {
         self.upgrade(Upgrade { from, to, internal, external: &[], modules, unless: "false", first: "", finally: "" })
             .await
             .map(drop)
+    }
+
+    /// The supervisor that the database was opened with.
+    pub fn supervisor(&self) -> &Supervisor {
+        &self.inner.own_tasks.supervisor
     }
 
     /// Stops Raft, ends all tasks and closes the files. Acknowledged writes are safe; open calls fail.

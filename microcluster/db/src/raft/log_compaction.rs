@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 use super::network::SnapshotTransfers;
 use crate::log::LogStore;
@@ -84,24 +83,17 @@ pub(crate) async fn run(
     transfers: SnapshotTransfers,
     held: HeldEntries,
     mut applied: watch::Receiver<u64>,
-    cancelled: CancellationToken,
 ) {
-    let look = async {
-        let (mut lagging, mut space) = (0, held.space.clone());
-        loop {
-            tokio::time::sleep(INTERVAL).await;
-            shorten(&raft, &log, &transfers, &held, &mut lagging).await;
-            if log.stats().bytes < held.limits().0 {
-                tokio::select! {
-                    changed = applied.changed() => if changed.is_err() { return },
-                    Ok(()) = space.changed() => {}
-                }
+    let (mut lagging, mut space) = (0, held.space.clone());
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        shorten(&raft, &log, &transfers, &held, &mut lagging).await;
+        if log.stats().bytes < held.limits().0 {
+            tokio::select! {
+                changed = applied.changed() => if changed.is_err() { return },
+                Ok(()) = space.changed() => {}
             }
         }
-    };
-    tokio::select! {
-        () = cancelled.cancelled() => {}
-        () = look => {}
     }
 }
 

@@ -1,11 +1,9 @@
 //! Facade over openraft: starts it with its supporting tasks. Higher layers use Raft only through this type.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::impls::ProgressResponder;
@@ -34,7 +32,6 @@ use crate::log::LogStore;
 use crate::state::{Replica, StateMachine};
 use crate::support::errors::chain;
 use crate::support::own_tasks::OwnTasks;
-use crate::support::tasks::panic_message;
 use crate::timeouts::Timings;
 
 /// The most entries in one call.
@@ -121,17 +118,28 @@ impl Consensus {
         let (timeouts, stop) = (Arc::new(Timeouts::new(timings.clone())), || cancelled.clone());
         // Raft may be waiting in a purge for the state machine, and must get to see its error.
         let (failed, purging) = (state_machine.failed(), log.clone());
-        tasks.spawn(stop().run_until_cancelled_owned(async move {
-            failed.cancelled().await;
-            purging.stop_waiting();
-        }));
+        tasks.spawn_critical(
+            "apply failure",
+            stop().run_until_cancelled_owned(async move {
+                failed.cancelled().await;
+                purging.stop_waiting();
+            }),
+        );
         let (disk, closing, stopping) = (Arc::clone(&shared.disk), log.clone(), raft.clone());
-        tasks.spawn(stop().run_until_cancelled_owned(async move {
-            disk.stopped().await;
-            closing.stop_waiting();
-            // `Consensus::shutdown` reports a panic.
-            drop(stopping.shutdown().await);
-        }));
+        let supervisor = tasks.supervisor.clone();
+        tasks.spawn_critical(
+            "emergency stop",
+            stop().run_until_cancelled_owned(async move {
+                tokio::select! {
+                    biased;
+                    _ = disk.stopped() => {}
+                    _ = supervisor.fatal_panic() => {}
+                }
+                closing.stop_waiting();
+                // `Consensus::shutdown` reports a panic.
+                drop(stopping.shutdown().await);
+            }),
+        );
         let first_status =
             Status::from_metrics(&raft.metrics().borrow_watched(), timeouts.quorum(), &peers, &leadership.contact);
         let (status_sender, status_watch) = watch::channel(first_status);
@@ -144,20 +152,19 @@ impl Consensus {
             shared: Arc::clone(&shared),
             timeouts: Arc::clone(&timeouts),
         };
-        tasks.spawn(status::watch_metrics(quorum.clone(), status_sender, Arc::clone(&leadership), stop()));
+        tasks.spawn_critical(
+            "Raft status",
+            status::watch_metrics(quorum.clone(), status_sender, Arc::clone(&leadership), stop()),
+        );
         let (read_index, confirm_reads) = ReadIndex::new(quorum.clone(), Arc::clone(&leadership), stop());
         let held = log_compaction::HeldEntries::new(shared.space.subscribe());
-        tasks.spawn(log_compaction::run(
-            raft.clone(),
-            log.clone(),
-            transfers.clone(),
-            held.clone(),
-            shared.applied.subscribe(),
-            stop(),
-        ));
+        let context = (raft.clone(), log.clone(), transfers.clone(), held.clone(), shared.applied.subscribe());
+        tasks.spawn_restarting("log compaction", cancelled, &context, |(raft, log, transfers, held, applied)| {
+            log_compaction::run(raft, log, transfers, held, applied)
+        });
         let elections = Arc::new(Elections::new(quorum, Arc::clone(&leadership), &timings));
         let timer = Arc::clone(&elections);
-        tasks.spawn(stop().run_until_cancelled_owned(async move { timer.run().await }));
+        tasks.spawn_critical("elections", stop().run_until_cancelled_owned(async move { timer.run().await }));
         let consensus = Arc::new(Consensus {
             node_id,
             peers,
@@ -181,12 +188,14 @@ impl Consensus {
             shared,
             open_calls,
         });
-        tasks.spawn(Arc::clone(&consensus).stop_on_panic(confirm_reads));
-        let (checking, placing) = (Arc::clone(&consensus), Arc::clone(&consensus));
-        tasks.spawn(stop().run_until_cancelled_owned(async move { checking.check_quorum().await }));
-        tasks.spawn(stop().run_until_cancelled_owned(async move { placing.probe_and_place().await }));
-        let yielding = Arc::clone(&consensus);
-        tasks.spawn(stop().run_until_cancelled_owned(async move { yielding.yield_to_earlier_versions().await }));
+        tasks.spawn_critical("read index", confirm_reads);
+        tasks.spawn_restarting("quorum check", cancelled, &consensus, |it| async move { it.check_quorum().await });
+        tasks.spawn_restarting("leader placement", cancelled, &consensus, |it| async move {
+            it.probe_and_place().await;
+        });
+        tasks.spawn_restarting("version floor", cancelled, &consensus, |it| async move {
+            it.yield_to_earlier_versions().await;
+        });
         Ok(consensus)
     }
 
@@ -204,14 +213,6 @@ impl Consensus {
     pub async fn shutdown(&self) {
         if let Err(error) = self.raft.shutdown().await {
             tracing::error!(%error, "the Raft task panicked");
-        }
-    }
-
-    /// Runs a task that asserts an invariant. If it panics, Raft stops, and so the daemon exits.
-    pub async fn stop_on_panic(self: Arc<Self>, task: impl Future<Output = ()>) {
-        if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
-            tracing::error!(panic = panic_message(&*panic), "a task of the database panicked; report this as a bug");
-            self.shutdown().await;
         }
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::network::PeerConnector;
 use crate::entry::NodeId;
 use crate::state::Budgets;
+use crate::support::supervisor::Supervisor;
 use crate::timeouts::Timings;
 
 /// The options for opening a database.
@@ -26,4 +27,6 @@ pub struct Options {
     pub budgets: Budgets,
     /// The runtime for Raft and its connections.
     pub runtime: tokio::runtime::Handle,
+    /// Supervises the background tasks. Raft stops if any of its critical tasks panics.
+    pub supervisor: Supervisor,
 }

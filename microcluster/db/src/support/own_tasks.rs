@@ -12,12 +12,15 @@
 //! | a reader, its memory, and its hold on the write-ahead log | the thread that runs the query |
 
 use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::supervisor::Supervisor;
 use super::tasks::run_on;
 
 #[derive(Clone)]
 pub(crate) struct OwnTasks {
+    pub supervisor: Supervisor,
     tracker: TaskTracker,
     runtime: Handle,
     #[cfg(test)]
@@ -26,8 +29,9 @@ pub(crate) struct OwnTasks {
 
 impl OwnTasks {
     /// The owner of `tracker` joins the tasks.
-    pub fn new(tracker: TaskTracker, runtime: Handle) -> OwnTasks {
+    pub fn new(tracker: TaskTracker, runtime: Handle, supervisor: Supervisor) -> OwnTasks {
         OwnTasks {
+            supervisor,
             tracker,
             runtime,
             #[cfg(test)]
@@ -38,6 +42,23 @@ impl OwnTasks {
     /// Starts a task, which must end when the database shuts down.
     pub fn spawn(&self, task: impl Future<Output: Send> + Send + 'static) {
         self.tracker.spawn_on(self.adopt(task), &self.runtime);
+    }
+
+    /// Starts a background task that restarts after a panic, until `stop` cancels it.
+    pub fn spawn_restarting<C: Clone + Send + 'static, F: Future<Output = ()> + Send + 'static>(
+        &self,
+        name: &str,
+        stop: &CancellationToken,
+        context: &C,
+        start: impl Fn(C) -> F + Send + 'static,
+    ) {
+        let task = self.supervisor.restarting(name, context, move |context, _| start(context));
+        self.spawn(stop.clone().run_until_cancelled_owned(task));
+    }
+
+    /// Like [`OwnTasks::spawn`], for a background task whose panic stops Raft and the daemon.
+    pub fn spawn_critical(&self, name: &str, task: impl Future<Output: Send> + Send + 'static) {
+        self.spawn(self.supervisor.critical(name, Box::pin(async { drop(task.await) })));
     }
 
     /// Runs `work` for the caller, whether or not that polls. Dropping the call cancels the work. `None` if the runtime

@@ -1,4 +1,4 @@
-//! Task supervision. All tasks are spawned here, so that each has an owner that cancels and joins it.
+//! Task groups. All tasks are spawned here, so that each has an owner that cancels and joins it.
 //!
 //! The SDK's compile time follows the number of generic instantiations, not its lines. Each new type in a `BTreeMap`, a
 //! `spawn`, a `join_all` or one of tokio's channels compiles that code again. So spawn and join through this module,
@@ -60,7 +60,8 @@ impl Tasks {
         Tasks(Arc::new(Group { purpose, tracker: TaskTracker::new(), stop, abort }))
     }
 
-    /// Starts a task. If it panics, the panic is logged and the other tasks continue.
+    /// Starts a task. If it panics, the panic is logged and the other tasks continue. Background work also needs the
+    /// supervisor.
     pub fn spawn(&self, name: &'static str, future: impl Future<Output = ()> + Send + 'static) {
         drop(self.run(name, Box::pin(future)));
     }

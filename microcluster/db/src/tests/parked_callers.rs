@@ -255,6 +255,7 @@ async fn open(dir: &std::path::Path, raft: &tokio::runtime::Handle) -> Database 
         }
     }
     let options = crate::Options {
+        supervisor: Default::default(),
         dir: dir.to_owned(),
         node_id: 1,
         is_member: false,

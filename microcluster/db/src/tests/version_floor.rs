@@ -139,6 +139,7 @@ async fn among_mocks(level: u64) -> (Cluster, Database, Mocks) {
     }
     let mocks = Mocks::default();
     let options = Options {
+        supervisor: Default::default(),
         dir: cluster.dir(1).to_owned(),
         node_id: 1,
         is_member: true,

@@ -78,9 +78,10 @@ impl Forwarder {
         let (read_index, asking) = (sequencer.consensus.read_index.clone(), sequencer.consensus.read_index.clone());
         let (read_index_batch, task) =
             ReadIndexBatch::new(Arc::clone(&peers), move || asking.follower(), cancelled.clone());
-        tasks.spawn(task);
+        tasks.spawn_critical("read index batches", task);
         let local_writes = Arc::<LocalWrites>::default();
-        tasks.spawn(cancelled.clone().run_until_cancelled_owned(Arc::clone(&local_writes).hand_over_slow_writes()));
+        let hand_over = Arc::clone(&local_writes).hand_over_slow_writes();
+        tasks.spawn_critical("local writes", cancelled.clone().run_until_cancelled_owned(hand_over));
         Arc::new(Forwarder {
             numbers: RequestNumbers::new(),
             local_writes,

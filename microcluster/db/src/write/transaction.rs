@@ -136,14 +136,20 @@ impl Transactions {
             mismatches: AtomicU64::new(0),
         });
         let (handle, closed) = (Arc::clone(&transactions), cancelled.clone());
+        let supervisor = &transactions.tasks.supervisor;
+        let release = supervisor.restarting("replaced files", &handle, |handle, _| async move {
+            handle.connections.release_replaced_files().await;
+        });
         transactions.tasks.spawn(async move {
-            closed.run_until_cancelled(handle.connections.release_replaced_files()).await;
+            closed.run_until_cancelled(release).await;
             // Only the last connection checkpoints, and that should be the writer thread's.
             drop(handle.connections.take_all());
         });
         let handle = Arc::clone(&transactions);
+        let turns = supervisor.critical("transactions", Box::pin(async move { handle.take_turns().await }));
+        let handle = Arc::clone(&transactions);
         transactions.tasks.spawn(async move {
-            cancelled.run_until_cancelled(handle.take_turns()).await;
+            cancelled.run_until_cancelled(turns).await;
             handle.queue.close();
         });
         transactions

@@ -188,6 +188,7 @@ pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<Dae
     if let Some(progress) = state.shared::<Progress>() {
         report.jobs = jobs::report(&node, &progress).await?;
     }
+    report.tasks = state.supervisor().report();
     Ok(ApiResponse(report))
 }
 

@@ -38,6 +38,7 @@ pub async fn probe_run(state: State) -> Result<ApiResponse<MemberProbe>> {
     probe.corruption = node.system_db.internal().damage().reason().or_else(|| node.damage());
     probe.rebuild_obstacle = state.rebuild_obstacle();
     probe.lag = node.system_db.internal().lag().map(|lag| lag.to_string());
+    probe.tasks = state.supervisor().report();
     Ok(ApiResponse(probe))
 }
 

@@ -11,7 +11,7 @@ use crate::api::forwarding::leader_forwarding::{self, Outcome};
 use crate::backup::{BackupPhase, Backups};
 use crate::cluster::{Candidacy, HookError, Votes};
 use crate::error::{Error, Result};
-use crate::jobs::{Progress, Running};
+use crate::jobs::{Progress, RunOutcome, RunRequest, Running, wait_for_local_run};
 use crate::presence::{Memory, PresenceQuery, PresenceReport};
 use crate::state::State;
 
@@ -75,6 +75,11 @@ pub async fn votes_transfer(state: State) -> Result<ApiResponse<Votes>> {
 /// GET `/core/internal/jobs`: the jobs that run on this member. The next member waits for their end.
 pub async fn jobs_show(state: State) -> ApiResponse<Running> {
     ApiResponse(state.shared::<Progress>().map(|progress| progress.running()).unwrap_or_default())
+}
+
+/// POST `/core/internal/member-jobs`: waits until this member has run a job for a log index.
+pub async fn member_job_wait(state: State, Body(request): Body<RunRequest>) -> Result<ApiResponse<RunOutcome>> {
+    Ok(ApiResponse(wait_for_local_run(&state, &request).await?))
 }
 
 /// GET `/core/internal/backup`: whether this member makes a backup by itself. Other members wait for their turn.

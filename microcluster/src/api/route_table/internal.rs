@@ -37,6 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(Method::GET, "/core/internal/votes", internal::candidacy_show).phase(Phase::Joining).reserved(),
         Route::new(Method::POST, "/core/internal/votes", internal::votes_transfer).leader(),
         Route::new(Method::GET, "/core/internal/jobs", internal::jobs_show),
+        Route::new(Method::POST, "/core/internal/member-jobs", internal::member_job_wait).attached(),
         Route::new(Method::GET, "/core/internal/backup", internal::backup_phase_show),
         Route::new(Method::POST, "/core/internal/presence", internal::presence_show).untraced().attached(),
         Route::new(Method::POST, "/core/internal/truststore", internal::trust_nudge),

@@ -114,6 +114,7 @@ const EXPECTED: &[(&str, &str, &str, Access, Phase, Done)] = &[
     ("/core/internal/votes", "GET", "ut", Access::Member, Phase::Joining, Done::Here),
     ("/core/internal/votes", "POST", "ut", Access::Member, Phase::Member, Done::Leader),
     ("/core/internal/jobs", "GET", "ut", Access::Member, Phase::Member, Done::Here),
+    ("/core/internal/member-jobs", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/backup", "GET", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/presence", "POST", "ut", Access::Member, Phase::Member, Done::Here),
     ("/core/internal/truststore", "POST", "ut", Access::Member, Phase::Member, Done::Here),

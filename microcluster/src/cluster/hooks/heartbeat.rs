@@ -8,6 +8,7 @@ use tokio::runtime::Handle;
 
 use super::calls::{HookCalls, HookError};
 use crate::db::{self, AsInternal, Level};
+use crate::supervisor::Task;
 use crate::tasks::Tasks;
 
 /// Why a heartbeat round failed.
@@ -22,24 +23,22 @@ pub(crate) enum HeartbeatError {
 }
 
 /// Runs a round once per interval while this member leads, until the tasks are stopped. The hook runs on `app`.
-pub(crate) async fn send_heartbeats(hooks: Arc<HookCalls>, interval: Duration, tasks: Tasks, app: Handle) {
+pub(crate) async fn send_heartbeats(
+    hooks: Arc<HookCalls>,
+    interval: Duration,
+    tasks: Tasks,
+    app: Handle,
+    task: Arc<Task>,
+) {
     let is_hook_running = Arc::new(AtomicBool::new(false));
     loop {
-        tokio::select! {
-            () = tasks.stopping() => return,
-            () = tokio::time::sleep(interval) => {}
-        }
+        tokio::time::sleep(interval).await;
         if !hooks.system_db.status().is_leader() || !hooks.system_db.internal().has_version(Level::FLOOR) {
             hooks.liveness.forget_heartbeats();
+            task.succeeded();
             continue;
         }
-        let roles = match hooks.liveness.heartbeat(true).await {
-            Ok(roles) => roles,
-            Err(e) => {
-                tracing::warn!(error = %e, "cannot record the heartbeats");
-                continue;
-            }
-        };
+        let Some(roles) = task.note(hooks.liveness.heartbeat(true).await) else { continue };
         // Rounds do not wait for a slow hook. While the hook runs, further rounds skip it.
         if !is_hook_running.swap(true, Ordering::AcqRel) {
             let (hooks, is_hook_running) = (hooks.clone(), is_hook_running.clone());

@@ -8,7 +8,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::cluster::local::LocalMember;
 use crate::cluster::operations::upgrade::Upgrades;
 use crate::db::{self, AsInternal, Comparison, Verdict};
-use crate::tasks::Tasks;
+use crate::supervisor::Task;
 
 /// The longest time from a start to the first comparison, so that a daemon that restarts every day compares too.
 const VERIFY_FIRST: Duration = Duration::from_secs(600);
@@ -18,15 +18,12 @@ pub(crate) async fn detect_divergence(
     local: Arc<LocalMember>,
     upgrades: Arc<Upgrades>,
     interval: Duration,
-    tasks: Tasks,
+    task: Arc<Task>,
 ) {
     let mut times = tokio::time::interval_at(Instant::now() + interval.min(VERIFY_FIRST), interval);
     times.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        tokio::select! {
-            () = tasks.stopping() => return,
-            _ = times.tick() => {}
-        }
+        times.tick().await;
         if !local.system_db.status().is_leader() {
             continue;
         }
@@ -37,7 +34,7 @@ pub(crate) async fn detect_divergence(
             Ok(found) => {
                 tracing::warn!(index = found.index, members = ?found.members, "members differ or could not be compared")
             }
-            Err(e) => tracing::warn!(error = %e, "cannot compare the members"),
+            Err(e) => task.warn(&format!("cannot compare the members: {e}")),
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::cluster::tables::schema;
 use crate::db::{self, AsInternal, Consistency, Database, Level, PingError, ResponseTimeout};
 use crate::error::Error;
 use crate::events::{self, StoredEvent, TABLE};
+use crate::supervisor::Task;
 
 /// Most events of a list.
 const LIST_MAX: u64 = 1_000;
@@ -146,10 +147,10 @@ pub(crate) fn record_rebuild(tx: &db::Transaction<'_>, member: &Name, reason: &s
 }
 
 /// Reads the events for the followers on this member, and writes those of this member as the leader.
-pub(crate) async fn run_event_log(events: Arc<Events>) {
+pub(crate) async fn run_event_log(events: Arc<Events>, task: Arc<Task>) {
     let kept = async {
         events.wait_until_enabled().await?;
-        let written = async { tokio::join!(events.record_leadership(), events.record_divergence()).0 };
+        let written = async { tokio::join!(events.record_leadership(), events.record_divergence(&task)).0 };
         tokio::select! {
             ended = events.history.run(&events.system_db) => ended,
             ended = written => ended,

@@ -16,10 +16,8 @@ use crate::cluster::tables::members;
 use crate::config::{MemberConfig, Settings};
 use crate::db::{self, Consistency};
 use crate::state_dir::{FileError, StateDir};
-use crate::tasks::{TaskLost, Tasks, blocking};
-
-/// Pause before the next attempt to write into the member table.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+use crate::supervisor::Task;
+use crate::tasks::{TaskLost, blocking};
 
 /// How long servers may take to listen on changed addresses. A server that blocks the address of another one is drained
 /// first.
@@ -284,20 +282,16 @@ impl CurrentConfig {
 }
 
 /// Keeps the failure domain in this member's row up to date, until the tasks are stopped.
-pub(crate) async fn publish_failure_domain(local: Arc<LocalMember>, config: Arc<CurrentConfig>, tasks: Tasks) {
+pub(crate) async fn publish_failure_domain(local: Arc<LocalMember>, config: Arc<CurrentConfig>, task: Arc<Task>) {
     let (mut config, mut changes) = (config.watch(), local.system_db.applied_index_watch());
     loop {
         let wanted = config.borrow_and_update().failure_domain;
-        let recorded = record_failure_domain(&local, wanted).await;
-        if let Err(e) = &recorded {
-            tracing::debug!(error = %e, "cannot record the failure domain yet");
-        }
+        let recorded = task.note(record_failure_domain(&local, wanted).await);
         tokio::select! {
-            () = tasks.stopping() => return,
-            () = tokio::time::sleep(RETRY_PAUSE), if recorded.is_err() => {}
+            () = task.retry_due() => {}
             changed = config.changed() => if changed.is_err() { return },
             // This replica does not have the member's own row yet.
-            changed = changes.changed(), if matches!(recorded, Ok(false)) => if changed.is_err() { return },
+            changed = changes.changed(), if recorded == Some(false) => if changed.is_err() { return },
         }
     }
 }

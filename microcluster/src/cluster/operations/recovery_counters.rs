@@ -10,27 +10,29 @@ use rusqlite::Connection;
 use crate::cluster::operations::upgrade::Upgrades;
 use crate::cluster::tables::schema;
 use crate::db::{self, AsInternal, Consistency, Counter, Database, Statement, Transaction};
-use crate::error::Chain;
+use crate::supervisor::Task;
 
 /// How far AUTOINCREMENT is advanced. Less than other counters, because applications display these numbers.
 const ROWS: i64 = 1_000_000;
 
 /// Notes the counters once the cluster is upgraded, and again when this member begins to lead.
-pub(crate) async fn record_recovery_counters(system_db: Database, upgrades: Arc<Upgrades>, counters: Vec<Counter>) {
+pub(crate) async fn record_recovery_counters(
+    system_db: Database,
+    upgrades: Arc<Upgrades>,
+    counters: Vec<Counter>,
+    task: Arc<Task>,
+) {
     // Texts always have a JSON form.
     let counters: BTreeSet<String> =
         counters.iter().filter_map(|counter| serde_json::to_string(counter).ok()).collect();
     let mut status = system_db.status_watch();
     loop {
         upgrades.wait_until_upgraded().await;
-        if status.wait_for(|status| status.is_leader()).await.is_err() {
-            return;
-        }
-        if let Err(e) = record(&system_db, &counters).await {
-            tracing::debug!(error = %Chain(&e), "cannot record the application's counters");
-        }
-        if status.changed().await.is_err() {
-            return;
+        let is_leader = status.borrow_and_update().is_leader();
+        task.note(if is_leader { record(&system_db, &counters).await } else { Ok(()) });
+        tokio::select! {
+            changed = status.changed() => if changed.is_err() { return },
+            () = task.retry_due() => {}
         }
     }
 }

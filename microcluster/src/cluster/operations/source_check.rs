@@ -14,6 +14,7 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::operations::divergence_check;
 use crate::cluster::operations::upgrade::Upgrades;
 use crate::db::{self, AsInternal, Findings, Verdict};
+use crate::supervisor::{RetryPolicy, Task};
 
 /// How long the same mismatches are not compared again.
 const COMPARISON_LIFETIME: Duration = Duration::from_secs(60);
@@ -47,19 +48,20 @@ impl SourceCheck {
     }
 
     /// Compares the replicas whenever a background check finds new mismatches.
-    pub async fn compare_mismatches(self: Arc<Self>) {
+    pub async fn compare_mismatches(self: Arc<Self>, task: Arc<Task>) {
+        task.set_policy(RetryPolicy::reported_elsewhere(BACKOFF));
         let (system_db, mut known) = (&self.local.system_db, Findings::default());
         loop {
             known = system_db.internal().replica_check().other_mismatches(&known).await;
-            let mut backoff = BACKOFF;
             while !known.mismatches.is_empty() && !system_db.internal().damage().is_known() {
                 match self.compare().await {
                     Ok(true) => break,
-                    Ok(false) => {}
-                    Err(error) => tracing::debug!(%error, "cannot compare the indexes of the members yet"),
+                    Ok(false) => task.failed("the indexes of some members could not be compared"),
+                    Err(error) => task.failed(&error.to_string()),
                 }
-                backoff.wait().await;
+                task.retry_due().await;
             }
+            task.succeeded();
         }
     }
 

@@ -28,6 +28,7 @@ use crate::cluster::tables::schema;
 use crate::db::{self, AsInternal, Consistency, Database, Level, Transaction};
 use crate::error::Chain;
 use crate::join_token;
+use crate::supervisor::Task;
 
 pub(crate) use credential_cache::Credential;
 use credential_cache::CredentialCache;
@@ -291,20 +292,18 @@ fn records((users, credentials): table::Rows, filter: impl Fn(&CredentialRow) ->
 }
 
 /// Keeps the users in memory equal to the tables, and ends credentials when they expire.
-pub(crate) async fn refresh_users(users: Arc<Users>, liveness: Arc<Liveness>) {
+pub(crate) async fn refresh_users(users: Arc<Users>, liveness: Arc<Liveness>, task: Arc<Task>) {
     let mut changes = users.system_db.watch(table::TABLES);
     loop {
-        let read = users.refresh().await;
-        if let Err(e) = &read {
-            tracing::warn!(error = %Chain(e), "cannot read the users");
-        }
+        task.note(users.refresh().await);
         tokio::time::sleep(PAUSE).await;
         let next = users.cache.next_expiry().map(|at| at.since(users.local.now()).unwrap_or_default().min(SLEEP_MAX));
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
             // Credentials that had expired by the wrong time may be valid again.
             () = liveness.time_changed.notified() => {}
-            () = tokio::time::sleep(next.unwrap_or_default()), if next.is_some() || read.is_err() => {}
+            () = tokio::time::sleep(next.unwrap_or_default()), if next.is_some() => {}
+            () = task.retry_due() => {}
         }
     }
 }

@@ -1,11 +1,14 @@
 //! Returns the space of deleted rows to the file system, on one member at a time.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+
+use microcluster_client::Backoff;
 
 use crate::aligned_timers::due;
 use crate::db::{AsInternal, Database, DiskSpace, NodeId, StateSize};
 use crate::error::Chain;
-use crate::tasks::Tasks;
+use crate::supervisor::{RetryPolicy, Task};
 
 /// How often the size of the database is looked at.
 const LOOK_INTERVAL: Duration = Duration::from_secs(60);
@@ -20,18 +23,20 @@ const URGENT_BYTES_MIN: u64 = 8 << 20;
 const VACUUM: &str = "vacuum its database";
 
 /// Makes the database smaller when much of the file is unused, and it is this member's turn or its disk is nearly full.
-pub(crate) async fn vacuum_when_due(system_db: Database, id: NodeId, tasks: Tasks) {
+pub(crate) async fn vacuum_when_due(system_db: Database, id: NodeId, task: Arc<Task>) {
     let (mut space, disk) = (system_db.internal().space(), system_db.internal().disk());
-    let mut pause = URGENT_INTERVAL;
+    task.set_policy(RetryPolicy::reported_elsewhere(Backoff::new(URGENT_INTERVAL, LOOK_INTERVAL)));
     loop {
         let urgent = async {
-            tokio::time::sleep(pause).await;
+            if task.is_backing_off() {
+                task.retry_due().await;
+            }
+            tokio::time::sleep(URGENT_INTERVAL).await;
             if !disk.is_failing(VACUUM) && space.wait_for(|space| *space < DiskSpace::Enough).await.is_err() {
                 std::future::pending().await
             }
         };
         tokio::select! {
-            () = tasks.stopping() => return,
             () = due(LOOK_INTERVAL) => {}
             () = urgent => {}
         }
@@ -44,11 +49,11 @@ pub(crate) async fn vacuum_when_due(system_db: Database, id: NodeId, tasks: Task
         let Ok(before) = system_db.internal().state_size().await else { continue };
         if !is_worth_it(before, is_urgent) {
             disk.note_success(VACUUM);
-            pause = URGENT_INTERVAL;
+            task.succeeded();
             continue;
         }
         let shrunk = system_db.internal().shrink().await;
-        pause = if shrunk.is_ok() { URGENT_INTERVAL } else { (pause * 2).min(LOOK_INTERVAL) };
+        task.note(shrunk.as_ref());
         match shrunk {
             Err(e) if e.is_storage_error() => {
                 disk.note_failure(VACUUM, &e);

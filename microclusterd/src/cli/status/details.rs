@@ -99,6 +99,10 @@ fn member(report: &DaemonReport, now: Timestamp) -> Listing {
     for (name, job) in &report.jobs {
         row(&format!("job {name}"), job_state(job, now));
     }
+    for (name, task) in &report.tasks {
+        let text = format!("last error at {}: {}", task.failed_at, task.last_error);
+        row(&format!("task {name}"), if task.is_failing { Field::bad(text) } else { Field::new(text) });
+    }
     let DatabaseStatus { state, term, applied_index, last_log_index } = &status.database;
     row("database", Field::new(format!("{state}, term {term}, applied {applied_index} of {last_log_index}")));
     if let Some(version) = &report.sqlite {

@@ -143,6 +143,8 @@ pub(in crate::cli) enum Problem {
     Check { name: String, reason: String },
     #[error("The job {name} is failing: {reason}")]
     Job { name: String, reason: String },
+    #[error("The task \"{name}\" is failing on {member}: {reason}")]
+    Task { member: String, name: String, reason: String },
     #[error("A late hook for the member {member} is failing: {reason}")]
     Hook { member: String, reason: String },
     #[error("A hook is blocking on {member}: {what}. End the program that it waits for, or restart the daemon.")]
@@ -285,6 +287,7 @@ mod tests {
             Problem::Lagging { member: text(), lag: "is busy applying a long write".to_owned() },
             Problem::Check { name: text(), reason: text() },
             Problem::Job { name: text(), reason: text() },
+            Problem::Task { member: text(), name: text(), reason: text() },
             Problem::BlockedHook { member: text(), what: text() },
             Problem::Hook { member: text(), reason: text() },
             Problem::Certificate { name: text(), left: Some(text()) },

@@ -148,7 +148,7 @@ mod tests {
     async fn a_busy_client_waits_and_a_quiet_one_does_not() {
         let (scheduler, busy) = (ReadScheduler::new(2), ClientKey::of("busy"));
         let running = scheduler.queue_of(busy).try_acquire_many_owned(2).unwrap();
-        let tasks = OwnTasks::new(tokio_util::task::TaskTracker::new(), Handle::current());
+        let tasks = OwnTasks::new(tokio_util::task::TaskTracker::new(), Handle::current(), Default::default());
         let start = || Listing::hidden(Operation::unlimited());
         let read =
             |client, timeout| Requester::with_key(client).scope(scheduler.blocking(&tasks, timeout, start, |_| Ok(7)));

@@ -14,8 +14,7 @@ use crate::cluster::observation::fan_out::ALIVE;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::db::{self, AsInternal, ClockOffset, Consistency, NodeId, ResponseTimeout};
-use crate::error::Chain;
-use crate::tasks::Tasks;
+use crate::supervisor::Task;
 
 /// Clocks may differ by this many milliseconds.
 const DIFFERENCE_MAX: i64 = 3_000;
@@ -130,14 +129,12 @@ impl Liveness {
 }
 
 /// Keeps the time of the cluster right on this member.
-pub(crate) async fn correct_clock_skew(liveness: Arc<Liveness>, tasks: Tasks) {
+pub(crate) async fn correct_clock_skew(liveness: Arc<Liveness>, task: Arc<Task>) {
     let mut status = liveness.system_db.status_watch();
     loop {
-        if let Err(e) = liveness.sync_time().await {
-            tracing::debug!(error = %Chain(&e), "cannot compare the clocks now");
-        }
+        task.note(liveness.sync_time().await);
         tokio::select! {
-            () = tasks.stopping() => return,
+            () = task.retry_due() => {}
             () = due(INTERVAL) => {}
             // The voters are known, and a new leader gives entries their time.
             changed = status.changed() => if changed.is_err() { return },

@@ -12,6 +12,7 @@ use crate::cluster::observation::peer_rotation::PeerRotation;
 use crate::cluster::observation::trust::TrustRefresher;
 use crate::db;
 use crate::db::AsInternal;
+use crate::supervisor::Task;
 use crate::tasks::blocking;
 use crate::trust_store::{TrustSet, TrustedAs, TrustedMember};
 
@@ -35,7 +36,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// While a member was down, a new member may have joined and become the leader. The log would tell of that leader, but
 /// only the leader sends the log. So when a client shows an unknown certificate, this member asks some members that
 /// it knows for the list.
-pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>) {
+pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>, task: Arc<Task>) {
     let (mut changes, mut trusted) =
         (refresher.system_db.watch(["core_cluster_members"]), refresher.local.trust.watch());
     // The members that are trusted at the start may not be on disk yet.
@@ -43,9 +44,7 @@ pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>) {
     let mut rotation = PeerRotation::random();
     loop {
         let is_behind = !refresher.catch_up_with_table().await;
-        if let Err(e) = refresher.refresh().await {
-            tracing::warn!(error = %e, "cannot read the member table");
-        }
+        task.note(refresher.refresh().await);
         // Requests can change the trusted members too.
         if trusted.has_changed().unwrap_or(false) || refresher.system_db.internal().disk().is_failing(STORE) {
             trusted.mark_unchanged();
@@ -54,6 +53,7 @@ pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>) {
         tokio::time::sleep(PAUSE).await;
         tokio::select! {
             () = tokio::time::sleep(CATCH_UP_PAUSE), if is_behind => {}
+            () = task.retry_due() => {}
             changed = changes.changed() => if changed.is_err() { return },
             changed = trusted.changed() => {
                 if changed.is_err() {

@@ -32,7 +32,7 @@ use crate::db::offline_recovery::RecoveryId;
 use crate::db::{self, AsInternal, Consistency, PingError};
 use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
-use crate::tasks::{Tasks, blocking, join_all};
+use crate::tasks::{blocking, join_all};
 
 /// How long this member is without a quorum before it asks. An election takes less.
 const QUIET: Duration = Duration::from_secs(2);
@@ -76,13 +76,10 @@ struct PeerResponse {
     reaches: Option<bool>,
 }
 
-/// Returns true as soon as it is certain that this member was removed, and false when the tasks are stopped.
-pub(crate) async fn removal_found(refresher: Arc<TrustRefresher>, tasks: Tasks) -> bool {
+/// Returns true as soon as it is certain that this member was removed, and false when the database closes.
+pub(crate) async fn removal_found(refresher: Arc<TrustRefresher>) -> bool {
     refresher.store_recovery().await;
-    tokio::select! {
-        () = tasks.stopping() => false,
-        found = find_removal(&refresher) => found,
-    }
+    find_removal(&refresher).await
 }
 
 async fn find_removal(refresher: &TrustRefresher) -> bool {

@@ -6,14 +6,14 @@ use std::time::Duration;
 use super::expiry_warnings::{DATES_INTERVAL, warn};
 use super::{Certificates, InstallError};
 use crate::db::AsInternal;
+use crate::supervisor::{RetryPolicy, Task};
 
 /// Pause after a change, so that a busy database does not cause a read for every write.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Pause before a retry.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// Follows the table until the tasks are stopped.
-pub(crate) async fn install_certificates(certificates: Arc<Certificates>) {
+pub(crate) async fn install_certificates(certificates: Arc<Certificates>, task: Arc<Task>) {
+    task.set_policy(RetryPolicy::reported_elsewhere(RetryPolicy::DEFAULT.backoff));
     let mut changes = certificates.system_db.watch(["core_certificates"]);
     let mut dates = tokio::time::interval(DATES_INTERVAL);
     loop {
@@ -24,9 +24,10 @@ pub(crate) async fn install_certificates(certificates: Arc<Certificates>) {
         if !matches!(removed, Err(InstallError::Database(_))) {
             certificates.system_db.internal().disk().note("remove a cluster-wide certificate", &removed);
         }
+        task.note(installed.and(removed));
         tokio::time::sleep(PAUSE).await;
         tokio::select! {
-            () = tokio::time::sleep(RETRY_PAUSE), if installed.is_err() || removed.is_err() => {}
+            () = task.retry_due() => {}
             changed = changes.changed() => if changed.is_err() { return },
             () = certificates.changed.notified() => dates.reset_immediately(),
             _ = dates.tick() => for certificate in certificates.validities().await {

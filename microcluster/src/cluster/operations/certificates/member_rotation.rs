@@ -21,6 +21,7 @@ use crate::cluster::tables::{members, schema};
 use crate::db::{self, AsInternal, Consistency, Level};
 use crate::error::Chain;
 use crate::state_dir::{FileError, SERVER_TRUSTED, StateDir, read_file, remove_file, sync_directory};
+use crate::supervisor::Task;
 use crate::tasks::{TaskLost, blocking};
 use crate::tls::{Certificate, FormerPairs, Generate, KeyPair, KeyPairError, PairError, SharedPair, check, install};
 
@@ -32,8 +33,6 @@ const NEXT: &str = "server_next";
 const RENEWAL_AHEAD: Duration = Duration::from_secs(60 * 86_400);
 /// How often the member looks at the date and for the next pair.
 const INTERVAL: Duration = Duration::from_secs(3600);
-/// The backoff before retrying a renewal that a database error interrupted.
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// How often a rejected pair is read again, so that the status clears soon after the operator has fixed or removed it.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long another member may take to store the new certificate.
@@ -70,7 +69,11 @@ pub(crate) enum RenewalError {
 
 /// Takes the next pair from the state directory, and renews a generated certificate before its end, until the tasks are
 /// stopped.
-pub(crate) async fn rotate_member_certificate(certificates: Arc<Certificates>, upgrades: Arc<Upgrades>) {
+pub(crate) async fn rotate_member_certificate(
+    certificates: Arc<Certificates>,
+    upgrades: Arc<Upgrades>,
+    task: Arc<Task>,
+) {
     loop {
         upgrades.wait_until_usable().await;
         let pause = match certificates.renew_if_due().await {
@@ -79,8 +82,9 @@ pub(crate) async fn rotate_member_certificate(certificates: Arc<Certificates>, u
                 INTERVAL
             }
             Err(RenewalError::Database(error)) => {
-                tracing::debug!(%error, "cannot continue the renewal of this member's certificate now");
-                RETRY_PAUSE
+                task.failed(&error.to_string());
+                task.retry_due().await;
+                continue;
             }
             Err(error) => {
                 let error = Chain(&error).to_string();
@@ -91,6 +95,8 @@ pub(crate) async fn rotate_member_certificate(certificates: Arc<Certificates>, u
                 RECHECK_INTERVAL
             }
         };
+        // `status` reports the other errors as `renewal_error`.
+        task.succeeded();
         tokio::time::timeout(pause, certificates.next_due.notified()).await.ok();
     }
 }

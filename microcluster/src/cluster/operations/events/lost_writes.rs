@@ -11,11 +11,11 @@ use crate::cluster::operations::events::Events;
 use crate::db::{self, Consistency, DIVERGENCE_NOTE};
 use crate::events::{self, TABLE};
 use crate::state_dir::{read_file, remove_file};
+use crate::supervisor::Task;
 use crate::tasks::blocking;
 
 /// How long the status reports a divergence.
 const REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Events {
     /// The recent divergences of all members, from the local replica.
@@ -29,13 +29,12 @@ impl Events {
     }
 
     /// Records the note of this member's previous database as an event, if there is one. Idempotent.
-    pub(super) async fn record_divergence(&self) {
+    pub(super) async fn record_divergence(&self, task: &Task) {
         let path = self.local.dir.corrupt_database().join(DIVERGENCE_NOTE);
         let note = path.clone();
         let Ok(Ok(Some(detail))) = blocking("divergence note", move || read_file(&note)).await else { return };
-        while let Err(error) = self.add(EventKind::MemberDiverged, &detail).await {
-            tracing::debug!(%error, "cannot record the divergence in the cluster events yet");
-            tokio::time::sleep(RETRY_INTERVAL).await;
+        while task.note(self.add(EventKind::MemberDiverged, &detail).await).is_none() {
+            task.retry_due().await;
         }
         if let Ok(Err(error)) = blocking("divergence note", move || remove_file(&path)).await {
             tracing::warn!(%error, "cannot remove the note of a recorded divergence");

@@ -24,7 +24,7 @@ use crate::cluster::tables::tokens::{self, AddError};
 use crate::db::{self, Consistency, Transaction};
 use crate::error::Chain;
 use crate::join_token;
-use crate::tasks::Tasks;
+use crate::supervisor::Task;
 
 use polls::DuplicateKey;
 pub(crate) use polls::Polls;
@@ -342,21 +342,19 @@ fn approve(
 }
 
 /// Follows the tickets, and forgets machines that do not ask any more.
-pub(crate) async fn track_registrations(fleet: Arc<Fleet>, tasks: Tasks) {
+pub(crate) async fn track_registrations(fleet: Arc<Fleet>, task: Arc<Task>) {
     let mut changes = fleet.system_db.watch([tickets::TABLE]);
     let mut looked = Instant::now();
     loop {
-        if let Err(e) = fleet.refresh_ticket_key().await {
-            tracing::warn!(error = %Chain(&e), "cannot read the ticket key");
-        }
+        task.note(fleet.refresh_ticket_key().await);
         if fleet.system_db.status().is_leader() && looked.elapsed() >= LOOK_INTERVAL && fleet.is_enabled() {
             looked = Instant::now();
             if let Err(e) = fleet.delete_stale_registrations().await {
-                tracing::warn!(error = %Chain(&e), "cannot delete stale registrations");
+                task.warn(&format!("cannot delete stale registrations: {}", Chain(&e)));
             }
         }
         tokio::select! {
-            () = tasks.stopping() => return,
+            () = task.retry_due() => {}
             changed = changes.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(LOOK_INTERVAL) => {}
         }

@@ -21,7 +21,7 @@ use crate::cluster::operations::membership::MembershipChanges;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::db::{self, AsInternal, Consistency, Database, Level};
 use crate::error::{Chain, Fatal};
-use crate::tasks::Tasks;
+use crate::supervisor::Task;
 use crate::trust_store::{TrustSet, TrustedAs, TrustedMember};
 
 /// How long a member waits for contact with a leader before it sends its address. An election takes less.
@@ -35,29 +35,23 @@ const TELL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before the next attempt to record the DNS name.
 const HOST_PAUSE: Duration = Duration::from_secs(1);
 
-/// Keeps this member's address recorded until the tasks are stopped. Fails if another daemon runs as this member.
-pub(crate) async fn announce_address(announcer: Arc<Announcer>, tasks: Tasks) -> Result<(), Fatal> {
-    let kept = async {
-        loop {
-            if let Err(fatal) = announcer.announce().await {
-                break fatal;
-            }
-            announcer.config.announcement_succeeded();
-            let record_host = async {
-                while !matches!(announcer.record_host().await, Ok(true)) {
-                    tokio::time::sleep(HOST_PAUSE).await;
-                }
-                std::future::pending::<()>().await;
-            };
-            tokio::select! {
-                () = record_host => {}
-                () = announcer.loses_address() => {}
-            }
+/// Keeps this member's address recorded until the tasks are stopped. Returns if another daemon runs as this member.
+pub(crate) async fn announce_address(announcer: Arc<Announcer>, task: Arc<Task>) -> Fatal {
+    loop {
+        if let Err(fatal) = announcer.announce().await {
+            break fatal;
         }
-    };
-    tokio::select! {
-        () = tasks.stopping() => Ok(()),
-        fatal = kept => Err(fatal),
+        announcer.config.announcement_succeeded();
+        let record_host = async {
+            while task.note(announcer.record_host().await) != Some(true) {
+                tokio::time::sleep(HOST_PAUSE).await;
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            () = record_host => {}
+            () = announcer.loses_address() => {}
+        }
     }
 }
 

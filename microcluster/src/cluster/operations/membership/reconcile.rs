@@ -15,6 +15,8 @@ use crate::cluster::operations::settings::Remarks;
 use crate::cluster::tables::members::{self, MemberRow, RowRole};
 use crate::cluster::tables::tokens::{self, TokenRow};
 use crate::db::{self, AsInternal, Consistency, NodeId};
+use crate::error::chain;
+use crate::supervisor::Task;
 use crate::tasks::Tasks;
 
 /// The tables that determine the leader's actions, in addition to the Raft membership.
@@ -60,17 +62,14 @@ struct View<'a> {
 }
 
 /// Reconciles the membership while this member leads, until the tasks are stopped.
-pub(crate) async fn reconcile_membership(membership: Arc<MembershipChanges>, tasks: Tasks) {
+pub(crate) async fn reconcile_membership(membership: Arc<MembershipChanges>, tasks: Tasks, task: Arc<Task>) {
     let mut changes = membership.system_db.watch(DECIDING_TABLES);
     let mut raft = membership.system_db.status_watch();
     let (mut pending_since, mut remarks, mut term) = (HashMap::new(), Remarks::default(), 0);
     loop {
-        if let Err(e) = membership.settings.check(&mut remarks).await {
-            tracing::debug!(error = %e, "cannot check the cluster settings now");
-        }
-        if let Err(e) = leader_preference::update_preferred_leaders(&membership.local).await {
-            tracing::debug!(error = %e, "cannot read the preferred failure domain now");
-        }
+        let checked = membership.settings.check(&mut remarks).await;
+        let preferred = leader_preference::update_preferred_leaders(&membership.local).await;
+        let mut error = checked.err().map(|e| chain(&e)).or(preferred.err().map(|e| chain(&e)));
         let status = membership.system_db.status();
         // A joiner cannot ask for its confirmation during an outage.
         if std::mem::replace(&mut term, status.term) != status.term || !status.has_quorum {
@@ -78,21 +77,20 @@ pub(crate) async fn reconcile_membership(membership: Arc<MembershipChanges>, tas
         }
         if status.is_leader() {
             let reconciled = membership.reconcile(&mut pending_since, &tasks).await;
-            if let Err(e) = reconciled.and(membership.resume_removals(&tasks).await) {
-                tracing::warn!(error = %e, "cannot reconcile the cluster's membership; trying again");
-            }
+            error = reconciled.and(membership.resume_removals(&tasks).await).err().map(|e| chain(&e)).or(error);
+        }
+        match error {
+            Some(error) => task.failed(&error),
+            None => task.succeeded(),
         }
         tokio::select! {
-            () = tasks.stopping() => return,
+            () = task.retry_due() => {}
             () = tokio::time::sleep(INTERVAL) => {}
             () = membership.local.reconcile_due.notified() => {}
             changed = changes.changed() => if changed.is_err() { return },
             changed = raft.changed() => if changed.is_err() { return },
         }
-        tokio::select! {
-            () = tasks.stopping() => return,
-            () = tokio::time::sleep(PAUSE) => {}
-        }
+        tokio::time::sleep(PAUSE).await;
     }
 }
 

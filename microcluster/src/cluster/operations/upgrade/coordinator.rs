@@ -13,7 +13,7 @@ use crate::cluster::observation::fan_out;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::cluster::tables::versions::Versions;
 use crate::db::{self, AsInternal, Consistency, Level, NodeId, Upgrade, Watch, level, level_in};
-use crate::tasks::Tasks;
+use crate::supervisor::Task;
 
 /// The table with the versions of the cluster.
 const TABLE: &str = "core_schema";
@@ -55,7 +55,7 @@ struct Postponed {
 }
 
 /// Runs until the member stops. Once the member has the versions of its cluster, they change only with a restore.
-pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, tasks: Tasks) -> Result<(), TooOld> {
+pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, task: Arc<Task>) -> Result<(), TooOld> {
     let (mut changes, mut restores) = (upgrades.system_db.applied_index_watch(), upgrades.system_db.watch([TABLE]));
     let (mut deciding, mut raft) = (upgrades.system_db.watch(DECIDING_TABLES), upgrades.system_db.status_watch());
     let mut keeper = Coordinator {
@@ -67,35 +67,27 @@ pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, tasks: Tasks) -
     };
     loop {
         changes.mark_unchanged();
-        let pause = match keeper.step().await {
-            Ok(Standing::TooOld(too_old)) => return Err(too_old),
-            Ok(Standing::Current) if keeper.is_recorded => {
-                tokio::select! {
-                    () = tasks.stopping() => return Ok(()),
-                    changed = upgrades.other_versions(&mut restores) => if changed.is_err() { return Ok(()) },
+        let pause = match task.note(keeper.step().await) {
+            Some(Standing::TooOld(too_old)) => return Err(too_old),
+            Some(Standing::Current) if keeper.is_recorded => {
+                if upgrades.other_versions(&mut restores).await.is_err() {
+                    return Ok(());
                 }
                 continue;
             }
-            Ok(standing) => keeper.pause(standing),
-            Err(e) => {
-                tracing::debug!(error = %e, "the upgrade cannot continue now");
-                RETRY_PAUSE
-            }
+            standing => standing.map(|standing| keeper.pause(standing)),
         };
         // A member may serve like this for days, so the writes of its application do not wake the task.
         let is_calm = keeper.is_recorded && upgrades.check_serving().is_ok();
         tokio::select! {
-            () = tasks.stopping() => return Ok(()),
-            () = tokio::time::sleep(pause) => {}
+            () = task.retry_due() => {}
+            () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {}
             () = upgrades.upgraded.notified() => {}
             changed = changes.changed(), if !is_calm => if changed.is_err() { return Ok(()) },
             changed = deciding.changed() => if changed.is_err() { return Ok(()) },
             changed = raft.changed() => if changed.is_err() { return Ok(()) },
         }
-        tokio::select! {
-            () = tasks.stopping() => return Ok(()),
-            () = tokio::time::sleep(PAUSE) => {}
-        }
+        tokio::time::sleep(PAUSE).await;
     }
 }
 

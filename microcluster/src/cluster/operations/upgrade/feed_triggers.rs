@@ -6,10 +6,11 @@ use std::sync::Arc;
 use super::{Standing, Upgrades, WaitsForUpgrade};
 use crate::changes::removal_of_triggers;
 use crate::db::{self, AsInternal, Consistency, Level, Upgrade, level};
+use crate::supervisor::Task;
 
 /// Reads the feeds for this member's subscribers. On the leader, also trims the feeds and recreates
 /// their triggers after each schema change.
-pub(crate) async fn maintain_feeds(upgrades: Arc<Upgrades>) {
+pub(crate) async fn maintain_feeds(upgrades: Arc<Upgrades>, task: Arc<Task>) {
     if upgrades.feeds.is_empty() {
         return;
     }
@@ -17,7 +18,7 @@ pub(crate) async fn maintain_feeds(upgrades: Arc<Upgrades>) {
         upgrades.wait_until_serving().await;
         tokio::select! {
             ended = upgrades.feeds.run(&upgrades.app_db) => ended,
-            ended = upgrades.follow_schema() => ended,
+            ended = upgrades.follow_schema(&task) => ended,
         }
     };
     if let Err(error) = kept.await {
@@ -97,16 +98,15 @@ impl Upgrades {
     }
 
     /// Recreates the triggers when SQL outside the schema migrations has altered a table.
-    async fn follow_schema(&self) -> Result<(), db::Error> {
+    async fn follow_schema(&self, task: &Task) -> Result<(), db::Error> {
         // Without a table, it wakes up for changes of the schema alone.
         let mut watch = self.system_db.watch([""; 0]);
         loop {
-            watch.changed().await?;
-            if self.system_db.status().is_leader()
-                && let Err(error) = self.create_feeds().await
-            {
-                tracing::warn!(%error, "cannot recreate the triggers of a feed");
+            tokio::select! {
+                changed = watch.changed() => drop(changed?),
+                () = task.retry_due() => {}
             }
+            task.note(if self.system_db.status().is_leader() { self.create_feeds().await } else { Ok(false) });
         }
     }
 }

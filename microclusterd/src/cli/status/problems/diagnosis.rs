@@ -85,6 +85,10 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     problems.extend(failed(&report.failed_checks).map(|(name, reason)| Problem::Check { name, reason }));
     let jobs = report.jobs.iter().filter_map(|(name, job)| Some((name.clone(), job.error.clone()?)));
     problems.extend(jobs.map(|(name, reason)| Problem::Job { name, reason }));
+    // Tasks fail as a consequence while writes do.
+    if !problems.iter().any(Problem::stops_writes) {
+        problems.extend(failing_tasks(survey));
+    }
     problems.extend(hooks::of(survey));
     problems.extend(expiry::of(survey, now));
     problems.extend(backups::of(survey, now));
@@ -109,6 +113,21 @@ fn upgrade_in(members: &[MemberReport]) -> Option<String> {
     let old = members.clone().filter(|member| needs_upgrade(member) || Some(versions(member)) < newest);
     let names: Vec<_> = old.map(|member| member.name.as_str()).collect();
     members.clone().any(needs_upgrade).then(|| format!("waits for {}", names.join(", ")))
+}
+
+/// The background tasks and member jobs that fail on any member.
+fn failing_tasks(Survey { report, probes, .. }: &Survey) -> Vec<Problem> {
+    let others = probes.iter().filter(|(name, _)| **name != report.status.name);
+    let mut problems = Vec::new();
+    for (member, tasks) in
+        others.map(|(name, probe)| (name, &probe.tasks)).chain([(&report.status.name, &report.tasks)])
+    {
+        for (name, task) in tasks.iter().filter(|(_, task)| task.is_failing) {
+            let (name, reason) = (name.clone(), task.last_error.clone());
+            problems.push(Problem::Task { member: member.to_string(), name, reason });
+        }
+    }
+    problems
 }
 
 fn slow_write(write: &RunningStatement) -> Problem {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join;
 use microcluster::State;
+use microcluster_db::internal::support::supervisor::{RetryPolicy, Supervisor, Task};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -14,8 +15,6 @@ use crate::wire::api_error::{ApiError, Result};
 
 /// The shortest time between two lists. Changes in between come together.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The pause after an error of the application.
-const RETRY: Duration = Duration::from_secs(1);
 
 /// The task that lists the objects for watches. It ends with the last of them.
 #[derive(Debug)]
@@ -96,12 +95,14 @@ impl Computed {
             return running;
         }
         let (running, is_running) = watch::channel(());
-        let (objects, state) = (self.clone(), state.clone());
+        let (supervisor, name) =
+            (state.shared::<Supervisor>().unwrap_or_default(), format!("watches of {}", self.source.resource));
+        let poll = supervisor.restarting(&name, &(self.clone(), state.clone()), |(objects, state), task| async move {
+            poll_objects(&objects, &state, &task).await;
+        });
+        let poll = state.cancellation().run_until_cancelled_owned(poll);
         let task = tokio::spawn(async move {
-            tokio::select! {
-                () = state.cancelled() => {}
-                () = poll_objects(&objects, &state) => {}
-            }
+            poll.await;
             drop(running);
         });
         let new = Arc::new(Following { task, is_running });
@@ -110,25 +111,15 @@ impl Computed {
     }
 }
 
-async fn poll_objects(objects: &Computed, state: &State) {
-    let mut is_failing = false;
+async fn poll_objects(objects: &Computed, state: &State, task: &Task) {
+    task.set_policy(RetryPolicy { warn_after: Duration::ZERO, ..RetryPolicy::DEFAULT });
     loop {
         // The wait for the next change begins before the list, so that no change is missed between the two.
         let listed =
             try_join(async { objects.source.changed(state).await.map_err(ApiError::from) }, objects.refresh(state));
-        let pause = match listed.await {
-            Ok(_) => {
-                is_failing = false;
-                PAUSE
-            }
-            Err(error) => {
-                if !std::mem::replace(&mut is_failing, true) {
-                    let resource = &objects.source.resource;
-                    tracing::warn!(resource, %error, "the application failed to list its objects; watches are stalled");
-                }
-                RETRY
-            }
-        };
-        tokio::time::sleep(pause).await;
+        if task.note(listed.await).is_none() {
+            task.retry_due().await;
+        }
+        tokio::time::sleep(PAUSE).await;
     }
 }

@@ -1,0 +1,94 @@
+//! One run of a job: its timeout, its cancellation, and its errors and panics.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio_util::sync::CancellationToken;
+
+use super::definition::Job;
+use crate::cluster::Node;
+use crate::db::{Fence, Requester};
+use crate::error::Chain;
+use crate::state::State;
+use crate::tasks::panic_message;
+
+/// How long a cancelled run may take to return before it is dropped. When the daemon stops, it has the drain timeout.
+pub(super) const GRACE: Duration = Duration::from_millis(500);
+/// The most bytes of an error that are kept.
+const ERROR_BYTES_MAX: usize = 1_000;
+
+/// The outcome of a run.
+pub(super) struct Ended {
+    /// Why it failed.
+    pub error: Option<String>,
+    /// The message of an error that the job returned, without its private causes.
+    pub message: Option<String>,
+    /// It was dropped before it finished, so one of its writes may still be in flight.
+    pub is_cut_off: bool,
+}
+
+/// Runs the job once.
+pub(super) async fn run_once(
+    job: &Job,
+    state: &State,
+    node: &Arc<Node>,
+    cancelled: CancellationToken,
+    fence: Option<Fence>,
+) -> Ended {
+    let job_state = state.for_job(node.clone(), cancelled.clone(), fence);
+    // Unwind safe: the future is dropped after a panic. The application has to keep its shared values consistent.
+    let requester = Requester::described_as(format!("job {}", job.name));
+    let run = AssertUnwindSafe(requester.scope(async { (job.work)(job_state).await })).catch_unwind();
+    let mut run = std::pin::pin!(run);
+    let limit = job.interval().map(|interval| interval.max(state.settings().hook_timeout));
+    let ended = tokio::select! {
+        ended = &mut run => Some(ended),
+        () = tokio::time::sleep(limit.unwrap_or_default()), if limit.is_some() => None,
+        () = cancelled.cancelled() => None,
+    };
+    let (ended, too_long) = match ended {
+        Some(ended) => (Some(ended), None),
+        None => {
+            let too_long = limit.filter(|_| !cancelled.is_cancelled());
+            cancelled.cancel();
+            let returned = tokio::select! {
+                biased;
+                returned = run => Some(returned),
+                () = grace(state, node) => None,
+            };
+            (returned, too_long)
+        }
+    };
+    let is_cut_off = !matches!(ended, Some(Ok(_)));
+    let message = if let Some(Ok(Err(error))) = &ended { Some(cut(error.message().to_owned())) } else { None };
+    let error = match (too_long, ended) {
+        (Some(limit), _) => Some(format!("it was stopped, because it took longer than {limit:?}")),
+        (None, Some(Ok(Ok(())))) => None,
+        (None, Some(Ok(Err(error)))) => Some(Chain(&error).to_string()),
+        (None, Some(Err(panic))) => Some(format!("it panicked: {}", panic_message(&*panic))),
+        (None, None) => Some("it did not return after it was cancelled, and was dropped".to_owned()),
+    };
+    Ended { error: error.map(cut), message, is_cut_off }
+}
+
+/// Completes when a cancelled run has to return.
+async fn grace(state: &State, node: &Node) {
+    if state.stopping().is_cancelled() {
+        // Without a quorum a write of the job would only wait.
+        let mut raft = node.system_db.status_watch();
+        let is_alone = raft.wait_for(|status| !status.has_quorum);
+        if tokio::time::timeout(state.settings().drain_timeout, is_alone).await.is_err() {
+            return;
+        }
+    }
+    tokio::time::sleep(GRACE).await;
+}
+
+/// The error without what is over the limit.
+fn cut(mut error: String) -> String {
+    let end = (0..=ERROR_BYTES_MAX.min(error.len())).rev().find(|end| error.is_char_boundary(*end));
+    error.truncate(end.unwrap_or_default());
+    error
+}

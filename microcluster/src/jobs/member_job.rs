@@ -1,0 +1,253 @@
+//! Runs the member jobs: at the start, after changes of their tables or the members, and once per interval.
+//!
+//! Each run first notes the applied log index, and so covers all writes up to it. The result stays in memory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::join;
+use microcluster_client::{Backoff, Timestamp};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, watch};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+
+use super::definition::{Job, Kind};
+use super::execution::{Ended, run_once};
+use crate::aligned_timers::due;
+use crate::cluster::Node;
+use crate::cluster::members::{self, MemberRow};
+use crate::db::Consistency;
+use crate::state::{Lifecycle, State};
+use crate::supervisor::{RetryPolicy, Task};
+use crate::tasks::Tasks;
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+/// How long changes coalesce after a run, unless a caller waits for the next one.
+const COALESCING_TIME: Duration = Duration::from_millis(50);
+/// A job may be triggering itself if its tables keep changing during its runs. After this many, it is throttled.
+const RETRIGGERS_MAX: u32 = 20;
+const THROTTLED_COALESCING_TIME: Duration = Duration::from_secs(1);
+
+tokio::task_local! {
+    /// The name of the member job that the current task runs.
+    pub(super) static CURRENT_JOB: Arc<str>;
+}
+
+/// The member jobs of a daemon.
+#[derive(Default)]
+pub(crate) struct MemberJobs(pub(super) Vec<Arc<MemberJob>>);
+
+pub(super) struct MemberJob {
+    pub job: Job,
+    phase: watch::Sender<Phase>,
+    /// Notified by callers that need another run.
+    requested: Notify,
+}
+
+#[derive(Clone, Default)]
+struct Phase {
+    is_running: bool,
+    /// The last finished run, with the log index that it covers.
+    last_run: Option<(u64, RunOutcome)>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct RunOutcome {
+    /// Why the run failed, with all causes.
+    pub error: Option<String>,
+    /// The part of the error that the application's clients may see.
+    pub message: Option<String>,
+}
+
+/// Starts the member jobs. They stop with `node`, and start again with its successor after a rebuild or a move.
+pub(crate) fn spawn_member_jobs(state: &State, node: &Arc<Node>, tasks: &Tasks) {
+    for job in &state.shared::<MemberJobs>().unwrap_or_default().0 {
+        let (name, context) = (format!("member job {}", job.job.name), (job.clone(), state.clone(), node.clone()));
+        state.supervisor().spawn(tasks, &name, &context, |(job, state, node), task| async move {
+            let span = tracing::info_span!("job", job = &*job.job.name, member = node.name.as_str());
+            job.repeat(&state, &node, &task).instrument(span).await;
+        });
+    }
+}
+
+impl MemberJobs {
+    /// Separates the member jobs from those of the job runner.
+    pub fn split_off(jobs: Vec<Job>) -> (MemberJobs, Vec<Job>) {
+        let (member_jobs, others): (Vec<_>, _) = jobs.into_iter().partition(|job| matches!(job.kind, Kind::Member(_)));
+        let new = |job| Arc::new(MemberJob { job, phase: watch::Sender::default(), requested: Notify::new() });
+        (MemberJobs(member_jobs.into_iter().map(new).collect()), others)
+    }
+
+    /// Waits for the current runs.
+    pub async fn are_idle(&self) {
+        for job in &self.0 {
+            job.phase.subscribe().wait_for(|phase| !phase.is_running).await.ok();
+        }
+    }
+}
+
+impl MemberJob {
+    /// Waits for a run that covers `index`, and requests one if necessary. The replica must have applied that index.
+    pub async fn run_covering(&self, index: u64) -> RunOutcome {
+        let mut phases = self.phase.subscribe();
+        loop {
+            match &*phases.borrow_and_update() {
+                Phase { last_run: Some((covered, outcome)), .. } if *covered >= index => return outcome.clone(),
+                Phase { is_running: false, .. } => self.requested.notify_one(),
+                Phase { is_running: true, .. } => {}
+            }
+            // The sender lives as long as `self`.
+            phases.changed().await.ok();
+        }
+    }
+
+    async fn repeat(&self, state: &State, node: &Arc<Node>, task: &Task) {
+        let _reset = ResetOnDrop(&self.phase);
+        task.set_policy(RetryPolicy::strict(BACKOFF));
+        state.has_started().await;
+        state.until(|now| is_member_as(now, node)).await;
+        // A member that was down must not apply outdated rows to its machine.
+        node.upgrades.wait_until_usable().await;
+        let mut throttle = Throttle::default();
+        loop {
+            if node.upgrades.check_serving().is_err() {
+                node.upgrades.wait_until_serving().await;
+            }
+            // All subscriptions precede the run, so that it misses no change.
+            let members = member_rows(node).await;
+            state.until(|now| is_member_as(now, node)).await;
+            let (mut tables, mut trusted) = (node.app_db.watch(&self.job.tables), node.trust.watch());
+            let is_upgrading = node.upgrades.coming().is_some();
+            self.phase.send_modify(|phase| phase.is_running = true);
+            if state.stopping().is_cancelled() {
+                return;
+            }
+            // This run serves the requests so far.
+            self.requested.notified().now_or_never();
+            let index = *node.app_db.applied_index_watch().borrow();
+            let Some(outcome) = self.run(state, node, is_upgrading).await else {
+                self.phase.send_replace(Phase::default());
+                continue;
+            };
+            let has_succeeded = outcome.error.is_none();
+            match &outcome.error {
+                Some(error) => task.failed(error),
+                None => task.succeeded(),
+            }
+            let (mut is_retriggered, end_index) = (tables.changed().now_or_never().is_some(), node.app_db.seen_index());
+            self.phase.send_replace(Phase { is_running: false, last_run: Some((index, outcome)) });
+            let changed = async {
+                if is_retriggered {
+                    return;
+                }
+                tokio::select! {
+                    // A write of the run may have returned before this replica has applied it.
+                    changed = tables.changed() => is_retriggered = changed.is_ok_and(|index| index <= end_index),
+                    () = members_differ(node, members) => {}
+                    // `State::trusted_members` follows the table with a delay.
+                    Ok(()) = trusted.changed() => {}
+                    () = node.upgrades.wait_until_upgraded(), if is_upgrading => {}
+                }
+            };
+            tokio::select! {
+                _ = join(changed, sleep(throttle.coalescing_time())) => {}
+                () = self.requested.notified() => {}
+                () = task.retry_due() => {}
+                () = due(self.job.interval().unwrap_or(Duration::MAX)), if has_succeeded => {}
+            }
+            throttle.note(is_retriggered, task);
+        }
+    }
+
+    /// Runs the job once. Returns `None` if the run was cancelled, because it may then have skipped its work.
+    async fn run(&self, state: &State, node: &Arc<Node>, is_upgrading: bool) -> Option<RunOutcome> {
+        // A pending migration may create the tables.
+        if !is_upgrading && let Err(error) = self.check_tables(node).await {
+            return Some(RunOutcome { error: Some(error), message: None });
+        }
+        let cancelled = CancellationToken::new();
+        let _cancel = cancelled.clone().drop_guard();
+        let run = run_once(&self.job, state, node, cancelled.clone(), None);
+        let mut run = std::pin::pin!(CURRENT_JOB.scope(self.job.name.clone(), run));
+        tokio::select! {
+            biased;
+            () = stops_serving(state, node) => {}
+            Ended { error, message, .. } = &mut run => return Some(RunOutcome { error, message }),
+        }
+        cancelled.cancel();
+        run.await;
+        None
+    }
+
+    async fn check_tables(&self, node: &Node) -> Result<(), String> {
+        let sql = "SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ?1 COLLATE NOCASE";
+        for table in &self.job.tables {
+            let found = node.system_db.query_row(Consistency::Local, sql, (table.as_str(),), |_| Ok(())).await;
+            found.map_err(|error| error.to_string())?.ok_or_else(|| {
+                format!(
+                    "it watches {table:?}, which is not a table; correct the name in `member_job`, add the migration, \
+                     or list the tables behind a view"
+                )
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Completes when the member shuts down, moves, leaves or is rebuilt.
+pub(super) async fn stops_serving(state: &State, node: &Arc<Node>) {
+    state.stopping().run_until_cancelled(state.until(|now| !is_member_as(now, node))).await;
+}
+
+fn is_member_as(lifecycle: &Lifecycle, node: &Arc<Node>) -> bool {
+    matches!(lifecycle, Lifecycle::Member(current) if Arc::ptr_eq(current, node))
+}
+
+/// The member table without its heartbeats; `None` if it is unreadable, which the task "trust store" reports.
+async fn member_rows(node: &Node) -> Option<Vec<MemberRow>> {
+    let mut rows = node.system_db.read(Consistency::Local, members::all).await.ok()?;
+    rows.iter_mut().for_each(|row| row.last_heartbeat = Timestamp::default());
+    Some(rows)
+}
+
+async fn members_differ(node: &Node, known: Option<Vec<MemberRow>>) {
+    let mut changes = node.system_db.watch(["core_cluster_members"]);
+    while member_rows(node).await == known && changes.changed().await.is_ok() {}
+}
+
+/// Slows a job whose tables keep changing while it runs.
+#[derive(Default)]
+struct Throttle {
+    retriggers: u32,
+    has_warned: bool,
+}
+
+impl Throttle {
+    fn note(&mut self, is_retriggered: bool, task: &Task) {
+        // One run without a change does not reset the count, because other writes can hide that of the job.
+        self.retriggers =
+            if is_retriggered { RETRIGGERS_MAX.min(self.retriggers + 1) } else { self.retriggers.saturating_sub(2) };
+        if self.retriggers == RETRIGGERS_MAX && !std::mem::replace(&mut self.has_warned, true) {
+            task.warn(
+                "the job's tables keep changing while it runs, so it is slowed to one run per second; if it triggers \
+                 itself, make it write only when a row differs, or to a table that it does not watch",
+            );
+        }
+    }
+
+    fn coalescing_time(&self) -> Duration {
+        if self.retriggers < RETRIGGERS_MAX { COALESCING_TIME } else { THROTTLED_COALESCING_TIME }
+    }
+}
+
+/// Forgets the runs of a node, because the next one may belong to another cluster.
+struct ResetOnDrop<'a>(&'a watch::Sender<Phase>);
+
+impl Drop for ResetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(Phase::default());
+    }
+}

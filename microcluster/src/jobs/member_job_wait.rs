@@ -1,0 +1,150 @@
+//! Waits until every member has run a member job for the caller's writes.
+
+use std::time::Duration;
+
+use http::Method;
+use microcluster_client::Name;
+use serde::{Deserialize, Serialize};
+
+use super::member_job::{CURRENT_JOB, MemberJobs, RunOutcome, stops_serving};
+use crate::cluster::Node;
+use crate::cluster::members::{self, MemberRow, RowRole};
+use crate::db::{AsInternal, Consistency, ResponseTimeout};
+use crate::error::{Error, Result};
+use crate::state::{State, machine_name};
+use crate::tasks::join_all;
+
+const ROUTE: &str = "/core/internal/member-jobs";
+/// A member that does not respond to pings for this long is down.
+const DOWN_TIMEOUT: ResponseTimeout =
+    ResponseTimeout { silence: Duration::from_secs(3), least: Duration::from_secs(1) };
+
+/// Asks a member for a run that covers a log index.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RunRequest {
+    job: String,
+    index: u64,
+    timeout_ms: u32,
+}
+
+impl State {
+    /// Waits until every member has run a [member job](crate::Builder::member_job) that sees the caller's earlier
+    /// writes. Returns the result of each member, including this one, sorted by name.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use microcluster::{Result, State};
+    ///
+    /// async fn host_add(state: &State, host: &str) -> Result<()> {
+    ///     state.database()?.execute("INSERT INTO hosts (name) VALUES (?1)", (host,)).await?;
+    ///     for (member, result) in state.wait_for_job("hosts", Duration::from_secs(10)).await {
+    ///         println!("{member}: {result:?}");
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// | [`Error::status`] | meaning |
+    /// |---|---|
+    /// | 404 | The member has no such job, for example because it runs an earlier release. |
+    /// | 500 | The run failed. |
+    /// | 503 | The member is down, is being rebuilt, or is waiting for an upgrade. |
+    /// | 504 | The run did not finish within `timeout`. |
+    ///
+    /// An error does not undo the write, and the member catches up by itself. The list is never empty: if this daemon
+    /// is not a member, or if a job waits for itself, it has one error.
+    pub async fn wait_for_job(&self, name: &str, timeout: Duration) -> Vec<(Name, Result<()>)> {
+        wait_for_members(self, name, timeout).await.unwrap_or_else(|error| {
+            let host = || machine_name().parse().or_else(|_| "localhost".parse()).ok();
+            self.name().or_else(host).map(|name| (name, Err(error))).into_iter().collect()
+        })
+    }
+}
+
+/// Waits for the run on this member.
+pub(crate) async fn wait_for_local_run(state: &State, request: &RunRequest) -> Result<RunOutcome> {
+    let (node, jobs) = (state.node()?, state.shared::<MemberJobs>().unwrap_or_default());
+    let Some(job) = jobs.0.iter().find(|job| *job.job.name == request.job) else {
+        return Err(request.no_such_job(&node.name));
+    };
+    node.upgrades.check_serving()?;
+    let run = async {
+        let applied = node.app_db.applied_index_watch().wait_for(|applied| *applied >= request.index).await.map(drop);
+        applied.map_err(|_| crate::db::Error::ShuttingDown)?;
+        Ok(job.run_covering(request.index).await)
+    };
+    tokio::select! {
+        biased;
+        () = stops_serving(state, &node) => Err(Error::unavailable("the member is joining, restarting or stopping")),
+        outcome = run => outcome,
+        () = tokio::time::sleep(request.timeout()) => Err(match state.is_started() {
+            true => request.timed_out(&node.name),
+            false => Error::timeout("member jobs start after the hook on_start, which has not returned"),
+        }),
+    }
+}
+
+async fn wait_for_members(state: &State, job: &str, timeout: Duration) -> Result<Vec<(Name, Result<()>)>> {
+    if CURRENT_JOB.try_with(|current| **current == *job).unwrap_or(false) {
+        let message = format!("the member job {job:?} cannot wait for itself; call `wait_for_job` from a handler");
+        // Logged too, because callers often tolerate the errors of single members.
+        tracing::error!("{message}");
+        return Err(Error::internal(message));
+    }
+    let node = state.node()?;
+    let timeout_ms = timeout.as_millis().try_into().unwrap_or(u32::MAX);
+    let request = RunRequest { job: job.to_owned(), index: node.app_db.seen_index(), timeout_ms };
+    let mut rows = node.system_db.read(Consistency::Local, members::all).await?;
+    rows.retain(|row| row.id == node.id || !matches!(row.role, RowRole::Pending | RowRole::Leaving));
+    rows.sort_by(|one, other| one.identity.name.cmp(&other.identity.name));
+    let results = join_all(rows.iter().map(|row| wait_for_member(state, &node, row, &request))).await;
+    if results.iter().all(|result| result.as_ref().is_err_and(|error| error.status() == 404)) {
+        tracing::error!(job, "no member has this job; pass a name from `member_job` to `wait_for_job`");
+    }
+    Ok(rows.into_iter().map(|row| row.identity.name).zip(results).collect())
+}
+
+async fn wait_for_member(state: &State, node: &Node, member: &MemberRow, request: &RunRequest) -> Result<()> {
+    let outcome = match member.id == node.id {
+        true => wait_for_local_run(state, request).await?,
+        false => wait_for_remote_run(node, member, request).await?,
+    };
+    let Some(cause) = outcome.error else { return Ok(()) };
+    let (job, name) = (&request.job, &member.identity.name);
+    let message = outcome.message.as_deref().unwrap_or("`microctl status` shows the cause");
+    Err(Error::internal(format!("the member job {job:?} failed on {name}: {message}")).caused_by(cause))
+}
+
+async fn wait_for_remote_run(node: &Node, member: &MemberRow, request: &RunRequest) -> Result<RunOutcome> {
+    let (name, peer) = (&member.identity.name, member.peer());
+    let down = || Error::unavailable(format!("{name} is down or unreachable; it runs the job when it is back"));
+    let client = node.peers.client_of(name, member.identity.address).timeout(request.timeout()).notification();
+    let response = tokio::select! {
+        biased;
+        () = tokio::time::sleep(request.timeout()) => return Err(request.timed_out(name)),
+        response = client.query(Method::POST, ROUTE, request) => response,
+        () = node.system_db.internal().gone(member.id, &peer.address, DOWN_TIMEOUT) => return Err(down()),
+    };
+    response.map_err(|error| match error.code() {
+        // Also from a release without the route.
+        Some(404) => request.no_such_job(name),
+        Some(504) => request.timed_out(name),
+        Some(_) => Error::unavailable(format!("{name} cannot run the job now: {error}")),
+        None => down().caused_by(error),
+    })
+}
+
+impl RunRequest {
+    fn timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms.into())
+    }
+
+    fn no_such_job(&self, member: &Name) -> Error {
+        Error::not_found(format!("{member} has no member job {:?}; check the name, or upgrade that member", self.job))
+    }
+
+    fn timed_out(&self, member: &Name) -> Error {
+        Error::timeout(format!("{member} has not finished the member job {:?} within {:?}", self.job, self.timeout()))
+    }
+}

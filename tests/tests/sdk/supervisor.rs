@@ -1,0 +1,201 @@
+//! A panic in a background task ends in its restart or in an exit, and lasting errors reach the status.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use microcluster::changes::{Columns, History, Kept};
+use microcluster::testing::{Cluster, address_free, eventually};
+use microcluster::{App, Builder, Daemon, Handle, State};
+use microcluster_db::internal::support::supervisor::{Supervisor, Task};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::member_jobs::reports;
+
+const NOTES: &str = "CREATE TABLE notes (number INTEGER PRIMARY KEY, at INTEGER, text TEXT)";
+const INSERT: &str = "INSERT INTO notes (at, text) VALUES (unixepoch() * 1000, 'a')";
+const DEADLINE: Duration = Duration::from_secs(60);
+/// The tasks of a running member that cannot restart. All others must.
+const CRITICAL: [&str; 13] = [
+    "apply failure",
+    "control connections",
+    "elections",
+    "emergency stop",
+    "job runner",
+    "local writes",
+    "Raft status",
+    "read index",
+    "read index batches",
+    "replica check",
+    "sequencer",
+    "TLS connections",
+    "transactions",
+];
+
+fn product(builder: Builder) -> Builder {
+    builder
+        .schema([NOTES])
+        .feed("notes", ["notes"])
+        .reconcile_hooks(true)
+        .job("leader", DEADLINE, async |_| Ok(()))
+        .member_job("member", ["notes"], DEADLINE, async |_| Ok(()))
+}
+
+fn supervisor(state: &State) -> Arc<Supervisor> {
+    state.shared().unwrap()
+}
+
+async fn task(state: &State, name: &str) -> Arc<Task> {
+    eventually(name, async || supervisor(state).tasks().into_iter().find(|task| task.name == name).ok_or("not running"))
+        .await
+}
+
+async fn exits_after_panic(daemon: Handle, name: &str) {
+    task(daemon.state(), name).await.inject_panic();
+    let fatal = timeout(DEADLINE, daemon.wait()).await.expect(name).expect_err(name).to_string();
+    assert!(fatal.contains(&format!("the task {name:?} panicked: injected by a test")), "{fatal}");
+}
+
+async fn start(dir: &Path) -> Handle {
+    eventually("the state directory is free", async || product(Daemon::builder(dir)).start().await).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_task_recovers_from_a_panic() {
+    let mut cluster = Cluster::start(2, product).await;
+    let state = cluster.member(cluster.leader().await).state().clone();
+    state.feed("notes").await.unwrap();
+    task(&state, "job leader").await;
+    let mut tasks = Vec::new();
+    for member in cluster.members() {
+        let supervisor = supervisor(member.state());
+        let restarting = supervisor.tasks().into_iter().filter(|task| !CRITICAL.contains(&&*task.name));
+        // The start and the join may not have returned yet.
+        let restarting = restarting.filter(|task| !["initialise", "on_start"].contains(&&*task.name));
+        tasks.extend(restarting.map(|task| (supervisor.clone(), task.name.clone(), Arc::downgrade(&task))));
+    }
+    assert!(tasks.len() > 70, "{}", tasks.len());
+    // Nested tasks first, because they would not survive their parents.
+    for (supervisor, name, task) in tasks.iter().rev() {
+        task.upgrade().inspect(|task| task.inject_panic());
+        eventually(name, async || {
+            let has_panicked = supervisor.report().get(name).is_some_and(|status| status.restarts == 1);
+            (has_panicked || task.strong_count() == 0).then_some(()).ok_or("no panic")
+        })
+        .await;
+    }
+    cluster.add().await;
+    let mut feed = eventually("the feeds have restarted", async || state.feed("notes").await).await;
+    state.database().unwrap().execute(INSERT, ()).await.unwrap();
+    timeout(DEADLINE, feed.next()).await.unwrap().unwrap();
+    state.wait_for_job("member", DEADLINE).await.into_iter().for_each(|(_, result)| result.unwrap());
+    for member in cluster.members().take(2) {
+        eventually("all tasks have recovered", async || {
+            let tasks = member.client().daemon_report().await.unwrap().tasks;
+            assert!(tasks.values().filter(|task| task.restarts == 1).count() > 30, "{tasks:?}");
+            tasks.values().all(|task| !task.is_failing).then_some(()).ok_or(format!("{tasks:?}"))
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_of_a_critical_task_stops_the_daemon_and_loses_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut daemon = start(dir.path()).await;
+    App::new(dir.path()).bootstrap("n1".parse().unwrap(), address_free(), Default::default()).await.unwrap();
+    for (earlier, name) in (0..).zip(CRITICAL) {
+        daemon.state().lazy_database().wait().await.unwrap();
+        let database = daemon.state().database().unwrap();
+        assert_eq!(database.execute("UPDATE notes SET text = ?1", (name,)).await.unwrap(), earlier);
+        database.execute(INSERT, ()).await.unwrap();
+        drop(database);
+        exits_after_panic(daemon, name).await;
+        daemon = start(dir.path()).await;
+    }
+    daemon.shutdown().await;
+    daemon.wait().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_during_a_bootstrap_stops_the_daemon() {
+    struct Slow;
+    impl microcluster::Hooks for Slow {
+        async fn pre_init(&self, state: &State, _: bool, _: &microcluster::InitConfig) -> microcluster::Result<()> {
+            state.cancelled().await;
+            Ok(())
+        }
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let (daemon, app) = (Daemon::builder(dir.path()).hooks(Slow).start().await.unwrap(), App::new(dir.path()));
+    let bootstrap = app.bootstrap("n1".parse().unwrap(), address_free(), Default::default());
+    assert!(tokio::join!(bootstrap, exits_after_panic(daemon, "initialise")).0.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_in_a_history_delays_only_its_own_subscribers() {
+    static DECODER_WORKS: AtomicBool = AtomicBool::new(false);
+    static TOPICS_WORK: AtomicBool = AtomicBool::new(false);
+    let columns = Columns { table: "notes", number: "number", time: "at", carried: &["text"] };
+    let history = History::new(columns, Kept::default(), |row| {
+        assert!(DECODER_WORKS.load(Ordering::SeqCst), "bad row");
+        row.get::<_, String>("text")
+    });
+    let history = history.with_topics(|text| {
+        assert!(TOPICS_WORK.load(Ordering::SeqCst), "bad topic");
+        vec![text.clone()]
+    });
+    let columns = Columns { table: "others", ..columns };
+    let other = History::new(columns, Kept::default(), |row| row.get::<_, String>("text"));
+    let both = (history.clone(), other.clone());
+    let schema = [NOTES, "CREATE TABLE others (number INTEGER PRIMARY KEY, at INTEGER, text TEXT)"];
+    let cluster = Cluster::start(1, move |builder| builder.schema(schema).history(&both.0).history(&both.1)).await;
+    let database = cluster.member(0).state().database().unwrap();
+    let mut notes = history.follow_topics(&database, None, ["a"]).await.unwrap();
+    let mut others = other.follow(&database, None).await.unwrap();
+    database.execute(INSERT, ()).await.unwrap();
+    for (works, error) in [(&DECODER_WORKS, "the decoder panicked at change 1: bad row"), (&TOPICS_WORK, "bad topic")] {
+        reports(cluster.member(0), "history notes", error).await;
+        database.execute(&INSERT.replace("notes", "others"), ()).await.unwrap();
+        timeout(DEADLINE, others.next()).await.unwrap().unwrap();
+        works.store(true, Ordering::SeqCst);
+    }
+    assert_eq!(*timeout(DEADLINE, notes.next()).await.unwrap().unwrap(), "a");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_lasting_error_is_a_problem() {
+    let supervisor = Supervisor::default();
+    let _running = supervisor.restarting("a", &(), |(), _| async {});
+    let (task, is_failing) = (supervisor.tasks().remove(0), || supervisor.report()["a"].is_failing);
+    for end in [&(|| supervisor.retry_all()) as &dyn Fn(), &|| task.succeeded()] {
+        let (started_at, mut attempts) = (Instant::now(), 0);
+        task.failed("no quorum");
+        while !is_failing() && attempts < 40 {
+            task.retry_due().await;
+            task.failed("no quorum");
+            attempts += 1;
+        }
+        assert!((30..=32).contains(&started_at.elapsed().as_secs()));
+        end();
+        assert!(!is_failing() && !task.is_backing_off());
+    }
+    assert_eq!(supervisor.report()["a"].last_error, "no quorum");
+    assert!(timeout(DEADLINE, task.retry_due()).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_keeps_panicking_backs_off_and_stays_a_problem() {
+    let supervisor = Supervisor::default();
+    let mut running = supervisor.restarting("a", &(), |(), task| async move {
+        task.succeeded();
+        sleep(Duration::from_secs(10)).await;
+        panic!("on purpose");
+    });
+    for second in 0..300 {
+        timeout(Duration::from_secs(1), &mut running).await.unwrap_err();
+        assert!(second < 21 || supervisor.report()["a"].is_failing);
+    }
+    assert!((10..20).contains(&supervisor.report()["a"].restarts));
+}
