@@ -1,5 +1,6 @@
-//! The application: a resource that calls all peers, a table, API extensions, additional servers and hooks.
+//! The application: a resource that calls all peers, a table, a member job, API extensions, servers and hooks.
 
+mod config_file;
 mod hooks;
 mod servers;
 
@@ -29,8 +30,10 @@ pub struct Extended {
 
 /// Adds the application to a daemon builder.
 pub fn product(builder: Builder) -> Builder {
-    let resources = Resources::at("1.0").endpoint(Endpoint::new("extended").post(extended_post));
-    servers::add(builder)
+    let resources = Resources::at("1.0")
+        .endpoint(Endpoint::new("extended").post(extended_post))
+        .endpoint(Endpoint::new("settings/{key}").put(config_file::setting_put));
+    config_file::add(servers::add(builder))
         .version(env!("CARGO_PKG_VERSION"))
         .serves_sqlite_since(3_054_001)
         .schema(SCHEMA)

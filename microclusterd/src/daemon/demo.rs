@@ -1,4 +1,4 @@
-//! The daemon of `microctl demo`: a small application with a resource, a hook and two additional servers.
+//! The daemon of `microctl demo`: an application with a resource, a hook, a member job and two additional servers.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use clap::Args;
 use microcluster::axum::http::Method;
+use microcluster::db::Consistency;
 use microcluster::{
     Access, Builder, Endpoint, Error, Hooks, Json, MemberLocal, Name, Resources, Result, Server, State, action,
 };
@@ -54,7 +55,11 @@ fn application(builder: Builder) -> Builder {
     let hello = || Resources::at("1.0").endpoint(Endpoint::new("hello").get(action(hello_show).access(Access::Open)));
     let with_peers = hello().endpoint(Endpoint::new("peers").get(peers_list));
     builder
-        .schema(["CREATE TABLE welcome (joiner TEXT, welcomed_by TEXT, PRIMARY KEY (joiner, welcomed_by))"])
+        .schema([
+            "CREATE TABLE welcome (joiner TEXT, welcomed_by TEXT, PRIMARY KEY (joiner, welcomed_by))",
+            "CREATE TABLE motd (line TEXT NOT NULL)",
+        ])
+        .member_job("motd", ["motd"], Duration::from_secs(60), write_motd)
         .hooks(Welcome)
         .reconcile_hooks(true)
         .server("demo", Server::core_api().serve_unix().resources(with_peers))
@@ -74,6 +79,14 @@ async fn peers_list(state: State) -> Result<Json<BTreeMap<Name, String>>> {
         connect.fan_out(PEER_TIMEOUT, async |peer| peer.client.query::<String>(Method::GET, "/1.0/hello", ()).await);
     let responses = calls.await.into_iter();
     Ok(Json(responses.map(|(name, response)| (name, response.unwrap_or_else(|error| error.to_string()))).collect()))
+}
+
+/// Keeps the file `motd` equal to the table.
+async fn write_motd(state: State) -> Result<()> {
+    let sql = "SELECT line || char(10) FROM motd ORDER BY rowid";
+    let lines: Vec<String> = state.database()?.query_as(Consistency::Local, sql, ()).await?;
+    let written = fs::write(state.state_dir().join("motd"), lines.concat());
+    written.map_err(|error| Error::internal("cannot write the file motd").caused_by(error))
 }
 
 struct Welcome;

@@ -81,6 +81,7 @@ fn the_tour_continues_after_the_leader_was_killed() {
         assert!(output.contains(text), "{text:?} is missing in\n{output}");
     }
     let application = [
+        "c3$ cat motd\nMaintenance at noon",
         "\"c2\": \"hello from c2",
         "\"c3\": \"hello from c3",
         "| c2     | c1 ",

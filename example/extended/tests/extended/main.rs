@@ -3,6 +3,8 @@
 
 mod program;
 
+use std::collections::BTreeMap;
+
 use extended::Extended;
 use microcluster::axum::http::Method;
 use microcluster::client::{Client, ServerConfig, ServerTrust};
@@ -68,6 +70,17 @@ async fn each_server_presents_its_kind_of_certificate() {
     assert!(client(metrics, "cluster.crt").query_raw(Method::GET, "/metrics", "").await.is_err());
 }
 
-fn body_with_wrong_sender() -> std::collections::BTreeMap<&'static str, &'static str> {
+#[tokio::test]
+async fn a_setting_is_in_every_file_when_the_request_returns() {
+    let cluster = Cluster::start(2, extended::product).await;
+    let results: BTreeMap<String, String> =
+        cluster.member(1).client().query(Method::PUT, "/1.0/settings/colour", "blue").await.unwrap();
+    for member in cluster.members() {
+        assert_eq!(results[member.name().as_str()], "applied");
+        assert_eq!(std::fs::read_to_string(member.dir().join("extended.conf")).unwrap(), "\"colour\" = \"blue\"\n");
+    }
+}
+
+fn body_with_wrong_sender() -> BTreeMap<&'static str, &'static str> {
     [("sender", "nowhere"), ("message", "hello")].into()
 }

@@ -11,9 +11,9 @@ use microcluster_client::{Client, ServerTrust};
 use super::cluster::{Cluster, free_addresses};
 use crate::cli::output::print;
 
-/// The timeout for the first write after the leader is lost, and the pause between two tries.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
-const ELECTION_INTERVAL: Duration = Duration::from_millis(50);
+/// The timeout for an election or a member job, and the pause between two tries.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Characters of a token that are shown.
 const TOKEN_SHOWN: usize = 24;
 
@@ -29,6 +29,7 @@ pub(super) async fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     }
     additional_servers(cluster).await?;
     write_and_read(cluster).await?;
+    member_job(cluster).await?;
     if count >= 3 {
         lose_the_leader(cluster).await?;
     }
@@ -102,6 +103,21 @@ async fn write_and_read(cluster: &mut Cluster) -> anyhow::Result<()> {
     show(cluster, last, &["sql", "SELECT * FROM note"]).await
 }
 
+/// Writes a row on the first member, and shows the file that results on the last one.
+async fn member_job(cluster: &Cluster) -> anyhow::Result<()> {
+    say("A member job keeps each machine in step with the database. This one writes the table motd to a file.")?;
+    show(cluster, 0, &["sql", "INSERT INTO motd VALUES ('Maintenance at noon')"]).await?;
+    let member = &cluster.members[cluster.members.len() - 1];
+    let (path, started) = (member.dir.join("motd"), Instant::now());
+    loop {
+        match fs::read_to_string(&path) {
+            Ok(text) if !text.is_empty() => return print(&format!("{}$ cat motd\n{text}", member.name)),
+            _ if started.elapsed() > STEP_TIMEOUT => bail!("the member job has not written {}", path.display()),
+            _ => tokio::time::sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
 /// Kills the leader, writes through another member, and starts the killed member again.
 async fn lose_the_leader(cluster: &mut Cluster) -> anyhow::Result<()> {
     let lost = cluster.leader().await?;
@@ -117,8 +133,8 @@ async fn lose_the_leader(cluster: &mut Cluster) -> anyhow::Result<()> {
     let written = loop {
         match capture(cluster, other, &write).await {
             Ok(written) => break written,
-            Err(error) if started.elapsed() > ELECTION_TIMEOUT => return Err(error),
-            Err(_) => tokio::time::sleep(ELECTION_INTERVAL).await,
+            Err(error) if started.elapsed() > STEP_TIMEOUT => return Err(error),
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     };
     let gap = started.elapsed().as_secs_f32();
