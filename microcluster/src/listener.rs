@@ -28,7 +28,6 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::{TcpListener, UnixListener};
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::control_socket::group_id;
@@ -38,6 +37,7 @@ use self::serve::Server;
 use crate::api::{Api, ListenerKind};
 use crate::supervisor::Supervisor;
 use crate::tasks::Tasks;
+use crate::tls::Acceptor;
 
 /// How long the response to a cancelled request may take to reach the client.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -60,12 +60,12 @@ impl Listener {
     }
 
     /// Serves the cluster address or the pre-init address.
-    pub fn tls(tcp: TcpListener, config: rustls::ServerConfig, kind: ListenerKind, api: Api) -> Listener {
+    pub fn tls(tcp: TcpListener, config: Acceptor, kind: ListenerKind, api: Api) -> Listener {
         Listener::tls_within(Limits::of_members(files_max()), tcp, config, kind, api)
     }
 
     /// Serves an additional server, with TLS if it has a configuration. `streams` overrides the HTTP/2 stream limit.
-    pub fn additional(tcp: TcpListener, config: Option<rustls::ServerConfig>, streams: Option<u32>, api: Api) -> Self {
+    pub fn additional(tcp: TcpListener, config: Option<Acceptor>, streams: Option<u32>, api: Api) -> Self {
         let limits = Limits::within(files_max());
         let limits = Limits { streams: streams.unwrap_or(limits.streams), ..limits };
         match config {
@@ -119,14 +119,7 @@ impl Listener {
         })
     }
 
-    fn tls_within(
-        limits: Limits,
-        tcp: TcpListener,
-        config: rustls::ServerConfig,
-        kind: ListenerKind,
-        api: Api,
-    ) -> Listener {
-        let acceptor = TlsAcceptor::from(Arc::new(config));
+    fn tls_within(limits: Limits, tcp: TcpListener, acceptor: Acceptor, kind: ListenerKind, api: Api) -> Listener {
         Listener::start("TLS connections", limits, api, async move |server| {
             accept::tls_loop(TcpListener::from_std(tcp.into_std()?)?, acceptor, kind, server).await;
             Ok(())

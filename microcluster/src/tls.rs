@@ -1,5 +1,6 @@
 //! Key pairs and the server-side TLS configuration. The client side is in `microcluster_client`.
 
+mod acceptor;
 mod former_pairs;
 mod key_pair;
 mod key_pair_files;
@@ -8,6 +9,7 @@ pub(crate) mod listener_names;
 mod server;
 mod sni;
 
+pub(crate) use acceptor::Acceptor;
 pub(crate) use former_pairs::FormerPairs;
 pub(crate) use key_pair::{Certificate, CertificateError, DateError, Generate, KeyPair, KeyPairError, SharedPair};
 pub(crate) use key_pair_files::{

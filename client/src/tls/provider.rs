@@ -19,7 +19,7 @@ pub fn crypto_provider() -> Arc<CryptoProvider> {
         #[allow(deprecated)]
         let mut provider = ring::default_provider();
         provider.signature_verification_algorithms = ecdsa::extend(provider.signature_verification_algorithms);
-        // Most clients send an X25519 key first. Asking for another one costs a round trip and more CPU time.
+        // A client sends a key for the first group, and X25519 needs much less CPU time than P-384.
         provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519);
         Arc::new(provider)
     }))

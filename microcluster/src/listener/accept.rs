@@ -9,7 +9,6 @@ use std::time::Duration;
 use microcluster_client::Fingerprint;
 use microcluster_client::internal::configure_tcp;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +25,7 @@ use crate::api::{ClientCertificates, Connection, ConnectionUser, ListenerKind, P
 use crate::fair_share::ClientKey;
 use crate::supervisor::Supervisor;
 use crate::tasks::Tasks;
+use crate::tls::Acceptor;
 
 /// Pause after a failed accept, usually because the process has no free files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -59,7 +59,7 @@ pub(super) async fn unix_loop(listener: UnixListener, server: Server) {
     }
 }
 
-pub(super) async fn tls_loop(listener: TcpListener, acceptor: TlsAcceptor, kind: ListenerKind, server: Server) {
+pub(super) async fn tls_loop(listener: TcpListener, acceptor: Acceptor, kind: ListenerKind, server: Server) {
     let (slots, handshakes) = (ConnectionSlots::new(server.limits), EvictingPool::new(server.limits.handshakes));
     let (tasks, mut is_failing) = (&server.tasks, false);
     let failures = Arc::new(FailureLog::new(listener.local_addr().ok()));
@@ -179,7 +179,7 @@ async fn accept_with_spare(listener: &UnixListener, spare: &mut SpareFiles) -> i
 
 /// Also returns the address of the client, which differs from `peer` behind a proxy.
 async fn handshake(
-    acceptor: TlsAcceptor,
+    acceptor: Acceptor,
     mut tcp: TcpStream,
     peer: SocketAddr,
     evicted: &CancellationToken,

@@ -14,6 +14,7 @@ use rustls::sign::CertifiedKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme};
 
+use super::acceptor::Acceptor;
 use super::former_pairs::FormerPairs;
 use super::key_pair::KeyPair;
 
@@ -97,7 +98,7 @@ pub enum TlsVersion {
 }
 
 /// The TLS 1.3 configuration of a listener that presents `certificate`.
-pub(crate) fn server_config(certificate: impl ResolvesServerCert + 'static) -> Result<ServerConfig, Error> {
+pub(crate) fn server_config(certificate: impl ResolvesServerCert + 'static) -> Result<Acceptor, Error> {
     server_config_since(TlsVersion::Tls13, true, certificate)
 }
 
@@ -106,26 +107,28 @@ pub(crate) fn server_config_since(
     version: TlsVersion,
     requests_client_certificate: bool,
     certificate: impl ResolvesServerCert + 'static,
-) -> Result<ServerConfig, Error> {
+) -> Result<Acceptor, Error> {
     let versions = match version {
         TlsVersion::Tls12 => vec![&TLS13, &TLS12],
         TlsVersion::Tls13 => vec![&TLS13],
     };
-    let provider = microcluster_client::crypto_provider();
-    let verifier = AnyClientCertificate {
-        algorithms: provider.signature_verification_algorithms,
-        is_requested: requests_client_certificate,
-    };
-    let mut config = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(&versions)?
-        .with_client_cert_verifier(Arc::new(verifier))
-        .with_cert_resolver(Arc::new(certificate));
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    // No session resumption: a client has to prove on every connection that it has the key of its certificate. Members
-    // keep their connections open, so this costs little.
-    config.send_tls13_tickets = 0;
-    config.session_storage = Arc::new(NoServerSessionStorage {});
-    Ok(config)
+    let certificate: Arc<dyn ResolvesServerCert> = Arc::new(certificate);
+    Acceptor::new(&|provider| {
+        let verifier = AnyClientCertificate {
+            algorithms: provider.signature_verification_algorithms,
+            is_requested: requests_client_certificate,
+        };
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&versions)?
+            .with_client_cert_verifier(Arc::new(verifier))
+            .with_cert_resolver(certificate.clone());
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        // No session resumption: a client has to prove on every connection that it has the key of its certificate.
+        // Members keep their connections open, so this costs little.
+        config.send_tls13_tickets = 0;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        Ok(config)
+    })
 }
 
 /// Accepts every client certificate whose owner proves that it has the key. The API looks the fingerprint up for each

@@ -4,16 +4,14 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio_rustls::TlsAcceptor;
 
-use crate::tls::{CertificateCell, KeyPair, server_config};
+use crate::tls::{Acceptor, CertificateCell, KeyPair, server_config};
 
 /// How many connections are handled concurrently; others wait in the system's queue.
 const HANDSHAKES_MAX: usize = 16;
@@ -29,7 +27,7 @@ pub(super) async fn answering<T>(
     server_pair: &KeyPair,
     work: impl Future<Output = T>,
 ) -> Result<T, rustls::Error> {
-    let acceptor = TlsAcceptor::from(Arc::new(server_config(CertificateCell::new(server_pair.clone()))?));
+    let acceptor = server_config(CertificateCell::new(server_pair.clone()))?;
     let mut handshakes = FuturesUnordered::new();
     let mut work = pin!(work);
     loop {
@@ -44,7 +42,7 @@ pub(super) async fn answering<T>(
 }
 
 /// Only completes the handshake: the client has seen the certificate then.
-async fn handshake(acceptor: &TlsAcceptor, accepted: io::Result<(TcpStream, SocketAddr)>) {
+async fn handshake(acceptor: &Acceptor, accepted: io::Result<(TcpStream, SocketAddr)>) {
     let (stream, peer) = match accepted {
         Ok(accepted) => accepted,
         Err(e) => {

@@ -101,8 +101,7 @@ mod tests {
     async fn the_error_tells_another_server_from_a_closed_port() {
         let (own, other) = (pair(), pair());
         let (tcp, address) = listener().await;
-        let config = server_config(CertificateCell::new(own.clone())).unwrap();
-        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+        let acceptor = server_config(CertificateCell::new(own.clone())).unwrap();
         let server = async {
             loop {
                 let (stream, _) = tcp.accept().await.unwrap();
