@@ -21,7 +21,7 @@ use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 
-use retries::{FAIL_FAST, PATIENT};
+use retries::{FAIL_FAST, RETRY_TRANSIENT};
 use settings::Settings;
 use signing_and_retries::Transport;
 
@@ -76,7 +76,7 @@ impl S3 {
             .with_disable_bulk_delete(true);
         let server = settings.server.clone();
         let builder = builder.with_http_connector(Transport::new(&address, settings));
-        let retrying = builder.clone().with_retry(PATIENT).build()?;
+        let retrying = builder.clone().with_retry(RETRY_TRANSIENT).build()?;
         let failing_fast = builder.with_retry(FAIL_FAST).build()?;
         Ok(S3 { address, server, store: retrying.clone(), retrying, failing_fast })
     }

@@ -74,7 +74,7 @@ pub(crate) struct Application {
 
 impl Application {
     pub fn new(settings: Settings) -> Self {
-        Application { settings, stop_signals: signals::usual_ends(), ..Application::default() }
+        Application { settings, stop_signals: signals::default_stop_signals(), ..Application::default() }
     }
 
     /// Notes that this method of the builder was called with an append-only list.

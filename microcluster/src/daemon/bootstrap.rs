@@ -307,6 +307,6 @@ impl From<NotOpened> for InitError {
 }
 
 /// Whether a retry may succeed after a database error.
-pub(super) fn is_passing(error: &db::Error) -> bool {
+pub(super) fn is_transient(error: &db::Error) -> bool {
     !matches!(error, db::Error::ShuttingDown | db::Error::Fatal(_))
 }

@@ -18,7 +18,7 @@ use self::request_confirmation::request_confirmation;
 use self::resume_or_undo::Outcome;
 pub(super) use self::resume_or_undo::Step;
 use super::CoreShared;
-use super::bootstrap::{failure_of, is_passing};
+use super::bootstrap::{failure_of, is_transient};
 use super::hedged_calls::HedgedCalls;
 use super::member_tasks::{Identity, versions};
 use crate::cluster::certificates::CLUSTER;
@@ -299,7 +299,7 @@ impl Joining<'_> {
                     let own_row = rows.iter().find(|row| row.id == id).ok_or(InitError::StillJoining)?;
                     own_row.role.is_full()
                 }
-                Err(e) if is_passing(&e) => false,
+                Err(e) if is_transient(&e) => false,
                 Err(e) => return Err(e.into()),
             };
             if is_member {

@@ -31,7 +31,7 @@ pub(super) struct Signals {
 pub(super) struct SecondSignal(Vec<SigId>);
 
 /// The signals that end the daemon unless the application chooses others.
-pub(super) fn usual_ends() -> Vec<SignalKind> {
+pub(super) fn default_stop_signals() -> Vec<SignalKind> {
     vec![SignalKind::terminate(), SignalKind::interrupt(), SignalKind::quit(), POWER]
 }
 

@@ -117,11 +117,11 @@ impl Watcher<'_> {
                 let Some(deadline) = self.deadlines.get_mut(name) else { continue };
                 let suspect_for = deadline.suspect_since.map(|since| read_at.saturating_duration_since(since));
                 match verdict(&reports, name, deadline.period, has_suspects.then(|| suspect_for.unwrap_or_default())) {
-                    Verdict::Unknown(left) if has_suspects && suspect_for.is_none() => {
+                    PresenceVerdict::Unknown(left) if has_suspects && suspect_for.is_none() => {
                         suspects.push((name.as_str(), left))
                     }
-                    Verdict::Present(left) | Verdict::Unknown(left) => deadline.at = now + left,
-                    Verdict::Absent => absent.push(name.clone()),
+                    PresenceVerdict::Present(left) | PresenceVerdict::Unknown(left) => deadline.at = now + left,
+                    PresenceVerdict::Absent => absent.push(name.clone()),
                 }
             }
             self.mark_as_suspect(&suspects).await?;
@@ -201,7 +201,7 @@ impl Watcher<'_> {
 
 /// The result of a check, with the time until the name can be absent.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum PresenceVerdict {
     Present(Duration),
     /// No member has reported a heartbeat, but the evidence covers less than a period.
     Unknown(Duration),
@@ -209,9 +209,9 @@ enum Verdict {
 }
 
 /// `suspect_for` is `None` if the leader receives all heartbeats.
-fn verdict(reports: &[PresenceReport], name: &str, period: Duration, suspect_for: Option<Duration>) -> Verdict {
+fn verdict(reports: &[PresenceReport], name: &str, period: Duration, suspect_for: Option<Duration>) -> PresenceVerdict {
     if let Some(left_ms) = reports.iter().filter_map(|report| report.present.get(name)).max() {
-        return Verdict::Present(Duration::from_millis(*left_ms));
+        return PresenceVerdict::Present(Duration::from_millis(*left_ms));
     }
     let known = |report: &PresenceReport| Duration::from_millis(report.known_ms);
     let covered = match suspect_for {
@@ -219,12 +219,12 @@ fn verdict(reports: &[PresenceReport], name: &str, period: Duration, suspect_for
         None => reports.iter().filter(|report| report.is_complete).map(known).min(),
     };
     let left = covered.map_or(CHECK_INTERVAL, |covered| period.saturating_sub(covered));
-    if left.is_zero() { Verdict::Absent } else { Verdict::Unknown(left) }
+    if left.is_zero() { PresenceVerdict::Absent } else { PresenceVerdict::Unknown(left) }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Verdict::{Absent, Present, Unknown};
+    use super::PresenceVerdict::{Absent, Present, Unknown};
     use super::*;
 
     #[test]

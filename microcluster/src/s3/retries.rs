@@ -8,7 +8,7 @@ use object_store::{BackoffConfig, RetryConfig};
 use super::error::S3Error;
 
 /// How long a request is retried after transient errors.
-pub(super) const PATIENT: RetryConfig =
+pub(super) const RETRY_TRANSIENT: RetryConfig =
     RetryConfig { backoff: BACKOFF, max_retries: usize::MAX, retry_timeout: Duration::from_secs(120) };
 const BACKOFF: BackoffConfig =
     BackoffConfig { init_backoff: Duration::from_millis(100), max_backoff: Duration::from_secs(5), base: 3.0 };

@@ -201,7 +201,7 @@ async fn content_md5(body: Bytes) -> Result<HeaderValue, S3Error> {
 mod tests {
     use super::*;
     use crate::http_client::stall_max;
-    use crate::s3::retries::PATIENT;
+    use crate::s3::retries::RETRY_TRANSIENT;
 
     #[test]
     fn a_stalled_part_leaves_time_for_retries_and_a_completion_gets_minutes() {
@@ -209,8 +209,8 @@ mod tests {
             let request = Request::builder().method(method).uri(uri).body(()).unwrap();
             stall_max(bytes) + extra_time(&request.into_parts().0)
         };
-        assert!(limit(Method::PUT, "/key?partNumber=1&uploadId=7", 64 << 20) * 3 < PATIENT.retry_timeout);
-        assert!(limit(Method::POST, "/key?uploads=", 0) * 3 < PATIENT.retry_timeout);
+        assert!(limit(Method::PUT, "/key?partNumber=1&uploadId=7", 64 << 20) * 3 < RETRY_TRANSIENT.retry_timeout);
+        assert!(limit(Method::POST, "/key?uploads=", 0) * 3 < RETRY_TRANSIENT.retry_timeout);
         assert!(limit(Method::POST, "/key?uploadId=7", 1_000) > Duration::from_secs(600));
     }
 }

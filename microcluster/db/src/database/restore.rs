@@ -13,7 +13,7 @@ use super::Database;
 use crate::entry::{Body, Error, RestoreParameters};
 use crate::raft::is_majority;
 use crate::raft::network::message::{Call, RestoreFileStart};
-use crate::raft::network::progress::PATIENCE;
+use crate::raft::network::progress::PEER_TIMEOUT;
 use crate::raft::network::restore_transfer::send_file;
 use crate::state::operation::{Operation, TIMEOUT_MAX, without_depth_limit};
 use crate::state::{restore, state_file};
@@ -110,8 +110,10 @@ impl Database {
     async fn discard_everywhere(&self, file: u64) {
         let (mut others, peers) = (self.status().nodes, &self.inner.consensus.peers);
         others.remove(&self.inner.service.node_id);
-        join_all(others.iter().map(|(id, peer)| peers.ask(*id, &peer.address, Call::DiscardRestore(file), PATIENCE)))
-            .await;
+        join_all(
+            others.iter().map(|(id, peer)| peers.ask(*id, &peer.address, Call::DiscardRestore(file), PEER_TIMEOUT)),
+        )
+        .await;
     }
 
     /// Waits until this member has applied the restore, which moves the file away.

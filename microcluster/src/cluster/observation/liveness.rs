@@ -28,7 +28,7 @@ use crate::cluster::tables::members::MemberRow;
 use crate::db::{AsInternal, Database, NodeId};
 
 /// A silent member that has asked something within this time reaches this one.
-const HEARD_TIME: Duration = Duration::from_secs(30);
+const CONTACT_LIFETIME: Duration = Duration::from_secs(30);
 
 /// This member's observations of the other members.
 pub(crate) struct Liveness {
@@ -127,16 +127,16 @@ impl Liveness {
     /// A member has asked to be rebuilt. It repeats that until a leader agrees.
     pub fn record_damage(&self, name: Name) {
         let mut damaged = self.damaged.lock();
-        damaged.retain(|_, asked_at| asked_at.elapsed() < HEARD_TIME);
+        damaged.retain(|_, asked_at| asked_at.elapsed() < CONTACT_LIFETIME);
         damaged.insert(name, Instant::now());
     }
 
     fn is_damaged(&self, name: &Name) -> bool {
-        self.damaged.lock().get(name).is_some_and(|asked_at| asked_at.elapsed() < HEARD_TIME)
+        self.damaged.lock().get(name).is_some_and(|asked_at| asked_at.elapsed() < CONTACT_LIFETIME)
     }
 
     fn has_heard_from(&self, id: NodeId) -> bool {
-        self.heard_from.lock().get(&id).is_some_and(|heard| heard.elapsed() < HEARD_TIME)
+        self.heard_from.lock().get(&id).is_some_and(|heard| heard.elapsed() < CONTACT_LIFETIME)
     }
 
     /// The members that respond to this one, and do not reach it at its cluster address.

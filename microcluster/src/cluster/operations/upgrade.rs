@@ -71,7 +71,7 @@ pub(crate) struct Upgrades {
     /// Holds the migrations of a new cluster back until it has the imported tables.
     awaits_import: AtomicBool,
     /// Held while `standing` is updated.
-    looking: tokio::sync::Mutex<()>,
+    refreshing: tokio::sync::Mutex<()>,
     /// Wakes the upgrade coordinator after another member was upgraded.
     upgraded: Notify,
     /// The last log entry that was applied when this process began.
@@ -194,7 +194,7 @@ impl Upgrades {
             earlier_members: Mutex::default(),
             journal_warnings: Mutex::default(),
             awaits_import: AtomicBool::new(false),
-            looking: tokio::sync::Mutex::new(()),
+            refreshing: tokio::sync::Mutex::new(()),
             upgraded: Notify::new(),
             // Not from the status, which Raft has not filled yet.
             applied_at_start: (*parts.app_db.applied_index_watch().borrow()).max(1),
@@ -221,7 +221,7 @@ impl Upgrades {
     /// Compares the versions of this member with those of the cluster, by the local replica.
     pub async fn refresh(&self) -> Result<Standing, db::Error> {
         // One at a time, so that an older result does not overwrite a newer one.
-        let _looking = self.looking.lock().await;
+        let _refreshing = self.refreshing.lock().await;
         let (view, level) = (self.view().await?, self.local.versions.level());
         let mut standing = view.standing(self.local.id, &level, &self.serves_since);
         if !matches!(standing, Standing::TooOld(_))

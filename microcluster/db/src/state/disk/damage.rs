@@ -3,8 +3,8 @@
 //! A damaged member is not condemned: it votes, and serves the requests that do not meet the damage. It only avoids
 //! leading, sends no snapshot, and does not count in a comparison. The daemon condemns it once its rebuild can start.
 //!
-//! Corruption of the state file is a stored [`Verdict`]. It ends with that file, with a salvage, or when the check that
-//! raised it passes. A [`Fault`] counts as damage only while it lasts, and is not stored.
+//! Corruption of the state file is a stored [`DamageVerdict`]. It ends with that file, with a salvage, or when the
+//! check that raised it passes. A [`Fault`] counts as damage only while it lasts, and is not stored.
 
 mod verdict;
 
@@ -17,7 +17,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::support::disk_health::DiskHealth;
 
-pub(crate) use verdict::{Verdict, path_of as verdict_of};
+pub(crate) use verdict::{DamageVerdict, path_of as verdict_of};
 
 /// How many failed reads are repeated. The first corrupt pages up to this number are stored before their reads return.
 const FAILED_READS_MAX: usize = 32;
@@ -35,7 +35,7 @@ pub struct Damage {
 
 #[derive(Default)]
 struct Known {
-    verdict: Option<Arc<Verdict>>,
+    verdict: Option<Arc<DamageVerdict>>,
     /// Counts all reports, including repeated ones.
     reports: u64,
     /// The next check may end the verdict.
@@ -49,7 +49,7 @@ struct Known {
 struct Store {
     state: PathBuf,
     health: Arc<DiskHealth>,
-    saved: Option<Arc<Verdict>>,
+    saved: Option<Arc<DamageVerdict>>,
 }
 
 /// Damage that a restart would find again.
@@ -206,7 +206,7 @@ impl Damage {
         self.known.send_modify(|known| {
             let is_unchallenged = known.reports == reports && !known.has_failed_statement;
             let passes =
-                |verdict: &Verdict| has_sound_indexes.is_some_and(|is_sound| is_sound || !verdict.is_malformed);
+                |verdict: &DamageVerdict| has_sound_indexes.is_some_and(|is_sound| is_sound || !verdict.is_malformed);
             if let Some(verdict) = known.verdict.take_if(|verdict| is_unchallenged && passes(verdict)) {
                 tracing::warn!(reason = verdict.reason, "the database is no longer corrupt; still check its disk");
             }
@@ -216,7 +216,7 @@ impl Damage {
     }
 
     /// Continues with the verdict of an earlier process.
-    pub(super) fn adopt(&self, verdict: Verdict) {
+    pub(super) fn adopt(&self, verdict: DamageVerdict) {
         self.known.send_modify(|known| {
             for offset in verdict.pages.keys() {
                 known.note_failed_read((FileKind::Database, *offset), ReadFailure::Mismatch);
@@ -266,13 +266,13 @@ impl Damage {
         }
     }
 
-    fn raise<'a>(&self, known: &'a mut Known, reason: String) -> &'a mut Verdict {
+    fn raise<'a>(&self, known: &'a mut Known, reason: String) -> &'a mut DamageVerdict {
         (known.reports, known.is_in_doubt) = (known.reports + 1, false);
         Arc::make_mut(known.verdict.get_or_insert_with(|| {
             tracing::error!(reason, "the database of this member is corrupt; check its disk");
             // It finds the other corrupt pages.
             self.request_check();
-            Arc::new(Verdict { reason, ..Verdict::default() })
+            Arc::new(DamageVerdict { reason, ..DamageVerdict::default() })
         }))
     }
 }
@@ -320,7 +320,7 @@ impl Known {
 }
 
 impl Store {
-    fn save(&mut self, verdict: Option<Arc<Verdict>>) {
+    fn save(&mut self, verdict: Option<Arc<DamageVerdict>>) {
         if verdict != self.saved || self.health.is_failing(SAVE) {
             self.health.note(SAVE, &verdict::store(&self.state, verdict.as_deref(), &self.health));
             self.saved = verdict;

@@ -6,7 +6,7 @@
 //!
 //! A false alarm could hit all members together. So whenever it is uncertain whether the stored checksums belong to the
 //! files, they are discarded, and *learned* again from the pages as they are. Pages that are known to be corrupt
-//! keep theirs, which the [`Verdict`] has.
+//! keep theirs, which the [`DamageVerdict`] has.
 
 mod sidecar;
 mod table;
@@ -21,7 +21,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::damage::{Damage, FileKind, Verdict};
+use super::damage::{Damage, DamageVerdict, FileKind};
 use crate::support::disk_health::DiskHealth;
 use sidecar::{Origin, Sidecar};
 use table::{Table, UNKNOWN, checksum};
@@ -83,7 +83,7 @@ impl PageChecksums {
 
     fn load(path: PathBuf, damage: &Arc<Damage>) -> io::Result<PageChecksums> {
         let (mut table, origin) = sidecar::load(&path)?;
-        if let Some(verdict) = Verdict::load(&path)? {
+        if let Some(verdict) = DamageVerdict::load(&path)? {
             if verdict.needs_checksums && matches!(origin, Origin::Missing | Origin::Discarded(_)) {
                 let reason = format!("{}, and the checksums that tell the intact pages apart are lost", verdict.reason);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));

@@ -15,7 +15,7 @@ use crate::{Consistency, Database, Error, NodeId, QueryResult, Session, Statemen
 
 pub(super) const SCHEMA: &str = "CREATE TABLE journal(position INTEGER PRIMARY KEY, call, noise);
     CREATE TABLE register(value, payload, previous); INSERT INTO register VALUES (0, NULL, NULL)";
-pub(super) const LOOK: &str = "SELECT (SELECT coalesce(max(position), 0) FROM journal), value FROM register";
+pub(super) const SELECT_STATE: &str = "SELECT (SELECT coalesce(max(position), 0) FROM journal), value FROM register";
 /// With values that all replicas must compute alike.
 pub(super) const APPEND: &str = "INSERT INTO journal(call, noise) VALUES (?1, random() || unixepoch('subsec'))";
 const STORE: &str = "UPDATE register SET value = ?1";
@@ -142,7 +142,7 @@ impl Client {
         let payload = "7".repeat(if random_ratio(1, 50) { 300_000 } else { 8 });
         let mix = format!("UPDATE register SET value = (value * {FACTOR} + ?1 + 1) % {MODULUS}, payload = ?2");
         let statements =
-            vec![Statement::new(LOOK), Statement::with(&mix, (id, payload))?, Statement::with(APPEND, [id])?];
+            vec![Statement::new(SELECT_STATE), Statement::with(&mix, (id, payload))?, Statement::with(APPEND, [id])?];
         let results = self.db.batch(statements).await?;
         let QueryResult::Rows { rows, .. } = &results[0] else { panic!("{results:?}") };
         *seen = Some(of_values(rows));
@@ -152,7 +152,7 @@ impl Client {
     async fn closure(&self, id: i64, seen: &mut Option<Seen>, commits: bool) -> Result<Effect, Error> {
         let only_reads = self.is_erratic && random_ratio(1, 8);
         let body = move |tx: &Transaction<'_>| {
-            let seen = tx.query_row(LOOK, (), of_row)?;
+            let seen = tx.query_row(SELECT_STATE, (), of_row)?;
             if !only_reads {
                 tx.execute(STORE, [seen.mix(id)])?;
                 tx.execute(APPEND, [id])?;
@@ -169,7 +169,7 @@ impl Client {
 
     async fn interactive(&self, id: i64, seen: &mut Option<Seen>, commits: bool) -> Result<Effect, Error> {
         let tx = self.db.begin().await?;
-        let state = *seen.insert(tx.query_row(LOOK, (), of_row).await?);
+        let state = *seen.insert(tx.query_row(SELECT_STATE, (), of_row).await?);
         self.think().await;
         tx.execute(STORE, [state.mix(id)]).await?;
         tx.execute(APPEND, [id]).await?;
@@ -193,7 +193,7 @@ impl Client {
     async fn session(&self, id: i64, seen: &mut Option<Seen>, commits: bool) -> Result<Effect, Error> {
         let mut session: Session = self.db.session();
         session.execute(if random_ratio(1, 2) { "BEGIN" } else { "BEGIN IMMEDIATE" }, ()).await?;
-        let state = *seen.insert(of_values(&session.execute(LOOK, ()).await?.rows));
+        let state = *seen.insert(of_values(&session.execute(SELECT_STATE, ()).await?.rows));
         self.think().await;
         session.execute(STORE, [state.mix(id)]).await?;
         session.execute(APPEND, [id]).await?;
@@ -202,7 +202,7 @@ impl Client {
     }
 
     async fn read(&self, consistency: Consistency, seen: &mut Option<Seen>) -> Result<Effect, Error> {
-        *seen = self.db.query_row(consistency, LOOK, (), of_row).await?;
+        *seen = self.db.query_row(consistency, SELECT_STATE, (), of_row).await?;
         Ok(Effect::None)
     }
 

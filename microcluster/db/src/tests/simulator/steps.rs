@@ -7,7 +7,7 @@ use rand::{random_range, random_ratio};
 use rusqlite::functions::FunctionFlags;
 use rusqlite::{Connection, Row, TransactionBehavior};
 
-use super::clients::{APPEND, Client, Failed, LOOK, of_row};
+use super::clients::{APPEND, Client, Failed, SELECT_STATE, of_row};
 use super::history::{Effect, FACTOR, MODULUS};
 use crate::state::Reader;
 use crate::tests::virtual_time;
@@ -248,7 +248,7 @@ impl Client {
 
     /// Reads the replica without waiting, so that no commit comes between the last step and the read.
     fn note_committed(&self, id: i64) {
-        let look = |reader: &Reader| Ok(reader.connection().query_row(LOOK, (), of_row)?);
+        let look = |reader: &Reader| Ok(reader.connection().query_row(SELECT_STATE, (), of_row)?);
         if let Ok(seen) = self.db.inner.shared.readers.with(Duration::from_secs(60), look) {
             self.history.note_committed(id, seen.position as usize);
         }

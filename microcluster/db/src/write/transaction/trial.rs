@@ -25,11 +25,11 @@ pub(super) struct Trial {
     pub operation: Operation,
     /// Whether the connection has uncommitted writes of other transactions.
     is_speculative: bool,
-    verdict: Cell<Verdict>,
+    verdict: Cell<TrialVerdict>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum TrialVerdict {
     /// The client may have the result.
     Valid,
     /// The result may depend on a predecessor.
@@ -40,20 +40,20 @@ pub(super) enum Verdict {
 
 impl Run {
     /// Runs `call`, which returns whether it has succeeded. Unless the verdict is valid, this run must be dropped.
-    pub fn on_trial(&mut self, is_speculative: bool, call: impl FnOnce(&Run) -> bool) -> Verdict {
+    pub fn on_trial(&mut self, is_speculative: bool, call: impl FnOnce(&Run) -> bool) -> TrialVerdict {
         let operation = Operation::new(TRIAL_TIME_MAX).charged_to(&self.shared.quotas, self.operation.client());
-        self.trial = Some(Trial { operation, is_speculative, verdict: Cell::new(Verdict::Valid) });
+        self.trial = Some(Trial { operation, is_speculative, verdict: Cell::new(TrialVerdict::Valid) });
         let is_ok = call(self);
-        let Some(trial) = self.trial.take() else { return Verdict::NeedsThread };
+        let Some(trial) = self.trial.take() else { return TrialVerdict::NeedsThread };
         match (trial.operation.stopped(), trial.verdict.get()) {
-            (Some(Stopped::Deadline), _) => Verdict::NeedsThread,
+            (Some(Stopped::Deadline), _) => TrialVerdict::NeedsThread,
             (Some(reason), _) => {
                 self.operation.stop(reason);
-                Verdict::NeedsThread
+                TrialVerdict::NeedsThread
             }
             // Large writes have to count against the transaction's own operation.
-            (None, _) if trial.operation.has_spilled() => Verdict::NeedsThread,
-            (None, Verdict::Valid) if is_speculative && !is_ok => Verdict::NeedsCommit,
+            (None, _) if trial.operation.has_spilled() => TrialVerdict::NeedsThread,
+            (None, TrialVerdict::Valid) if is_speculative && !is_ok => TrialVerdict::NeedsCommit,
             (None, verdict) => verdict,
         }
     }
@@ -65,8 +65,8 @@ impl Run {
     /// Ends a trial before a statement that is not an ordinary query or change of rows, or that the flush rule has not
     /// analysed.
     pub(super) fn check_ordinary(&self, analysis: &Analysis) -> Result<(), Error> {
-        self.discard_if(!analysis.is_ordinary, Verdict::NeedsThread)?;
-        self.discard_if(self.is_speculative() && !analysis.footprint.is_analysed, Verdict::NeedsCommit)
+        self.discard_if(!analysis.is_ordinary, TrialVerdict::NeedsThread)?;
+        self.discard_if(self.is_speculative() && !analysis.footprint.is_analysed, TrialVerdict::NeedsCommit)
     }
 
     /// Ends a trial whose query may give other rows without the predecessors.
@@ -86,7 +86,7 @@ impl Run {
             Test::Result => self.committed_rows(sql, parameters, limits).is_some_and(|committed| committed == rows),
             Test::Rows => self.is_independent(analysis, parameters)?,
         };
-        self.discard_if(!is_valid, Verdict::NeedsCommit)
+        self.discard_if(!is_valid, TrialVerdict::NeedsCommit)
     }
 
     /// The rows of a query on the state below the group. `None` outside a trial, and after any error.
@@ -106,11 +106,11 @@ impl Run {
     ) -> Result<(), Error> {
         let has_stored_rows = matches!(result, QueryResult::Rows { .. }) && !analysis.is_blind_insert;
         let has_only_succeeded = !has_stored_rows && Some(affected(result)) == analysis.footprint.success_count;
-        self.discard_if(self.is_speculative() && !is_independent && !has_only_succeeded, Verdict::NeedsCommit)
+        self.discard_if(self.is_speculative() && !is_independent && !has_only_succeeded, TrialVerdict::NeedsCommit)
     }
 
     /// The error never reaches the client.
-    fn discard_if(&self, condition: bool, verdict: Verdict) -> Result<(), Error> {
+    fn discard_if(&self, condition: bool, verdict: TrialVerdict) -> Result<(), Error> {
         let Some(trial) = self.trial.as_ref().filter(|_| condition) else { return Ok(()) };
         trial.verdict.set(verdict);
         Err(lock_lost())

@@ -11,7 +11,7 @@ use crate::db::NodeId;
 /// How many heartbeats in a row a member has to miss.
 const ROUNDS: u32 = 3;
 /// The least time between the first and the last of them, because operators can start rounds at any time.
-const TIME: Duration = Duration::from_secs(1);
+const UNRESPONSIVE_DURATION_MIN: Duration = Duration::from_secs(1);
 
 /// The results of the heartbeats in one term.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ struct MissedHeartbeats {
 
 impl MissedHeartbeats {
     fn is_long(&self) -> bool {
-        self.rounds >= ROUNDS && self.last.saturating_duration_since(self.since) >= TIME
+        self.rounds >= ROUNDS && self.last.saturating_duration_since(self.since) >= UNRESPONSIVE_DURATION_MIN
     }
 }
 
@@ -56,7 +56,7 @@ impl FailureDetector {
         if self.term != term {
             *self = FailureDetector { term, unresponsive: HashMap::new() };
         }
-        let since = now.checked_sub(TIME).unwrap_or(now);
+        let since = now.checked_sub(UNRESPONSIVE_DURATION_MIN).unwrap_or(now);
         self.unresponsive.insert(id, MissedHeartbeats { since, last: now, rounds: ROUNDS });
     }
 
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn a_member_is_unreachable_after_several_missed_heartbeats() {
-        let (mut liveness, start) = (FailureDetector::default(), Instant::now() + TIME);
+        let (mut liveness, start) = (FailureDetector::default(), Instant::now() + UNRESPONSIVE_DURATION_MIN);
         liveness.note_unresponsive(1, 3, start);
         assert_eq!(liveness.unreachable(1), BTreeSet::from([3]), "before any heartbeat");
         assert!(liveness.note(1, &[1, 2, 3], &[3], start), "it has answered");
@@ -99,18 +99,18 @@ mod tests {
         for _ in 0..ROUNDS {
             assert!(!liveness.note(1, &[1, 2], &[1], start));
         }
-        assert!(liveness.note(1, &[1, 2], &[1], start + TIME));
+        assert!(liveness.note(1, &[1, 2], &[1], start + UNRESPONSIVE_DURATION_MIN));
     }
 
     #[test]
     fn a_new_term_starts_from_zero() {
         let (mut liveness, start) = (FailureDetector::default(), Instant::now());
         for round in 0..ROUNDS {
-            liveness.note(1, &[1, 2], &[1], start + TIME * round);
+            liveness.note(1, &[1, 2], &[1], start + UNRESPONSIVE_DURATION_MIN * round);
         }
         assert_eq!(liveness.unreachable(1), [2].into());
         assert_eq!(liveness.unreachable(2), [].into());
-        assert!(liveness.note(2, &[1, 2], &[1], start + TIME * ROUNDS));
+        assert!(liveness.note(2, &[1, 2], &[1], start + UNRESPONSIVE_DURATION_MIN * ROUNDS));
         assert_eq!(liveness.unreachable(2), [].into());
     }
 }

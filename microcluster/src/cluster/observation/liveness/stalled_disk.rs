@@ -9,7 +9,7 @@ use crate::db::NodeId;
 /// How many heartbeats in a row a member has to store nothing.
 const ROUNDS: u32 = 2;
 /// The least time in which it has to store nothing. A slow disk needs less for a sync.
-const TIME: Duration = Duration::from_secs(8);
+const STALL_DURATION_MIN: Duration = Duration::from_secs(8);
 
 /// How far a member is, and how far it should be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,12 +24,12 @@ pub struct Progress {
 #[derive(Debug, Default)]
 pub struct StalledDisks {
     term: u64,
-    members: HashMap<NodeId, Stop>,
+    members: HashMap<NodeId, Stall>,
 }
 
 /// Heartbeats without progress.
 #[derive(Debug)]
-struct Stop {
+struct Stall {
     at: Progress,
     /// The last entry of the leader at that time.
     last: u64,
@@ -46,20 +46,21 @@ impl StalledDisks {
         }
         self.members.retain(|id, _| responses.contains_key(id));
         for (id, progress) in responses {
-            let begin = || Stop { at: *progress, last, since: now, is_long: false, rounds: 0 };
-            let stop = self.members.entry(*id).or_insert_with(begin);
-            if stop.at != *progress || stop.at.stored >= stop.last {
-                *stop = begin();
+            let begin = || Stall { at: *progress, last, since: now, is_long: false, rounds: 0 };
+            let stall = self.members.entry(*id).or_insert_with(begin);
+            if stall.at != *progress || stall.at.stored >= stall.last {
+                *stall = begin();
             } else {
-                stop.rounds += 1;
-                stop.is_long = stop.rounds >= ROUNDS && now.saturating_duration_since(stop.since) >= TIME;
+                stall.rounds += 1;
+                stall.is_long =
+                    stall.rounds >= ROUNDS && now.saturating_duration_since(stall.since) >= STALL_DURATION_MIN;
             }
         }
     }
 
     /// The members that have stored nothing for long in this term.
     pub fn members(&self, term: u64) -> BTreeSet<NodeId> {
-        let hang = self.members.iter().filter(|(_, stop)| self.term == term && stop.is_long);
+        let hang = self.members.iter().filter(|(_, stall)| self.term == term && stall.is_long);
         hang.map(|(id, _)| *id).collect()
     }
 }

@@ -12,13 +12,13 @@ pub(super) const INVITATION_TIME: Duration = Duration::from_secs(24 * 3600);
 pub(super) const CERTIFICATE_TIME: Duration = Duration::from_secs(365 * 24 * 3600);
 pub(super) const TOKEN_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The longest time that a request can ask for: ten years.
-const ACCESS_TIME_MAX: Duration = Duration::from_secs(3652 * 24 * 3600);
+const LIFETIME_MAX: Duration = Duration::from_secs(3652 * 24 * 3600);
 /// How long a browser has access with one cookie.
 pub(crate) const SESSION_TIME: Duration = Duration::from_secs(3600);
 
 /// The time `duration` after `now`, in whole seconds.
 pub(super) fn until(now: Timestamp, duration: Duration) -> Result<Timestamp, UserError> {
-    if duration > ACCESS_TIME_MAX {
+    if duration > LIFETIME_MAX {
         return Err(UserError::TooLong);
     }
     let end = now.checked_add(duration).ok_or(UserError::TooLong)?;

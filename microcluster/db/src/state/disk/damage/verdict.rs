@@ -17,7 +17,7 @@ const FORMAT: u32 = 0x444d_4701;
 
 /// Stored with postcard, after its checksum.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Verdict {
+pub(crate) struct DamageVerdict {
     pub reason: String,
     /// The right checksums of the corrupt pages, by offset. They stay in force if all others are discarded.
     pub pages: BTreeMap<u64, u32>,
@@ -33,26 +33,26 @@ pub(crate) fn path_of(state: &Path) -> PathBuf {
     state.with_file_name(format!("snapshot-damage-{}", stem.rsplit('-').next().unwrap_or_default()))
 }
 
-impl Verdict {
+impl DamageVerdict {
     /// The verdict of a state file. One that cannot be decoded still counts.
-    pub fn load(state: &Path) -> io::Result<Option<Verdict>> {
+    pub fn load(state: &Path) -> io::Result<Option<DamageVerdict>> {
         let (path, mut bytes) = (path_of(state), Vec::new());
         if !path.try_exists()? {
             return Ok(None);
         }
         File::open(path)?.read_to_end(&mut bytes)?;
         let valid = bytes.split_first_chunk().filter(|(sum, body)| **sum == checksum(body));
-        Ok(Some(valid.and_then(|(_, body)| postcard::from_bytes(body).ok()).unwrap_or_else(|| Verdict {
+        Ok(Some(valid.and_then(|(_, body)| postcard::from_bytes(body).ok()).unwrap_or_else(|| DamageVerdict {
             reason: "an earlier check has found corruption".to_owned(),
             needs_checksums: true,
             is_malformed: true,
-            ..Verdict::default()
+            ..DamageVerdict::default()
         })))
     }
 }
 
 /// Replaces or removes the verdict of a state file.
-pub(super) fn store(state: &Path, verdict: Option<&Verdict>, health: &DiskHealth) -> io::Result<()> {
+pub(super) fn store(state: &Path, verdict: Option<&DamageVerdict>, health: &DiskHealth) -> io::Result<()> {
     let path = path_of(state);
     let stored = match verdict {
         // A full disk usually has space for an empty file. An earlier verdict stays.
@@ -62,7 +62,7 @@ pub(super) fn store(state: &Path, verdict: Option<&Verdict>, health: &DiskHealth
     stored.and(path.parent().map_or(Ok(()), |dir| health.open_and_sync(dir)))
 }
 
-fn write(path: &Path, verdict: &Verdict) -> io::Result<()> {
+fn write(path: &Path, verdict: &DamageVerdict) -> io::Result<()> {
     let body = postcard::to_extend(verdict, Vec::new()).map_err(io::Error::other)?;
     let temporary = with_suffix(path, ".new");
     let mut file = File::create(&temporary)?;

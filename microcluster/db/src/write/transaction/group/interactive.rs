@@ -20,7 +20,7 @@ use crate::write::transaction::connection::Connection;
 use crate::write::transaction::interactive::{Call, Command, Commands};
 use crate::write::transaction::queue::Work;
 use crate::write::transaction::run::{Run, lock_lost};
-use crate::write::transaction::trial::Verdict;
+use crate::write::transaction::trial::TrialVerdict;
 
 /// A transaction stays on trial for at most so many calls and bytes, which keeps its replay cheap.
 const CALLS_MAX: usize = 64;
@@ -166,8 +166,9 @@ impl Interactive {
                     if self.may_try(&*call) && flush_at.is_none_or(|at| Instant::now() < at) =>
                 {
                     let verdict = run.on_trial(is_speculative, |run| call.run(run));
-                    if verdict != Verdict::Valid {
-                        (self.is_on_trial, self.pending) = (verdict == Verdict::NeedsCommit, Some(Command::Run(call)));
+                    if verdict != TrialVerdict::Valid {
+                        (self.is_on_trial, self.pending) =
+                            (verdict == TrialVerdict::NeedsCommit, Some(Command::Run(call)));
                         return suspend(if self.is_on_trial { Flush::Dependency } else { Flush::Statement });
                     }
                     call.respond();
