@@ -91,7 +91,7 @@ impl ClientCertificates {
     }
 }
 
-/// Marks a request that a member forwarded, and names the caller. It counts only in requests of members.
+/// Marks a request that a member forwarded, and names the caller. It is trusted only in requests from members.
 pub(super) const PASSED_ON: HeaderName = HeaderName::from_static("microcluster-passed-on");
 
 impl Caller {
@@ -101,7 +101,7 @@ impl Caller {
             Caller::Anonymous => "anonymous".to_owned(),
             Caller::Member(name) => format!("member {name}"),
             Caller::Certificate(fingerprint) => format!("certificate {fingerprint}"),
-            // Earlier versions take this form for an unknown client, and reject it.
+            // Earlier versions treat this form as an unknown client, and reject it.
             Caller::User(User { name, groups, issued: Some(issued) }) => {
                 format!("issued {}", STANDARD.encode(serde_json::to_vec(&(name, groups, issued)).unwrap_or_default()))
             }

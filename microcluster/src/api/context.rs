@@ -23,7 +23,7 @@ pub(crate) struct RequestContext {
     pub id: RequestId,
     pub connection: Arc<Connection>,
     pub state: State,
-    /// Owns what the request starts and does not wait for.
+    /// Owns the background tasks that the request starts.
     pub tasks: Tasks,
     /// Set where the route needs the caller, and where a member forwarded the request.
     pub caller: Option<Caller>,
@@ -31,7 +31,7 @@ pub(crate) struct RequestContext {
     pub user: Option<Arc<Credential>>,
     /// Set once the request has passed the access checks.
     pub revocation: Option<Revocation>,
-    /// Most bytes of the body.
+    /// The maximum body size in bytes.
     pub body_max: usize,
     /// How long a body that is collected in memory may take, unless it keeps arriving.
     pub body_timeout: Duration,
@@ -116,7 +116,7 @@ impl RequestContext {
 }
 
 impl RequestId {
-    /// Two numbers of 32 and 64 bits, with a sign between them.
+    /// A 32-bit and a 64-bit number in hexadecimal, with a separator between them.
     const LENGTH_MAX: usize = 8 + 1 + 16;
 
     pub fn header(self) -> HeaderValue {
@@ -128,7 +128,8 @@ impl RequestId {
         value
     }
 
-    /// Writes the id as text, from the end. By hand, because each response and each span has it.
+    /// Writes the id into the end of `text`. It is formatted by hand for speed, because every response and span
+    /// includes it.
     fn write(self, text: &mut [u8; RequestId::LENGTH_MAX]) -> &[u8] {
         let digit = |number: u64| b"0123456789abcdef"[(number & 15) as usize];
         let (mut at, mut number) = (text.len(), self.number);

@@ -48,14 +48,14 @@ use other_listeners::OtherListeners;
 use release_signal::ReleaseSignal;
 use request_metrics::Meter;
 
-/// Most requests with a token that are handled at the same time, because any client may send them.
+/// The maximum number of requests with a token that are handled at the same time, because any client may send them.
 const TOKEN_REQUESTS_MAX: usize = 64;
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// The API of one listener. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Api {
-    /// Finds paths with parameters, and responds to HEAD by the handler of GET.
+    /// Finds paths with parameters, and responds to HEAD with the GET handler.
     router: Router,
     /// Paths without parameters, which need only a look-up.
     fixed: Arc<HashMap<String, Arc<PathRoutes>>>,
@@ -93,7 +93,7 @@ impl Api {
         Api::of(routes.filter(|route| route.listeners.contains(&listener)), state, tasks)
     }
 
-    /// These routes alone. The caller has checked that no two paths conflict.
+    /// An API with only these routes. The caller has checked that no two paths conflict.
     pub fn of(routes: impl IntoIterator<Item = Route>, state: &State, tasks: &Tasks) -> Api {
         let mut paths: BTreeMap<String, Vec<Route>> = BTreeMap::new();
         let routes: Vec<Route> = routes.into_iter().map(handler_execution::watched).collect();
@@ -130,7 +130,7 @@ impl Api {
         is_member(&self.state, certificate)
     }
 
-    /// The credential of a user that a certificate is.
+    /// The user credential that belongs to a certificate.
     pub fn user(&self, certificate: &Fingerprint) -> Option<Arc<Credential>> {
         let node = self.state.joined_node().ok()?;
         node.users.cache.find(CredentialKind::Certificate, certificate, node.now())
@@ -190,7 +190,7 @@ impl Api {
                     Box::pin(self.router.clone().call(std::mem::take(&mut request))).await?
                 }
             };
-            // Logged here, so that the line names its request also where the route has no span.
+            // Logged here, so that the line names its request even if the route has no span.
             if let Some(error) = response.extensions_mut().remove::<Arc<Error>>() {
                 tracing::error_span!("request", %id, %peer, %method, path = %uri.path()).in_scope(|| log_error(&error));
             }
@@ -229,8 +229,8 @@ impl Api {
     }
 }
 
-// The request and its context stay where they are until the handler gets them. A function that takes them by value
-// makes the future of every request larger by twice their size.
+// The request and its context are borrowed until the handler gets them. A function that takes them by value makes the
+// future of every request larger by twice their size.
 impl PathRoutes {
     /// Responds to a request that the router has found, with its context in its extensions.
     async fn routed(self: Arc<Self>, mut request: Request) -> Response {
@@ -306,7 +306,8 @@ fn span(context: &RequestContext, request: &Request) -> Span {
     )
 }
 
-/// Users cannot keep the control runtime busy with routes that need authentication.
+/// Whether the request may use the control runtime. On routes that need authentication, users are excluded so that they
+/// cannot keep it busy.
 fn is_reserved(route: &Route, state: &State, connection: &Connection) -> bool {
     route.reserved
         && (route.access == Access::Open

@@ -93,7 +93,7 @@ fn message_in(payload: &RawValue) -> Option<String> {
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
         let envelope = Envelope::error(self.status().as_u16(), self.message().to_owned());
-        // Numbers and texts can always be written as JSON.
+        // Serializing numbers and strings to JSON cannot fail.
         let json = serde_json::to_vec(&envelope).unwrap_or_default();
         let mut response = json_response(self.status(), json);
         // An error may quote the request, and a browser must not run such a quote as a page.

@@ -12,7 +12,7 @@ use super::limits::body_limits::read_body;
 use crate::error::Error;
 use crate::state::State;
 
-/// Longest text of a body that an error quotes, in characters. Secrets are longer.
+/// The longest string from a body that an error may quote, in characters. Secrets are longer.
 const QUOTED_LENGTH_MAX: usize = 48;
 
 /// The body as a JSON object. The content type does not matter: clients of the Go daemon send none.
@@ -29,10 +29,10 @@ pub(super) struct BothBodies<A, B>(pub A, pub B);
 /// The `{name}` in the path.
 pub(super) struct PathName(pub Name);
 
-/// The query of the address.
+/// The query parameters of the request.
 pub(super) struct Flags(Uri);
 
-/// For any type of router state, because the routers that an application mounts have their own.
+/// Generic over the router state, because the routers that an application mounts have their own.
 impl<S: Sync> FromRequestParts<S> for State {
     type Rejection = Error;
 
@@ -94,7 +94,7 @@ impl Flags {
         self.values(name).any(|value| value == "1" || value.eq_ignore_ascii_case("true"))
     }
 
-    /// The boolean of this name, if there is one, in any form that Go accepts too.
+    /// The boolean parameter `name`, if present. Accepts the same forms as Go.
     pub fn boolean(&self, name: &str) -> Result<Option<bool>, Error> {
         match self.values(name).next() {
             None | Some("") => Ok(None),
@@ -104,19 +104,19 @@ impl Flags {
         }
     }
 
-    /// The number of this name, if there is one.
+    /// The numeric parameter `name`, if present.
     pub fn number(&self, name: &str) -> Result<Option<u64>, Error> {
         let number = self.values(name).next().map(str::parse).transpose();
         number.map_err(|_| Error::bad_request(format!("query parameter {name} is not a number")))
     }
 
-    /// The address of this name, if there is one. Its colons and brackets may be percent-encoded.
+    /// The address parameter `name`, if present. Its colons and brackets may be percent-encoded.
     pub fn address(&self, name: &str) -> Result<Option<Address>, Error> {
         let address = self.text(name)?.map(|text| text.parse()).transpose();
         address.map_err(|e: microcluster_client::AddressError| unreadable(name, &e.to_string()))
     }
 
-    /// The text of this name, if there is one. It may be percent-encoded.
+    /// The string parameter `name`, if present. It may be percent-encoded.
     pub fn text(&self, name: &str) -> Result<Option<String>, Error> {
         let pairs = Query::<Vec<(String, String)>>::try_from_uri(&self.0);
         let pairs = pairs.map_err(|e| unreadable(name, &e.body_text()))?;
@@ -149,16 +149,16 @@ fn parse_with_path<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     Ok(parsed)
 }
 
-/// The path of the whole value is a dot.
+/// The error for an invalid value at `path`, which is `.` for the whole body.
 fn invalid(path: &str, error: &serde_json::Error) -> Error {
     let reason = if path == "." { error.to_string() } else { format!("{path}: {error}") };
     Error::bad_request(format!("invalid request body: {}", without_long_texts(&reason)))
 }
 
-/// Shortens long quoted texts, so that a key or a token in the wrong field does not get into the response or the log.
+/// Shortens long quoted strings, so that a key or a token in the wrong field does not get into the response or the log.
 fn without_long_texts(message: &str) -> String {
     let mut short = String::with_capacity(message.len().min(1024));
-    // Inside a quoted text, quotes are escaped by a backslash.
+    // Inside a quoted string, quotes are escaped by a backslash.
     let mut rest = message;
     while let Some((before, quoted)) = rest.split_once('"') {
         let mut is_escaped = false;

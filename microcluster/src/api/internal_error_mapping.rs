@@ -45,7 +45,7 @@ impl From<db::Error> for Error {
             db::Error::Conflict { .. } | db::Error::Constraint { unique: true, .. } | db::Error::Fenced { .. } => {
                 Error::conflict(message)
             }
-            // The text of SQLite names tables, and only the author of the application can fix the statement.
+            // SQLite's message names tables, and only the author of the application can fix the statement.
             db::Error::Sql { .. } | db::Error::Refused { .. } => {
                 Error::internal("the daemon ran invalid SQL; see its log for details").caused_by(error)
             }
@@ -76,7 +76,7 @@ impl From<FollowError> for Error {
     }
 }
 
-/// For SQL that came with the request: its caller may see the text of SQLite.
+/// Maps an error in SQL that came with the request. Its caller may see SQLite's message.
 pub(super) fn of_given_sql(error: db::Error) -> Error {
     match error {
         db::Error::Sql { message } | db::Error::Refused { message } => Error::bad_request(message),

@@ -10,7 +10,7 @@ use crate::db::Level;
 use crate::error::Error;
 use crate::state::{Lifecycle, LifecycleError, State};
 
-/// How long a request waits for a daemon that starts, so that a restart rejects no request.
+/// How long a request waits for a starting daemon, so that a restart rejects no request.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn wait_for_start(state: &State) {

@@ -15,7 +15,8 @@ use tower::{ServiceExt, service_fn};
 use super::context::RequestContext;
 use super::route::Peer;
 
-/// In the extensions of a request: the router's findings are gone. What is there now, layers have added.
+/// A request extension that shows that the router's path data was already removed. Layers may have added extensions
+/// since.
 #[derive(Clone, Copy)]
 struct WithoutPath;
 
@@ -35,7 +36,7 @@ pub(crate) fn for_service(request: Request) -> Request {
     request
 }
 
-/// The request without what the router found in its path, because the router of a mounted service looks for itself.
+/// Removes the router's path data from the request, because a mounted service does its own routing.
 pub(crate) fn without_path(mut request: Request) -> Request {
     if request.extensions().get::<WithoutPath>().is_some() {
         return request;

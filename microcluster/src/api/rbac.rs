@@ -16,7 +16,8 @@ pub(crate) enum Users {
 
 /// May use everything below `/core/1.0`, SQL and backups.
 const ADMINS: &str = "admins";
-/// May read what holds no secret: no SQL, because the database has the key of the cluster, and no tokens.
+/// May read everything that holds no secret. That excludes tokens, and SQL because the database contains the cluster's
+/// key.
 pub(super) const VIEWERS: &str = "viewers";
 /// May list, approve, reject and label machines.
 pub(super) const APPROVERS: &str = "approvers";
@@ -44,7 +45,7 @@ pub(super) fn check(users: &Users, credential: &Credential) -> Result<(), Error>
         Users::In(groups) => {
             let own: Vec<_> = user.groups.iter().map(|group| group.as_str()).collect();
             let own = if own.is_empty() { "no group".to_owned() } else { own.join(", ") };
-            // The log has this text, and must not have the claims of a token.
+            // This message is logged, so it must not contain a token's claims.
             let name = if user.issued.is_some() { "the user of this token" } else { user.name.as_str() };
             let message = format!("this is for users in {}; {name} is in {own}", groups.join(" or "));
             Err(Error::forbidden(credential.warning.iter().fold(message, |all, warning| format!("{all}; {warning}"))))

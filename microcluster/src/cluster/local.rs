@@ -24,7 +24,7 @@ use crate::trust_store::Trust;
 /// How long the list of members waits for the leader before it shows the local replica.
 pub(super) const LINEARIZE_TIMEOUT: Duration = Duration::from_millis(900);
 
-/// Most members that a client is notified of.
+/// The maximum number of members whose addresses are sent to a client.
 const CONTACTS_MAX: usize = 16;
 
 /// This daemon as a member or an admitted joiner.
@@ -97,7 +97,7 @@ impl LocalMember {
         }
     }
 
-    /// What this member needs, if it cannot apply a committed write.
+    /// The resource that this member lacks, if it cannot apply a committed write.
     pub fn shortage(&self) -> Option<String> {
         self.system_db.internal().shortage().borrow().as_ref().map(ToString::to_string)
     }
@@ -117,8 +117,8 @@ impl LocalMember {
         tokio::time::timeout(self.system_db.internal().extend_timeout(timeout), self.system_db.linearize()).await
     }
 
-    /// A client of a member. For this member it uses the address to listen on, because the cluster address may not work
-    /// from the inside.
+    /// A client of a member. For this member it uses the listen address, because the cluster address may be unreachable
+    /// from this machine.
     pub fn client(&self, address: Address) -> Client {
         let trusted = self.trust.current();
         if !trusted.at(address).map_or(address == self.address, |member| member.name == self.name) {
@@ -151,7 +151,7 @@ impl LocalMember {
         self.peers.client_of_peer(status.nodes.get(&leader)?)
     }
 
-    /// Reads the rows, linearizable.
+    /// Reads the member rows with linearizable consistency.
     pub(super) async fn member_rows(&self) -> Result<Vec<MemberRow>, db::Error> {
         self.system_db.read(Consistency::Linearizable, members::all).await
     }

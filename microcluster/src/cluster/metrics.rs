@@ -11,7 +11,7 @@ use crate::cluster::tables::{members, tokens};
 use crate::db::{self, AsInternal, Consistency, Database, DiskSpace, Status};
 use crate::metrics::{Metrics, number};
 
-/// Adds what this member knows, without asking another one.
+/// Adds this member's metrics, without contacting another member.
 pub async fn measure(node: &Node, into: &Metrics) {
     let status = node.system_db.status();
     measure_database(&node.system_db, &status, into).await;

@@ -21,28 +21,28 @@ use crate::state::{DaemonSlot, Measurement, SharedValues};
 pub(crate) struct Application {
     pub settings: Settings,
     pub write_timeouts: crate::db::WriteTimeouts,
-    /// The address that is open until bootstrap or join; the start parses it.
+    /// The address that is open until bootstrap or join. Parsed at startup.
     pub pre_init_listen: Option<String>,
-    /// Where the daemon listens as a member, if not on its cluster address; the start parses it.
+    /// Where the daemon listens as a member, if not on its cluster address. Parsed at startup.
     pub listen: Option<String>,
     /// The values that the handlers share.
     pub values: SharedValues,
     /// The servers, by name.
     pub servers: Vec<(String, Server)>,
     pub hooks: ApplicationHooks,
-    /// A member that is removed runs `on_stop` and `on_start`.
+    /// Whether a removed member runs `on_stop` and `on_start`.
     pub restart_hooks: bool,
-    /// The failure domain of a member whose bootstrap or join names no other one.
+    /// The default failure domain, used if the bootstrap or join names none.
     pub failure_domain: u64,
-    /// The signals that end the daemon.
+    /// The signals that stop the daemon.
     pub stop_signals: Vec<SignalKind>,
     /// The jobs that one member runs at a time.
     pub jobs: Vec<Job>,
     /// The checks of `/readyz`.
     pub checks: Vec<Check>,
-    /// What is measured for each response with metrics.
+    /// The measurements that run for each metrics request.
     pub measurements: Vec<Measurement>,
-    /// Where `/livez` and `/readyz` are served over plain HTTP; the start parses it.
+    /// Where `/livez` and `/readyz` are served over plain HTTP. Parsed at startup.
     pub health_listen: Option<String>,
     /// The file of the audit log.
     pub audit_log: Option<PathBuf>,
@@ -50,15 +50,15 @@ pub(crate) struct Application {
     pub schema: Vec<SchemaUpdate>,
     /// The feeds, by name.
     pub feeds: Vec<(String, Feed)>,
-    /// The numbers that a restore must not give again.
+    /// The counters whose values must not be reissued after a restore.
     pub counters: Vec<Counter>,
     /// The credentials of the modules.
     pub credentials: Credentials,
     /// The histories of tables that the application and its modules write themselves.
     pub histories: Histories,
-    /// The modules, until the start adds them to the fields above.
+    /// The modules, until startup merges them into the fields above.
     pub modules: Vec<Module>,
-    /// The names of modules that the application has given up.
+    /// The names of modules that the application no longer uses.
     pub given_up: Vec<String>,
     /// The schema updates of the modules.
     pub module_schemas: ModuleSchemas,

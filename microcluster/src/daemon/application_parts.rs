@@ -12,9 +12,9 @@ pub(super) struct ApplicationParts {
     /// The routes in addition to the Core API.
     pub routes: Vec<Route>,
     pub hooks: Runner,
-    /// A member that is removed runs `on_stop` and `on_start`.
+    /// Whether a removed member runs `on_stop` and `on_start`.
     pub restart_hooks: bool,
-    /// The failure domain of a member whose bootstrap or join names no other one.
+    /// The default failure domain, used if the bootstrap or join names none.
     pub failure_domain: u64,
     pub jobs: Vec<Job>,
     pub schema: Vec<SchemaUpdate>,

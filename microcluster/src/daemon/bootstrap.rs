@@ -29,7 +29,7 @@ use crate::test_breakpoints;
 use crate::tls::{KeyPair, SharedPair, install, listener_names};
 use crate::trust_store::{Trust, TrustedMember};
 
-/// The id of the member that begins a cluster.
+/// The id of the member that bootstraps a cluster.
 const FIRST_ID: NodeId = 1;
 /// How long the caller waits for a join without progress, plus the time for hooks. The join continues after that.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -45,11 +45,11 @@ impl CoreShared {
         response: oneshot::Sender<Result<(), InitError>>,
     ) {
         let hooks = self.state.settings().hook_timeout.saturating_mul(HOOKS_MAX);
-        // Like any restore, that of a bootstrap has no deadline.
+        // A bootstrap that restores a file has no deadline, like any other restore.
         let limit =
             if restore.is_some() { Duration::MAX } else { RESPONSE_TIMEOUT.saturating_add(hooks.max(QUEUE_TIMEOUT)) };
         let mut run = std::pin::pin!(self.bootstrap_or_join(request, restore));
-        // Bytes of a snapshot, and the joins ahead of this one.
+        // Progress is measured by the snapshot bytes received, and by the joins that finish ahead of this one.
         let received = || async {
             let Ok(node) = self.state.joined_node() else { return 0 };
             let rows = node.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
@@ -117,14 +117,14 @@ impl CoreShared {
         Ok(tcp)
     }
 
-    /// The part of a bootstrap or a join on this machine alone. It comes first, so that the cluster gets only requests
-    /// that can succeed.
+    /// The local part of a bootstrap or a join. It comes first, so that the cluster gets only requests that can
+    /// succeed.
     async fn begin_initialisation(&self, request: &InitRequest) -> Result<KeyPair, InitError> {
-        // Before anything is changed, so that there is nothing to undo if a hook rejects.
+        // Run the hooks before anything is changed, so that there is nothing to undo if a hook rejects.
         self.run_pre_hooks(request).await?;
         let names = listener_names::of_member(request.address, request.host.as_ref());
         self.state.server_certificates().set_membership(names, None);
-        // Without a member the servers reject requests. This only shows that they can be opened.
+        // The servers reject requests until the daemon is a member. This only checks that they can be opened.
         self.servers.open_all(&self.state.servers()).await.or_else(|closed| closed.except_certificates())?;
         ensure_server_carries(&self.state, &request.name).await
     }
@@ -261,21 +261,21 @@ impl CoreShared {
         self.stop_pre_init().await;
         self.watch_membership(node).await;
         node.wake_reconciler();
-        // A rebuild begins only on a member, so damage that was found before is reported again.
+        // Only a member can start a rebuild, so report again any corruption that was found earlier.
         let corruption = node.system_db.internal().corruption().borrow().clone();
         if let Some(reason) = corruption {
             self.control.send(super::TaskMessage::Rebuild(reason)).await.ok();
         }
     }
 
-    /// Removes everything that a failed rebuild has made.
+    /// Removes everything that a failed rebuild has created.
     pub(super) async fn undo(&self) {
         self.undo_init(None).await;
     }
 
-    /// Removes everything that a failed bootstrap or join has made. `failure` is the event for the application.
+    /// Removes everything that a failed bootstrap or join has created. `failure` is the event for the application.
     pub(super) async fn undo_init(&self, failure: Option<Event>) {
-        // Without a drain time, because the member did not serve clients yet.
+        // No drain time is needed, because the member has not served clients yet.
         self.stop_member(Duration::ZERO).await;
         match self.forget().await {
             Ok(()) => self.clean_up(failure).await,

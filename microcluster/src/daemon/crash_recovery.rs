@@ -18,7 +18,7 @@ use crate::tls::{self, KeyPair};
 use crate::trust_store::TrustSet;
 use crate::yaml;
 
-/// What this daemon is, by its state directory.
+/// What this daemon is according to its state directory.
 pub(super) enum Stored {
     Nothing,
     Joiner(Box<JoinRecord>),
@@ -55,7 +55,7 @@ pub(super) fn load(path: &Path, pre_init_listeners: &[Address]) -> Result<(State
     }
     let server = match &stored {
         Stored::Member(member) => identity_check::load_certificate(&dir, member)?,
-        // Not generated again, because the other members know this one by its certificate.
+        // Never regenerate it, because the other members identify this one by its certificate.
         Stored::Joiner(_) => load_required(&dir, "server")?,
         Stored::Nothing => load_or_make_server(&dir, &machine_name(), pre_init_listeners)?,
     };
@@ -78,7 +78,7 @@ fn load_required(dir: &StateDir, name: &str) -> Result<KeyPair, StartError> {
 
 /// Removes the files of a bootstrap that a crash interrupted. Its caller was not told that it succeeded.
 fn remove_interrupted_bootstrap(dir: &StateDir) -> Result<(), FileError> {
-    // Clients of the Go daemon make this folder. This fails unless the folder is there and empty.
+    // Clients of the Go daemon create this directory. The call removes it only if it is empty.
     std::fs::remove_dir(dir.database()).ok();
     let cluster = dir.key_pair("cluster");
     if dir.has_database() || cluster.certificate.exists() || cluster.key.exists() {
@@ -101,7 +101,8 @@ fn find(dir: &StateDir) -> Result<Stored, StartError> {
     if let Some(text) = read_file(&path)? {
         let config =
             yaml::from_str::<MemberConfig>(&text).map_err(|e| StartError::Content { path, reason: e.to_string() })?;
-        // With another id, this member is being rebuilt. Otherwise the join was complete, and only its record was left.
+        // If the record has a different id, this member is being rebuilt. Otherwise the join was complete, and only its
+        // record was left.
         if let Some(record) = record.filter(|record| record.id != config.id) {
             return Ok(Stored::Joiner(Box::new(record)));
         }

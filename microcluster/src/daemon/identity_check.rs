@@ -24,13 +24,13 @@ pub(super) struct StoredMember {
     pub trusted: TrustSet,
 }
 
-/// Loads the member's key pair. With another pair than the recorded one, the others would tell the member that it does
+/// Loads the member's key pair. With a pair other than the recorded one, the others would tell the member that it does
 /// not belong to the cluster, and it would discard its membership.
 pub(super) fn load_certificate(dir: &StateDir, member: &StoredMember) -> Result<KeyPair, StartError> {
     let copy = tls::load(dir, SERVER_TRUSTED).ok().flatten();
     let is_known = |pair: &KeyPair| {
         let certificate = pair.fingerprint();
-        // Either of the two may lag behind a rotation.
+        // Check both the trust store and the member's row, because either may lag behind a rotation.
         member.trusted.get(&certificate).is_some_and(|known| known.name == member.config.name)
             || stored_row(dir, member.config.id).map_or_else(
                 || member.trusted.named(&member.config.name).is_none(),
@@ -67,7 +67,7 @@ pub(super) fn load_certificate(dir: &StateDir, member: &StoredMember) -> Result<
 pub(super) async fn check_not_running(state: &State, member: &StoredMember) -> Result<(), StartError> {
     let (id, name) = (member.config.id, &member.config.name);
     let Some(address) = member.trusted.named(name).map(|own| own.address) else { return Ok(()) };
-    // Binding the address is the check then.
+    // In this case, binding the address detects another daemon.
     if address == state.settings().listens_on(member.config.address) && dns::is_local(address) {
         return Ok(());
     }

@@ -76,7 +76,7 @@ impl CoreShared {
         }
     }
 
-    /// Continues with a join that a stop of the daemon interrupted.
+    /// Resumes a join that was interrupted when the daemon stopped.
     pub(super) async fn resume_join(&self, record: JoinRecord) {
         tracing::info!(member = %record.name, id = record.id, "resuming a join");
         if let Err(e) = self.carry_on(record, Step::Reopen, None).await {
@@ -118,7 +118,7 @@ impl CoreShared {
         })
     }
 
-    /// Takes the steps of a join from `first` on, until it has ended or the daemon stops.
+    /// Runs the steps of a join, starting at `first`, until the join has finished or the daemon stops.
     pub(super) async fn carry_on(
         &self,
         record: JoinRecord,
@@ -183,7 +183,7 @@ impl Joining<'_> {
                     InitError::Hook(_) | InitError::Migration { .. } => Outcome::Rejected,
                     _ => Outcome::Failed,
                 };
-                // An error of the withdrawal does not replace its cause.
+                // An error during the withdrawal must not replace the error that caused it.
                 if step != Step::Withdraw {
                     self.cause = Some(e);
                 }
@@ -224,7 +224,7 @@ impl Joining<'_> {
         let identity = Identity { config, is_member: false, trust: Trust::new(trusted), cluster };
         let node = self.core.open_node(identity).await?;
         if let Err(e) = self.core.serve(&node, tcp).await {
-            // The next try opens the database again.
+            // The next attempt opens the database again.
             node.system_db.internal().shutdown().await;
             return Err(e);
         }
@@ -240,7 +240,7 @@ impl Joining<'_> {
         }
         self.confirm(true).await?;
         let node = self.node()?;
-        // Asking again keeps the leader from dropping this joiner, and shows if it has.
+        // Asking again keeps the leader from dropping this joiner, and detects whether it has done so.
         let dropped = async {
             loop {
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -281,7 +281,8 @@ impl Joining<'_> {
         tokio::select! {
             () = self.core.changes.stopping() => Err(InitError::NotNow(LifecycleError::ShuttingDown)),
             confirmed = request_confirmation(&self.record, &claim, &node, timeout) => confirmed,
-            // This node may lead by now. Then no other member can confirm it, but its own replica shows it.
+            // This node may be the leader by now. No other member can confirm it then, but its own replica shows that
+            // it is a member.
             () = until_member(&node) => Ok(()),
         }
     }
@@ -311,12 +312,12 @@ impl Joining<'_> {
             if begun.elapsed() > AWAIT_TIMEOUT {
                 return Err(InitError::StillJoining);
             }
-            // Look again after a change, or after a while.
+            // Check again after a change or a timeout.
             let _ = tokio::time::timeout(RETRY_PAUSE, changes.changed()).await;
         }
     }
 
-    /// Ends the join. From here on the state directory is that of a member.
+    /// Completes the join. From here on the state directory is that of a member.
     async fn commit(&mut self) -> Result<(), InitError> {
         let node = self.node()?;
         if self.record.is_agreed || self.record.is_rebuild {
@@ -364,7 +365,8 @@ impl Joining<'_> {
             let mut calls = HedgedCalls::new(contacts::addresses(&self.record, &node));
             let ask = |address| contacts::post(&node, address, &path, timeout, &claim);
             while let Some((address, response)) = calls.next(ask).await {
-                // This node deletes its log after this response, so it counts only from a member of this cluster.
+                // This node deletes its log after this response, so it accepts the response only from a member of this
+                // cluster.
                 if response.is_ok() && node.trust_refresher.is_of_this_cluster(address).await {
                     return Ok(());
                 }
@@ -384,8 +386,8 @@ impl Joining<'_> {
         Err(InitError::NotNow(LifecycleError::ShuttingDown))
     }
 
-    /// Asks the members to drop this joiner, unless the cluster has done so already, and removes what the join has made
-    /// here.
+    /// Asks the members to drop this joiner, unless the cluster has done so already, and removes the join's local
+    /// state.
     async fn undo(&self) {
         let is_dropped = matches!(
             self.cause,

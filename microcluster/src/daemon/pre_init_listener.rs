@@ -11,14 +11,14 @@ use crate::listener::{self, Listener};
 use crate::tasks::{Tasks, join_all};
 use crate::tls;
 
-/// Most listeners whose requests may still run. Each failed bootstrap or join can leave one.
+/// The maximum number of listeners whose requests may still run. Each failed bootstrap or join can leave one.
 const STOPPED_MAX: usize = 16;
 
 /// The pre-init listeners, each with its requests.
 #[derive(Default)]
 pub(super) struct PreInit {
     open: Option<(Listener, Tasks)>,
-    /// These accept no connections. Their requests run on, because one of them may have begun the join.
+    /// These accept no connections. Their requests continue, because one of them may have started the join.
     stopped: VecDeque<(Listener, Tasks)>,
 }
 

@@ -16,7 +16,8 @@ use crate::state::State;
 use crate::tasks::blocking;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
-/// The leader reads its whole database first. A check that takes longer continues, and serves a later request.
+/// Timeout of a request for a turn. The leader first checks its whole database. If that takes longer, the check
+/// continues, and a later request uses its result.
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
 const PING: ResponseTimeout = ResponseTimeout { silence: Duration::from_secs(1), least: Duration::from_secs(1) };
 
@@ -27,10 +28,11 @@ pub(super) async fn rebuild_in_turn(state: State, node: Arc<Node>, control: mpsc
         database.damage().found().await;
         let mut backoff = BACKOFF;
         loop {
-            // First, so that a comparison that has found the damage through this member can finish.
+            // Wait first, so that a comparison that has found the corruption through this member can finish.
             backoff.wait().await;
             let turn = ask_for_turn(&state, &node).await;
-            // A fault that all members have shared may have ended, and the leader may have noticed that first.
+            // Confirm the corruption: a fault that affected all members may have cleared, and the leader may have
+            // noticed that first.
             let may_start = turn.is_ok() && database.confirm_damage().await;
             // A snapshot or a restore may have replaced the file.
             let Some(reason) = database.damage().reason() else { break };
@@ -41,7 +43,7 @@ pub(super) async fn rebuild_in_turn(state: State, node: Arc<Node>, control: mpsc
             }
         }
         state.set_rebuild_obstacle(None);
-        // Also after an error, because only the response may have been lost.
+        // Return the turn even after an error, because the leader may have granted it and only the response was lost.
         if database.has_version(Level::REBUILD_CHECKS)
             && !node.system_db.status().is_leader()
             && let Err(error) = ask_leader(&node, RebuildRequest { returns_turn: true, ..turn_request(node.id) }).await
@@ -51,7 +53,7 @@ pub(super) async fn rebuild_in_turn(state: State, node: Arc<Node>, control: mpsc
     }
 }
 
-/// The disk space for the new database, or why the disk cannot take one.
+/// The disk space for the new database, or why the disk cannot hold one.
 pub(super) async fn space_for_rebuild(state: &State) -> Result<u64, String> {
     let dir = state.dir().clone();
     let measured = blocking("space for a rebuild", move || dir.space_for_rebuild()).await;
@@ -69,13 +71,13 @@ async fn ask_for_turn(state: &State, node: &Node) -> Result<(), String> {
         return Err(database.damage().of_state().map_or(Obstacle::OwnLog, |_| Obstacle::NoSource).to_string());
     }
     let free_bytes = space_for_rebuild(state).await?;
-    // A leader of 0.1.14 does not check it. Its replica has about the size of this one.
+    // A 0.1.14 leader does not check the free space. Its replica is about as large as this one.
     if !database.has_version(Level::REBUILD_CHECKS)
         && let missing @ 1.. = database.space_for_snapshot().await.saturating_sub(free_bytes)
     {
         return Err(Obstacle::NoSpace(missing).to_string());
     }
-    // A leader of 0.1.13 would take the question for the request itself.
+    // A 0.1.13 leader would mistake a request for a turn for the rebuild request itself.
     if !database.has_version(Level::INTEGRITY_CHECKS) {
         let is_fit = database.lag_of(id, &address, PING).await.is_some_and(|(is_fit, _)| is_fit);
         // Before a conversion, even a sound leader reports that it is unfit.

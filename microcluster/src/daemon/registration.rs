@@ -28,10 +28,11 @@ use crate::test_breakpoints;
 use crate::tls::KeyPairError;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
-/// Exists once this daemon has been a member. It must not begin a second cluster after its removal.
+/// A marker file that exists once this daemon has been a member. It keeps a removed daemon from bootstrapping a second
+/// cluster.
 const WAS_MEMBER: &str = "was-member";
 
-/// Why this daemon is no member yet.
+/// Why this daemon is not a member yet.
 #[derive(Debug, thiserror::Error)]
 enum JoinError {
     #[error("{path} cannot be used: {reason}")]
@@ -59,7 +60,7 @@ enum Plan {
     Nothing,
 }
 
-/// Checks the files that a daemon without a cluster needs, so that a mistake is an error of the start.
+/// Checks the files that a daemon without a cluster needs, so that a mistake fails at startup.
 pub(super) async fn check(state: &State) -> Result<(), StartError> {
     match plan(state).await {
         Ok(_) => Ok(()),
@@ -93,7 +94,7 @@ pub(super) async fn join_automatically(state: State) {
             Err(e) => Err(e),
         };
         if let Err(e) = joined {
-            // The same failure again and again is one line in the log.
+            // Log a repeated failure only once.
             let reason = Chain(&e).to_string();
             if last_report != reason {
                 tracing::warn!(error = %reason, "this daemon is not a member yet; retrying");
@@ -104,7 +105,8 @@ pub(super) async fn join_automatically(state: State) {
     }
 }
 
-/// Reads what this daemon is to do. The files are read each time, because an operator may replace them.
+/// Decides whether this daemon bootstraps or registers. The files are read each time, because an operator may replace
+/// them.
 async fn plan(state: &State) -> Result<Plan, JoinError> {
     let (unattended, marker) = (state.settings().unattended.clone(), state.state_dir().join(WAS_MEMBER));
     let read = move || -> Result<Plan, JoinError> {
@@ -145,7 +147,8 @@ async fn bootstrap(state: &State, file: BootstrapFile) -> Result<(), JoinError> 
     let initialised = state.initialise(file.into_request(advertised)).await;
     if let Err(error @ InitError::PreviousCluster { .. }) = &initialised {
         tracing::error!(%error, "not bootstrapping a second cluster");
-        // Permanently, because the calls stop when the operator removes the member, before it can join again.
+        // Record this permanently, because the former cluster stops connecting once the operator removes the member,
+        // which is before it can join again.
         return Ok(note_member(state).await?);
     }
     Ok(initialised?)

@@ -24,7 +24,7 @@ use crate::trust_store::Trust;
 
 /// How long a daemon listens before an unattended bootstrap. Members retry a lost peer at least once a second.
 const LISTEN_TIME: Duration = Duration::from_secs(3);
-/// Most connections that are read concurrently meanwhile.
+/// The maximum number of connections that are read concurrently meanwhile.
 const CONNECTIONS_MAX: usize = 256;
 /// An error such as a lack of file descriptors would otherwise repeat immediately.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(10);
@@ -100,7 +100,8 @@ async fn opens_raft(stream: TcpStream) -> bool {
     LazyConfigAcceptor::new(Acceptor::default(), stream).await.is_ok_and(|start| is_for_raft(&start.client_hello()))
 }
 
-/// Members ask for a member's certificate without offering HTTP/2 only when they connect to a peer that they know.
+/// Whether a client asks for the member certificate without offering HTTP/2. Members do that only when they connect to
+/// a known peer.
 fn is_for_raft(hello: &ClientHello<'_>) -> bool {
     hello.server_name() == Some(MEMBER_SERVER_NAME)
         && hello.alpn().is_some_and(|offered| offered.eq([&b"http/1.1"[..]]))

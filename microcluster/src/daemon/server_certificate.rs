@@ -13,8 +13,8 @@ use crate::tls::{Generate, KeyPair, LoadError, SharedPair, install, listener_nam
 /// The name in the first certificate, if the machine's name cannot be used.
 const NAME_UNKNOWN: &str = "microcluster";
 
-/// Loads this daemon's own key pair, or makes it at the first start. If an operator's pair cannot be used, this fails:
-/// the pair is not replaced. `listeners` present it before bootstrap or join.
+/// Loads this daemon's own key pair, or generates it at the first start. If an operator's pair cannot be used, this
+/// fails: the pair is not replaced. `listeners` present it before bootstrap or join.
 pub(super) fn load_or_make_server(dir: &StateDir, machine: &str, listeners: &[Address]) -> Result<KeyPair, LoadError> {
     if let Some(pair) = load(dir, "server")? {
         return Ok(pair);
@@ -80,7 +80,7 @@ impl CoreShared {
         Ok(())
     }
 
-    /// Presents the cluster's certificates by the time that a join returns.
+    /// Installs the cluster-wide certificates, so that the servers present them by the time a join returns.
     pub(super) async fn install_joined_certificates(&self, node: &Node) {
         if let Err(error) = node.certificates.install_all().await {
             // The task `certificates` retries, and reports the failure in the status.

@@ -9,28 +9,28 @@ use std::task::{Context, Poll};
 use signal_hook::{SigId, flag, low_level};
 use tokio::signal::unix::{self, SignalKind, signal};
 
-/// A signal of the system: the power fails. Init systems and containers send it at a shutdown, perhaps with others.
+/// The power failure signal. Init systems and containers send it at shutdown, possibly together with other signals.
 const POWER: SignalKind = SignalKind::from_raw(rustix::process::Signal::POWER.as_raw());
 
 /// What a signal asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Signal {
-    /// With its name.
+    /// Stop the daemon. Holds the signal's name.
     End(&'static str),
     Reload,
 }
 
 pub(super) struct Signals {
     ends: Vec<(SignalKind, unix::Signal)>,
-    /// `None` if HUP ends the daemon, or if the application handles signals itself.
+    /// `None` if HUP stops the daemon, or if the application handles signals itself.
     hup: Option<unix::Signal>,
 }
 
-/// While this lives, the second of these signals ends the process with exit code 1, even if the runtime hangs. A crash
-/// loses nothing, so a stop that hangs need not either.
+/// While this value exists, a second stop signal exits the process with code 1, even if the runtime hangs. That is
+/// safe, because even a crash loses nothing.
 pub(super) struct SecondSignal(Vec<SigId>);
 
-/// The signals that end the daemon unless the application chooses others.
+/// The signals that stop the daemon unless the application chooses others.
 pub(super) fn default_stop_signals() -> Vec<SignalKind> {
     vec![SignalKind::terminate(), SignalKind::interrupt(), SignalKind::quit(), POWER]
 }
@@ -41,7 +41,7 @@ impl SecondSignal {
         let is_second = Arc::new(AtomicBool::new(false));
         let mut handlers = SecondSignal(Vec::new());
         for signal in ends.iter().filter(|signal| **signal != POWER).map(SignalKind::as_raw_value) {
-            // In this order, so that the first signal finds the flag unset.
+            // Register them in this order, so that the first signal finds the flag unset.
             handlers.0.push(flag::register_conditional_shutdown(signal, 1, Arc::clone(&is_second))?);
             handlers.0.push(flag::register(signal, Arc::clone(&is_second))?);
         }
@@ -58,7 +58,8 @@ impl Drop for SecondSignal {
 }
 
 impl Signals {
-    /// From now on these signals and HUP do not end the process by themselves. Without `ends`, no signal is handled.
+    /// From now on these signals and HUP no longer terminate the process directly. Without `ends`, no signal is
+    /// handled.
     pub fn new(ends: &[SignalKind]) -> io::Result<Signals> {
         let reloads = !ends.is_empty() && !ends.contains(&SignalKind::hangup());
         let hup = reloads.then(|| signal(SignalKind::hangup())).transpose()?;
@@ -71,7 +72,7 @@ impl Signals {
         std::future::poll_fn(|context| self.poll(context)).await
     }
 
-    /// The next signal that ends the daemon. Skips HUP, because a daemon that starts has nothing to read again.
+    /// Waits for the next stop signal. Ignores HUP, because a starting daemon has nothing to reload.
     pub async fn next_end(&mut self) -> &'static str {
         loop {
             if let Signal::End(name) = self.next().await {

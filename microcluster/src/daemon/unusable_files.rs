@@ -24,7 +24,7 @@ fn remedy(path: &Path) -> Option<&'static str> {
         "daemon.yaml" | "cluster.crt" | "cluster.key" => {
             "correct the file, or delete it to have it restored from the database"
         }
-        // A member cannot change its key pair like this, and has its own advice.
+        // A member cannot regenerate its key pair, so it gets different advice.
         "server.crt" | "server.key"
             if !["daemon.yaml", "joining.json"].iter().any(|it| path.with_file_name(it).exists()) =>
         {

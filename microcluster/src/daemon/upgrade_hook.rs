@@ -20,7 +20,7 @@ pub(super) async fn watch_versions(hooks: Runner, state: State, node: Arc<Node>)
     }
 }
 
-/// Repeats the hook until the daemon stops, on a member that the cluster was upgraded without.
+/// Repeats the hook until the daemon stops, on a member that an upgrade has skipped.
 pub(super) async fn while_left_behind(hooks: Runner, state: State) {
     while !state.stopping().is_cancelled() {
         run_hook(&hooks, &state).await;
@@ -31,7 +31,7 @@ pub(super) async fn while_left_behind(hooks: Runner, state: State) {
 async fn falls_behind(node: &Node) -> Result<(), db::Error> {
     let (mut changes, own) = (node.system_db.watch(["core_cluster_members"]), node.versions.level());
     loop {
-        // After a failed read, the next heartbeat changes the table again.
+        // A failed read is retried when the next heartbeat changes the table.
         let rows = node.system_db.read(Consistency::Local, members::all).await.unwrap_or_default();
         if rows.iter().any(|row| row.id != node.id && row.role.is_full() && own.is_behind(&row.versions.level())) {
             return Ok(());

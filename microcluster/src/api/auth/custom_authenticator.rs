@@ -21,7 +21,7 @@ type Function = dyn Fn(State, Caller, Head<'_>) -> BoxFuture<'static, Result<Opt
 pub(crate) struct Authenticator(pub Box<Function>);
 
 impl Authenticator {
-    /// The application's authenticator, if it decides about this request.
+    /// The application's authenticator, if it applies to this request.
     pub(crate) fn of(route: &Route, context: &RequestContext) -> Option<Arc<Authenticator>> {
         if is_on_socket(context) || context.user.is_some() || !(route.is_for_users() || route.check.is_some()) {
             return None;

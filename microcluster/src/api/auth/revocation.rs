@@ -72,14 +72,15 @@ pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub struct Revocation(Arc<Admitted>);
 
-/// What a request was admitted with. `writes` and `over` are created on first use, which many requests never reach.
+/// What a request was admitted with. `writes` and `over` are created on first use, because many requests never need
+/// them.
 struct Admitted {
     state: State,
     tasks: Tasks,
     credential: Option<Arc<Credential>>,
     /// The certificates of the members that sent and forwarded the request.
     members: [Option<Fingerprint>; 2],
-    /// When the credential behind a forwarded request expires, if no table has it.
+    /// When the credential behind a forwarded request expires, if it is not stored in a table.
     expires_at: Option<tokio::time::Instant>,
     authorization: Arc<Authorization>,
     /// `None` for a core route.
@@ -149,14 +150,16 @@ impl Revocation {
                 || matches!(route.access, Access::Member | Access::Joiner)
                 || matches!(context.caller, Some(Caller::Member(_)))
                 || node.trust.is_trusted(&certificate);
-            // A mutating request outlives the member that has only forwarded it: it may be what removes that member.
+            // A mutating request continues even if the member that forwarded it is removed, because the request may be
+            // that removal.
             let is_initial = is_forwarded && route.detached;
             members[0] = (is_member && !is_initial).then_some(certificate);
             let mut sender = None;
             match (&context.caller, ForwardedCredential::read(headers)) {
                 (Some(Caller::Member(name)), named) if is_forwarded => {
                     members[1] = node.trust.current().named(name).map(|member| member.fingerprint);
-                    // The name may have a new owner. 0.1.13 sends nothing else.
+                    // Prefer the forwarded fingerprint, because another member may have the name by now. 0.1.13 sends
+                    // only the name.
                     sender = named.map(|named| named.fingerprint).or(members[1]);
                 }
                 (_, Some(named)) if credential.is_none() => {
@@ -166,7 +169,7 @@ impl Revocation {
                 }
                 _ => {}
             }
-            // Members find and diagnose each other with these reads, also while their member tables differ.
+            // Members find and diagnose each other with these reads, even while their member tables differ.
             let is_internal =
                 route.is_core() && (!route.is_for_users() || route.works_without_quorum && !route.detached);
             if is_member && !is_internal {
@@ -201,7 +204,7 @@ impl Revocation {
         &self.0.authorization
     }
 
-    /// The effects of the handler and of its guarded work.
+    /// The scope that records the effects of the handler and of its guarded work.
     pub(crate) fn calls(&self) -> Option<&Arc<CallScope>> {
         self.0.calls.as_ref()
     }
@@ -239,7 +242,7 @@ impl Revocation {
         self.0.writes()
     }
 
-    /// Names the client whose shares guarded work uses.
+    /// Sets the client that guarded work counts against.
     pub(crate) fn count_against(&self, client: Option<ClientKey>) {
         *self.0.client.lock() = client;
     }
@@ -299,7 +302,7 @@ impl Admitted {
         self.over.get_or_init(CancellationToken::new)
     }
 
-    /// `None` for a caller that is not a member.
+    /// Completes when the calling or forwarding member is removed. Returns `None` if the request depends on no member.
     async fn member_removed(&self) -> Option<()> {
         self.members.iter().flatten().next()?;
         let mut trust = self.state.joined_node().ok()?.trust.watch();
@@ -309,7 +312,7 @@ impl Admitted {
     }
 
     /// Cancels the request's writes whenever a revocation of its access waits for the write lock. The request stays
-    /// valid, because the revocation may fail. `None` for a caller that is no user.
+    /// valid, because the revocation may fail. `None` for a caller that is not a user.
     async fn yield_to_revocations(&self) -> Option<std::convert::Infallible> {
         let (credential, node) = (self.credential.as_ref()?, self.state.joined_node().ok()?);
         loop {
@@ -320,7 +323,7 @@ impl Admitted {
         }
     }
 
-    /// Returns the first cause.
+    /// Revokes the access. Returns the cause of the first revocation.
     fn revoke(&self, end: End) -> End {
         if self.end.set(end).is_err() {
             return self.end.get().copied().unwrap_or(end);

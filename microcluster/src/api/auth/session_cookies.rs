@@ -5,15 +5,15 @@ use axum::response::Response;
 use http::header::{CACHE_CONTROL, COOKIE, HOST, ORIGIN, SET_COOKIE};
 use http::{HeaderMap, HeaderValue};
 
-/// The name of the cookie. The prefix has browsers accept it only from this host, over TLS, and for all paths.
+/// The name of the cookie. The prefix makes browsers accept it only from this host, over TLS, and for all paths.
 const SESSION_COOKIE: &str = "__Host-microcluster";
 /// Browsers drop a cookie that has more than 4,096 bytes with its name.
 pub(crate) const COOKIE_BYTES_MAX: usize = 4000;
 
-/// The response with a cookie, which the browser keeps for that time.
+/// Adds a session cookie to the response. The browser keeps it for `seconds`.
 pub(crate) fn with_cookie(mut response: Response, secret: &str, seconds: u64) -> Response {
     let cookie = format!("{SESSION_COOKIE}={secret}; Path=/; Max-Age={seconds}; HttpOnly; Secure; SameSite=Strict");
-    // The characters of a secret or a token, and these attributes are always valid in a header.
+    // Secrets, tokens and these attributes contain only characters that are valid in a header.
     let cookie = HeaderValue::try_from(cookie).unwrap_or(HeaderValue::from_static(""));
     response.headers_mut().insert(SET_COOKIE, cookie);
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));

@@ -120,7 +120,7 @@ pub(crate) async fn granted(state: &State, user: &User) -> Result<Arc<GrantTable
     if cached.admits(user) {
         return Ok(cached);
     }
-    // A client takes a rejection for final, so an old state must not decide.
+    // Clients treat a rejection as final, so it must not be based on stale state.
     let stored = Box::pin(node.users.stored_grants(user, Consistency::Linearizable)).await?;
     if !stored.admits(user) {
         return Err(Error::forbidden(

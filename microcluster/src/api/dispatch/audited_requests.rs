@@ -18,16 +18,16 @@ use crate::audit::AuditLog;
 #[derive(Clone, Copy, Debug)]
 pub struct OwnAuditLine;
 
-/// The prefix of calls between members. The member that the client has asked writes the line.
+/// The prefix of calls between members. The member that received the client's request writes the audit entry.
 const BETWEEN_MEMBERS: &str = "/core/internal/";
 /// Longest path in a line, in characters.
 const PATH_MAX: usize = 1_000;
 
-/// A request until its outcome is known. If the client hangs up before that, the line says so.
+/// The audit entry of a request whose outcome is not known yet. If the client disconnects first, the entry says so.
 pub(crate) struct Audited {
     log: AuditLog,
     line: Line,
-    /// Whether the request has a line even if it is not rejected.
+    /// Whether the request is logged even if it is not rejected.
     is_sensitive: bool,
     is_unauthenticated: bool,
     begun: Instant,
@@ -40,7 +40,7 @@ struct Line {
     time: Timestamp,
     /// The id that the response has in `x-request-id`.
     request: String,
-    /// The member that the client has asked.
+    /// The member that received the client's request.
     #[serde(skip_serializing_if = "Option::is_none")]
     member: Option<String>,
     /// `socket`, `user`, `member`, `certificate` or `anonymous`.
@@ -57,11 +57,11 @@ struct Line {
     address: Option<String>,
     method: String,
     path: String,
-    /// The HTTP status; missing if the client has hung up. The request may have been done nevertheless.
+    /// The HTTP status; missing if the client has hung up. The request may still have been executed.
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<u16>,
     took_ms: u64,
-    /// Rejected requests of unknown clients before this one that have no line.
+    /// How many rejected requests from unknown clients were omitted from the log before this one.
     #[serde(skip_serializing_if = "is_zero")]
     left_out: u64,
 }

@@ -19,7 +19,7 @@ pub(crate) enum AllowedOrigin {
     /// Every origin, but without the browser's cookies and client certificates.
     Any,
     Exact(String),
-    /// The scheme with `://`, and the domain and port after the leading labels, with its dot.
+    /// All subdomains of a domain. `scheme` includes `://`, and `suffix` is the domain and port with a leading dot.
     Subdomains {
         scheme: String,
         suffix: String,

@@ -1,4 +1,4 @@
-//! Tells the caller on the control socket where a route is served that the socket lacks.
+//! Tells a caller on the control socket which listener serves a route that the socket lacks.
 
 use microcluster_client::Name;
 
@@ -16,7 +16,7 @@ impl OtherListeners {
         let servers = [(core_api, cluster.to_owned())].into_iter().chain(additional).map(|(routes, advice)| {
             let mut paths = matchit::Router::new();
             for route in routes {
-                // Fails only for a further method of a path, because the paths are validated.
+                // The paths are validated, so this fails only if another method has already inserted the path.
                 paths.insert(&*route.path, ()).ok();
             }
             (paths, advice)

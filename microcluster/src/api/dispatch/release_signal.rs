@@ -1,4 +1,4 @@
-//! Tells a connection or a stream when an unready daemon lets go of its client.
+//! Signals a connection or a stream to close, because the daemon is not ready and its client should use another member.
 
 use tokio::sync::watch;
 

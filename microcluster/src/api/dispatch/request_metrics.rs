@@ -8,13 +8,13 @@ use parking_lot::Mutex;
 
 use crate::metrics::{Counter, Histogram, Metrics};
 
-/// The number of requests with a method and a code, and their times.
+/// The request count and the latency histogram for each method and status code.
 type Known = BTreeMap<(&'static str, u16), (Counter, Histogram)>;
 
 /// The requests of one path of the route table.
 pub(crate) struct Meter {
     metrics: Metrics,
-    /// With the names of its parameters, so that there are few.
+    /// The path template with its parameter names, which keeps the number of label values small.
     route: String,
     /// The metrics of the methods and codes so far.
     known: Mutex<Known>,
@@ -25,7 +25,7 @@ impl Meter {
         Meter { metrics: metrics.clone(), route: route.to_owned(), known: Mutex::default() }
     }
 
-    /// Notes a response whose headers are ready.
+    /// Records a response whose headers are ready.
     pub fn note(&self, method: &Method, status: StatusCode, begun: Instant) {
         let (method, code) = (name(method), status.as_u16());
         let mut known = self.known.lock();

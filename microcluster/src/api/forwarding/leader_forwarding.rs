@@ -27,15 +27,16 @@ use crate::state::State;
 
 /// How long a request waits for the election of a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
-/// How long a forwarded request waits until this member leads, because it may learn later than others that it does.
+/// How long a forwarded request waits for this member to become the leader, because the sender may learn of the
+/// election first.
 const LEAD_WAIT: Duration = Duration::from_millis(500);
 /// A request with a longer body is not retried once it has started.
 const REPLAY_BYTES_MAX: usize = 1 << 20;
-/// Most retries after a leader was lost while it had the request.
+/// The maximum number of retries after a leader was lost while it was handling the request.
 const UNKNOWN_MAX: u32 = 2;
-/// How long a former leader may take to reply to a core request that it does not lead.
+/// How long a former leader has to respond to a core request with "not the leader".
 const GRACE: Duration = Duration::from_secs(1);
-/// When a former leader that does not respond counts as lost, if its request can be repeated.
+/// The timeouts after which an unresponsive former leader counts as lost, if the request can be repeated.
 const LOST: db::ResponseTimeout =
     db::ResponseTimeout { silence: Duration::from_millis(300), least: Duration::from_millis(100) };
 /// How often a removal is sent again after a leader has given it back, and the pause before each time.
@@ -54,7 +55,8 @@ pub(crate) async fn to_leader(state: &State, request: Request) -> Result<Outcome
         let request = with_member_id(&node, request).await?;
         return to_any_leader(&node, request).await;
     }
-    // The sender took this member for the leader. If it does not lead, the sender has to retry: one hop, never two.
+    // The sender believed that this member leads. If it does not, the sender has to retry, because a request is
+    // forwarded at most once.
     match wait_until(&node, Instant::now() + LEAD_WAIT, Status::is_leader).await {
         Some(_) => Ok(Outcome::Here(request)),
         None => Err(misdirected()),
@@ -85,7 +87,7 @@ async fn to_any_leader(node: &Node, request: Request) -> Result<Outcome, Error> 
 
 async fn call_any_leader(node: &Node, request: Request) -> Result<Outcome, Error> {
     let deadline = Instant::now() + LEADER_WAIT;
-    // Without a leader the request is not read, and without another one it is not copied.
+    // The body is not read until there is a leader, and is copied only if that is another member.
     let Some(status) = wait_until(node, deadline, |status| status.leader.is_some()).await else {
         return if is_for_survivor(node, &request) { Ok(Outcome::Here(request)) } else { Err(no_leader()) };
     };
@@ -98,7 +100,7 @@ async fn call_any_leader(node: &Node, request: Request) -> Result<Outcome, Error
     let is_repeatable = request.head.method.is_safe() || request.is_core();
     let removal_retries = removed_by(&request.head.method, &request.head.uri).map(|_| REMOVAL_RETRIES_MAX);
     if removal_retries.is_some() {
-        // A removal waits for the others, and each of them can change the leader.
+        // A removal waits for other removals, and each of them can change the leader.
         request.timeout = request.timeout.saturating_add(QUEUE_TIMEOUT);
     }
     let retries = removal_retries.unwrap_or(if is_repeatable { UNKNOWN_MAX } else { 0 });
@@ -172,7 +174,7 @@ impl LeaderCall for Forwarded<'_> {
             Err(Failure::NotExecuted(error)) => Attempt::NotDone(error),
             Err(Failure::Unknown(error)) if self.retries > 0 && self.begun.elapsed() < self.request.timeout => {
                 self.retries -= 1;
-                // The lost leader may have used up the time, so the wait for the next one begins again.
+                // The lost leader may have used up the time, so the wait for the next one restarts.
                 Attempt::MaybeDone { error, deadline: Instant::now() + LEADER_WAIT }
             }
             Err(Failure::Final(_)) if maybe_done => Attempt::Responded(Err(unknown())),
@@ -206,8 +208,8 @@ impl Forwarded<'_> {
         }
     }
 
-    /// Sends the request to this leader. Once another member leads, a core request moves on. An application's request
-    /// waits for as long as the former leader responds, because its handler continues there.
+    /// Sends the request to this leader. Once another member leads, a core request is retried there. An application's
+    /// request waits for as long as the former leader responds, because its handler continues there.
     async fn send(&self, leader: &Status, status: &mut watch::Receiver<Status>) -> Result<Response, Failure> {
         let (request, node) = (&self.request, self.request.node);
         let peer = leader.leader_peer().filter(|_| leader.leader != Some(node.id));
@@ -235,7 +237,7 @@ impl Forwarded<'_> {
     }
 }
 
-/// Marks a handler's own 421, which the forwarding member would otherwise take for "not the leader", and repeat.
+/// Marks a handler's own 421, which the forwarding member would otherwise mistake for "not the leader", and retry.
 pub(crate) fn mark_handled(response: &mut Response) {
     let cause = || response.extensions().get::<Arc<Error>>()?.source()?.downcast_ref::<NotLeader>();
     if response.status() == StatusCode::MISDIRECTED_REQUEST && cause().is_none() {

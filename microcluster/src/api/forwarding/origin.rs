@@ -1,4 +1,4 @@
-//! The client's address, HTTP version and form of URI, which the connection between two members would replace.
+//! Preserves the client's address, HTTP version and URI form, which forwarding would otherwise replace.
 //!
 //! They are the second value of the header that names the caller. Every version replaces all values of that header when
 //! it forwards a request, and removes it from the requests of clients, so only a member can state them.

@@ -36,7 +36,8 @@ use crate::db::{AsInternal, Level, ResponseTimeout};
 use crate::error::Error;
 use crate::fair_share::{FairShare, Share};
 
-/// When an unresponsive member counts as lost. A request may take any time while the member responds to pings.
+/// The timeouts after which an unresponsive member counts as lost. A request may take any time while the member
+/// responds to pings.
 const UNRESPONSIVE: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_millis(1_000), least: Duration::from_millis(500) };
 /// How long a request waits for its client's share of the proxy, and the longest pause between two tries.
@@ -44,11 +45,11 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(10);
 const SHARE_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// How long another member may take for a request of the Core API, in addition to the time for hooks.
 const CORE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Added to the timeout of a handler, for the way to the other member and back.
+/// Added to the timeout of a handler, for the round trip to the other member.
 const TRANSIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most hooks that one request runs one after the other: a removal runs one before it and one after it.
+/// The maximum number of hooks that one request runs in sequence. A removal runs one before and one after.
 const HOOKS_MAX: u32 = 2;
-/// A forwarded request with a longer [`PASSED_ON`] header loses its bearer token.
+/// A forwarded request with a longer [`PASSED_ON`] header is sent without its bearer token.
 const CALLER_WITH_TOKEN_BYTES_MAX: usize = 24 << 10;
 
 /// Where a request is handled.

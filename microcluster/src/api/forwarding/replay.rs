@@ -79,7 +79,8 @@ impl Recording {
                 Some(Ok(frame))
             }
             Some(Err(error)) => {
-                // Without its causes: hyper would reuse the client's reset code, and `NO_ERROR` looks like an end.
+                // Strip the causes: hyper would reuse the client's reset code, and `NO_ERROR` looks like a complete
+                // body.
                 let reported = axum::Error::new(error.to_string());
                 (self.prefix, self.failure) = (None, Some(error));
                 Some(Err(reported))

@@ -81,7 +81,7 @@ impl State {
 
 async fn to_member(node: &Arc<Node>, name: &Name, request: Request) -> Result<Response, Error> {
     if is_forwarded(&request) {
-        // The sender took this member for another one. One hop, never two.
+        // The sender mistook this member for another. A request is forwarded at most once.
         return Err(Error::not_found(format!("this is the member {}, not {name}", node.name)));
     }
     let address = address(node, name).await?;

@@ -30,7 +30,7 @@ pub async fn statement_cancel(state: State, Path(id): Path<String>) -> Result<Ap
     Ok(EMPTY)
 }
 
-/// The writes in the cluster that take long.
+/// The slow writes that are running in the cluster.
 pub(super) async fn slow_writes(database: &Database) -> Vec<RunningStatement> {
     let all = database.internal().activity().await.into_iter();
     all.filter(|(_, running)| running.kind != Kind::Read && running.elapsed > SLOW).map(public).collect()

@@ -24,7 +24,8 @@ use crate::state::State;
 /// How many chunks of an upload may wait for the restore.
 pub(super) const CHUNKS_MAX: usize = 4;
 
-/// GET `/core/1.0/backup`: the response is the file. With `local=1` it has what this member has, also without a quorum.
+/// GET `/core/1.0/backup`: the response is the file. With `local=1` it comes from the local replica, and needs no
+/// quorum.
 pub async fn backup_take(
     state: State,
     flags: Flags,
@@ -71,9 +72,9 @@ fn shipping(state: &State) -> Result<Arc<Shipping>> {
     state.shared::<Shipping>().ok_or_else(missing)
 }
 
-/// POST `/core/1.0/restore`: the body is a backup, an SQLite file, or SQL text. With `users=1` a backup also brings its
-/// users, and the certificate by which they know the cluster. With `replaced=1` and no body, the tables come back that
-/// the last restore on this member has replaced.
+/// POST `/core/1.0/restore`: the body is a backup, an SQLite file, or an SQL script. `users=1` also restores a backup's
+/// users, and the certificate by which they recognise the cluster. `replaced=1` without a body brings back the tables
+/// that the last restore on this member replaced.
 pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Result<ApiResponse<RestoreReport>> {
     let node = state.node()?;
     if flags.has("replaced") {
@@ -87,7 +88,7 @@ pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Res
     let send = async move {
         while let Some(piece) = body.next().await {
             if sender.send(piece.map_err(io::Error::other)).await.is_err() {
-                // The file was rejected before its end.
+                // The restore rejected the file before reading all of it.
                 return;
             }
         }
@@ -100,7 +101,7 @@ pub async fn backup_restore(state: State, flags: Flags, request: Request) -> Res
     Ok(ApiResponse(restored))
 }
 
-/// The body of a request, for code that blocks.
+/// A blocking reader of a request body.
 pub(super) struct Upload {
     pub chunks: mpsc::Receiver<io::Result<Bytes>>,
     pub piece: Bytes,

@@ -88,7 +88,8 @@ pub async fn certificate_renew(
     Ok(ApiResponse(RenewedCertificate::new(renewed.pem, renewed.fingerprint, replaced.fingerprint, names)))
 }
 
-/// POST `/core/internal/certificates`: a certificate was replaced or removed. This member follows the database.
+/// POST `/core/internal/certificates`: a certificate was replaced or removed. This member updates its files from the
+/// table.
 pub async fn certificates_nudge(state: State) -> Result<ApiResponse<Empty>> {
     let node = state.node()?;
     node.system_db.linearize().await?;

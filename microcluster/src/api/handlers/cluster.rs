@@ -69,8 +69,8 @@ pub async fn member_role_set(
     Ok(EMPTY)
 }
 
-/// DELETE `/core/1.0/cluster/{name}`. A leader that is to be removed hands over first, and the new leader removes it.
-/// By force, one of two members removes the other one although it has no quorum without it.
+/// DELETE `/core/1.0/cluster/{name}`. A leader that is being removed first transfers leadership, and the new leader
+/// removes it. With `force`, one of two members can remove the other even without a quorum.
 pub async fn member_remove(
     state: State,
     PathName(name): PathName,
@@ -86,7 +86,7 @@ pub async fn member_remove(
         let maybe_begun = request.extensions().get::<MaybeBegun>().is_some();
         match node.membership.remove(&removal).await {
             Ok(()) => return Ok(EMPTY.into_response()),
-            // Only for an operator of this machine, because the cluster address is closed meanwhile.
+            // Allowed only on the control socket, because the cluster address is closed meanwhile.
             Err(RemoveError::LostPartner { id, .. }) if is_on_socket => {
                 state.continue_alone(id).await?;
                 state.node()?.membership.remove(&removal).await?;
@@ -171,7 +171,7 @@ pub async fn joiner_confirm(
 ) -> Result<ApiResponse<Confirmation>> {
     match state.node()?.joins.confirm(name, claim).await {
         Ok(()) => Ok(ApiResponse(Confirmation::default())),
-        // A success, because the joiner retries after an error, but must undo its join here.
+        // Respond with success, because the joiner retries after an error, and here it must undo its join instead.
         Err(ConfirmError::Hook { hook, .. }) => {
             let refused = Error::from(hook);
             let (code, message) = (refused.status().as_u16(), refused.message().to_owned());

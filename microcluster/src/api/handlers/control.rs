@@ -93,7 +93,7 @@ pub async fn daemon_stop(state: State, Body(request): Body<ShutdownRequest>) -> 
     Ok(ApiResponse(report.transpose().map_err(unknown)?.unwrap_or_default()))
 }
 
-/// Checks that the request is complete and that its parts fit each other.
+/// Checks that the request is complete and consistent.
 fn parse(request: ControlRequest, options: BootstrapOptions) -> Result<InitRequest> {
     let certificate_names = options.certificate_names;
     let token = match (request.bootstrap, request.join_token.is_empty()) {

@@ -25,7 +25,7 @@ pub async fn control_sql_run(
     let parameters = request.parameters.into_iter().map(sql::Parameter::from).collect();
     let script = sql::Script { query: request.query, parameters, consistency: request.consistency };
     let results = sql::run(state.node()?.app_db.clone(), key, &flags, script).await?;
-    // The rows become a tree of JSON values, and then a text.
+    // The rows become a tree of JSON values, and then a string.
     let sizes = sql::sizes(&results);
     let _memory = sql::reserve(&results, &written_rows([text.as_str()]), sizes.rows + 2 * sizes.json)?;
     let mut types = declared_types(&state, &text, &results).await.into_iter();
@@ -42,8 +42,8 @@ pub async fn control_sql_dump(state: State, flags: Flags) -> Result<Response> {
     sql::dump(&state.node()?.app_db, flags.has("schema")).await
 }
 
-/// The declared types of the columns of each result with rows. An empty list instead of an error, because an error
-/// would tell the caller that the statements did not run.
+/// The declared types of the columns of each result with rows. Returns an empty list instead of an error, because an
+/// error would tell the caller that the statements did not run.
 async fn declared_types(state: &State, text: &str, results: &[QueryResult]) -> Vec<DeclaredTypes> {
     let columns = |result: &QueryResult| match result {
         QueryResult::Rows { columns, .. } => Some(columns.clone()),

@@ -43,7 +43,7 @@ pub async fn transport_open(state: State, mut request: Request) -> Result<Respon
             let removed = trust.wait_for(|members| members.get(&certificate).is_none());
             tokio::select! {
                 () = serve(&node, upgrade) => {}
-                // The connection outlives its request, so the removal of the member has to end it.
+                // The connection outlives its request, so it has to be closed when the member is removed.
                 _ = removed => tracing::debug!(%certificate, "closed the Raft transport of a former member"),
             }
         }
@@ -64,7 +64,8 @@ async fn serve(node: &Node, upgrade: OnUpgrade) {
     }
 }
 
-/// POST `/core/1.0/database/verify`: compares the databases of the members. A member that differs from most is rebuilt.
+/// POST `/core/1.0/database/verify`: compares the databases of the members. A member that differs from the majority is
+/// rebuilt.
 pub async fn database_verify(state: State) -> Result<ApiResponse<Verification>> {
     let node = state.node()?;
     let db::Comparison { verification, warnings } = divergence_check::verify(&node, &node.upgrades).await?;

@@ -10,11 +10,11 @@ use crate::db::Consistency;
 use crate::error::Error;
 use crate::state::State;
 
-/// The user agent of programs in Go begins with this.
+/// The prefix of the user agent of Go's HTTP client.
 const GO_AGENT: &[u8] = b"Go-http-client/";
 
-/// Rejects a joiner in Go with a valid token. Without one, the later check of the token rejects it, and so tells it
-/// nothing about the cluster.
+/// Rejects a Go joiner that has a valid token. One without a valid token is left to the later token check, so that it
+/// learns nothing about the cluster.
 pub(crate) async fn reject(state: &State, headers: &HeaderMap, secret: &Secret) -> Result<(), Error> {
     if !headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(GO_AGENT)) {
         return Ok(());

@@ -17,14 +17,14 @@ pub(in crate::api) async fn live_show(state: State) -> Response {
     }
 }
 
-/// GET `/readyz`: whether this daemon can take requests.
+/// GET `/readyz`: whether this daemon can accept requests.
 pub(in crate::api) async fn ready_check(state: State, caller: Caller, uri: Uri) -> Response {
     let outcomes = match state.shared::<Health>() {
         Some(health) => health.outcomes(&state).await,
         None => Vec::new(),
     };
     let question = HealthQuery::parse(uri.query().unwrap_or_default());
-    // Reasons can name members and paths, so they are not for all clients.
+    // Reasons can name members and paths, so only authenticated clients see them.
     let may_know = matches!(caller, Caller::Socket | Caller::Member(_) | Caller::User(_));
     let (is_ready, text) = question.respond(&outcomes, may_know);
     respond(if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, text)
@@ -37,14 +37,14 @@ fn respond(status: StatusCode, text: String) -> Response {
 /// The query of a request.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct HealthQuery<'a> {
-    /// Asks for all checks, also if none has failed.
+    /// Lists all checks, even if none has failed.
     verbose: bool,
     /// The checks that do not count.
     exclude: Vec<&'a str>,
 }
 
 impl HealthQuery<'_> {
-    /// Reads `verbose` and `exclude=NAME,NAME`, which may be repeated. Other parameters do not matter.
+    /// Reads `verbose` and `exclude=NAME,NAME`, which may be repeated. Other parameters are ignored.
     fn parse(query: &str) -> HealthQuery<'_> {
         let mut question = HealthQuery::default();
         for (name, value) in query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, ""))) {

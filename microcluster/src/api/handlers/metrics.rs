@@ -24,7 +24,8 @@ impl State {
     /// # Errors
     /// Fails if a metric cannot be encoded.
     pub async fn metrics_text(&self) -> Result<String, Error> {
-        // For this response alone, so that values that are gone do not stay. The metrics of the state count on.
+        // Use new registries for each response, so that obsolete series disappear. The state's own metrics keep
+        // accumulating.
         let (core, application) = (Metrics::default(), Metrics::default());
         metrics::process::measure(&core);
         crate::memory_budget::measure(&self.budgets().memory, &core);

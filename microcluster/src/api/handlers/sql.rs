@@ -39,7 +39,7 @@ const RESTRICTED_TIMEOUT_MS_MAX: u64 = 60_000;
 /// Results up to this size count as a part of the request's own state.
 const UNRESERVED_BYTES: usize = 2 << 10;
 
-/// What POST `/core/internal/sql` takes: an [`SqlRequest`](microcluster_client::SqlRequest), or a
+/// The body of POST `/core/internal/sql`: an [`SqlRequest`](microcluster_client::SqlRequest), or a
 /// [`SqlBatch`](microcluster_client::SqlBatch).
 #[derive(Deserialize)]
 pub(in crate::api) struct SqlCall {

@@ -105,11 +105,11 @@ pub async fn session_begin(
     Extension(context): Extension<RequestContext>,
     request: Request,
 ) -> Result<Response> {
-    // A cookie must not prolong itself.
+    // A session cookie must not be able to renew itself.
     let token = context.user.filter(|credential| credential.kind == CredentialKind::Token);
     let missing = "starting a session requires a bearer token: send it in the Authorization header";
     let token = token.ok_or_else(|| Error::bad_request(missing))?;
-    // The tables have nothing about the user of an issuer, so the cookie is the token itself, and ends with it.
+    // An issuer's users are not stored in the tables, so the cookie is the token itself, and expires with it.
     if let Some(issued) = issued_token(&request).filter(|_| token.user.issued.is_some()) {
         if issued.len() > COOKIE_BYTES_MAX {
             return Err(Error::bad_request("the token is too long for a cookie; send it with each request"));
@@ -139,7 +139,7 @@ pub async fn revocation_announce(state: State, Body(revoked): Body<Revoked>) -> 
     Ok(EMPTY)
 }
 
-/// POST `/core/internal/users`: another member has changed the users. The tables decide.
+/// POST `/core/internal/users`: another member has changed the users. The tables are authoritative.
 pub async fn users_nudge(state: State) -> Result<ApiResponse<Empty>> {
     state.node()?.users.sync().await?;
     Ok(EMPTY)

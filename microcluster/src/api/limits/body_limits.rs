@@ -24,7 +24,7 @@ use crate::api::context::RequestContext;
 use crate::api::route::Route;
 use crate::error::Error;
 
-/// Most bytes of a body, unless a route says otherwise.
+/// The maximum body size in bytes, unless a route overrides it.
 pub(crate) const BODY_MAX: usize = 1 << 20;
 /// Enough for names, addresses and a token.
 pub(crate) const CONTROL_BODY_MAX: usize = 64 << 10;
@@ -32,11 +32,11 @@ pub(crate) const CONTROL_BODY_MAX: usize = 64 << 10;
 pub(crate) const CERTIFICATE_BODY_MAX: usize = 256 << 10;
 /// Enough for 16 MiB of SQL, because JSON writes a quote or a line end in two bytes.
 pub(crate) const SQL_BODY_MAX: usize = 33 << 20;
-/// Most bytes that are read only to throw them away, for how long, and the longest pause between them.
+/// The limits on draining a body: the most bytes, the total time, and the longest pause between two chunks.
 const DRAIN_BYTES_MAX: usize = 64 << 20;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 const DRAIN_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Most bytes that are thrown away for an unknown client, and for a request that succeeded.
+/// The maximum number of bytes that are drained for an unknown client, or for a request that succeeded.
 const SHORT_BODY_BYTES: u64 = 64 << 10;
 
 /// What a handler leaves unread of a body.
@@ -51,7 +51,7 @@ struct Lent {
 /// Whether a handler's body has timed out.
 pub(crate) struct Expiry(Option<Arc<OnceLock<TooSlow>>>);
 
-/// Gets back what a handler or the proxy leaves unread of the body.
+/// Wraps the body, so that whatever a handler or the proxy leaves unread can be recovered.
 pub(crate) fn lend(request: &mut Request) -> Unread {
     if request.body().is_end_stream() || is_withheld(request) {
         return Unread(None);
@@ -105,7 +105,7 @@ pub(crate) async fn read(context: &RequestContext, body: Body) -> Result<Bytes, 
     read_within(bounds(context), limited(body, context.body_max)).await
 }
 
-/// How long the body may take, and its largest size.
+/// The body's timeout and maximum size.
 fn bounds(context: &RequestContext) -> (Duration, usize) {
     (context.body_timeout, context.body_max)
 }
@@ -123,7 +123,7 @@ pub(crate) fn rejection(error: axum::Error, bytes_max: usize) -> Error {
     }
 }
 
-/// Needs no list of chunks for a body that arrives in one.
+/// Collects a body. One that arrives in a single chunk needs no list of chunks.
 async fn collect(mut body: Paced) -> Result<Bytes, axum::Error> {
     let Some(first) = body.frame().await.transpose()? else { return Ok(Bytes::new()) };
     let first = first.into_data().unwrap_or_default();
@@ -134,7 +134,7 @@ async fn collect(mut body: Paced) -> Result<Bytes, axum::Error> {
     Ok(all.await?.to_bytes())
 }
 
-/// The response to a body over its bound.
+/// The response to a body that exceeds its size limit.
 pub(crate) fn too_large(max: usize) -> Error {
     Error::too_large(format!("the request body is larger than {max} bytes"))
 }
@@ -162,14 +162,14 @@ impl Unread {
     /// Throws the rest of the body away before a response with this status is sent. Returns what is still unread.
     pub async fn drain(self, status: StatusCode, bytes_max: usize) -> Body {
         let Some(mut rest) = self.take() else { return Body::empty() };
-        // A body that came too slowly has had its time.
+        // A body that has already timed out gets no more time.
         if status != StatusCode::REQUEST_TIMEOUT && (is_short(&rest) || !status.is_success()) {
             Box::pin(drain(&mut rest, bytes_max.max(DRAIN_BYTES_MAX))).await;
         }
         rest
     }
 
-    /// `None` when the handler read everything, or still reads: its response may be a stream made of the body.
+    /// `None` when the handler read everything, or is still reading because its response streams the body.
     fn take(self) -> Option<Body> {
         self.0?.try_recv().ok().filter(|body| !body.is_end_stream())
     }
@@ -201,7 +201,7 @@ fn is_short(body: &Body) -> bool {
     body.size_hint().upper().is_some_and(|bytes| bytes <= SHORT_BODY_BYTES)
 }
 
-/// Looks at all causes, because layers between may have wrapped the error.
+/// Searches the whole chain of causes, because intermediate layers may have wrapped the error.
 fn cause<T: std::error::Error + 'static>(error: &axum::Error) -> Option<&T> {
     let first: &(dyn std::error::Error + 'static) = error;
     std::iter::successors(Some(first), |&error| error.source()).find_map(|error| error.downcast_ref())

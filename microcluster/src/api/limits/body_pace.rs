@@ -30,10 +30,11 @@ pub(super) struct Paced {
     reader: Option<UnknownReader>,
 }
 
-/// Third-party code, such as axum's extractors. One that releases the first chunk is streaming, and keeps its own pace.
+/// A third-party reader, such as one of axum's extractors. If it drops the first chunk, it is streaming, and no timeout
+/// applies.
 struct UnknownReader {
     first_chunk: Option<Weak<Bytes>>,
-    /// Such code reports every failed body as 400.
+    /// Records a timeout, because such a reader reports every failed body as 400.
     expiry: Arc<OnceLock<TooSlow>>,
 }
 
@@ -52,7 +53,7 @@ impl Paced {
     fn arrived(&mut self, data: Bytes) -> Bytes {
         if let Some(timer) = &mut self.timer {
             let earned = Duration::from_secs(data.len() as u64) / RATE_MIN;
-            // A fast start does not pay for a long stall.
+            // Cap the earned time, so that a fast start does not permit a long stall.
             let deadline = (timer.deadline() + earned).min(Instant::now() + self.timeout);
             timer.as_mut().reset(deadline);
         }

@@ -1,5 +1,5 @@
-//! Counts each request against the memory budget: its head, its body with what parsing makes of it, and its response
-//! until the last byte has left the daemon's buffers.
+//! Counts each request against the memory budget: its head, its body in raw and parsed form, and its response until the
+//! last byte has left the daemon's buffers.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -39,13 +39,13 @@ pub(crate) struct Metered {
     has_metered_body: bool,
 }
 
-/// A request body. It counts with the most chunks that its handler has held at a time, so a handler that collects the
+/// A request body. It is charged for the peak size of the chunks that its handler holds, so a handler that collects the
 /// body pays for all of it, and one that streams it to a file for little.
 struct Incoming {
     body: Body,
     memory: RequestMemory,
     scan: JsonScan,
-    /// The cost of the chunks that exist.
+    /// The cost of the chunks that are still in memory.
     live: Arc<AtomicUsize>,
 }
 
@@ -99,7 +99,7 @@ impl Metered {
 
     /// Counts the handler's response, or replaces it with an error if it does not fit.
     pub fn respond(self, response: Response) -> Response {
-        // Handlers take a body that was cut off for a bad request.
+        // Handlers report a body that the budget has cut off as a bad request.
         if self.has_metered_body
             && response.status() == StatusCode::BAD_REQUEST
             && let Some(over) = self.memory.body_rejection()

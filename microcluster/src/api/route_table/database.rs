@@ -55,7 +55,7 @@ pub(super) fn routes() -> Vec<Route> {
             )
             .fails(409, "The leader has no bucket.")
             .fails(502, "S3 fails, or the prefix is encrypted and the leader has no key."),
-        // Phase::Member, because a restore can mend an application that waits for an upgrade.
+        // Phase::Member, because a restore can fix an application that waits for an upgrade.
         post("/core/1.0/restore", "Restore the application's tables", backup::backup_restore)
             .since(Level::FLOOR)
             .body_max(usize::MAX)

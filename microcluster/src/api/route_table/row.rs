@@ -14,7 +14,7 @@ use crate::state::State;
 
 macro_rules! methods {
     ($($name:ident $method:ident),*) => {$(
-        /// A route as [`Route::new`] makes it, which the description of the API has.
+        /// Like [`Route::new`], for a route that appears in the OpenAPI description.
         pub(super) fn $name<M>(path: &'static str, summary: &str, handler: impl IntoOperation<M>) -> Route {
             let described = handler.into_operation(summary.to_owned());
             Route { operation: Some(Arc::new(described.operation)), ..usual(Method::$method, path, described.handler) }
@@ -28,7 +28,8 @@ fn usual(method: Method, path: &'static str, handler: Handler) -> Route {
     Route {
         owner: Owner::CoreApi,
         detached: method != Method::GET,
-        // A new route is for admins alone, until its row says more. Below `/core/internal` members call each other.
+        // Among users, only admins may use a route unless its row allows more. Routes below `/core/internal` are for
+        // calls between members.
         users: if path.starts_with("/core/1.0") { Users::admins_and(&[]) } else { Users::None },
         method: Some(method),
         path: Cow::Borrowed(path),
@@ -93,7 +94,7 @@ impl Route {
         Route { users: Users::admins_and(groups), ..self }
     }
 
-    /// Admins alone may use the route, in addition to the callers of its access.
+    /// Admins alone may use the route, in addition to the callers that its `access` admits.
     pub(super) fn admins(self) -> Route {
         self.groups(&[])
     }
@@ -165,17 +166,17 @@ impl Route {
         self.describe(|operation| operation.details = details)
     }
 
-    /// A parameter in the query that has any text.
+    /// Documents a string query parameter.
     pub(super) fn query(self, name: &'static str, description: &'static str) -> Route {
         self.describe(|operation| operation.parameters.push(Parameter { name, description, is_flag: false }))
     }
 
-    /// A parameter in the query that is set or not.
+    /// Documents a boolean query parameter.
     pub(super) fn flag(self, name: &'static str, description: &'static str) -> Route {
         self.describe(|operation| operation.parameters.push(Parameter { name, description, is_flag: true }))
     }
 
-    /// The response of a handler that makes its own response.
+    /// Documents the response of a handler that builds it by hand.
     pub(super) fn returns(self, success: Success) -> Route {
         self.describe(|operation| operation.success = success)
     }
@@ -185,7 +186,7 @@ impl Route {
         self.describe(|operation| operation.other_success = Some((media_type, json_type)))
     }
 
-    /// An error of the handler. Errors of the dispatcher follow from the row.
+    /// Documents an error of the handler. The dispatcher's errors are derived from the row.
     pub(super) fn fails(self, code: u16, reason: &'static str) -> Route {
         self.fails_with(&[(code, reason)])
     }

@@ -18,7 +18,7 @@ use crate::tasks::blocking;
 
 const CHUNK_BYTES: u64 = 64 << 10;
 
-/// In the extensions of a response: the file that is its body.
+/// A response extension that holds the file from which the body is read.
 #[derive(Clone)]
 pub(crate) struct ServedFile {
     file: Arc<File>,

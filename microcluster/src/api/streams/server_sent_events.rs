@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use crate::changes::{FollowError, Follower};
 use crate::error::{Error, Result};
 
-/// How often a quiet stream has a comment, so that proxies keep the connection.
+/// How often an idle stream sends a comment, so that proxies keep the connection open.
 const COMMENT_INTERVAL: Duration = Duration::from_secs(15);
 const COMMENT: &[u8] = b":\n\n";
 /// The position from which a client resumes, and at which the response starts.
@@ -20,14 +20,14 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// Tells a proxy not to buffer events.
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
-/// A change of a history that has a form for followers.
+/// A change in a history that can be sent to subscribers as an event.
 pub(crate) trait ServerSent: Send + Sync + 'static {
     /// The whole event, with its number as the `id`.
     fn event(&self) -> Bytes;
 }
 
-/// The number after which a response begins; `after` is from the query. The header counts more: a browser repeats the
-/// address, and adds the last number that it has seen.
+/// The sequence number after which a response starts. The header overrides `after` from the query, because a
+/// reconnecting browser repeats the URL and adds the last number that it has seen.
 pub(crate) fn begins_after(headers: &HeaderMap, after: Option<u64>) -> Result<Option<i64>> {
     let Some(number) = headers.get(LAST_EVENT_ID) else {
         return Ok(after.map(|after| i64::try_from(after).unwrap_or(i64::MAX)));

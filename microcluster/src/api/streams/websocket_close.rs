@@ -32,7 +32,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for S {}
 pub(crate) enum End {
     /// The handler returned.
     Done,
-    /// The handler returned, and the client is to see that no close frame comes.
+    /// The handler returned, and the connection must close without a close frame.
     BrokenOff,
     /// The daemon stops, or the server is closed or gets another address.
     Stop,
@@ -58,7 +58,7 @@ pub(crate) struct StreamOwner(Arc<Ownership>);
 
 #[derive(Default)]
 struct Ownership {
-    /// Apart from `back`, so that a write takes no lock.
+    /// Separate from `back`, so that a write takes no lock.
     is_websocket: AtomicBool,
     back: Mutex<Option<oneshot::Sender<Returned>>>,
     memory: Mutex<Option<MemoryReservation>>,
@@ -74,7 +74,7 @@ pub(crate) struct OwnedStream {
     is_over_budget: bool,
 }
 
-/// A stream that returned, and how far its last frame was written.
+/// A stream that was returned to its owner, and how much of its last frame was written.
 struct Returned {
     stream: Box<dyn ByteStream>,
     frames: Frames,
@@ -201,7 +201,7 @@ impl Drop for OwnedStream {
         self.owner.0.memory.lock().take();
         let back = self.owner.0.back.lock().take();
         if let (Some(back), Some(stream)) = (back, self.stream.take()) {
-            // After the owner's timeout this closes the stream.
+            // If the owner has timed out, the send fails and the stream closes.
             let (frames, is_over_budget) = (std::mem::take(&mut self.frames), self.is_over_budget);
             drop(back.send(Returned { stream, frames, is_over_budget }));
         }

@@ -1,10 +1,10 @@
 //! The minimal WebSocket framing (RFC 6455) that the daemon needs to close a connection and to count its memory.
 
-/// The first byte of a close frame: the flag for the end of a message, and operation 8.
+/// The first byte of a close frame: the FIN flag and opcode 8.
 const CLOSE: u8 = 0x88;
 /// A flag in the second byte, next to the length: the frame has a mask. Frames of clients have one.
 const MASKED: u8 = 0x80;
-/// Most bytes of a close frame's content.
+/// The maximum size of a close frame's payload in bytes.
 const CONTENT_MAX: usize = 125;
 
 /// Follows the bytes of one direction: whether a frame has ended, whether one was a close frame, and how long the
@@ -13,12 +13,12 @@ const CONTENT_MAX: usize = 125;
 pub(crate) struct Frames {
     /// The incomplete head of a frame.
     head: Vec<u8>,
-    /// Bytes that are missing of the frame's content.
+    /// The remaining bytes of the frame's payload.
     left: u64,
     is_closed: bool,
-    /// The content of the current message's frames, including the missing bytes.
+    /// The payload length of the current message's frames, including the remaining bytes.
     message: u64,
-    /// The most bytes of one message that have passed.
+    /// The most bytes that were transferred for one message.
     longest: u64,
 }
 
@@ -48,7 +48,7 @@ impl Frames {
         }
     }
 
-    /// The length of the longest message, as far as it has passed.
+    /// The length of the longest message, counting only the bytes transferred so far.
     pub fn longest_passed(&self) -> u64 {
         self.longest
     }
@@ -64,7 +64,7 @@ impl Frames {
     }
 }
 
-/// The length of the content behind this head, or `None` while the head is incomplete.
+/// The payload length that this frame header announces, or `None` while the header is incomplete.
 fn length(head: &[u8]) -> Option<u64> {
     let second = *head.get(1)?;
     let mask = if second & MASKED == 0 { 0 } else { 4 };

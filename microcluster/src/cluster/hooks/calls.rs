@@ -35,7 +35,7 @@ const UP_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) trait NodeHooks: Send + Sync {
     /// Runs a hook that other members can request.
     fn run(&self, hook: Hook) -> BoxFuture<'_, Result<(), HookError>>;
-    /// Runs `on_new_member` or `post_remove` for this member of the cluster, unless the application knows the change.
+    /// Runs `on_new_member` or `post_remove` about the member `join`, unless the application was already notified.
     fn announce(&self, hook: Hook, join: JoinId) -> BoxFuture<'_, Result<(), HookError>>;
     /// Runs `on_heartbeat`.
     fn heartbeat(&self, roles: RoleChanges) -> BoxFuture<'_, Result<(), HookError>>;
@@ -78,7 +78,7 @@ impl HookError {
 /// The response to a joiner that asks for its confirmation.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Confirmation {
-    /// The hook that failed. The joiner has to undo its join.
+    /// The error of the hook that failed. The joiner has to undo its join.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<HookRejection>,
 }
@@ -155,7 +155,7 @@ impl HookCalls {
             return Err(HookError::Unavailable { hook: "pre_remove", reason: "is being rebuilt" });
         }
         if !row.role.is_full() {
-            // A joiner was never a member.
+            // A joiner was never a member, so it runs no `pre_remove`.
             return Ok(HookCall::Ran);
         }
         self.wait_for_post_join(row).await;
@@ -254,7 +254,7 @@ impl HookCalls {
         self.runner.timeout() * 2 + RESPONSE_TIMEOUT
     }
 
-    /// Asks twice, because a member that is going down can still respond to a ping after it has closed another
+    /// Pings twice, because a member that is going down can still respond to a ping after it has closed another
     /// connection.
     async fn stays_alive(&self, row: &MemberRow) -> bool {
         if !self.liveness.is_alive(row).await {
@@ -302,7 +302,7 @@ fn skipped(row: &MemberRow, hook: &Hook) -> HookCall {
     HookCall::Skipped
 }
 
-/// Whether a member has started and works.
+/// Whether a member has started and reports that it is ready.
 async fn is_up(client: &Client) -> bool {
     client.timeout(STATUS_TIMEOUT).status().await.is_ok_and(|status| status.ready)
 }

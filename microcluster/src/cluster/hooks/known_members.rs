@@ -1,4 +1,4 @@
-//! The record of which members this member's application has been notified of, and its difference to the member list.
+//! Records which members this member's application has been notified of, and compares that record with the member list.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -109,7 +109,7 @@ impl Record {
     }
 
     /// The hooks that are due for one member, in their order. A pending member counts only if the leader `announces`
-    /// it. A member takes a name or an address only after those that had it have left or moved.
+    /// it. If the member reuses a name or an address, the hooks for the previous holder's departure or move come first.
     pub fn changes(&self, rows: &[MemberRow], join: JoinId, announces: bool) -> Vec<Change> {
         let find = |join: JoinId| rows.iter().find(|row| row.join == join);
         if find(self.owner).is_none_or(|own| own.role == RowRole::Leaving) || join == self.owner {
@@ -121,7 +121,7 @@ impl Record {
         };
         let departures = |is_wanted: &dyn Fn(&MemberLocal) -> bool| {
             let gone = self.members.iter().filter(|(join, known)| find(**join).is_none() && is_wanted(&known.member));
-            // A member has left before any failed join under its name.
+            // Members come first, because a member has left before any failed join under its name.
             let (members, joiners): (Vec<_>, Vec<_>) = gone.partition(|(_, known)| known.is_told);
             members.into_iter().chain(joiners).map(left).collect::<Vec<_>>()
         };
@@ -175,8 +175,8 @@ impl KnownMembers {
         self.record.lock().clone()
     }
 
-    /// Loads the record. A missing one starts as the members in the local replica. Does nothing until the cluster
-    /// stores departures.
+    /// Loads the record. A missing record is initialised from the members in the local replica. Does nothing until the
+    /// cluster stores departures.
     pub async fn load(&self) -> Result<(), RecordError> {
         if self.record.lock().is_some() || !self.local.system_db.internal().has_version(Level::JOIN_IDS) {
             return Ok(());
@@ -233,7 +233,7 @@ impl KnownMembers {
     }
 }
 
-/// Reads what a record is compared with.
+/// Reads the member rows and the abandoned joins, with which a record is compared.
 pub(crate) fn read_members(db: &rusqlite::Connection) -> rusqlite::Result<(Vec<MemberRow>, Vec<AbandonedJoin>)> {
     Ok((members::all(db)?, abandoned_joins::all(db)?))
 }

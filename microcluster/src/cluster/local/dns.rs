@@ -50,7 +50,7 @@ pub(crate) async fn resolve(host: &HostAddress) -> Result<Vec<Address>, HostErro
     Ok(resolved.filter_map(|address| Address::from(address).cluster().ok()).collect())
 }
 
-/// The cluster address that this member's name gives it. `listen` is the daemon's separate listen address, and
+/// Resolves this member's DNS name to its cluster address. `listen` is the daemon's separate listen address, and
 /// `current` the address that the member has so far.
 pub(crate) async fn own_address(
     host: &HostAddress,

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::trust_store::TrustSet;
 
-/// Most unverified addresses that are kept for one member.
+/// The maximum number of unverified addresses that are kept for one member.
 const HINTS_MAX: usize = 8;
 
 /// The members to search for, each with the addresses at which it may be.

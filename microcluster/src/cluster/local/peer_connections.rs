@@ -54,7 +54,7 @@ struct PeerClients {
     /// The server name for which members show their own certificates.
     name: ServerName<'static>,
     config: rustls::ClientConfig,
-    /// By the member that the server has to be, if that is known.
+    /// Keyed by the expected member, if known, and its address.
     clients: HashMap<(Option<Name>, Address), Client>,
     /// The recovery that this member's database stems from.
     generation: Arc<RecoveryGeneration>,
@@ -135,7 +135,7 @@ impl Peers {
         Some(self.client_of(&peer.name.parse().ok()?, peer.address.parse().ok()?))
     }
 
-    /// A client of the server at exactly this address, which must be `member`, or else any member.
+    /// A client of the server at exactly this address, which must be `member`, or any member for `None`.
     pub fn client_at(&self, member: Option<&Name>, address: Address) -> Client {
         let (client, recovery) = {
             let mut shared = self.shared.lock();
@@ -155,7 +155,8 @@ impl Peers {
         Ok(marked(client, self.recovery()))
     }
 
-    /// A client that asks a member for this certificate, which the member has renewed since.
+    /// A client that asks a member to present the certificate in `member`, in case it has renewed that certificate
+    /// since.
     pub fn former_client(&self, member: &TrustedMember) -> Option<Client> {
         let name = member.fingerprint.former_server_name().try_into().ok()?;
         let config = self.accepting(&self.shared.lock().config, Some(&member.name));
@@ -253,7 +254,7 @@ impl Drop for Attempt<'_> {
     }
 }
 
-/// Accepts the certificates of the member `wanted`, or else of any member.
+/// Accepts the certificates of the member `wanted`, or of any member for `None`.
 fn verifier(trust: &Trust, wanted: Option<Name>) -> Arc<PinnedVerifier> {
     let trust = trust.clone();
     Arc::new(PinnedVerifier::with_check(move |presented| match (trust.current().get(&presented), &wanted) {

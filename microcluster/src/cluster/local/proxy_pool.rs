@@ -36,7 +36,7 @@ const STREAMS_MIN: usize = 512;
 const HANDSHAKES_MAX: usize = 16;
 const RESPONSE_HEAD_BYTES_MAX: u32 = 1 << 20;
 const SEND_BUFFER_BYTES: usize = 256 << 10;
-/// Most requests have their response by then, and need no ping.
+/// The delay before the first ping. Most requests get their response sooner, and need no ping.
 const FIRST_PING_DELAY: Duration = Duration::from_millis(20);
 
 type Silence = BoxFuture<'static, ()>;
@@ -48,7 +48,7 @@ pub(crate) struct ProxyPool {
     silences: Mutex<HashMap<(NodeId, Address, Duration), WeakShared<Silence>>>,
 }
 
-/// The requests that may share connections.
+/// The key of the pool: requests with the same destination may share connections.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Destination {
     pub member: Name,
@@ -57,7 +57,7 @@ pub(crate) struct Destination {
     pub is_core: bool,
 }
 
-/// How much this member forwards at a time.
+/// The limits on this member's concurrent forwarded requests.
 #[derive(Debug)]
 pub(crate) struct ProxyShares {
     /// Core requests for the leader, such as joins.
@@ -118,7 +118,7 @@ impl ProxyPool {
         })
     }
 
-    /// Closes the connections to all other addresses, after their running requests.
+    /// Closes the connections to unused addresses once their running requests have finished.
     pub fn retain(&self, is_used: impl Fn(&Address) -> bool) {
         self.connections.lock().retain(|destination, _| is_used(&destination.address));
         self.silences.lock().retain(|_, silence| silence.upgrade().is_some());
@@ -139,7 +139,7 @@ impl ProxyPool {
         let (mut silences, key) = (self.silences.lock(), (id, address, timeout.silence));
         let running = silences.get(&key).and_then(WeakShared::upgrade).filter(|silence| silence.peek().is_none());
         running.unwrap_or_else(|| {
-            // In a task, because each reply would otherwise wake all requests.
+            // The pings run in their own task, because each reply would otherwise wake all waiting requests.
             let pings = async move { db.internal().gone(id, &address.to_string(), timeout).await };
             let silence = async { crate::tasks::run_on(&tokio::runtime::Handle::current(), pings).await };
             let silence = silence.map(drop).boxed().shared();

@@ -14,7 +14,7 @@ use crate::tasks::join_all;
 /// Timeouts of a ping when the next step depends on the response.
 pub const ALIVE: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(250) };
-/// Timeouts for telling a member what it finds in the log soon anyway.
+/// Timeouts for a notification. They are short, because the member soon learns the same from the log.
 pub const NEWS: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_millis(250), least: Duration::from_millis(100) };
 
@@ -57,7 +57,7 @@ impl LocalMember {
         join_all(calls).await;
     }
 
-    /// A timeout after which a member counts as down, with the extra time of a test.
+    /// Extends a failure detection timeout by the extra response time that tests configure.
     pub fn lengthened(&self, ResponseTimeout { silence, least }: ResponseTimeout) -> ResponseTimeout {
         ResponseTimeout { silence: silence + self.extra_response_time, least: least + self.extra_response_time }
     }

@@ -27,7 +27,7 @@ use crate::cluster::observation::fan_out::ALIVE;
 use crate::cluster::tables::members::MemberRow;
 use crate::db::{AsInternal, Database, NodeId};
 
-/// A silent member that has asked something within this time reaches this one.
+/// How long a member's last request counts as evidence that it can reach this member, or that it needs a rebuild.
 const CONTACT_LIFETIME: Duration = Duration::from_secs(30);
 
 /// This member's observations of the other members.
@@ -36,25 +36,25 @@ pub(crate) struct Liveness {
     system_db: Database,
     /// Which members respond to the heartbeats while this member leads.
     unresponsive: Mutex<FailureDetector>,
-    /// Which of them store nothing.
+    /// The members that respond to heartbeats but persist no entries.
     stalled: Mutex<StalledDisks>,
-    /// Which of them do not keep up with the log.
+    /// The members that do not keep up with the log.
     lagging: Mutex<BTreeSet<NodeId>>,
-    /// When members have asked this one whether they are members: they reach it.
+    /// When each member last checked its membership here, which proves that it can reach this member.
     heard_from: Mutex<HashMap<NodeId, Instant>>,
-    /// When members have asked this one to rebuild them.
+    /// When each member last asked this one for a rebuild.
     damaged: Mutex<HashMap<Name, Instant>>,
-    /// The members that respond to this one, and do not reach it.
+    /// The members that respond to this member but cannot connect to it.
     not_reached_by: Mutex<Vec<Name>>,
-    /// Members whose wrong clocks are in this leader's log already.
+    /// The members whose clock skew this leader has already logged.
     wrong_clocks: Mutex<BTreeSet<NodeId>>,
     /// The roles in this leader's last heartbeat round.
     last_roles: Mutex<BTreeMap<Name, Role>>,
     /// The last term in which this leader has recorded heartbeats.
     recorded_term: Mutex<u64>,
-    /// This member's last log index and the time, when a leader that it does not trust last called.
+    /// This member's last log index, and the time, at the most recent call from a leader that it does not trust.
     unknown_leader: Mutex<Option<(u64, Instant)>>,
-    /// Wakes those that compare times after the time of the cluster was corrected.
+    /// Wakes the tasks that compare timestamps after cluster time was corrected.
     pub time_changed: Notify,
 }
 
@@ -77,8 +77,7 @@ impl Liveness {
         }
     }
 
-    /// Records which members have responded to a heartbeat. The reconciler may replace members that are silent for
-    /// long.
+    /// Records which members have responded to a heartbeat. The reconciler may replace members that stay unresponsive.
     pub fn record_pings(&self, pinged: &[NodeId], alive: &[NodeId]) {
         let term = self.system_db.status().term;
         if self.unresponsive.lock().note(term, pinged, alive, Instant::now()) {
@@ -93,12 +92,12 @@ impl Liveness {
         self.unresponsive.lock().note_unresponsive(term, id, Instant::now());
     }
 
-    /// Members that have been silent for long while this member leads.
+    /// The members that have missed several heartbeats while this member leads.
     pub fn unreachable(&self) -> BTreeSet<NodeId> {
         self.unresponsive.lock().unreachable(self.system_db.status().term)
     }
 
-    /// Records how far the members are that have responded to a heartbeat.
+    /// Records the log progress of the members that have responded to a heartbeat.
     pub fn record_progress(&self, last: u64, responses: &BTreeMap<NodeId, Progress>) {
         let (term, before) = (self.system_db.status().term, self.stalled());
         self.stalled.lock().note(term, last, responses, Instant::now());
@@ -109,7 +108,7 @@ impl Liveness {
         }
     }
 
-    /// Members that respond, and store nothing.
+    /// The members that respond but persist no entries.
     pub fn stalled(&self) -> BTreeSet<NodeId> {
         self.stalled.lock().members(self.system_db.status().term)
     }
@@ -119,12 +118,12 @@ impl Liveness {
         self.lagging.lock().clone()
     }
 
-    /// A member has connected to this one.
+    /// Records that a member has connected to this one.
     pub fn record_contact(&self, id: NodeId) {
         self.heard_from.lock().insert(id, Instant::now());
     }
 
-    /// A member has asked to be rebuilt. It repeats that until a leader agrees.
+    /// Records that a member has asked to be rebuilt. The member repeats the request until a leader agrees.
     pub fn record_damage(&self, name: Name) {
         let mut damaged = self.damaged.lock();
         damaged.retain(|_, asked_at| asked_at.elapsed() < CONTACT_LIFETIME);
@@ -139,12 +138,12 @@ impl Liveness {
         self.heard_from.lock().get(&id).is_some_and(|heard| heard.elapsed() < CONTACT_LIFETIME)
     }
 
-    /// The members that respond to this one, and do not reach it at its cluster address.
+    /// The members that respond to this member but cannot connect to its cluster address.
     pub fn not_reached_by(&self) -> Vec<Name> {
         self.not_reached_by.lock().clone()
     }
 
-    /// Notes which members do not reach this one, and logs a change.
+    /// Records which members cannot connect to this one, and logs a change.
     pub fn set_not_reached_by(&self, members: Vec<Name>) {
         let before = std::mem::replace(&mut *self.not_reached_by.lock(), members.clone());
         if !members.is_empty() && members != before {
@@ -158,7 +157,7 @@ impl Liveness {
         }
     }
 
-    /// Whether a member responds now. There is no new ping if the member is known to be silent, so that the steps of a
+    /// Whether a member responds now. Sends no ping if the member is known to be unresponsive, so that the steps of a
     /// change do not each wait for it.
     pub async fn is_alive(&self, row: &MemberRow) -> bool {
         let (address, silence) = (row.identity.address.to_string(), self.local.lengthened(ALIVE).silence);

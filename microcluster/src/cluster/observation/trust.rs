@@ -50,7 +50,7 @@ impl TrustRefresher {
         }
     }
 
-    /// A client has shown an unknown certificate. It may belong to a new member.
+    /// Reports that a client has presented an unknown certificate, which may belong to a new member.
     pub fn unknown_certificate_seen(&self) {
         self.unauthenticated.notify_one();
     }
@@ -68,8 +68,9 @@ impl TrustRefresher {
         Ok(self.local.trust.replace(learned.certificates().chain(table.certificates()).cloned().collect()))
     }
 
-    /// How far the owner of a certificate is trusted. Reads the table unless a member has the certificate. For a joiner
-    /// the replica has to be current, because a log entry that it lacks may have made the joiner a member.
+    /// Whether a certificate is trusted as a member's or as a joiner's. Reads the table unless a member has the
+    /// certificate. For a joiner the replica has to be current, because a log entry that it lacks may have made the
+    /// joiner a member.
     pub async fn trusted_as(&self, certificate: &Fingerprint) -> Result<Option<TrustedAs>, db::Error> {
         if self.local.trust.trusted_as(certificate) == Some(TrustedAs::Member) {
             return Ok(Some(TrustedAs::Member));

@@ -31,7 +31,8 @@ use crate::tls::{Certificate, CertificateCell, FormerPairs, KeyPair, KeyPairErro
 /// The name of the cluster's own certificate.
 pub(crate) const CLUSTER: &str = "cluster";
 
-/// Timeout for telling another member to install a new certificate. Without a response it follows the log.
+/// Timeout for telling another member to install a new certificate. A member that misses the request learns of it from
+/// the log.
 const TELL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Installs and renews the cluster-wide certificates and this member's own.
@@ -39,7 +40,7 @@ pub(crate) struct Certificates {
     local: Arc<LocalMember>,
     system_db: Database,
     trust_refresher: Arc<TrustRefresher>,
-    /// This member's own.
+    /// This member's own certificate.
     server: CertificateCell,
     former: FormerPairs,
     /// Held while this member renews its own certificate.
@@ -167,8 +168,8 @@ impl Certificates {
         self.install_everywhere(Some(name)).await
     }
 
-    /// Installs the committed certificates here, and on the members that respond in time. With `only`, the files of
-    /// other certificates cannot fail the call.
+    /// Installs the committed certificates here, and on the members that respond in time. With `only`, errors in the
+    /// files of other certificates are ignored.
     pub async fn install_everywhere(&self, only: Option<&str>) -> Result<(), InstallError> {
         self.system_db.linearize().await?;
         let (installed, ()) = tokio::join!(self.install_rows(only), self.notify_members());
@@ -214,7 +215,7 @@ impl Certificates {
             all.extend(Certificate::parse(&row.certificate).ok().map(|parsed| Validity::of(&row.name, &parsed)));
         }
         let dir = self.local.dir.clone();
-        // Without unreadable files, whose errors the additional servers report.
+        // Unreadable files are skipped, because the additional servers report those errors.
         let local = blocking("local certificates", move || local_validities(&dir)).await.unwrap_or_default();
         for certificate in local {
             if !all.iter().any(|shared| shared.expiry.name == certificate.expiry.name) {
@@ -249,7 +250,7 @@ impl Certificates {
         Ok(changed)
     }
 
-    /// Has the other members install the certificates immediately.
+    /// Asks the other members to install the certificates immediately.
     async fn notify_members(&self) {
         let tell = |client: Client| async move { client.query(Method::POST, "/core/internal/certificates", ()).await };
         self.local.notify_others("a new certificate", TELL_TIMEOUT, tell).await;

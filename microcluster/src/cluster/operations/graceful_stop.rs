@@ -44,7 +44,7 @@ impl GracefulStop {
     /// Transfers the vote and the leadership. A failure does not prevent the shutdown.
     pub async fn step_down(&self) {
         let is_replaced = self.transfer_vote().await;
-        // From now on, a swap could not count on this member.
+        // From now on, no vote swap may rely on this member.
         self.membership.announce_stop(StopIntent::KeepVote);
         self.transfer_leadership().await;
         if !self.report.is_closed() {
@@ -70,7 +70,7 @@ impl GracefulStop {
         self.membership.transfer_vote(&|| Box::pin(self.transfer_leadership())).await
     }
 
-    /// The local replica may not have a confirmed swap yet.
+    /// Skips the quorum check after a confirmed swap, because the local replica may not show the swap yet.
     async fn report_after(&self, is_replaced: bool) -> Result<ShutdownReport, db::Error> {
         if is_replaced { Ok(ShutdownReport::default()) } else { self.membership.shutdown_report().await }
     }

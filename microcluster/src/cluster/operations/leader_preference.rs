@@ -73,7 +73,7 @@ fn in_domain(rows: &[MemberRow], domain: u64) -> BTreeSet<NodeId> {
     rows.iter().filter(|row| domain != 0 && row.failure_domain == domain && can_lead(row)).map(|row| row.id).collect()
 }
 
-/// A member that is leaving, or may not vote, would transfer leadership again immediately.
+/// Excludes members that are leaving or may not vote, because they would immediately transfer leadership again.
 fn can_lead(row: &MemberRow) -> bool {
     row.role.is_full() && row.may_vote()
 }

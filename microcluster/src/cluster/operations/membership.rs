@@ -64,7 +64,7 @@ pub(crate) struct MembershipChanges {
     pub turn: tokio::sync::Mutex<()>,
     /// Joiners that are catching up. The reconciler does not touch them.
     pub confirming: Mutex<HashSet<NodeId>>,
-    /// Joiners that have asked since the reconciler last ran. Their timeout begins again.
+    /// Joiners that have asked for confirmation since the reconciler last ran. Their timeout restarts.
     pub waiting: Mutex<HashSet<NodeId>>,
     removals: RunningRemovals,
     /// The announced addresses that this leader has checked, and is waiting to record.
@@ -108,7 +108,7 @@ impl MembershipChanges {
         }
     }
 
-    /// Makes this member respond that it is stopping, so that no other counts on it.
+    /// Makes this member report that it is stopping, so that no other member relies on it.
     pub fn announce_stop(&self, intent: StopIntent) {
         self.stop_intents.lock().push(intent);
     }
@@ -134,8 +134,8 @@ impl MembershipChanges {
         self.system_db.internal().set_voters(voters).await
     }
 
-    /// Gives a joiner that has caught up its role. The role in the row changes last, so that a retry finds the row of a
-    /// joiner until everything is done.
+    /// Assigns a role to a joiner that has caught up. The row changes last, so that a retry still finds a joiner's row
+    /// until every step is done.
     pub async fn make_member(&self, row: &MemberRow) -> Result<(), db::Error> {
         self.system_db.linearize().await?;
         let (roster, mut layout) = self.layout().await?;
@@ -143,7 +143,7 @@ impl MembershipChanges {
         let mut voters = layout.voters.clone();
         if !voters.contains(&row.id) && layout.steps().iter().any(|step| step.contains(&row.id)) {
             let steps = self.confirmed_steps(&roster.rows, &mut layout).await;
-            // The reconciler takes the steps after the joiner's.
+            // Take the steps up to the one that gives the joiner a vote. The reconciler takes the rest.
             let count = steps.iter().position(|step| step.contains(&row.id)).map_or(0, |index| index + 1);
             for step in steps.into_iter().take(count) {
                 self.ensure_voters(step.clone()).await?;
@@ -187,7 +187,7 @@ impl MembershipChanges {
         let dropped = self.system_db.local_transaction(move |tx| members::delete_joining(tx, id)).await?;
         // If no row was deleted, another leader may have made the joiner a member.
         if dropped {
-            // The joiner deletes its log after this, so a next leader must not have given it a vote meanwhile.
+            // The joiner deletes its log after this, so confirm that no new leader has given it a vote meanwhile.
             self.roster_as_leader().await?;
             if self.system_db.status().nodes.contains_key(&id) {
                 self.system_db.internal().remove_node(id).await?;

@@ -68,7 +68,7 @@ impl SettingsStore {
         Ok(public(self.system_db.read(Consistency::Local, all).await?.unwrap_or_default(), self.role_flags))
     }
 
-    /// Changes the settings of the cluster, and returns the new ones. The reconciler then changes the roles.
+    /// Changes the cluster settings, and returns the new ones. The reconciler then changes the roles.
     pub async fn update(&self, update: ClusterSettingsUpdate) -> Result<ClusterSettings, SettingsError> {
         if let Some(voters) = update.voters.filter(|voters| voters % 2 == 0) {
             return Err(SettingsError::Voters { voters });

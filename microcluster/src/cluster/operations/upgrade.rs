@@ -46,7 +46,7 @@ pub(crate) use coordinator::coordinate_upgrades;
 pub(crate) use feed_triggers::maintain_feeds;
 pub(crate) use version_compatibility::serves_since;
 
-/// Pause before a starting member asks its leader again how far the cluster is.
+/// The delay before a starting member tries again to catch up with its leader.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(50);
 /// How long the member that completes an upgrade waits for the updates before its application starts without them.
 const UPDATES_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,7 +62,7 @@ pub(crate) struct Upgrades {
     announcer: Arc<Announcer>,
     /// Whether this member has the versions of its cluster.
     standing: watch::Sender<Standing>,
-    /// The level of the cluster that `standing` follows from.
+    /// The cluster level from which `standing` was computed.
     cluster: Mutex<Level>,
     /// The running members of an earlier version that keep this member from converting its cluster.
     earlier_members: Mutex<Vec<String>>,
@@ -120,7 +120,7 @@ pub(crate) enum Standing {
 pub(crate) struct TooOld {
     pub daemon: Level,
     pub cluster: Level,
-    /// The cluster was upgraded without this member. Otherwise the member had the new versions, and went back.
+    /// The cluster was upgraded without this member. Otherwise the member had the new versions, and was downgraded.
     pub is_left_behind: bool,
 }
 
@@ -139,7 +139,7 @@ impl Standing {
         matches!(self, Standing::Current | Standing::Ahead(_))
     }
 
-    /// The upgrade of a newer member, if no other member delays it.
+    /// The pending upgrade, if this member is newer than the cluster and no other member delays it.
     fn due(&mut self) -> Option<&mut WaitsForUpgrade> {
         match self {
             Standing::Ahead(waits) | Standing::Waits(waits) if waits.members.is_empty() => Some(waits),
@@ -149,7 +149,7 @@ impl Standing {
 }
 
 impl WaitsForUpgrade {
-    /// The end of a sentence about the upgrade.
+    /// The clause that completes a message about the upgrade with what it is waiting for.
     pub fn reason(&self) -> String {
         if let Some(error) = &self.error {
             return format!(", which fails: {error}");
@@ -188,7 +188,7 @@ impl Upgrades {
             announcer,
             app_db: parts.app_db.clone(),
             feeds: parts.feeds,
-            // Until the versions are compared.
+            // The member waits until the versions have been compared.
             standing: watch::Sender::new(Standing::Waits(WaitsForUpgrade::default())),
             cluster: Mutex::default(),
             earlier_members: Mutex::default(),
@@ -196,7 +196,7 @@ impl Upgrades {
             awaits_import: AtomicBool::new(false),
             refreshing: tokio::sync::Mutex::new(()),
             upgraded: Notify::new(),
-            // Not from the status, which Raft has not filled yet.
+            // Raft has not filled in its status yet, so read the index from the watch.
             applied_at_start: (*parts.app_db.applied_index_watch().borrow()).max(1),
             serves_since: parts.serves_since,
             checksums: Arc::new(MigrationChecksums::new(&parts.external_schema, &parts.module_schemas)),
@@ -210,7 +210,7 @@ impl Upgrades {
         self.cluster.lock().clone()
     }
 
-    /// The upgrade that this member has and its cluster lacks, if the member serves meanwhile.
+    /// The pending upgrade, if this member is newer than its cluster and serves meanwhile.
     pub fn coming(&self) -> Option<WaitsForUpgrade> {
         match &*self.standing.borrow() {
             Standing::Ahead(waits) => Some(waits.clone()),
@@ -218,7 +218,7 @@ impl Upgrades {
         }
     }
 
-    /// Compares the versions of this member with those of the cluster, by the local replica.
+    /// Compares the versions of this member with those of the cluster, according to the local replica.
     pub async fn refresh(&self) -> Result<Standing, db::Error> {
         // One at a time, so that an older result does not overwrite a newer one.
         let _refreshing = self.refreshing.lock().await;
@@ -273,7 +273,7 @@ impl Upgrades {
         self.check_serving().err()?.error.filter(|_| self.cluster().internal >= Level::FLOOR)
     }
 
-    /// Waits until the application can use the database after all committed entries. The member that completes an
+    /// Waits until this member has caught up and the application can use the database. The member that completes an
     /// upgrade also waits a while for the updates, so that a script finds them when that member is ready.
     pub async fn wait_until_usable(&self) {
         let mut since = None;
@@ -293,7 +293,7 @@ impl Upgrades {
         }
     }
 
-    /// Waits until the application can use the database by this member's replica, and there is a quorum.
+    /// Waits until there is a quorum and, according to the local replica, the application can use the database.
     pub async fn wait_until_serving(&self) {
         self.wait_for(Standing::serves).await;
     }
@@ -304,9 +304,9 @@ impl Upgrades {
     }
 
     async fn wait_for(&self, is_so: impl FnMut(&Standing) -> bool) {
-        // The sender lives as long as this does.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.standing.subscribe().wait_for(is_so).await;
-        // A closed database never has a quorum again. The stop of the daemon ends this wait.
+        // A closed database never has a quorum again. The daemon's shutdown cancels this wait.
         if self.system_db.status_watch().wait_for(|status| status.has_quorum).await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -333,13 +333,13 @@ impl Upgrades {
             match now.due().map(|waits| waits.error.take()) {
                 None => return Ok(Ok(())),
                 Some(Some(error)) => return Ok(Err(error.trim_end_matches(coordinator::ROLL_BACK).to_owned())),
-                // The sender lives as long as this does.
+                // This cannot fail, because `self` owns the sender.
                 Some(None) => standing.changed().await.map_err(|_| db::Error::ShuttingDown)?,
             }
         }
     }
 
-    /// Another member was upgraded.
+    /// Wakes the upgrade coordinator, for example after another member was upgraded.
     pub fn wake(&self) {
         self.upgraded.notify_one();
     }

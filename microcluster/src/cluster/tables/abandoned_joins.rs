@@ -14,7 +14,8 @@ const KEPT_MAX: i64 = 256;
 /// One row of the table.
 #[derive(Clone, Debug)]
 pub(crate) struct AbandonedJoin {
-    /// Increases with each row. It follows the cluster time, so that a quorum recovery that loses rows reuses none.
+    /// Increases with each row. It follows the cluster time, so that a quorum recovery that loses rows reuses no
+    /// number.
     pub number: i64,
     pub join: u64,
     pub identity: MemberLocal,

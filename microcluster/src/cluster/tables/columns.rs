@@ -4,7 +4,7 @@ use microcluster_client::{Labels, Timestamp};
 use rusqlite::Row;
 use rusqlite::types::{FromSql, Type};
 
-/// A column that is missing until the cluster has its newest tables.
+/// Reads a column that is missing until the cluster has applied the migration that adds it.
 pub fn new_column<T: FromSql>(row: &Row<'_>, name: &str) -> rusqlite::Result<Option<T>> {
     match row.get(name) {
         Err(rusqlite::Error::InvalidColumnName(_)) => Ok(None),

@@ -56,7 +56,7 @@ impl Roster {
         self.reserved.contains_key(&row.join)
     }
 
-    /// The joins, rebuilds and removals in progress. Each text completes "The member is …".
+    /// The joins, rebuilds and removals in progress. Each string completes "The member is …".
     pub fn operations(&self) -> BTreeMap<Name, String> {
         let operation = |row: &MemberRow| match row.role {
             role if role == RowRole::Leaving || self.is_reserved(row) => Some("being removed"),
@@ -66,7 +66,7 @@ impl Roster {
         self.rows.iter().filter_map(|row| Some((row.identity.name.clone(), operation(row)?.to_owned()))).collect()
     }
 
-    /// The members other than `row` that remain however the joins and removals in progress end.
+    /// The members other than `row` that remain whatever the outcome of the joins and removals in progress.
     pub fn staying_without<'a>(&'a self, row: &'a MemberRow) -> impl Iterator<Item = &'a MemberRow> {
         self.rows.iter().filter(move |other| {
             other.id != row.id
@@ -85,7 +85,7 @@ pub(crate) fn reservations(db: &Connection) -> rusqlite::Result<BTreeMap<JoinId,
 }
 
 pub(crate) fn reserve(tx: &Transaction<'_>, join: JoinId, reservation: Reservation) -> Result<(), db::Error> {
-    // Two booleans always have a JSON form.
+    // Serializing two booleans to JSON cannot fail.
     tx.execute(settings::PUT, (setting(join), serde_json::to_string(&reservation).unwrap_or_default())).map(drop)
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn record(tx: &Transaction<'_>, join: JoinId, force: bool) -> Result<
     Ok(true)
 }
 
-/// Whether a member left by force. So did one without a stored departure, such as a joiner that was dropped.
+/// Whether a member was removed by force. Also true if it has no stored departure, as for a dropped joiner.
 pub(crate) fn was_forced(db: &Connection, join: JoinId) -> rusqlite::Result<bool> {
     let sql = "SELECT forced FROM core_cluster_departures WHERE join_id = ?1";
     Ok(db.query_row(sql, [join.cast_signed()], |row| row.get(0)).optional()?.unwrap_or(true))

@@ -26,7 +26,7 @@ impl Marks {
         })
     }
 
-    /// Writes the marks into a row, unless there are none: the table may lack the columns then.
+    /// Writes the marks into a row. Does nothing if they are all defaults, because the table may lack the columns.
     pub fn store(&self, tx: &Transaction<'_>, id: NodeId) -> Result<(), db::Error> {
         if *self == Marks::default() {
             return Ok(());
@@ -37,8 +37,8 @@ impl Marks {
     }
 }
 
-/// Labels as the tables have them.
+/// The labels in their stored JSON form.
 pub fn labels_json(labels: &Labels) -> String {
-    // Texts always have a JSON form.
+    // Serializing strings to JSON cannot fail.
     serde_json::to_string(labels).unwrap_or_default()
 }

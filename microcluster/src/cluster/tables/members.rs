@@ -18,7 +18,7 @@ use crate::trust_store::{TrustSet, TrustedMember};
 /// Identifies a member from its join to its departure. Unlike the Raft ID, it survives a rebuild.
 pub(crate) type JoinId = u64;
 
-/// The role that a member is to have. Raft may not have it yet.
+/// A member's intended role. The Raft membership may not reflect it yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RowRole {
     /// A joiner that the leader has admitted and not confirmed.
@@ -40,12 +40,12 @@ pub(crate) struct MemberRow {
     pub identity: MemberLocal,
     /// Its DNS name, if it has one.
     pub host: Option<HostAddress>,
-    /// The certificate before that in `identity`, until the member has finished its renewal.
+    /// The member's previous certificate, until it has finished its renewal.
     pub replaced_certificate: Option<String>,
     pub role: RowRole,
     pub versions: Versions,
-    /// The last log entry that the member applied with the cluster's SQLite, before it got another version. 0 if it
-    /// never had another one, or if its tables were found to be the same as the other members' since.
+    /// The last log entry that the member applied with the cluster's SQLite version before it switched to another. 0 if
+    /// it never switched, or if its tables have since been found to match the other members'.
     pub sqlite_since: u64,
     pub last_heartbeat: Timestamp,
     /// The token that the member joined with.
@@ -58,7 +58,7 @@ pub(crate) struct MemberRow {
 /// A new row.
 #[derive(Clone, Debug)]
 pub(crate) struct NewMember {
-    /// Only the first member has a fixed id; SQLite gives the others theirs.
+    /// Only the first member has a fixed id; SQLite assigns the others.
     pub id: Option<NodeId>,
     pub identity: MemberLocal,
     pub role: RowRole,
@@ -102,14 +102,14 @@ impl RowRole {
 }
 
 impl MemberRow {
-    /// The member's present role. Raft decides whether it votes; otherwise the row counts.
+    /// The member's present role. Raft decides whether it votes; otherwise the row decides.
     pub fn role(&self, voters: &BTreeSet<NodeId>) -> Role {
         match self.role {
             _ if voters.contains(&self.id) => Role::Voter,
             RowRole::Pending => Role::Pending,
-            // Raft does not have this voter yet.
+            // Raft has not made this member a voter yet.
             RowRole::Voter | RowRole::StandBy => Role::StandBy,
-            // A member that is rebuilt remains a member, so it is not pending.
+            // A member that is being rebuilt remains a member, so it is not pending.
             RowRole::Spare | RowRole::Rebuilding | RowRole::Leaving => Role::Spare,
         }
     }
@@ -222,8 +222,8 @@ pub(crate) fn change_role(tx: &Transaction<'_>, id: NodeId, from: RowRole, to: R
     Ok(tx.execute(sql, (id.cast_signed(), from.as_str(), to.as_str()))? == 1)
 }
 
-/// Decides the removal of a member, whatever its role, because a former leader may just have changed that. Returns
-/// whether the member has a row.
+/// Marks a member as leaving whatever its role, because a former leader may just have changed the role. Returns whether
+/// the member has a row.
 pub(crate) fn mark_leaving(tx: &Transaction<'_>, id: NodeId) -> Result<bool, Error> {
     abandoned_joins::record(tx, id)?;
     let values = (id.cast_signed(), RowRole::Leaving.as_str());
@@ -247,7 +247,7 @@ pub(crate) fn set_host(tx: &Transaction<'_>, id: NodeId, host: Option<&HostAddre
     tx.execute("UPDATE core_cluster_members SET host = ?2 WHERE id = ?1", values).map(drop)
 }
 
-/// Records the certificate of a member, and the one that it may still use.
+/// Records the certificate of a member, and the previous one, which it may still use.
 pub(crate) fn set_certificates(
     tx: &Transaction<'_>,
     id: NodeId,
@@ -267,7 +267,7 @@ pub(crate) fn set_versions(tx: &Transaction<'_>, id: NodeId, versions: &Versions
 }
 
 fn extensions_json(versions: &Versions) -> String {
-    // A list of texts always has a JSON form.
+    // Serializing a list of strings to JSON cannot fail.
     serde_json::to_string(&versions.extensions).unwrap_or_default()
 }
 
@@ -279,17 +279,17 @@ pub(crate) fn set_sqlite(tx: &Transaction<'_>, id: NodeId, sqlite: u64, since: u
 
 /// Records how many schema updates of each module a member has. The column exists from [`Level::MODULE_VERSIONS`] on.
 pub(crate) fn set_modules(tx: &Transaction<'_>, id: NodeId, modules: &ModuleVersions) -> Result<(), Error> {
-    // Names and numbers always have a JSON form.
+    // Serializing names and numbers to JSON cannot fail.
     let modules = serde_json::to_string(modules).unwrap_or_default();
     tx.execute("UPDATE core_cluster_members SET modules = ?2 WHERE id = ?1", (id.cast_signed(), modules)).map(drop)
 }
 
-/// An SQL expression that is true if a member lacks something of this level. Members that are being removed do not
-/// count, nor those in `absent`.
+/// An SQL expression that is true if a member is behind this level in any version. Members that are being removed do
+/// not count, nor those in `absent`.
 pub(crate) fn any_behind(level: &Level, absent: impl Iterator<Item = NodeId>) -> String {
     let absent = absent.map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
     let Level { internal, external, extensions, sqlite, modules } = level;
-    // The column may be missing as long as all members have the first SQLite.
+    // The column may be missing as long as all members have the first SQLite version.
     let by_sqlite = match sqlite {
         &Level::FIRST_SQLITE => String::new(),
         sqlite => format!(" OR coalesce(sqlite_version, {}) < {sqlite}", Level::FIRST_SQLITE),
@@ -320,8 +320,8 @@ pub(crate) fn delete_joining(tx: &Transaction<'_>, id: NodeId) -> Result<bool, E
     Ok(delete(tx, id, RowRole::Pending)? || delete(tx, id, RowRole::Rebuilding)?)
 }
 
-/// The members that the rows make trusted, except those with an unreadable certificate. A joiner that votes is trusted
-/// as a member, because it may lead before its row has its role.
+/// The trust set of the members in these rows, except those with an unreadable certificate. A joiner that votes is
+/// trusted as a member, because it may lead before its row has its role.
 pub(crate) fn trust_set(rows: &[MemberRow], voters: &BTreeSet<NodeId>) -> TrustSet {
     let trusted = |row: &MemberRow| {
         let member = TrustedMember::new(row.identity.clone()).ok()?;
@@ -333,7 +333,7 @@ pub(crate) fn trust_set(rows: &[MemberRow], voters: &BTreeSet<NodeId>) -> TrustS
         let identity = MemberLocal { certificate: row.replaced_certificate.clone()?, ..row.identity.clone() };
         Some(TrustedMember { is_replaced: true, ..TrustedMember::new(identity).ok()? })
     };
-    // The present certificate comes last and counts, because the two may be the same.
+    // The current certificate comes last so that it takes precedence, because the two may be the same.
     rows.iter().filter_map(replaced).chain(rows.iter().filter_map(trusted)).collect()
 }
 
@@ -436,7 +436,7 @@ pub(crate) mod tests {
         assert!(rows.len() == roles.len() && rows.iter().all(|row| row.role == RowRole::Leaving), "{rows:?}");
     }
 
-    /// A program that waits for a join must not wait for a member that is rebuilt.
+    /// A client that waits for joins to finish must not wait for a member that is being rebuilt.
     #[test]
     fn only_a_joiner_is_shown_as_pending() {
         let shown = |role, voters: &[NodeId]| row(2, role).role(&voters.iter().copied().collect());

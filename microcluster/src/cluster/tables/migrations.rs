@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 use crate::db::{AsInternal, JournalReport, Level, ModuleSchemas, SchemaUpdate, level};
 
-/// Followed by the function's name, if it has one.
+/// The checksum prefix of a function migration. The function's name follows, if it has one.
 const FUNCTION: &str = "function:";
 
 /// The checksums of this release's migrations by module. The application's own have the empty name. A migration has
@@ -41,7 +41,7 @@ impl MigrationChecksums {
             .then(|| format!("INSERT OR IGNORE INTO core_cluster_migrations (module, number, checksum) VALUES {rows}"))
     }
 
-    /// The statements that start the record anew, for restored tables at `level`.
+    /// The statements that replace the recorded checksums with those for restored tables at `level`.
     pub fn reset(&self, level: &Level) -> Vec<String> {
         let has_table = level.internal >= Level::MIGRATION_CHECKSUMS;
         let delete = has_table.then(|| "DELETE FROM core_cluster_migrations".to_owned());
@@ -88,7 +88,7 @@ fn compare_list(module: &str, list: &[Option<String>], recorded: &Recorded, repo
     let listed: BTreeMap<u32, &String> = (1..).zip(list).filter_map(|(at, sum)| Some((at, sum.as_ref()?))).collect();
     let is_in_place = |number: &u32| {
         listed.get(number).zip(recorded.get(number)).is_some_and(|(checksum, known)| {
-            // An applied function may get its first name.
+            // A function that was applied without a name may be given one later.
             known.contains(*checksum) || checksum.starts_with(FUNCTION) && known.iter().all(|sum| sum == FUNCTION)
         })
     };

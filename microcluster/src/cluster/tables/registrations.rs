@@ -13,7 +13,7 @@ use crate::db::{self, NodeId, Transaction};
 /// How many removed machines are remembered.
 const REMOVED_MAX: i64 = 10_000;
 
-/// A registration as the table has it.
+/// A row of the registrations table.
 #[derive(Clone, Debug)]
 pub struct MachineRow {
     pub record: RegistrationRecord,
@@ -23,7 +23,7 @@ pub struct MachineRow {
     pub was_approved: bool,
 }
 
-/// An approved machine is one with a join token. Without it, the machine waits again.
+/// A machine counts as approved while it has a join token. If it loses the token, it is waiting again.
 const SELECT: &str = "\
 SELECT r.machine, r.name, r.address, r.ticket, r.version, r.since, r.labels, r.refused, t.name, t.secret, \
 r.token IS NOT NULL, r.machine IN (SELECT machine FROM core_cluster_removed), t.expires_at \
@@ -50,7 +50,7 @@ pub fn waiting(machines: &[MachineRow], ticket: &Name) -> u64 {
     machines.iter().filter(waits).count() as u64
 }
 
-/// Inserts or replaces a machine that waits.
+/// Inserts or replaces the registration of a waiting machine.
 pub fn put(tx: &Transaction<'_>, record: &RegistrationRecord) -> Result<(), db::Error> {
     let RegistrationRecord { fingerprint, name, address, ticket, version, since, labels, .. } = record;
     tx.execute(
@@ -70,7 +70,7 @@ pub fn put(tx: &Transaction<'_>, record: &RegistrationRecord) -> Result<(), db::
     .map(drop)
 }
 
-/// Notes the join token of an approved machine.
+/// Records the join token of an approved machine.
 pub fn approved(tx: &Transaction<'_>, machine: Fingerprint, token: i64) -> Result<(), db::Error> {
     let sql = "UPDATE core_cluster_registrations SET token = ?2, refused = 0 WHERE machine = ?1";
     tx.execute(sql, (machine.to_string(), token))?;
@@ -84,7 +84,7 @@ pub fn reject(tx: &Transaction<'_>, machine: Fingerprint) -> Result<bool, db::Er
     Ok(tx.execute(sql, [machine.to_string()])? == 1)
 }
 
-/// Forgets a machine and revokes its join token.
+/// Deletes a machine's registration and revokes its join token.
 pub fn forget(tx: &Transaction<'_>, machine: Fingerprint) -> Result<(), db::Error> {
     revoke_token(tx, machine)?;
     tx.execute("DELETE FROM core_cluster_registrations WHERE machine = ?1", [machine.to_string()]).map(drop)
@@ -96,7 +96,7 @@ fn revoke_token(tx: &Transaction<'_>, machine: Fingerprint) -> Result<(), db::Er
     tx.execute(sql, [machine.to_string()]).map(drop)
 }
 
-/// Forgets the machines that wait with a ticket or were rejected. Approved machines join.
+/// Deletes a ticket's waiting and rejected registrations. Approved machines can still join.
 pub fn forget_ticket(tx: &Transaction<'_>, ticket: &Name) -> Result<(), db::Error> {
     let sql = "DELETE FROM core_cluster_registrations \
                WHERE ticket = ?1 AND (token IS NULL OR token NOT IN (SELECT id FROM core_token_records))";
@@ -112,13 +112,13 @@ pub fn mark_member(tx: &Transaction<'_>, token: i64, member: NodeId) -> Result<(
     })
 }
 
-/// A join token is spent, so its machine is a member.
+/// Deletes the registration whose join token was spent, because its machine is now a member.
 pub fn spent(tx: &Transaction<'_>, token: i64) -> Result<(), db::Error> {
     tx.execute("DELETE FROM core_cluster_registrations WHERE token = ?1", [token]).map(drop)
 }
 
-/// Remembers the machine of a removed member, because no ticket may admit it by itself again. A machine that gives up
-/// its join is still registered, and was not removed by an operator.
+/// Remembers the machine of a removed member, because no ticket may approve it automatically again. A machine that
+/// gives up its join is still registered, and was not removed by an operator.
 pub fn remember_removed(tx: &Transaction<'_>, marks: &Marks, now: Timestamp) -> Result<(), db::Error> {
     let Some(machine) = marks.machine else { return Ok(()) };
     tx.execute(
@@ -147,7 +147,7 @@ pub fn free_name(tx: &Transaction<'_>, machine: &RegistrationRecord, now: Timest
     let longer = |digits: usize| format!("{}-{}", machine.name, &fingerprint[..digits]).parse::<Name>();
     let names = std::iter::once(Ok(machine.name.clone())).chain([6, 12].map(longer));
     let free = names.filter_map(Result::ok).find(|name| !taken.contains(name));
-    // The host name can be too long for an addition.
+    // The host name may be too long to take a suffix.
     let generated = || format!("machine-{}", &fingerprint[..48]).parse::<Name>();
     free.map_or_else(|| generated().map_err(db::Error::other), Ok)
 }

@@ -3,7 +3,7 @@
 /// The updates, oldest first. A released update never changes.
 ///
 /// During an upgrade the new version leads, lists members and removes them while the tables are still those of the
-/// version before. So an update must keep existing columns readable, and a statement may name a new column only from
+/// previous version. So an update must keep existing columns readable, and a statement may name a new column only from
 /// the next version on. Code that needs an update after [`Level::FLOOR`](crate::db::Level::FLOOR) asks
 /// `Database::has_version` first.
 pub(crate) const INTERNAL: &[&str] = &[
@@ -30,10 +30,10 @@ pub(crate) const INTERNAL: &[&str] = &[
     MIGRATION_CHECKSUMS,
 ];
 
-/// `id` is the Raft node id. AUTOINCREMENT gives no id twice, because a member that lost its log must not vote again
+/// `id` is the Raft node id. AUTOINCREMENT never reuses an id, because a member that lost its log must not vote again
 /// under the same id.
 ///
-/// `role` is the role that a member is to have; only Raft's membership says which members vote now.
+/// `role` is a member's intended role; only Raft's membership says which members vote now.
 ///
 /// The secret of a token is in clear text, because `tokens list` shows the whole token, as clients of this API expect.
 /// It gives access to nothing that is not in this database.
@@ -74,7 +74,8 @@ const FAILURE_DOMAINS: &str = "
 ALTER TABLE core_cluster_members ADD COLUMN failure_domain INTEGER NOT NULL DEFAULT 0;
 ";
 
-/// Version 4, [`Level::SQLITE_COMPATIBILITY`](crate::db::Level::SQLITE_COMPATIBILITY): what all members must do alike.
+/// Version 4, [`Level::SQLITE_COMPATIBILITY`](crate::db::Level::SQLITE_COMPATIBILITY): the settings that all members
+/// must share.
 ///
 /// `core_cluster_settings` has the settings of the whole cluster by name.
 ///
@@ -94,10 +95,10 @@ ALTER TABLE core_cluster_members ADD COLUMN sqlite_since INTEGER NOT NULL DEFAUL
 /// over as the leader, or 0. `generation` grows with each takeover.
 ///
 /// `core_cluster_jobs` has the jobs that have failed at least once. `cut_off` counts the runs that were dropped before
-/// their end. `error` is NULL while the job works.
+/// they finished. `error` is NULL while the job works.
 ///
-/// `core_cluster_presence` has the names that are present, with the time in which the next beat must come. That
-/// time is negative while the name is suspected to be absent.
+/// `core_cluster_presence` has the names that are present, with the period within which the next heartbeat must arrive.
+/// That time is negative while the name is suspected to be absent.
 const JOBS: &str = "
 CREATE TABLE core_cluster_runner (
     id INTEGER PRIMARY KEY CHECK (id = 1),
@@ -126,11 +127,11 @@ CREATE TABLE core_cluster_presence (
 const MODULES: &str = "
 ALTER TABLE core_cluster_members ADD COLUMN modules TEXT;
 ";
-/// Users are people and programs that are no members. `member_of` has the names of their groups, separated by commas.
+/// Users are people and clients that are not members. `member_of` has the names of their groups, separated by commas.
 ///
-/// A credential is known by the SHA-256 of the certificate or of the secret, so nothing here gives access by itself. An
-/// invitation has in `access_until` when the credential that it turns into expires. `made_from` is the invitation of a
-/// certificate, or the token of a session. Times are in seconds since 1970.
+/// A credential is known by the SHA-256 of the certificate or of the secret, so nothing here gives access by itself.
+/// For an invitation, `access_until` is the expiry of the credential that it turns into. `made_from` is the invitation
+/// of a certificate, or the token of a session. Times are in seconds since 1970.
 const USERS: &str = "
 CREATE TABLE core_cluster_users (
     name TEXT PRIMARY KEY,
@@ -148,8 +149,8 @@ CREATE TABLE core_cluster_credentials (
 CREATE INDEX core_cluster_credentials_of_user ON core_cluster_credentials (user);
 ";
 
-/// `core_cluster_events` is the history of the cluster: see `events.rs`. Triggers write what a change of the cluster's
-/// own tables means. `core_cluster_silent` has the members that the leader has missed for several heartbeats.
+/// `core_cluster_events` is the history of the cluster: see `events.rs`. Triggers turn changes to the system tables
+/// into events. `core_cluster_silent` has the members that have missed several heartbeats.
 const EVENTS: &str = "
 CREATE TABLE core_cluster_events (number INTEGER PRIMARY KEY, at INTEGER, kind TEXT, member TEXT, detail TEXT);
 CREATE TABLE core_cluster_silent (member TEXT PRIMARY KEY) WITHOUT ROWID;
@@ -197,7 +198,7 @@ WHEN NEW.version <> (SELECT version FROM core_schema WHERE kind = NEW.kind) BEGI
 END;
 ";
 /// The restores of the application's tables. `at` is in milliseconds since 1970. `source` says where the tables are
-/// from, and `made_at` since when.
+/// from, and `made_at` when that copy was made.
 const RESTORES: &str = "
 CREATE TABLE core_cluster_restores (
     number INTEGER PRIMARY KEY,
@@ -213,8 +214,8 @@ CREATE TABLE core_cluster_restores (
 /// A ticket has the SHA-256 of its secret, and the key pair by which machines recognise the cluster: the same for all
 /// tickets that exist at the same time. `expires_at` and `uses_max` are 0 without a limit; `uses` counts approvals.
 ///
-/// A registration is a machine that is no member. `token` is the join token of an approved machine, while it is not
-/// spent. `core_cluster_removed` has the machines of removed members. Times are in seconds since 1970.
+/// A registration is a machine that is not yet a member. `token` is the join token of an approved machine, while it is
+/// not spent. `core_cluster_removed` has the machines of removed members. Times are in seconds since 1970.
 const FLEET: &str = "
 ALTER TABLE core_cluster_members ADD COLUMN labels TEXT;
 ALTER TABLE core_cluster_members ADD COLUMN never_votes INTEGER NOT NULL DEFAULT 0;
@@ -251,7 +252,8 @@ CREATE TABLE core_cluster_removed (
 /// Version 11, [`Level::WORK_LIMITS`](crate::db::Level::WORK_LIMITS), also changes the way in which SQL is applied.
 ///
 /// `core_cluster_counters` has the counters of the application as JSON, for a recovery. `core_cluster_hanging` has the
-/// members that respond to the leader, but store nothing. The versions that a bootstrap records are no upgrade.
+/// members that respond to the leader, but store nothing. The versions that a bootstrap records do not count as an
+/// upgrade.
 const WORK_LIMITS: &str = "
 CREATE TABLE core_cluster_counters (counter TEXT PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE core_cluster_hanging (member TEXT PRIMARY KEY) WITHOUT ROWID;
@@ -268,7 +270,7 @@ WHEN NEW.version <> (SELECT version FROM core_schema WHERE kind = NEW.kind)
 END;
 ";
 
-/// While a member renews its own certificate, `replaced_certificate` has the one before, and both are trusted.
+/// While a member renews its own certificate, `replaced_certificate` has the previous one, and both are trusted.
 const RENEWALS: &str = "
 ALTER TABLE core_cluster_members ADD COLUMN replaced_certificate TEXT;
 CREATE TRIGGER core_events_member_certificate AFTER UPDATE OF certificate ON core_cluster_members
@@ -299,7 +301,7 @@ CREATE TABLE core_cluster_idempotency_keys (
 );
 ";
 
-/// The version from which on groups can have SQL permissions.
+/// The first version in which groups can have SQL permissions.
 pub(crate) fn sql_permissions_version() -> u64 {
     version_of(SQL_PERMISSIONS)
 }
@@ -373,11 +375,11 @@ CREATE TABLE core_cluster_migrations (
 ) WITHOUT ROWID;
 ";
 
-/// Why a call needs an upgrade first.
+/// The error message for a call that needs an upgrade first.
 pub(crate) const UPGRADING: &str =
     "this is available once all members have this version; `microctl cluster list` shows those that need the upgrade";
 
-/// The version from which on the cluster has users. They also authenticate while the cluster waits for its conversion.
+/// The first version in which the cluster has users. They also authenticate while the cluster waits for its conversion.
 pub(crate) fn users_version() -> u64 {
     version_of(USERS)
 }
@@ -391,7 +393,7 @@ fn version_of(update: &str) -> u64 {
     INTERNAL.iter().position(|known| *known == update).map_or(u64::MAX, |index| index as u64 + 1)
 }
 
-/// A database with the cluster's own tables, and the right to write them. It works until the returned cluster is
+/// A database with the cluster's own tables, and permission to write them. It works until the returned cluster is
 /// dropped.
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

@@ -82,7 +82,7 @@ pub fn leader_domain(rows: &BTreeMap<String, String>) -> u64 {
     rows.get(LEADER_DOMAIN).and_then(|domain| domain.parse().ok()).unwrap_or_default()
 }
 
-/// How many members vote and stand by: the settings of the cluster, else this daemon's flags.
+/// The numbers of voters and stand-bys from the cluster settings, or else from this daemon's flags.
 pub fn role_counts(db: &Connection, flags: RoleFlags) -> rusqlite::Result<RoleCounts> {
     Ok(stored(db)?.unwrap_or_default().or(flags))
 }

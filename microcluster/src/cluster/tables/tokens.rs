@@ -86,7 +86,8 @@ pub fn add(
     now: Timestamp,
 ) -> Result<(), db::Error> {
     let members = members::all_in(tx)?;
-    // A pending joiner has the name in its own token, and the name of a leaving member is free soon.
+    // These names count as free: a pending joiner's is reserved by its own token, and a leaving member's is released
+    // soon.
     if members.iter().any(|row| row.identity.name == *name && !matches!(row.role, RowRole::Pending | RowRole::Leaving))
     {
         return Err(db::Error::other(AddError::MemberExists { name: name.clone() }));

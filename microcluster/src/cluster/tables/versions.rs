@@ -20,7 +20,7 @@ pub(crate) struct Versions {
 }
 
 impl Versions {
-    /// The same, each as a number.
+    /// The same versions as a level, in which each is a number.
     pub fn level(&self) -> Level {
         Level {
             internal: self.schema_internal,

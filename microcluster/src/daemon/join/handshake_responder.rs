@@ -17,10 +17,10 @@ use crate::tls::{Acceptor, CertificateCell, KeyPair, server_config};
 const HANDSHAKES_MAX: usize = 16;
 /// How long a handshake may take. A busy leader is slow, and rejects the join if the connection closes.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Pause after a failed accept: the process is out of files, so an immediate retry would fail, too.
+/// Pause after a failed accept: the process is out of file descriptors, so an immediate retry would fail, too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Does some work, and meanwhile presents the certificate `server_pair` to every client that connects. Serves nothing
+/// Runs `work`, and meanwhile presents the certificate `server_pair` to every client that connects. Serves nothing
 /// else.
 pub(super) async fn answering<T>(
     tcp: &TcpListener,
@@ -41,7 +41,7 @@ pub(super) async fn answering<T>(
     }
 }
 
-/// Only completes the handshake: the client has seen the certificate then.
+/// Only completes the handshake, which is enough for the client to see the certificate.
 async fn handshake(acceptor: &Acceptor, accepted: io::Result<(TcpStream, SocketAddr)>) {
     let (stream, peer) = match accepted {
         Ok(accepted) => accepted,

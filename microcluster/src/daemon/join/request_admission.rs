@@ -24,7 +24,7 @@ use crate::state::InitError;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long one member may take to show that it is up. Connecting and the request take three round trips.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for that before the next member is tried at the same time.
+/// How long to wait for a probe before the next member is probed concurrently.
 const NEXT_PROBE_AFTER: Duration = Duration::from_millis(50);
 /// How long to retry while the cluster is unavailable.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -169,8 +169,8 @@ struct Failures {
 }
 
 impl Failures {
-    /// Notes a failure. Ends the search with an error if the cluster has rejected, because the other members would
-    /// reject, too.
+    /// Records a failure. Returns an error if the cluster has rejected the joiner, because the other members would
+    /// reject it too.
     fn add(&mut self, address: Address, error: Error) -> Result<(), InitError> {
         match error {
             Error::Status { code, message, retry_after } => {

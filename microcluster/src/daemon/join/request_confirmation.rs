@@ -57,8 +57,8 @@ pub(super) async fn request_confirmation(
                     Ok(Confirmation { refused: Some(HookRejection { code, message }), .. }) => {
                         return Err(InitError::NotTakenIn { code, message });
                     }
-                    // A joiner that may vote deletes its log after this response. So it counts only from a member of
-                    // this cluster, or from all members while no leader is in contact.
+                    // A joiner that may vote deletes its log after this response. It therefore accepts the response
+                    // only from a member of this cluster, or from all members while no leader is in contact.
                     Err(e) if e.code() == Some(404) => {
                         denied.insert(address);
                         let is_unanimous = contacts::addresses(record, node).iter().all(|one| denied.contains(one));

@@ -43,9 +43,9 @@ pub(crate) enum Step {
     Withdraw,
     /// Tell the leader, and delete all files of the join.
     Undo,
-    /// This is a member.
+    /// This daemon is a member.
     Joined,
-    /// This is not a member, and nothing of the join is left.
+    /// This daemon is not a member, and nothing of the join is left.
     NotJoined,
     /// The join pauses, and continues at the next start of the daemon.
     Suspended,

@@ -8,9 +8,9 @@ use super::JoinError;
 use crate::state_dir::{MODE_SECRET, StateDir, read_file, write_file};
 use crate::tls::{Generate, KeyPair};
 
-/// Both parts are in one file, so that a crash cannot separate them.
+/// The certificate and the key are in one file, so that a crash cannot separate them.
 const FILE: &str = "machine.json";
-/// The name in the certificate, which nobody compares.
+/// The name in the certificate. It is never verified.
 const NAME: &str = "machine";
 
 #[derive(Serialize, Deserialize)]
@@ -19,18 +19,18 @@ struct Stored {
     key: Secret,
 }
 
-/// Loads the key of this machine, or makes it at the first start.
+/// Loads the key of this machine, or generates it at the first start.
 pub(super) fn load_or_make(dir: &StateDir) -> Result<KeyPair, JoinError> {
     let path = dir.path().join(FILE);
     let wrong = |reason: String| JoinError::Content { path: path.display().to_string(), reason };
     if let Some(text) = read_file(&path)? {
-        // Without the text of the JSON parser, which may quote the key.
+        // Omit the JSON parser's message, which may quote the key.
         let stored = serde_json::from_str::<Stored>(&text).map_err(|_| wrong("it is corrupt; delete it".into()))?;
         return KeyPair::parse(&stored.certificate, &stored.key).map_err(|e| wrong(format!("{e}; delete it")));
     }
     let pair = KeyPair::generate(&Generate { name: NAME, addresses: &[] })?;
     let stored = Stored { certificate: pair.certificate.pem.clone(), key: pair.key_pem().clone() };
-    // Texts always have a JSON form.
+    // Serializing strings to JSON cannot fail.
     write_file(&path, &serde_json::to_vec(&stored).unwrap_or_default(), MODE_SECRET)?;
     Ok(pair)
 }

@@ -19,13 +19,13 @@ use crate::tls::{KeyPair, TICKET_SERVER_NAME};
 
 /// How long the resolver and one member may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The host name of a machine whose own one cannot be that of a member.
+/// The fallback for a machine whose host name is not a valid member name.
 const NAME_UNKNOWN: &str = "machine";
 
 /// Why no member has responded.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RequestError {
-    /// The response of the cluster.
+    /// The cluster rejected the request.
     #[error("{message}")]
     Rejected { message: String },
     #[error(
@@ -45,7 +45,7 @@ pub(super) enum RequestError {
 
 /// What one run of the daemon remembers of its requests.
 pub(super) struct Requests {
-    /// Tells the cluster two machines with the same key apart.
+    /// A random number by which the cluster distinguishes two machines with the same key.
     run: u64,
     /// The open connections.
     clients: HashMap<Address, Client>,
@@ -55,7 +55,7 @@ pub(super) struct Requests {
 
 impl Default for Requests {
     fn default() -> Self {
-        // 53 bits, because JSON parsers in other languages keep no more.
+        // Use 53 bits, because JSON parsers in other languages round larger integers.
         Requests { run: rand::rng().random::<u64>() >> 11, clients: HashMap::new(), known: Vec::new() }
     }
 }
@@ -98,7 +98,7 @@ impl Requests {
                 Err(e) => tried.push(Chain(&e).to_string()),
             }
         }
-        // The configuration may have changed: there can be another ticket.
+        // Drop the connections, because the ticket may be replaced before the next attempt.
         self.clients.clear();
         match other_cluster {
             Some(address) if tried.is_empty() => Err(RequestError::OtherCluster { address }),
@@ -112,7 +112,7 @@ impl Requests {
         local_address(*member, port)
     }
 
-    /// The addresses to try, and the host names that have none.
+    /// The addresses to try, and the host names that did not resolve.
     async fn addresses(&self, ticket: &Ticket) -> (Vec<Address>, Vec<String>) {
         let (mut addresses, mut tried) = (self.known.clone(), Vec::new());
         for host in &ticket.addresses {
@@ -128,7 +128,7 @@ impl Requests {
     }
 }
 
-/// The address that this machine uses towards a member, with the port of its own.
+/// The IP address from which this machine reaches a member, combined with `port`.
 fn local_address(member: Address, port: u16) -> Result<Address, RequestError> {
     Ok(SocketAddr::new(own_ip_towards(member).map_err(RequestError::NoAddress)?, port).into())
 }

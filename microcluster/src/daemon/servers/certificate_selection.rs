@@ -83,7 +83,7 @@ impl ServerCertificate {
     }
 }
 
-/// Presents the present certificate of a server.
+/// Presents the current certificate of a server.
 pub(super) struct Resolver(pub Arc<ServerCertificate>);
 
 impl ResolvesServerCert for Resolver {

@@ -40,7 +40,7 @@ impl Servers {
         Err(ConfigError::NotOpened { reason }.into())
     }
 
-    /// Forgets those addresses, because the member's configuration has them now.
+    /// Deletes the stored pre-init addresses, because the member's configuration has them now.
     pub async fn forget_pre_init(&self) {
         if let Err(error) = self.state.server_addresses().store(BTreeMap::new()).await {
             tracing::warn!(error = %Chain(&error), "cannot remove servers.yaml; the next start tries again");

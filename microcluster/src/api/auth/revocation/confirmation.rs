@@ -1,5 +1,5 @@
-//! Confirms a request's access where no read or write of its own does: before the handler, before an operation of the
-//! cluster, and for responses and streams whose data comes from memory.
+//! Confirms a request's access at the points where its own reads and writes do not: before the handler, before a
+//! cluster operation, and for responses and streams whose data comes from memory.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl Revocation {
         Ok(barrier(&database, self.authorization()).await?)
     }
 
-    /// The same, but succeeds if the cluster does not respond promptly.
+    /// Like `confirm`, but succeeds if the cluster does not respond promptly.
     pub(crate) async fn try_confirm(&self) -> Result<(), Error> {
         if let Some(database) = self.database().filter(|database| database.status().has_quorum) {
             let timeout = database.internal().extend_timeout(BARRIER_TIMEOUT);
@@ -47,7 +47,7 @@ impl Revocation {
         self.verdict()
     }
 
-    /// Called before a 403, which clients take for final. Fails if the request may have run with fewer SQL permissions
+    /// Called before a 403, which clients treat as final. Fails if the request may have run with fewer SQL permissions
     /// than its user has by now.
     pub(in crate::api) async fn confirm_rejection(&self) -> Result<(), Error> {
         let used = self.0.sql.lock().last().cloned().filter(|_| !self.is_revoked());
@@ -91,7 +91,7 @@ impl Revocation {
         });
     }
 
-    /// Holds back each frame of a streamed body that the caller may no longer see. A body around it has to end the
+    /// Holds back each frame of a streamed body that the caller may no longer see. An enclosing body has to close the
     /// stream after the revocation.
     pub(super) fn confirmed(&self, body: Body) -> Body {
         if self.authorization().is_unconditional() {
@@ -132,7 +132,7 @@ impl HttpBody for Confirmed {
         };
         if ready!(check.poll_unpin(context)).is_err() {
             *check = std::future::pending().boxed();
-            // Has no effect after a denial. Either wakes the body around this one.
+            // This has no effect after an earlier denial. Either denial wakes the enclosing body.
             revocation.authorization().deny(Denial::Unconfirmed);
             return Poll::Pending;
         }

@@ -13,7 +13,7 @@ use crate::cluster::Credential;
 use crate::error::Error;
 
 const HEADER: HeaderName = HeaderName::from_static("microcluster-credential");
-/// The expiry that stands for a member's certificate: the end of the year 9999.
+/// The expiry that is sent for a member's certificate: the end of the year 9999.
 const NEVER: i64 = 253_402_300_799;
 const KINDS: [CredentialKind; 3] = [CredentialKind::Token, CredentialKind::Certificate, CredentialKind::Session];
 
@@ -45,14 +45,14 @@ impl ForwardedCredential {
     }
 
     pub(super) fn read(headers: &HeaderMap) -> Option<ForwardedCredential> {
-        // The checks remove this mark unless a member has sent it.
+        // The access checks remove this header unless a member has sent it.
         headers.get(PASSED_ON)?;
         let (fingerprint, expiry) = headers.get(HEADER)?.to_str().ok()?.split_once(' ')?;
         Some(ForwardedCredential { fingerprint: fingerprint.parse().ok()?, expires_at: expiry.parse().ok()? })
     }
 
     /// Finds the credential of a forwarded user, whom a stale member may have admitted. `None` for a credential of an
-    /// issuer or of the application, which no table has.
+    /// issuer or of the application, which is not stored.
     pub async fn authenticate(context: &RequestContext, headers: &HeaderMap) -> Result<Option<Arc<Credential>>, Error> {
         let (Some(Caller::User(user)), Some(Self { fingerprint, .. })) = (&context.caller, Self::read(headers)) else {
             return Ok(None);

@@ -1,4 +1,5 @@
-//! What is special about forwarding a removal: it names its member by ID, and may remove the member that forwards it.
+//! Forwards a removal, which needs special handling: it names its member by ID, and may remove the member that forwards
+//! it.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use microcluster_client::Name;
 use crate::cluster::{Node, was_removed};
 use crate::error::Error;
 
-/// The path of a member is this and its name.
+/// The path prefix that a member's name follows.
 const MEMBER_PATH: &str = "/core/1.0/cluster/";
 /// How long this member tries to catch up before it looks up the ID. Without a quorum it uses its replica.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(900);
@@ -42,8 +43,8 @@ pub(super) async fn with_member_id(node: &Node, mut request: Request) -> Result<
     Ok(request)
 }
 
-/// Whether the request removes the other one of two members by force. If that one leads and does not respond, this
-/// member handles the request. The other one cannot have done it alone.
+/// Whether the request forces the removal of the other member of a two-member cluster. If that member leads and is
+/// unresponsive, this one handles the request. The other cannot have completed the removal alone.
 pub(super) fn is_for_survivor(node: &Node, request: &Request) -> bool {
     let (query, nodes) = (request.uri().query().unwrap_or_default(), node.system_db.status().nodes);
     removed_by(request.method(), request.uri()).is_some()

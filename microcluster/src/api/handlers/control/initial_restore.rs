@@ -29,7 +29,7 @@ pub async fn daemon_restore(
     let mut body = request.into_body().into_data_stream();
     let (line, piece) = first_line(&mut body).await?;
     let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
-    // This reads on after a rejection, because the client could not read the response from a closed connection. A
+    // Keep reading after a rejection, because the client could not read the response from a closed connection. A
     // shutdown cancels the bootstrap before this task, so the file never seems to end early.
     context.tasks.spawn("upload", async move {
         while let Some(chunk) = body.next().await {

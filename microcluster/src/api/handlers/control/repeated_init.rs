@@ -1,5 +1,5 @@
-//! A bootstrap or join on a daemon that is not uninitialised. Automation repeats these requests, and treats "already a
-//! member" as success, so that response has to be true.
+//! A bootstrap or join on a daemon that is already initialised or initialising. Automation repeats these requests, and
+//! treats "already a member" as success, so that response has to be true.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const WAIT: Duration = Duration::from_secs(5);
 /// Timeout of one attempt to catch up with the leader, and the pause after it.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(900);
 const PAUSE: Duration = Duration::from_millis(200);
-/// Most hooks that a reset runs.
+/// The maximum number of hooks that a reset runs.
 const RESET_HOOKS: u32 = 2;
 
 /// Waits until the daemon can begin the request. A member that was removed without noticing resets first.
@@ -65,7 +65,7 @@ pub(super) fn in_progress() -> Error {
     Error::unavailable(message).retry_after(1)
 }
 
-/// Succeeds if the cluster has removed this member. Otherwise the error says what it is.
+/// Succeeds if the cluster has removed this member. Otherwise the error describes its membership.
 async fn check_removed(node: &Node, token: &JoinToken, name: Option<&Name>, deadline: Instant) -> Result<()> {
     let (trusted, cluster) = (node.trust.current(), node.cluster_certificate.current().fingerprint());
     let others: Vec<_> = trusted.members().filter(|it| it.name != node.name).map(|it| it.address).collect();
@@ -102,7 +102,8 @@ async fn check_removed(node: &Node, token: &JoinToken, name: Option<&Name>, dead
     })
 }
 
-/// The certificate alone does not tell: a cluster can replace it, and a restored cluster can keep that of its source.
+/// Whether a token belongs to this cluster. The certificate alone cannot decide that: a cluster can replace it, and a
+/// restored cluster can keep that of its source.
 async fn is_of_this_cluster(node: &Node, token: &JoinToken) -> bool {
     let has_certificate = token.fingerprint == node.cluster_certificate.current().fingerprint();
     let trusted = node.trust.current();

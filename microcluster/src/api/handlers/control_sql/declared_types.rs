@@ -7,7 +7,7 @@ use time::format_description::well_known::Rfc3339;
 
 use crate::db::Value;
 
-/// Real numbers without a fraction are written without a point below this. There every digit is exact.
+/// Below this limit, where every digit is exact, real numbers without a fraction are written without a decimal point.
 const INTEGRAL_MAX: f64 = 1e15;
 
 /// The declared types whose values are not written as they are stored.
@@ -57,7 +57,7 @@ fn number(real: f64) -> Json {
     serde_json::Number::from_f64(real).map_or_else(|| infinite.into(), Json::Number)
 }
 
-/// A blob as text, or as a literal of SQL if it is not valid UTF-8.
+/// A blob as text, or as an SQL literal if it is not valid UTF-8.
 fn text_of_blob(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).unwrap_or_else(|e| {
         let hex: String = e.as_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
@@ -65,7 +65,7 @@ fn text_of_blob(bytes: Vec<u8>) -> String {
     })
 }
 
-/// Seconds since 1970 in RFC 3339.
+/// Formats a Unix time in RFC 3339.
 fn time_of_unix(seconds: i64) -> Option<String> {
     OffsetDateTime::from_unix_timestamp(seconds).ok()?.format(&Rfc3339).ok()
 }
@@ -132,7 +132,7 @@ mod tests {
             ("2026-01-02 03:04:05.670", "2026-01-02T03:04:05.67Z"),
             ("2026-01-02 03:04:05+00:00", "2026-01-02T03:04:05Z"),
             ("2026-01-02 03:04:05-07:00", "2026-01-02T03:04:05-07:00"),
-            // Texts that are not times stay as they are stored.
+            // Strings that are not times are returned unchanged.
             ("", ""),
             ("now", "now"),
             ("2026-13-02", "2026-13-02"),

@@ -23,10 +23,10 @@ pub(crate) struct HeldSessions {
 /// The owner and the ID of a session.
 type Key = (ClientKey, String);
 
-/// A session with what admitted it. Dropping it rolls its transaction back.
+/// A session with its revocation signal and its slot. Dropping it rolls its transaction back.
 pub(super) struct OpenSession {
     pub session: Session,
-    /// That of the request whose permissions the session has.
+    /// The revocation signal of the request whose permissions the session has.
     pub revocation: Revocation,
     slot: Share,
 }

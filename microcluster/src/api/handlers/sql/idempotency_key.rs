@@ -25,7 +25,7 @@ pub(in crate::api) struct IdempotencyKey {
 
 impl IdempotencyKey {
     fn parse(text: &str, owner: String) -> Option<IdempotencyKey> {
-        // The draft of the IETF has the key in quotes.
+        // The IETF draft puts the key in quotes.
         let text = text.trim_matches('"');
         let (name, number) = match text.rsplit_once(':') {
             Some((client, number)) => (client, Some(number.parse().ok()?)),

@@ -43,7 +43,7 @@ pub(in crate::api) fn sizes(results: &[QueryResult]) -> Sizes {
     sizes
 }
 
-/// The most bytes of a string in JSON.
+/// An upper bound on the size of a string in JSON.
 pub(super) fn text_size(text: &str) -> usize {
     let escape = |byte| match byte {
         b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
@@ -128,7 +128,7 @@ fn is_ambiguous(text: &str) -> bool {
 }
 
 fn write_text(out: &mut Vec<u8>, text: &str) {
-    // Writing a text to a vector cannot fail.
+    // Writing a string to a vector cannot fail.
     serde_json::to_writer(out, text).unwrap_or(());
 }
 

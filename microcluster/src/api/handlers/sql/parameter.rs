@@ -9,10 +9,11 @@ use serde_json::{Map, Value as Json};
 use crate::db::Value;
 use crate::error::Error;
 
-/// A value, or what the client has sent instead.
+/// A valid value, or a description of the invalid one that the client sent.
 pub(in crate::api) struct Parameter(Result<Value, &'static str>);
 
-/// A JSON value without what no parameter has: the elements of a list, and more than two fields of an object.
+/// A JSON value that discards what no valid parameter contains: the elements of a list, and an object's fields beyond
+/// the second.
 struct Shallow(Json);
 
 struct ShallowVisitor;
@@ -31,7 +32,7 @@ pub(super) fn values(parameters: Vec<Parameter>) -> Result<Vec<Value>, Error> {
     parameters.into_iter().enumerate().map(value).collect()
 }
 
-/// Accepts blobs as results have them, so that clients can write back what they read.
+/// Accepts blobs in the form that results use, so that clients can write back what they read.
 impl From<Json> for Parameter {
     fn from(json: Json) -> Parameter {
         Parameter(match json {

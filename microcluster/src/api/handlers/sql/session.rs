@@ -26,7 +26,7 @@ const SESSION: HeaderName = HeaderName::from_static("microcluster-session");
 const TRANSACTION: HeaderName = HeaderName::from_static("microcluster-transaction");
 /// As for SQL without a session.
 const RESULT_BYTES_MAX: usize = 16 << 20;
-/// Each statement has a result, which takes far more memory than a short text.
+/// Each statement has a result, which takes far more memory than a short statement.
 const STATEMENTS_MAX: usize = 65_536;
 
 /// The next input of an SQL session.

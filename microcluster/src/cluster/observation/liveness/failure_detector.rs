@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use crate::db::NodeId;
 
-/// How many heartbeats in a row a member has to miss.
+/// How many consecutive heartbeats a member must miss to count as unreachable.
 const ROUNDS: u32 = 3;
-/// The least time between the first and the last of them, because operators can start rounds at any time.
+/// The minimum time that the missed heartbeats must span, because operators can start rounds at any time.
 const UNRESPONSIVE_DURATION_MIN: Duration = Duration::from_secs(1);
 
 /// The results of the heartbeats in one term.
@@ -60,7 +60,7 @@ impl FailureDetector {
         self.unresponsive.insert(id, MissedHeartbeats { since, last: now, rounds: ROUNDS });
     }
 
-    /// The members that have been silent for long in this term.
+    /// The members that count as unreachable in this term.
     pub fn unreachable(&self, term: u64) -> BTreeSet<NodeId> {
         let is_of_term = self.term == term;
         let long = self.unresponsive.iter().filter(|(_, silence)| is_of_term && silence.is_long());

@@ -54,7 +54,8 @@ impl Liveness {
         };
         let applied = fan_out::each(&rows, applied_index).await;
         let alive: Vec<NodeId> = applied.keys().copied().collect();
-        // Without a majority, the fault may be this member's own, so the round counts against no further member.
+        // Without a majority, the fault may be this member's own, so the round counts only against members that are
+        // already unreachable.
         let (voters, unreachable) = (self.system_db.status().voters, self.unreachable());
         let has_majority = 2 * alive.iter().filter(|id| voters.contains(id)).count() > voters.len();
         let judged = rows.iter().map(|row| row.id).filter(|id| has_majority || unreachable.contains(id));
@@ -96,8 +97,8 @@ impl Liveness {
         Ok(changes(&before, &now))
     }
 
-    /// In a leader's first round: the time since the last round does not count towards the absence after which an
-    /// upgrade skips a member.
+    /// In a leader's first round, excludes the time since the last round from each member's absence. An upgrade skips
+    /// members that have been absent for too long.
     async fn discount_outage(&self, rows: &[MemberRow], alive: &[NodeId]) -> Result<(), db::Error> {
         let term = self.system_db.status().term;
         if *self.recorded_term.lock() == term {
@@ -122,7 +123,7 @@ impl Liveness {
         Ok(())
     }
 
-    /// Notes which members are silent, as far as that is new. Triggers make events of it.
+    /// Stores changes to the set of unresponsive members. Triggers turn them into events.
     async fn store_unreachable(&self, rows: &[MemberRow], alive: &[NodeId]) -> Result<(), db::Error> {
         let sql = "SELECT member FROM core_cluster_silent";
         let noted = self.system_db.query(Consistency::Local, sql, (), |row| row.get(0)).await?;
@@ -141,7 +142,7 @@ impl Liveness {
         if changes.is_empty() { Ok(()) } else { self.system_db.batch(changes).await.map(drop) }
     }
 
-    /// Notes which members respond but store nothing, as far as that is new. A trigger makes events of it.
+    /// Stores changes to the set of members with stalled disks. A trigger turns them into events.
     async fn store_stalled(&self, rows: &[MemberRow]) -> Result<(), db::Error> {
         let (noted, stalled) = (self.stored_stalled().await?, self.stalled());
         let stalled = rows.iter().filter(|row| stalled.contains(&row.id)).map(|row| row.identity.name.to_string());
@@ -154,7 +155,7 @@ impl Liveness {
         if changes.is_empty() { Ok(()) } else { self.system_db.batch(changes).await.map(drop) }
     }
 
-    /// The names of the members that respond but store nothing, as the leader has noted them.
+    /// The names of the members with stalled disks, as the leader has recorded them.
     pub(super) async fn stored_stalled(&self) -> Result<BTreeSet<String>, db::Error> {
         if !self.system_db.internal().has_version(Level::FLOOR) {
             return Ok(BTreeSet::new());

@@ -27,8 +27,8 @@ impl Liveness {
     async fn members_among(&self, wanted: impl Fn(&MemberRow) -> bool) -> Result<Vec<MemberReport>, db::Error> {
         let all = self.system_db.read(Consistency::Local, members::all).await?;
         let known: Vec<MemberRow> = all.iter().filter(|row| wanted(row)).cloned().collect();
-        // All at the same time, so that the timeouts do not add up. Even the status of one member needs all clocks,
-        // because a clock is wrong only in comparison.
+        // These run concurrently, so that the timeouts do not add up. Even the status of one member needs all clocks,
+        // because skew is measured against the median.
         let ((), mut statuses, clocks) =
             tokio::join!(self.catch_up(), self.probe_all(&known), self.clock_differences(&all, PROBE));
         let mut rows = self.system_db.read(Consistency::Local, members::all).await?;

@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 
 use crate::db::NodeId;
 
-/// How many heartbeats in a row a member has to store nothing.
+/// For how many consecutive heartbeats a member must persist nothing to count as stalled.
 const ROUNDS: u32 = 2;
-/// The least time in which it has to store nothing. A slow disk needs less for a sync.
+/// The minimum duration of a stall. A disk that is merely slow finishes a sync sooner.
 const STALL_DURATION_MIN: Duration = Duration::from_secs(8);
 
-/// How far a member is, and how far it should be.
+/// A member's position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// The last entry on its disk.
     pub stored: u64,
-    /// The last entry that its database has.
+    /// The last entry that it has applied.
     pub applied: u64,
 }
 
@@ -58,7 +58,7 @@ impl StalledDisks {
         }
     }
 
-    /// The members that have stored nothing for long in this term.
+    /// The members that count as stalled in this term.
     pub fn members(&self, term: u64) -> BTreeSet<NodeId> {
         let hang = self.members.iter().filter(|(_, stall)| self.term == term && stall.is_long);
         hang.map(|(id, _)| *id).collect()

@@ -1,4 +1,5 @@
-//! Tells a member that rejects its leader that the cluster still works, so that `status` there advises no recovery.
+//! Signals to a member that does not trust its leader that the cluster still works, so that `status` on that member
+//! does not advise a recovery.
 //!
 //! A member learns of new members only from those that it knows. If they are all gone, the leader can prove only that
 //! it has the cluster's key. Removed members have that too, so the proof changes the advice and grants no trust.
@@ -15,7 +16,7 @@ use crate::db::AsInternal;
 /// The route at which any certificate may ask whether it belongs to a member.
 pub(crate) const MEMBERSHIP_PATH: &str = "/core/internal/membership";
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a call counts, in addition to two heartbeat intervals.
+/// How long a leader's call stays valid as evidence, in addition to two heartbeat intervals.
 const CALL_LIFETIME: Duration = Duration::from_secs(10);
 
 impl Liveness {
@@ -36,7 +37,7 @@ impl Liveness {
         }
     }
 
-    /// Whether such a leader has called recently, and this member has received no entry since.
+    /// Whether an untrusted leader has called recently, and this member has received no entry since.
     pub fn has_unknown_leader(&self, heartbeat_interval: Duration) -> bool {
         let (raft, lifetime) =
             (self.system_db.status(), heartbeat_interval.saturating_mul(2).saturating_add(CALL_LIFETIME));

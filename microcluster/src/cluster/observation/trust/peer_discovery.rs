@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the address in use has to prove that it still works, once a member was also found elsewhere.
 const CURRENT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Most members that are searched for concurrently.
+/// The maximum number of members that are searched for concurrently.
 const SEARCHES_MAX: usize = 16;
 
 /// Runs the requested searches until the tasks are stopped.

@@ -30,7 +30,7 @@ pub(crate) enum RenewError {
     Install(#[from] InstallError),
 }
 
-/// Makes a certificate for a cluster, with the addresses of these members and the names that clients use.
+/// Generates a certificate for a cluster, with the addresses of these members and the names that clients use.
 pub(crate) fn cluster_pair(
     members: impl IntoIterator<Item = Address>,
     names: Vec<CertificateName>,
@@ -78,7 +78,8 @@ impl Certificates {
         })
     }
 
-    /// Also returns the members whose servers are unknown. They must not prevent the rotation of a leaked key.
+    /// Generates a cluster certificate. Also returns the members that could not list their servers, because such
+    /// members must not prevent the rotation of a leaked key.
     async fn generate_cluster(&self, mut names: Vec<CertificateName>) -> Result<(Certificate, Vec<Name>), RenewError> {
         let mut rows = self.system_db.read(Consistency::Local, members::all).await?;
         rows.retain(|row| row.role.is_full());

@@ -12,7 +12,8 @@ use crate::cluster::local::LocalMember;
 use crate::cluster::observation::liveness::Liveness;
 use crate::db;
 
-/// Stands for the time since the heartbeat of a member that has never responded. CEL has no longer durations.
+/// The time since the last heartbeat of a member that has never responded. It is capped because CEL's durations are
+/// limited.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Why a list was not filtered.
@@ -146,7 +147,7 @@ mod engine {
         filter: String,
         elements: Vec<T>,
     ) -> Result<Vec<T>, FilterError> {
-        // On a thread of its own, because an expensive filter computes for a while.
+        // Use a blocking thread, because an expensive filter takes noticeable CPU time.
         blocking("filter", move || filtered(subject, &filter, elements)).await?
     }
 
@@ -236,7 +237,7 @@ mod engine {
             ] {
                 let Value::Object(fields) = value else { panic!("{value}") };
                 let known = subject.fields();
-                // Always empty.
+                // The field `secret` is always empty.
                 for field in fields.keys().filter(|field| *field != "secret") {
                     assert!(known.iter().any(|(name, _)| name == field), "{subject:?}: {field}");
                 }

@@ -8,10 +8,10 @@ use crate::cluster::tables::marks::labels_json;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::db::{self, AsInternal, Level, Transaction};
 
-/// Most labels of a member.
+/// The maximum number of labels of a member.
 pub const LABELS_MAX: usize = 64;
 
-/// Why the marks of a member were not changed.
+/// Why the labels or the voter eligibility of a member were not changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MarkError {
     #[error("there is no member named {name}; `microctl cluster list` shows the members")]

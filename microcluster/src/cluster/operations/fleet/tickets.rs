@@ -16,12 +16,12 @@ use crate::db::{self, Consistency, Transaction};
 use crate::join_token;
 use crate::tls::{Generate, KeyPair, KeyPairError, TICKET_SERVER_NAME};
 
-/// Most tickets at the same time.
+/// The maximum number of tickets.
 const TICKETS_MAX: usize = 256;
-/// The table that the members' copies of the key pair follow.
+/// The table that members watch to keep their copy of the key pair up to date.
 pub const TABLE: &str = "core_cluster_tickets";
 
-/// A ticket as the table has it.
+/// A row of the ticket table.
 #[derive(Clone, Debug)]
 pub struct TicketRow {
     pub record: TicketRecord,
@@ -29,7 +29,7 @@ pub struct TicketRow {
     pub secret: Fingerprint,
 }
 
-/// Why a ticket was not made or revoked.
+/// Why a ticket was not created or revoked.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TicketError {
     #[error("the ticket {name} already exists; revoke it with `microctl tickets revoke {name}`, or use another name")]
@@ -79,7 +79,7 @@ impl Fleet {
         Ok(rows.into_iter().map(record).collect())
     }
 
-    /// Makes a ticket, and returns its text.
+    /// Creates a ticket, and returns it in encoded form.
     pub async fn add_ticket(&self, request: TicketRequest) -> Result<Secret, TicketError> {
         if request.approve && (request.expire_after.is_none() || request.uses == 0) {
             return Err(TicketError::NoLimits);
@@ -88,7 +88,7 @@ impl Fleet {
             let (count, max) = (request.labels.len() as u64, LABELS_MAX as u64);
             return Err(TicketError::TooMany { what: "labels", count, max });
         }
-        // The table has it as an integer with a sign.
+        // The column is a signed integer.
         let too_many = TicketError::TooMany { what: "uses", count: request.uses, max: i64::MAX.unsigned_abs() };
         let uses_max = i64::try_from(request.uses).map_err(|_| too_many)?;
         let now = self.local.now();
@@ -145,7 +145,7 @@ impl Fleet {
         Ok(Ticket::new(request.name, secret, fingerprint, addresses).encode())
     }
 
-    /// Revokes a ticket, and forgets the machines that wait with it.
+    /// Revokes a ticket, and deletes the registrations that are waiting with it.
     pub async fn revoke_ticket(&self, name: Name) -> Result<(), TicketError> {
         let revoked = name.clone();
         self.system_db.local_transaction(move |tx| revoke(tx, &revoked)).await?;

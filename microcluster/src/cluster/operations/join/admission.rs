@@ -23,9 +23,10 @@ use crate::cluster::tables::tokens::{self, InvalidToken};
 use crate::db::{self, AsInternal, Consistency, Database, Level, NodeId};
 use crate::tls::{Certificate, CertificateError};
 
-/// Most joiners that wait for their turn in an open request. Others ask again, because such requests are limited.
+/// The maximum number of joiners that wait for their turn in an open request. Further joiners retry, because open
+/// requests are limited.
 const QUEUED_MAX: usize = 24;
-/// The same for joiners that wait for the log.
+/// The maximum number of joiners that wait for the log in an open request.
 const LEARNERS_MAX: usize = 16;
 /// The additional time for a joiner's handshake while other joins keep this leader busy.
 const BURST_ALLOWANCE: Duration = Duration::from_secs(5);
@@ -79,7 +80,7 @@ pub(crate) enum ConfirmError {
     Leaving { name: Name },
     #[error("{name} is already a member; remove it with `microctl cluster remove {name}`")]
     IsMember { name: Name },
-    /// Nothing of the join is left.
+    /// A hook failed, and the join was undone completely.
     #[error("{hook}")]
     Hook { name: Name, hook: HookError },
     #[error("cannot confirm the join of {name}")]
@@ -89,7 +90,7 @@ pub(crate) enum ConfirmError {
 /// Additional data that a joiner sends with its request. A 0.1.0 joiner omits all of it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct JoinerState {
-    /// The joiner responds at its address already, so the leader can connect to it first.
+    /// The joiner is already listening at its address, so the leader can connect to it first.
     pub answering: bool,
     /// The joiner repeats its request after a 429. Up to 0.1.13, it keeps trying only after a 504.
     pub backs_off: bool,
@@ -97,7 +98,7 @@ pub(crate) struct JoinerState {
     pub clock_ms: Option<u64>,
     /// The version of its SQLite, as SQLite numbers it.
     pub sqlite: Option<u64>,
-    /// What it sends in the body.
+    /// The versions that it sends in the request body.
     pub further: JoinerVersions,
 }
 
@@ -122,7 +123,7 @@ pub(crate) struct Joins {
     hooks: Arc<HookCalls>,
     /// Held while a row is inserted, because concurrent transactions on the table would conflict.
     admitting: Mutex<()>,
-    /// Held from a joiner's `on_new_member` until it is a member, so that it is notified of the next one.
+    /// Held from a joiner's `on_new_member` until it is a member, so that it is notified of the next joiner.
     queue: Mutex<()>,
     queue_places: Semaphore,
     learner_places: Semaphore,
@@ -183,8 +184,8 @@ impl Joins {
         let sqlite = state.sqlite.unwrap_or(Level::FIRST_SQLITE);
         let joiner = Joiner::new(request, certificate.fingerprint, sqlite, state.further);
         let MemberLocal { name, address, .. } = joiner.identity.clone();
-        // Without the lock, so that rejected joiners do not delay others. And before the leader connects to the
-        // address, which it does only for the owner of a good token.
+        // This check runs without the lock, so that rejected joiners do not delay others. It precedes the reachability
+        // check, because the leader connects only to the holder of a valid token.
         let replaces = matches!(self.check_admission(&joiner).await?.earlier, Some(Earlier::Other(_)));
         let _place =
             self.applicants.enter(joiner.fingerprint).ok_or(AdmitError::Queued { backs_off: state.backs_off })?;
@@ -235,7 +236,7 @@ impl Joins {
         self.local.reached("admitted");
         drop((admitting, membership));
         self.local.wake_reconciler();
-        // Before the response, because the joiner's next request is authenticated by its certificate.
+        // Trust the joiner before responding, because the joiner's next request is authenticated by its certificate.
         self.trust_refresher.refresh().await.map_err(&database)?;
         let rows = self.local.member_rows().await.map_err(&database)?;
         if let Some(joiner) = rows.iter().find(|row| row.id == id) {
@@ -245,7 +246,7 @@ impl Joins {
         self.join_response(id, &rows).await.map_err(&database)
     }
 
-    /// Checks whether a joiner would be admitted, without a change.
+    /// Checks whether a joiner would be admitted, without changing anything.
     async fn check_admission(&self, joiner: &Joiner) -> Result<Admission, AdmitError> {
         let database = |source| AdmitError::Database { name: joiner.identity.name.clone(), source };
         let read = |db: &rusqlite::Connection| Ok((tokens::all(db)?, members::all(db)?, db::level(db)?));
@@ -336,7 +337,7 @@ impl Joins {
         Ok(rows)
     }
 
-    /// Drops a joiner that has given up, also when it is a member already but has not spent its token.
+    /// Drops a joiner that has given up, even if it is already a member but has not spent its token.
     pub async fn drop_joiner(&self, name: Name, id: NodeId, secret: Secret) -> Result<(), ConfirmError> {
         let database = |source| ConfirmError::Database { name: name.clone(), source };
         let row = match self.joining_row(&name, id, &secret).await {
@@ -390,7 +391,7 @@ impl Joins {
     /// meanwhile.
     pub async fn spend_own_token(&self) -> Result<bool, db::Error> {
         let id = self.local.id;
-        // A closure that finds no row on an old replica writes nothing, and succeeds.
+        // Catch up first: on a stale replica the transaction would find no row, write nothing, and succeed.
         self.system_db.linearize().await?;
         let spent = self.system_db.local_transaction(move |tx| {
             let rows = members::all_in(tx)?;
@@ -452,7 +453,7 @@ impl NewMember {
             identity: joiner.identity.clone(),
             role: RowRole::Pending,
             versions: joiner.versions.clone(),
-            // With another SQLite, its rows have to be compared before the cluster changes its version.
+            // If the joiner's SQLite version differs, its rows must be compared before the cluster changes its version.
             sqlite_since: u64::from(joiner.versions.sqlite != cluster.sqlite),
             last_heartbeat: Timestamp::ZERO,
             token_id: Some(token_id),

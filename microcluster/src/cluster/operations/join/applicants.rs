@@ -4,7 +4,7 @@
 use microcluster_client::Fingerprint;
 use parking_lot::Mutex;
 
-/// Most joiners that wait for their row in an open request.
+/// The maximum number of joiners that wait for their row in an open request.
 const APPLICANTS_MAX: usize = 12;
 
 /// The certificates of the joiners that have a request in progress.

@@ -86,7 +86,7 @@ pub async fn repair(local: &LocalMember, upgrades: &Upgrades, source: Name) -> R
     local.system_db.internal().require_snapshot_for_joiners().await?;
     let database = local.system_db.internal();
     match verdict {
-        // It keeps serving until its rebuild can finish.
+        // A corrupt member keeps serving until its rebuild can finish.
         Verdict::Damaged(reason) if database.has_version(db::Level::INTEGRITY_CHECKS) => {
             database.report_damage(*id, peer, reason.clone()).await;
         }

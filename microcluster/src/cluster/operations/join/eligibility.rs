@@ -50,11 +50,11 @@ pub(crate) struct Situation<'a> {
 pub(crate) struct Admission {
     /// The token that the joiner has.
     pub token_id: i64,
-    /// The row from an earlier try with this token.
+    /// The row from an earlier attempt with this token.
     pub earlier: Option<Earlier>,
 }
 
-/// The row from an earlier try.
+/// The row from an earlier attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Earlier {
     /// The same daemon tries again. It gets the same response, because the first one may have been lost.

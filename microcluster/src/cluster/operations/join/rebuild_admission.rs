@@ -41,7 +41,7 @@ impl RebuildRequest {
     }
 }
 
-/// The response: that of a joiner, and the secret of the token to join with.
+/// The ordinary join response, and the secret of the token to join with.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Readmission {
     pub welcome: JoinResponse,
@@ -142,7 +142,7 @@ fn replaceable<'a>(
     }
 }
 
-/// The secret from an earlier try of the same member. A retry gets it again, because the member may use either
+/// The secret from an earlier attempt by the same member. A retry gets it again, because the member may use either
 /// response.
 fn earlier_secret(row: &MemberRow, claimed: NodeId, tokens: &[TokenRow]) -> Option<Secret> {
     let token = tokens.iter().find(|token| row.token_id == Some(token.id));
@@ -156,7 +156,8 @@ impl NewMember {
             identity: row.identity.clone(),
             role: RowRole::Rebuilding,
             versions: row.versions.clone(),
-            // The member copies the tables of the others, so they are right if its SQLite is the cluster's.
+            // A rebuilt member copies the others' tables, so they need no comparison if it has the cluster's SQLite
+            // version.
             sqlite_since: if row.versions.sqlite == cluster.sqlite { 0 } else { row.sqlite_since },
             last_heartbeat: Timestamp::ZERO,
             token_id: Some(token_id),

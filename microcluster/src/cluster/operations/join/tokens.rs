@@ -32,7 +32,7 @@ impl JoinTokens {
         JoinTokens { system_db: local.system_db.clone(), local }
     }
 
-    /// Makes a join token for a name.
+    /// Creates a join token for a name.
     pub async fn add(&self, name: Name, expire_after: Option<Duration>) -> Result<Secret, AddError> {
         let now = self.local.now();
         let expires_at = match expire_after {

@@ -21,7 +21,7 @@ pub(super) const PATH: &str = "/core/internal/votes";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the receiver of a vote may take to apply what the leader has applied.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
-/// The most possible receivers that are asked concurrently.
+/// The maximum number of candidates for a vote that are asked concurrently.
 const CONCURRENT_REQUESTS_MAX: usize = 8;
 
 /// A member's own statement on whether it should vote. 0.1.14 has only the first two fields.
@@ -128,7 +128,8 @@ impl MembershipChanges {
         let (db, nodes) = (self.system_db.internal(), self.system_db.status().nodes);
         let catch_up = async {
             let Some(index) = index else { return true };
-            // Before the intent is read, so that a shutdown either shows in the response or finds the offer.
+            // Record the offer before reading the stop intent, so that a shutdown either shows in the response or finds
+            // the offer.
             *self.vote_offered_at.lock() = Some(Instant::now());
             let mut applied = self.system_db.applied_index_watch();
             let caught_up = async { applied.wait_for(|applied| *applied >= index).await.is_ok() };
@@ -168,7 +169,7 @@ impl MembershipChanges {
         self.local.while_responsive(row, ALIVE, client.query(Method::GET, &path, ())).await?.ok()
     }
 
-    /// Extends a timeout for a LAN.
+    /// Adapts a timeout that was chosen for a LAN to the actual latency.
     pub(super) fn extended(&self, timeout: Duration) -> Duration {
         self.system_db.internal().extend_timeout(timeout) + self.local.extra_response_time
     }
@@ -202,7 +203,7 @@ pub(super) fn among<'a>(rows: &'a [MemberRow], ids: &BTreeSet<NodeId>) -> Vec<&'
 fn record(layout: &mut Layout, id: NodeId, response: Option<Candidacy>) {
     let Some(member) = layout.members.get_mut(&id) else { return };
     member.availability = match &response {
-        // It has just caught up.
+        // A joiner has just caught up, so it counts as up.
         None if member.rank == Rank::Joiner && !layout.voters.contains(&id) => Availability::Up,
         None | Some(Candidacy { keeps_vote: true, .. }) => Availability::Down,
         Some(Candidacy { is_stopping: true, .. }) => Availability::Stopping,

@@ -17,8 +17,8 @@ use crate::db::{self, AsInternal, Consistency, PingError};
 const TELL_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl MembershipChanges {
-    /// Does the rest of a removal that was committed. The caller holds the membership lock, and then runs `post_remove`
-    /// unless another leader was faster.
+    /// Completes a committed removal. The caller holds the membership lock, and then runs `post_remove` unless another
+    /// leader was faster.
     pub async fn finish_removal(&self, row: &MemberRow) -> Result<Option<Departed>, db::Error> {
         let reserved = self.system_db.read(Consistency::Local, departures::reservations).await?;
         // A leader of an earlier version makes no reservation.
@@ -78,7 +78,7 @@ impl MembershipChanges {
         }
         let client =
             self.local.peers.client(*address).timeout(TELL_TIMEOUT + self.local.extra_response_time).notification();
-        // With the id, because a member of the same name may have joined before this request arrives.
+        // Include the id, because a member of the same name may have joined before this request arrives.
         let delete_data = if delete_data { "&delete-data=1" } else { "" };
         let path = format!("/core/internal/cluster/{name}?force={}&id={}{delete_data}", u8::from(force), row.id);
         match self.local.while_responsive(row, NEWS, client.query::<Empty>(Method::PUT, &path, ())).await {

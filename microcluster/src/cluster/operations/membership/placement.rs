@@ -1,7 +1,8 @@
 //! Decides every change of the voters: for the reconciler, a stop, a join and a removal. Pure.
 //!
 //! [`Layout::next_voters`] lists the rules. Each step either removes a reason for an earlier rule or lowers the
-//! placement's cost, so the steps end. Fitness only selects who receives a vote, and is never a reason to take one.
+//! placement's cost, so the sequence terminates. Fitness only selects which member receives a vote, and is never a
+//! reason to take a vote away.
 
 #[cfg(test)]
 mod comparison_tests;
@@ -82,7 +83,7 @@ pub(super) enum Health {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Fitness {
     is_unready: bool,
-    /// To the other voters that are up.
+    /// The number of broken links to the other voters that are up.
     broken_links: usize,
     health: Health,
 }
@@ -181,7 +182,8 @@ impl Layout {
         swaps.min().map(|(.., swap)| swap.voters)
     }
 
-    /// All ways to add a member to `rest`. One that is not up would make a majority harder to reach.
+    /// All ways to add a voter to `rest`. Members that are not up are excluded, because they would make a majority
+    /// harder to reach.
     fn promotions(&self, rest: Voters) -> impl Iterator<Item = Promotion> {
         self.members.iter().filter_map(move |(&id, member)| {
             if member.availability != Availability::Up || member.never_votes || rest.contains(&id) {
@@ -286,7 +288,7 @@ impl Layout {
         self.members.get(&id).map_or(0, |member| member.failure_domain)
     }
 
-    /// Domain 0 is no domain, so it has no members.
+    /// Counts the members of `ids` in a domain. Domain 0 means no domain, so its count is 0.
     fn count_in(&self, ids: &BTreeSet<NodeId>, domain: u64) -> usize {
         ids.iter().filter(|id| domain != 0 && self.domain(**id) == domain).count()
     }

@@ -34,7 +34,8 @@ impl MembershipChanges {
         Ok(())
     }
 
-    /// The members that are gone in the worst order of the removals in progress: `row`, and the others that respond.
+    /// The members that are gone if the removals in progress finish in the worst order: `row`, and every responsive
+    /// member that is also being removed.
     pub(super) async fn gone_at_worst(&self, row: &MemberRow, roster: &Roster) -> BTreeSet<NodeId> {
         let others = roster.rows.iter().filter(|other| other.id != row.id && roster.is_reserved(other));
         let responsive = fan_out::each(others, async |other| self.liveness.is_alive(other).await.then_some(())).await;

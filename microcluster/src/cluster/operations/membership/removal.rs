@@ -23,10 +23,11 @@ use crate::db::{self, AsInternal, Consistency, Level, NodeId};
 use crate::error::Chain;
 use crate::tasks::Tasks;
 
-/// How long a leader that is to be removed lets other removals begin. Otherwise two such members could pass the
-/// leadership back and forth.
+/// How long a leader that is being removed waits for other removals to start. Otherwise two members that are both being
+/// removed could pass the leadership back and forth.
 const SETTLE_TIME: Duration = Duration::from_millis(200);
-/// How often the last quorum check is tried, because `pre_remove` has run by then, and the pause in between.
+/// The number of attempts at the last quorum check, and the delay between them. The check is retried because
+/// `pre_remove` has already run.
 const LAST_CHECKS: u32 = 3;
 const LAST_CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// How long this member may take to notice that it has no quorum without the only other voter.
@@ -81,7 +82,7 @@ pub(crate) enum RemoveError {
     PreRemove { name: Name, hook: HookError },
     #[error("{name} was removed, but with an error: {hook}")]
     PostRemove { name: Name, hook: HookError },
-    /// The request has to follow the leader.
+    /// The request must be repeated on the current leader.
     #[error("the removal of {name} was interrupted, and its outcome is unknown; repeat the command")]
     Interrupted { name: Name },
     #[error("cannot remove {name}")]
@@ -118,7 +119,8 @@ enum Commit {
 }
 
 impl MembershipChanges {
-    /// Removes a member or a joiner from the cluster and tells it. A leader only transfers leadership.
+    /// Removes a member or a joiner from the cluster and notifies it. If that member is this leader, it only transfers
+    /// leadership.
     pub async fn remove(&self, removal: &Removal) -> Result<(), RemoveError> {
         self.check_partner(removal).await?;
         let Removal { name, id, address, force, delete_data } = removal.clone();
@@ -188,10 +190,10 @@ impl MembershipChanges {
         }
     }
 
-    /// Fails if an operator gives up the other one of two voters, which does not respond.
+    /// Fails if an operator forces the removal of the only other voter while that voter is unresponsive.
     ///
-    /// Then this member has all acknowledged writes, because each of them needed both. And no other member can have
-    /// become a voter: that would have needed this one, too. So the cluster can be recovered here without loss.
+    /// In that case the cluster can be recovered here without loss. This member has all acknowledged writes, because
+    /// each needed both voters, and no other member can have become a voter without it.
     async fn check_partner(&self, removal: &Removal) -> Result<(), RemoveError> {
         if !removal.force {
             return Ok(());
@@ -254,7 +256,7 @@ impl Attempt<'_> {
             let leader = membership.local.id;
             self.is_begun = true;
             let reserved = membership.system_db.local_transaction(move |tx| {
-                // Checked again, because role changes do not take the lock, and a former leader has its own.
+                // Checked again, because role changes do not take the lock, and a former leader has its own lock.
                 let roster = Roster::read_in(tx)?;
                 let Some(row) = roster.find(join).filter(|row| row.role != RowRole::Leaving) else { return Ok(()) };
                 check_others_stay(&roster, row, leader).map_err(db::Error::other)?;
@@ -278,7 +280,7 @@ impl Attempt<'_> {
                 let roster = Roster::read_in(tx)?;
                 let is_ready = |row: &&MemberRow| roster.is_reserved(row) && (was_full || !row.role.is_full());
                 let Some(row) = roster.find(join).filter(|row| row.id == id).filter(is_ready) else { return Ok(false) };
-                // A leader of an earlier version removes members without a look at the reservations.
+                // A leader of an earlier version removes members without checking the reservations.
                 check_others_stay(&Roster { rows: roster.rows.clone(), ..Roster::default() }, row, leader)
                     .map_err(db::Error::other)?;
                 members::mark_leaving(tx, id)?;
@@ -376,7 +378,7 @@ impl RunningRemovals {
     async fn begin(&self, join: JoinId) -> Running<'_> {
         let mut running = self.members.subscribe();
         while !self.members.send_if_modified(|members| members.insert(join)) {
-            // The sender is `self`.
+            // This cannot fail, because `self` owns the sender.
             running.wait_for(|members| !members.contains(&join)).await.ok();
         }
         Running(self, join)

@@ -1,4 +1,4 @@
-//! Passes the vote of a stopping voter on as far as the placement permits, and finds out whether a quorum remains.
+//! Transfers the vote of a stopping voter if the placement permits, and checks whether a quorum remains.
 //!
 //! Nothing is stored, and any leader finishes an interrupted swap as it does every joint configuration.
 
@@ -27,14 +27,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 pub(crate) struct Votes {
     /// The voters of a committed configuration that is not joint.
     voters: Voters,
-    /// The leader makes no swap, because that would restart the transfer.
+    /// The leader is sending a snapshot. It makes no swap meanwhile, because that would restart the transfer.
     is_sending_snapshot: bool,
 }
 
 /// The stopping member's side.
 impl MembershipChanges {
-    /// Has the leader replace this voter, after [`MembershipChanges::announce_stop`]. Returns whether the leader has
-    /// confirmed that this member has no vote.
+    /// Asks the leader to replace this voter, after [`MembershipChanges::announce_stop`]. Returns whether the leader
+    /// has confirmed that this member has no vote.
     pub async fn transfer_vote<'a>(&self, transfer_leadership: &(dyn Fn() -> BoxFuture<'a, ()> + Sync)) -> bool {
         let transfer = async {
             while let Some(is_replaced) = self.pending_swap().await {
@@ -73,8 +73,8 @@ impl MembershipChanges {
         Ok(report)
     }
 
-    /// `Some` while this member has to wait for a swap, with whether that replaces it. The swap of another stopping
-    /// voter may be the reason why it can keep its vote.
+    /// Returns `Some` while this member has to wait for a swap, and `Some(true)` if that swap replaces this member. It
+    /// may be able to keep its vote only because another stopping voter is replaced.
     async fn pending_swap(&self) -> Option<bool> {
         let raft = self.system_db.status();
         let votes = raft.voters.contains(&self.local.id);
@@ -107,7 +107,8 @@ impl MembershipChanges {
         votes.inspect_err(|error| tracing::debug!(%error, "the leader cannot replace the stopping voters now")).ok()
     }
 
-    /// A stop cannot wait for the next heartbeat to show that a member has returned, so it asks those too, but last.
+    /// The layout for a stop, which cannot wait for the next heartbeat to show that a member has returned. Unreachable
+    /// members count as up but slow, so they are asked too, after the healthy ones.
     async fn layout_for_stop(&self) -> Result<(Vec<MemberRow>, Layout), db::Error> {
         let (roster, mut layout) = self.layout().await?;
         for id in self.liveness.unreachable() {

@@ -13,7 +13,7 @@ use crate::cluster::tables::members::{MemberRow, highest};
 use crate::cluster::tables::settings;
 use crate::db::{self, AsInternal, Level, NodeId, Statement};
 
-/// Why a member is rebuilt whose former version has applied log entries from after the upgrade.
+/// The reason for rebuilding a member whose old version has applied log entries from after the upgrade.
 const APPLIED_BY_OLD_RULES: &str =
     "the cluster was upgraded without this member, which has applied later entries with its old version";
 
@@ -42,7 +42,7 @@ pub(crate) enum LeaveOutError {
     Database(#[from] db::Error),
 }
 
-/// The absent members, by the replicated state. The leader also asks them before it relies on this.
+/// The absent members according to the replicated state. The leader also pings them before it relies on this.
 pub(super) fn find(
     db: &Connection,
     rows: &[MemberRow],
@@ -57,7 +57,7 @@ pub(super) fn find(
     let settings = settings::all(db)?.unwrap_or_default();
     let idle_timeout = settings::upgrade_without_after(&settings);
     let absence = |row: &&MemberRow| {
-        // The note is for one upgrade, and not for a later one.
+        // The setting applies to one target level, and not to later upgrades.
         let is_named = settings.get(&note(row.id)) == Some(&target.to_string());
         let silence = now.since(settings::absent_since(&settings, row.id, row.last_heartbeat));
         Some((row.id, absence(row, cluster, is_named, idle_timeout, silence)?))
@@ -83,7 +83,7 @@ fn absence(
     }
 }
 
-/// The name of the setting that notes the level which the cluster may reach without this member.
+/// The name of the setting that stores the level to which the cluster may upgrade without this member.
 fn note(id: NodeId) -> String {
     format!("upgrade_without_{id}")
 }
@@ -115,8 +115,8 @@ impl Upgrades {
         Ok(())
     }
 
-    /// Has the upgrade wait again for named members that respond; returns whether there are any. Each upgraded member
-    /// does this, because the leader may be such a member.
+    /// Stops skipping the members that an operator has named if they respond again, and returns whether any do. Each
+    /// upgraded member does this, because the leader may be such a member.
     pub(super) async fn count_returned(&self, view: &View) -> Result<bool, db::Error> {
         let mut is_any_back = false;
         for row in view.absent_by(Absence::Named) {
@@ -128,10 +128,11 @@ impl Upgrades {
         Ok(is_any_back)
     }
 
-    /// Whether the members are still silent that this leader is about to leave behind.
+    /// Whether the members that this leader is about to skip are still unresponsive.
     pub(super) async fn are_still_absent(&self, view: &View) -> Result<bool, db::Error> {
         for row in view.absent_by(Absence::Unresponsive) {
-            // After a stop of the whole cluster all heartbeats are old, so this leader must have missed it too.
+            // After a full cluster shutdown all stored heartbeats are old, so this leader's own heartbeats must have
+            // failed too.
             if !self.liveness.unreachable().contains(&row.id) || self.local.responds(row).await {
                 return Ok(false);
             }

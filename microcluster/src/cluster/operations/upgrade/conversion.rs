@@ -44,8 +44,8 @@ impl Upgrades {
         })
     }
 
-    /// Raises the internal schema to the floor once all running members have recorded it. The leader has `waited` so
-    /// long for the others.
+    /// Raises the internal schema to the floor once all running members have recorded it. `waited` is how long the
+    /// leader has waited for the others.
     pub(super) async fn convert(&self, waited: Duration) -> Result<(), db::Error> {
         let view = self.view().await?;
         if view.rows.is_empty() || view.cluster.internal >= Level::FLOOR {

@@ -5,8 +5,8 @@ use crate::cluster::tables::members::{MemberRow, RowRole};
 use crate::db::Level;
 
 impl View {
-    /// The members that an upgrade waits for: all but absent ones, and those that are being removed. Joiners count,
-    /// because they may become members.
+    /// The members that an upgrade waits for: all except those that are absent or being removed. Joiners count, because
+    /// they may become members.
     pub fn counted(&self) -> impl Iterator<Item = &MemberRow> {
         self.rows.iter().filter(|row| row.role != RowRole::Leaving && !self.absent.contains_key(&row.id))
     }

@@ -12,11 +12,11 @@ use crate::cluster::observation::fan_out;
 use crate::cluster::tables::members::{MemberRow, RowRole, highest};
 use crate::db::{self, Level};
 
-/// Timeout of the question to a member whether it serves.
+/// Timeout for asking a member whether it is serving.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Upgrades {
-    /// The state of the upgrade after all committed entries. It asks all members.
+    /// Reports the state of the upgrade, after catching up with the leader and querying all members.
     pub async fn report(&self) -> Result<UpgradeReport, db::Error> {
         self.system_db.linearize().await?;
         let mut standing = self.refresh().await?;
@@ -65,7 +65,7 @@ fn member(view: &View, row: &MemberRow, target: &Level, status: Option<&ServerSt
 
 fn report(cluster: &Level, target: &Level, members: Vec<UpgradeMember>) -> UpgradeReport {
     let old = || members.iter().filter(|member| !member.is_upgraded && !member.is_left_out);
-    // The leader goes last, so that the lead changes once.
+    // The leader goes last, so that leadership changes only once.
     let next = old().filter(|member| member.answers).min_by_key(|member| (member.leads, member.votes));
     let mut report = UpgradeReport::default();
     (report.cluster, report.target) = (cluster.to_string(), target.to_string());
@@ -79,7 +79,7 @@ fn report(cluster: &Level, target: &Level, members: Vec<UpgradeMember>) -> Upgra
     report
 }
 
-/// What clients will notice of the remaining steps.
+/// The interruptions that clients will see during the remaining steps.
 fn pauses(changes_sqlite: bool, next: Option<&UpgradeMember>, members: &[UpgradeMember]) -> Vec<String> {
     let mut pauses = Vec::new();
     let voters = members.iter().filter(|member| member.votes);

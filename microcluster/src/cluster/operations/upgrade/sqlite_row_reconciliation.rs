@@ -26,8 +26,8 @@ impl Upgrades {
         Ok(view.rows.iter().any(|row| row.versions.sqlite > view.cluster.sqlite))
     }
 
-    /// Makes the rows of all members those of the member that was upgraded last, before the cluster changes its SQLite.
-    /// Returns the SQL to run with that change, or `None` while some members have other rows.
+    /// Makes the rows of all members match those of the member that was upgraded last, before the cluster changes its
+    /// SQLite version. Returns the SQL to run with that change, or `None` while some members' rows differ.
     pub(super) async fn settle_rows(&self, view: &View) -> Result<Option<String>, db::Error> {
         let Some(last) = upgraded_last(&view.rows) else { return Ok(Some(REINDEX.to_owned())) };
         let verification = self.system_db.internal().verify_against(last.id).await?;
@@ -65,14 +65,15 @@ impl Upgrades {
     }
 }
 
-/// Whether a member with the cluster's SQLite has used another one. Its row says so before and after the member records
-/// its version.
+/// Whether a member that now has the cluster's SQLite version has used a different one. Its row says so before and
+/// after the member records its version.
 pub(super) fn has_unchecked_rows(view: &View, id: NodeId, level: &Level) -> bool {
     let had_other = view.rows.len() > 1 && view.row(id).is_some_and(|row| row.versions.sqlite != level.sqlite);
     level.sqlite == view.cluster.sqlite && (had_other || is_left_out(&view.rows, id))
 }
 
-/// Whether a member has applied entries with another SQLite than the cluster's, and its rows were not compared since.
+/// Whether a member has applied entries with a SQLite version other than the cluster's, and its rows were not compared
+/// since.
 fn is_left_out(rows: &[MemberRow], id: NodeId) -> bool {
     rows.len() > 1 && rows.iter().any(|row| row.id == id && row.sqlite_since > 0)
 }

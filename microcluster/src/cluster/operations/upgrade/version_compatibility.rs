@@ -48,7 +48,7 @@ impl View {
         }
         let behind = self.counted().filter(|row| row.level().delays(level, cluster));
         let waits = WaitsForUpgrade { members: behind.map(|row| row.identity.name.clone()).collect(), error: None };
-        // Without rows, a bootstrap or a join has yet to bring the tables.
+        // Without rows, a bootstrap or a join has yet to fill the tables.
         if self.rows.is_empty() || cluster.is_behind(serves_since) {
             Standing::Waits(waits)
         } else {
@@ -91,7 +91,7 @@ pub(super) mod tests {
         Level { internal: 3, external, extensions: 2, ..Level::default() }
     }
 
-    /// A cluster with so many schema updates, whose members have an id, a role and their own number of updates.
+    /// A cluster with `cluster` migrations. Each member is given as its id, its role and its own number of migrations.
     pub fn view(cluster: u64, members: &[(NodeId, RowRole, u64)], voters: &[NodeId]) -> View {
         let row = |(id, role, external): &(NodeId, RowRole, u64)| {
             let mut row = row(*id, *role);

@@ -16,7 +16,7 @@ use super::table::{self, CredentialRow};
 use crate::db::{Denial, Premise, Requirement};
 use crate::oidc::Verified;
 
-/// The most letters and digits that the [`User::name`] of an issuer's user takes from the full name.
+/// The maximum number of characters that the [`User::name`] of an issuer's user takes from the full name.
 const READABLE_MAX: usize = 30;
 
 /// How long a request of a user whom the application has authenticated may stay open.
@@ -37,7 +37,7 @@ pub struct User {
     pub(crate) issued: Option<Box<Issued>>,
 }
 
-/// What an issuer says of its user. Each text begins with the name of the issuer and a colon.
+/// An issuer's claims about its user. Each string starts with the issuer's name and a colon.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Issued {
     name: String,
@@ -55,9 +55,9 @@ pub(crate) struct Credential {
     pub warning: Option<&'static str>,
     /// Cancelled when the credential is revoked or expires, and when the groups of its user change.
     ended: CancellationToken,
-    /// The end of an issuer's token, which no table has.
+    /// When an issuer's token expires. No table stores such a token.
     ends_at: Option<Instant>,
-    /// That its row exists. Created on first use; `None` for a credential that no table has.
+    /// The premise that the credential's row exists. Created on first use; `None` for a credential that is not stored.
     premise: Option<OnceLock<Arc<Premise>>>,
 }
 
@@ -126,13 +126,12 @@ impl Credential {
         Some(Requirement { premise, review: None, denial: Denial::Credential, is_initial: false })
     }
 
-    /// Whether the cluster has made the credential of `user` that has this fingerprint, rather than an issuer or the
-    /// application.
+    /// Whether this credential of `user` was created by the cluster, rather than by an issuer or the application.
     pub fn is_stored(user: &User, fingerprint: Fingerprint) -> bool {
         user.issued.is_none() && fingerprint != Fingerprint::of_der(user.full_name().as_bytes())
     }
 
-    /// The credential that a valid token of an issuer is.
+    /// Creates the credential for a valid token from an issuer.
     pub fn issued(user: Verified, token: &str, now: Timestamp) -> Credential {
         let Verified { name, claimed_groups, groups, ends_at, warning } = user;
         let (substitute, issued) = (substitute(&name), Issued { name, groups: claimed_groups });
@@ -146,7 +145,7 @@ impl Credential {
     pub fn of_application(user: User, now: Timestamp) -> Credential {
         let fingerprint = Fingerprint::of_der(user.full_name().as_bytes());
         let expires_at = now.checked_add(EXTERNAL_LIFETIME).unwrap_or(now);
-        // Not a token, which could be exchanged for a session that the application cannot revoke.
+        // The kind is not `Token`, because a token could be exchanged for a session that the application cannot revoke.
         let credential = Credential::new(user, CredentialKind::Certificate, fingerprint, expires_at);
         Credential { ends_at: Instant::now().checked_add(EXTERNAL_LIFETIME), premise: None, ..credential }
     }
@@ -168,7 +167,7 @@ fn substitute(full_name: &str) -> Name {
     let readable = full_name.chars().map(|character| if character.is_ascii_alphanumeric() { character } else { '-' });
     let readable: String = readable.take(READABLE_MAX).collect();
     let name = format!("{readable}-{:.32}", Fingerprint::of_der(full_name.as_bytes()).to_string());
-    // The text begins with the name of an issuer, ends with a digit, and has at most 63 of the allowed characters.
+    // The string starts with the name of an issuer, ends with a digit, and has at most 63 of the allowed characters.
     #[allow(clippy::expect_used)]
     name.parse().expect("a valid name")
 }
@@ -190,7 +189,7 @@ impl CredentialCache {
         self.credentials.read().values().map(|credential| credential.expires_at).min()
     }
 
-    /// Uses these rows from now on, and ends the credentials that are not valid any more.
+    /// Replaces the cache with these rows, and cancels the credentials that are no longer valid.
     pub(super) fn replace(&self, users: &[(Name, Vec<Name>)], rows: Vec<(Name, CredentialRow)>, now: Timestamp) {
         let groups: HashMap<&Name, &Vec<Name>> = users.iter().map(|(name, groups)| (name, groups)).collect();
         let mut valid = HashMap::new();

@@ -1,4 +1,4 @@
-//! The first admin of a cluster: the holder of the certificate that its bootstrap receives.
+//! The first admin of a cluster: the holder of the certificate that is passed to the bootstrap.
 
 use microcluster_client::{CredentialKind, Fingerprint, Name, Timestamp};
 
@@ -8,7 +8,7 @@ use super::table::{self, CredentialRow, Grant};
 use crate::db::{self, Transaction};
 use crate::tls::{Certificate, CertificateError, DateError};
 
-/// The name of the first admin, whose certificate the bootstrap gets.
+/// The name of the first admin, whose certificate is passed to the bootstrap.
 const OWNER: &str = "owner";
 
 /// Why a certificate cannot be that of the first admin.
@@ -28,7 +28,7 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
-    /// The owner of a certificate. The access ends with the certificate, and after a year at the latest.
+    /// Parses the first admin's certificate. Access expires with the certificate, or after a year if that is sooner.
     pub fn parse(pem: &str) -> Result<Owner, OwnerError> {
         let certificate = Certificate::parse(pem)?;
         let now = Timestamp::now();

@@ -8,20 +8,20 @@ use super::UserError;
 use crate::cluster::tables::columns::parsed;
 use crate::db::{self, Transaction};
 
-/// Most users, and most credentials of all users and of one.
+/// The maximum numbers of users and of credentials in the cluster.
 const USERS_MAX: i64 = 10_000;
 pub(super) const CREDENTIALS_MAX: i64 = 20_000;
-/// Of the expired credentials of a user, as many stay as there can be valid ones. So a wrong clock, by which all have
-/// expired, deletes no valid one.
+/// The maximum number of valid credentials of one user. As many expired ones are kept, so that no valid credential is
+/// deleted when a wrong clock makes all of them look expired.
 pub(super) const OWN_CREDENTIALS_MAX: i64 = 32;
-/// Most groups of one user.
+/// The maximum number of groups of one user.
 pub(super) const GROUPS_MAX: usize = 32;
 
 pub(super) fn check_count(count: i64, max: i64, what: &'static str) -> Result<(), db::Error> {
     if count < max { Ok(()) } else { Err(db::Error::other(UserError::TooMany { what, max })) }
 }
 
-/// Checks that there may be another user. At the limit, returns the user to evict: the one who has had no valid
+/// Checks that another user can be added. At the limit, returns the user to evict: the one who has had no valid
 /// credential for the longest time. Access that modules have granted to the name stays, as it does for an expired user.
 pub(super) fn admit_user(tx: &Transaction<'_>, now: Timestamp) -> Result<Option<Name>, db::Error> {
     let users: i64 = tx.query_row("SELECT count(*) FROM core_cluster_users", (), |row| row.get(0))?;
@@ -36,7 +36,7 @@ pub(super) fn admit_user(tx: &Transaction<'_>, now: Timestamp) -> Result<Option<
     }
 }
 
-/// Evicts the credentials that expired first, so that the table is within its limit with one more.
+/// Evicts the credentials that expired first, so that one more fits within the table's limit.
 pub(super) fn evict_credentials(tx: &Transaction<'_>, now: Timestamp) -> Result<(), db::Error> {
     let rows: i64 = tx.query_row("SELECT count(*) FROM core_cluster_credentials", (), |row| row.get(0))?;
     if rows >= CREDENTIALS_MAX {

@@ -1,4 +1,4 @@
-//! What the request of another member depends on: that the member table has its certificate.
+//! The requirement for a request from another member: the member table must contain its certificate.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -9,7 +9,8 @@ use tokio::sync::broadcast::error::RecvError;
 
 use super::{Credential, TELL_TIMEOUT, Users};
 
-/// A revocation goes first, so this spares the short write that happens to be running.
+/// The delay before writes are cancelled. A revocation gets the write lock next, so a short write that is already
+/// running can finish.
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whose access is about to be revoked.
@@ -45,7 +46,7 @@ impl Users {
         }
     }
 
-    /// Tells the requests on this member.
+    /// Notifies the open requests on this member.
     pub fn announce(&self, revoked: Revoked) {
         // Fails if no user has a request open.
         drop(self.pending_revocations.send(revoked));

@@ -32,7 +32,7 @@ type Grants = BTreeMap<String, GroupGrant>;
 pub(crate) struct GroupGrant {
     permissions: SqlPermissions,
     json: String,
-    /// That the row is unchanged.
+    /// The premise that the row is unchanged.
     premise: Arc<Premise>,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct GrantTable {
 
 #[derive(Debug, Default)]
 struct Unions {
-    /// By the names of the groups, one per line.
+    /// Keyed by the group names, one per line.
     by_groups: HashMap<String, Arc<GrantUnion>>,
     patterns: usize,
 }

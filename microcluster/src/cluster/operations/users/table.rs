@@ -28,7 +28,7 @@ pub(crate) struct CredentialRow {
 #[derive(Clone, Debug)]
 pub(super) struct Grant {
     pub user: Name,
-    /// None, or the groups that an existing user has.
+    /// The groups of a new user. For an existing user, this must be empty or equal to the current groups.
     pub groups: Vec<Name>,
     pub credential: CredentialRow,
 }
@@ -90,7 +90,7 @@ pub(super) fn grant(tx: &Transaction<'_>, grant: &Grant, now: Timestamp) -> Resu
     insert(tx, &grant.user, &grant.credential)
 }
 
-/// Inserts a session, if its token is still valid. The oldest session of the user makes space if there are too many.
+/// Inserts a session, if its token is still valid. Evicts the user's oldest sessions if there are too many.
 pub(super) fn begin_session(tx: &Transaction<'_>, session: &Grant, now: Timestamp) -> Result<(), db::Error> {
     let token = session.credential.made_from.map(|token| token.to_string());
     let is_valid =
@@ -100,7 +100,7 @@ pub(super) fn begin_session(tx: &Transaction<'_>, session: &Grant, now: Timestam
     if is_valid == 0 {
         return Err(db::Error::other(UserError::NotFound { name: session.user.clone() }));
     }
-    // Half of the places, so that sessions do not keep an admin from making a token.
+    // Sessions may use only half of a user's credential limit, so that they cannot keep an admin from creating a token.
     tx.execute(
         "DELETE FROM core_cluster_credentials WHERE fingerprint IN (SELECT fingerprint FROM core_cluster_credentials \
          WHERE user = ?1 AND kind = 'session' ORDER BY created_at DESC, rowid DESC LIMIT -1 OFFSET ?2)",
@@ -146,7 +146,7 @@ pub(super) fn belongs_to(fingerprint: Fingerprint, user: &Name, groups: &[Name])
     Statement::new(sql).bind(fingerprint.to_string()).bind(format!("{user} {}", joined(groups)))
 }
 
-/// Whether there is such an invitation, or this certificate was accepted already. The rest is up to [`accept`].
+/// Whether the invitation exists, or this certificate was already accepted. [`accept`] makes the remaining checks.
 pub(super) fn is_usable(db: &Connection, invitation: Fingerprint, certificate: Fingerprint) -> rusqlite::Result<bool> {
     let sql = "SELECT count(*) FROM core_cluster_credentials \
                WHERE fingerprint = ?1 AND kind = 'invitation' OR fingerprint = ?2 AND made_from = ?1";
@@ -154,7 +154,7 @@ pub(super) fn is_usable(db: &Connection, invitation: Fingerprint, certificate: F
     Ok(count > 0)
 }
 
-/// Replaces an invitation by a certificate. The second call with the same certificate has the same result.
+/// Replaces an invitation with a certificate. Repeating the call with the same certificate gives the same result.
 pub(super) fn accept(
     tx: &Transaction<'_>,
     invitation: Fingerprint,
@@ -201,7 +201,7 @@ fn insert(tx: &Transaction<'_>, user: &Name, row: &CredentialRow) -> Result<(), 
     tx.execute(sql, values).map(|_| ())
 }
 
-/// Deletes the credentials of a user that have expired first, if there are many.
+/// Deletes a user's expired credentials beyond the limit, starting with those that expired first.
 fn delete_expired(tx: &Transaction<'_>, user: &Name, now: Timestamp) -> Result<(), db::Error> {
     let sql = "DELETE FROM core_cluster_credentials WHERE fingerprint IN (SELECT fingerprint \
                FROM core_cluster_credentials WHERE user = ?1 AND expires_at <= ?2 \
@@ -214,7 +214,7 @@ fn groups_of(tx: &Transaction<'_>, user: &Name) -> Result<Option<Vec<Name>>, db:
     Ok(tx.query(sql, [user.as_str()], |row| groups(row, 0))?.pop())
 }
 
-/// Groups as the table has them. No name contains a comma.
+/// The groups in their stored, comma-separated form. No name contains a comma.
 fn joined(groups: &[Name]) -> String {
     groups.iter().map(Name::as_str).collect::<Vec<_>>().join(",")
 }
@@ -225,13 +225,13 @@ fn groups(row: &Row<'_>, index: usize) -> rusqlite::Result<Vec<Name>> {
     names.collect::<Result<_, _>>().map_err(|e| bad_text(index, e))
 }
 
-/// The columns after the name of the user.
+/// Parses the columns that follow the user's name.
 fn credential(row: &Row<'_>) -> rusqlite::Result<CredentialRow> {
     let kind = match row.get::<_, String>(1)?.as_str() {
         "certificate" => CredentialKind::Certificate,
         "token" => CredentialKind::Token,
         "session" => CredentialKind::Session,
-        // Gives no access, and neither does a kind of a later version.
+        // An invitation grants no access, so an unknown kind from a later version is treated as one.
         _ => CredentialKind::Invitation,
     };
     let time = |index: usize| {

@@ -4,8 +4,8 @@ use microcluster_client::{CredentialKind, Fingerprint, Secret};
 
 use super::Credential;
 
-/// What every bearer token begins with, so that an application can have tokens of its own, and a leaked token can be
-/// found.
+/// The prefix of every bearer token. It distinguishes them from an application's own tokens, and makes a leaked token
+/// searchable.
 pub(crate) const TOKEN_PREFIX: &str = "mcu_";
 
 impl Credential {

@@ -9,25 +9,25 @@ use parking_lot::Mutex;
 /// How many processes are remembered for one key.
 const RUNS_MAX: usize = 8;
 
-/// When the leader has heard of each machine.
+/// When each machine last polled the leader.
 #[derive(Debug, Default)]
 pub(crate) struct Polls(Mutex<Machines>);
 
 #[derive(Debug, Default)]
 struct Machines {
-    /// The term in which this member began to listen, and when.
+    /// The term in which this member started to track missing polls, and the time.
     listening: Option<(u64, Instant)>,
-    /// The processes that have asked with a key, and when they asked last. The last one to ask is last.
+    /// For each key, the processes that have polled with it and the time of their last poll, the most recent last.
     runs: HashMap<Fingerprint, Vec<(u64, Instant)>>,
 }
 
-/// Two machines ask with the same key.
+/// Two machines poll with the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DuplicateKey;
 
 impl Polls {
-    /// Notes a request of a machine. A process that has asked before, and another one since, are two machines: a
-    /// machine that restarts does not come back as its former process.
+    /// Records a poll. If a process polls again after another has polled with the same key, they are two machines,
+    /// because a restarted machine never returns as its former process.
     pub(super) fn note(&self, machine: Fingerprint, run: u64, now: Instant) -> Result<(), DuplicateKey> {
         let mut machines = self.0.lock();
         let runs = machines.runs.entry(machine).or_default();
@@ -43,7 +43,7 @@ impl Polls {
         if is_twin { Err(DuplicateKey) } else { Ok(()) }
     }
 
-    /// The machines that have not asked for `limit`. The time begins when this member begins to lead.
+    /// The machines that have not polled for `limit`, counted at the earliest from when this member became the leader.
     pub(super) fn unresponsive(
         &self,
         term: u64,

@@ -35,7 +35,7 @@ pub(super) fn check(situation: &Situation<'_>, joiner: &Joiner) -> Result<(), Re
     Ok(())
 }
 
-/// Whether the joiner has updates of a module that no member has, also of a module that all members have given up.
+/// Whether the joiner has module migrations that no member has. This includes modules that all members have dropped.
 fn has_unknown_updates(joiner: &ModuleVersions, newest: &ModuleVersions) -> bool {
     joiner.versions().any(|(module, version)| version > newest.version(module))
 }

@@ -26,7 +26,7 @@ enum Event {
     Wait,
 }
 
-/// What has left only one of two clusters with a quorum.
+/// The kind of event after which only one of the two clusters has a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
     Stop,
