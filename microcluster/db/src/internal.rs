@@ -18,7 +18,8 @@ pub use crate::state::disk::corruption::{DIVERGENCE_NOTE, condemn_for_damage};
 pub use crate::state::disk::free_space::free_bytes;
 pub use crate::state::dump::DUMP_BYTES_MAX;
 pub use crate::state::execution::authorizer::is_reserved;
-pub use crate::state::operation::{check_hooks, without_depth_limit};
+pub use crate::state::hook_check::check_hooks;
+pub use crate::state::operation::without_depth_limit;
 pub use crate::state::restore::{ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, load_sql};
 pub use crate::state::{
     Budgets, Contents, Damage, DiskSpace, Findings, KEY_PROBE_TABLE, Level, ModuleVersions, Need, Shortage,

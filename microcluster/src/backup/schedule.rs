@@ -301,7 +301,7 @@ mod tests {
         assert!(late(None, 50 * HOUR).unwrap().contains("none yet"));
     }
 
-    /// Free space is simulated: see `db/state/state_machine/disk_space.rs`.
+    /// Free space is simulated: see `db/state/disk/free_space.rs`.
     #[test]
     fn both_the_copy_and_the_file_need_space() {
         const RESERVE: u64 = 64 << 20;

@@ -74,21 +74,6 @@ const BACK_IMPORTS: &[(&str, &str, &str)] = &[
     ("db/src/entry", "request", "client_write"),
     ("db/src/entry", "request", "seed"),
     ("db/src/entry", "snapshot", "raft_types"),
-    // `Replica` holds the state of the tasks that work on it.
-    ("db/src/state", "wal", "writer"),
-    ("db/src/state", "verification", "writer"),
-    ("db/src/state", "state_machine", "writer"),
-    // Errors, constants and readers of the log position that lower modules need.
-    ("db/src/state", "state_file", "writer"),
-    ("db/src/state", "disk", "apply"),
-    ("db/src/state", "reads", "apply"),
-    ("db/src/state", "state_file", "apply"),
-    ("db/src/state", "execution", "apply"),
-    // The VFS and the WAL tell files apart by their names, and the check of the VFS uses its clock.
-    ("db/src/state", "wal", "restore"),
-    ("db/src/state", "operation", "restore"),
-    ("db/src/state", "state_file", "operation"),
-    ("db/src/state", "operation", "execution"),
     // SQLite's callbacks use the rules that install them.
     ("db/src/state/execution", "determinism", "executor"),
     ("db/src/state/execution", "replay", "determinism"),
@@ -102,10 +87,8 @@ const BACK_IMPORTS: &[(&str, &str, &str)] = &[
     ("db/src/write/transaction", "run", "trial"),
     ("db/src/write/transaction", "overlap", "run"),
     ("db/src/write/transaction", "savepoint", "run"),
-    ("db/src/write", "caller", "order"),
     ("db/src/database", "scripts", "submit"),
     ("db/src/state/reads", "local_queries", "reader_pool"),
-    ("db/src/state/execution/authorizer", "permissions", "schema_changes"),
 ];
 
 /// Modules of one layer that use each other, as (user, used). The other direction would be a loop.
@@ -311,8 +294,10 @@ fn siblings_form_no_import_cycle() {
         }
     }
     // These parents use all their modules, so a module that uses an item of the parent closes a cycle.
-    for parent in ["kind/schema", "verb/write", "verb/write/admission"] {
-        let modules = &directories[&format!("apiserver/src/{parent}")];
+    for parent in
+        ["db/src/state", "apiserver/src/kind/schema", "apiserver/src/verb/write", "apiserver/src/verb/write/admission"]
+    {
+        let modules = &directories[parent];
         let items: Vec<_> = modules.values().flatten().filter(|used| !modules.contains_key(*used)).collect();
         assert!(items.is_empty(), "modules of {parent} use its items {items:?}");
     }

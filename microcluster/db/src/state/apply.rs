@@ -6,7 +6,6 @@
 mod deferred_keys;
 mod execute_first;
 mod isolated;
-mod position;
 mod savepoint_policy;
 #[cfg(test)]
 mod tests;
@@ -16,52 +15,28 @@ use std::path::{Path, PathBuf};
 use openraft::EntryPayload;
 use rusqlite::Connection;
 
+use super::error::ApplyError;
 use super::execution::determinism::repair_checks;
-use super::execution::executor::Executor;
+use super::execution::executor::{Executor, RESET, RESET_TABLE};
 use super::execution::replay::Rules;
 use super::execution::written_tables::Written;
 use super::operation::{self, without_depth_limit};
 use super::outcomes::deduplication::{self, Deduplication};
 use super::outcomes::idempotency;
+use super::position::{Position, TABLE as POSITION_TABLE, read_position, write_position};
 use super::reads::premises::AccessIndex;
 use crate::entry::{
-    Batch, CompletedWrite, DecodeError, Entry, Execution, Failure, LogId, Outcome, Request, RequestId, Scope,
-    StoredMembership,
+    Batch, CompletedWrite, Entry, Execution, Failure, LogId, Outcome, Request, RequestId, Scope, StoredMembership,
 };
 use crate::support::errors::chain;
 use execute_first::Pending;
 use isolated::catch_panic;
-use position::{FORMAT, TABLE as POSITION_TABLE, write_position};
 use savepoint_policy::SavepointPolicy;
 
 pub(crate) use deferred_keys::DeferredKeys;
 pub use deferred_keys::KEY_PROBE_TABLE;
 pub(crate) use execute_first::{BATCH_TIME_MAX, Candidate};
 pub(crate) use isolated::is_sound;
-pub(crate) use position::{Position, put_position, read_applied_index, read_position};
-
-/// Replacing a row of this table sets the results of `last_insert_rowid()` and `changes()` to known values.
-const RESET_TABLE: &str = "CREATE TABLE IF NOT EXISTS microcluster_reset(id INTEGER PRIMARY KEY) STRICT";
-pub(crate) const RESET: &str = "REPLACE INTO microcluster_reset(id) VALUES (0)";
-
-/// Why entries could not be applied. The daemon stops after this error.
-#[derive(Debug, thiserror::Error)]
-pub enum ApplyError {
-    #[error("the state file failed")]
-    Sqlite(#[from] rusqlite::Error),
-    #[error("cannot apply log entry {index}")]
-    Entry { index: u64, source: DecodeError },
-    #[error("cannot decode the log position in the state file")]
-    Bookkeeping(#[from] postcard::Error),
-    #[error("this member does not have the restore file for log entry {index}")]
-    LacksFile { index: u64 },
-    #[error("cannot copy the restore file")]
-    Copy(#[source] std::io::Error),
-    #[error("the daemon panicked over a request: {message}")]
-    Panicked { message: String },
-    #[error("the state file has format {found}, this version knows {FORMAT}: upgrade this member")]
-    Format { found: i64 },
-}
 
 /// The requests of a log entry.
 struct Decoded<'a> {

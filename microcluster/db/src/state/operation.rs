@@ -20,7 +20,6 @@ mod account;
 mod allocator;
 #[cfg(test)]
 pub(crate) mod faults;
-mod hook_check;
 mod overcommit;
 mod stack;
 mod stopped;
@@ -42,8 +41,7 @@ use account::Account;
 pub(crate) use account::{
     Quotas, guarded_dir, has_spilled, may_grow_temp_file, may_use_disk, require_disk_space, reserve,
 };
-pub(crate) use allocator::allocated_bytes;
-pub use hook_check::check_hooks;
+pub(crate) use allocator::{allocated_bytes, is_installed as is_allocator_installed};
 pub use stack::without_depth_limit;
 pub(crate) use stopped::{Stopped, explain};
 

@@ -26,10 +26,13 @@ use std::time::{Duration, SystemTime};
 use openraft::EntryPayload;
 use rusqlite::{Connection, OptionalExtension};
 
-use super::apply::{Applier, ApplyError, is_sound, read_position};
+use super::apply::{Applier, is_sound};
+use super::error::ApplyError;
 use super::execution::executor::{cut, is_local_fault};
+use super::layout::RESTORE_PREFIX;
 use super::operation::attempt;
 use super::outcomes::deduplication::Deduplication;
+use super::position::read_position;
 use super::reads::reader_pool::open_read_only;
 use super::state_file;
 use crate::entry::{
@@ -44,14 +47,12 @@ pub use prepare::keep_application_tables;
 pub use sql_file::SqlFileError;
 pub use sql_file::load_sql;
 
-/// The prefix of restore files in the state directory.
-pub(super) const PREFIX: &str = "restore-";
 /// A file that no entry has named after this time is removed.
 const FILE_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The path of a restore file in the state directory.
 pub(crate) fn file_path(dir: &Path, file: u64) -> PathBuf {
-    dir.join(format!("{PREFIX}{file:016x}.db"))
+    dir.join(format!("{RESTORE_PREFIX}{file:016x}.db"))
 }
 
 /// Removes the files of abandoned restores. The caller has applied all entries of the log, so no entry needs
@@ -73,7 +74,7 @@ pub(crate) fn old_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
             let age = SystemTime::now().duration_since(entry.metadata()?.modified()?);
             io::Result::Ok(age.is_ok_and(|age| age > FILE_AGE_MAX))
         };
-        if entry.file_name().to_str().is_some_and(|name| name.starts_with(PREFIX)) && is_old()? {
+        if entry.file_name().to_str().is_some_and(|name| name.starts_with(RESTORE_PREFIX)) && is_old()? {
             old.push(entry.path());
         }
     }

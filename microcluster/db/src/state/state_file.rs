@@ -7,20 +7,20 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
-use rusqlite::{Connection, OpenFlags, ffi};
+use rusqlite::{Connection, OpenFlags};
 
-use super::apply::read_position;
 use super::disk::damage::verdict_of;
 use super::disk::page_checksums::sidecar_of;
+use super::error::WriterError;
+use super::layout::STATE_PREFIX;
 use super::operation::vfs;
-use super::writer::WriterError;
+use super::position::read_position;
 use crate::support::disk_health::DiskHealth;
 use crate::support::files::{self, File, with_suffix};
 
+pub(crate) use super::journal_mode::set_journal_mode;
 pub(crate) use crate::support::files::remove_database as remove;
 
-/// The prefix of state files.
-pub(super) const PREFIX: &str = "state-";
 const POINTER: &str = "current";
 
 /// The present state file; the first one if the folder has none yet.
@@ -51,18 +51,6 @@ pub(super) fn create_missing(path: &Path) -> io::Result<()> {
 /// notices failed syncs.
 pub(crate) fn connect(path: &Path) -> rusqlite::Result<Connection> {
     vfs::open(path, OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX, None)
-}
-
-/// Changes the journal mode to `wal` or `delete`. SQLite returns the new mode before it commits the change, so an error
-/// appears only if the statement runs to its end. A database in memory keeps its mode.
-pub(crate) fn set_journal_mode(connection: &Connection, mode: &str) -> rusqlite::Result<()> {
-    let mut statement = connection.prepare(&format!("PRAGMA journal_mode = {mode}"))?;
-    let modes = statement.query_map([], |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
-    if modes == [mode] || modes == ["memory"] {
-        return Ok(());
-    }
-    let message = format!("cannot change the journal mode to {mode}");
-    Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_IOERR), Some(message)))
 }
 
 /// The present state file, if there is one.
@@ -214,15 +202,15 @@ fn point_to(dir: &Path, generation: u64, snapshot: u64) -> io::Result<()> {
 }
 
 fn generation_name(generation: u64) -> String {
-    format!("{PREFIX}{generation}.db")
+    format!("{STATE_PREFIX}{generation}.db")
 }
 
 fn generation_of(name: &str) -> Option<u64> {
-    name.strip_prefix(PREFIX)?.strip_suffix(".db")?.parse().ok()
+    name.strip_prefix(STATE_PREFIX)?.strip_suffix(".db")?.parse().ok()
 }
 
 pub(crate) fn is_state(name: &str) -> bool {
-    name.starts_with(PREFIX) && name.ends_with(".db")
+    name.starts_with(STATE_PREFIX) && name.ends_with(".db")
 }
 
 #[cfg(test)]

@@ -1,10 +1,5 @@
 //! Implements openraft's state machine traits: applies entries, and builds and installs snapshots.
 
-mod consistent_snapshot;
-mod disk_space;
-mod error;
-mod pinned_pages;
-
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -16,10 +11,13 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio_util::sync::CancellationToken;
 
-use super::apply::Position;
 use super::budgets::Budgets;
 use super::disk::shortage::{Need, Retry};
-use super::writer::{Replica, Writer, WriterError};
+use super::error::WriterError;
+use super::position::Position;
+use super::replica::Replica;
+use super::snapshot::OwnState;
+use super::writer::Writer;
 use crate::entry::{
     Applied, Entry, IncomingSnapshot, LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig,
 };
@@ -27,12 +25,6 @@ use crate::support::disk_health::DiskHealth;
 use crate::support::errors::chain;
 use crate::support::progress::Meter;
 use crate::support::tasks;
-
-pub(crate) use consistent_snapshot::{OwnState, PinnedSnapshot};
-pub use disk_space::check_space;
-pub(crate) use disk_space::{check_space_for_vacuum, watch_space};
-pub use error::SnapshotError;
-pub(crate) use pinned_pages::PinnedPages;
 
 /// The pause before a sync that could not start is repeated.
 const SYNC_RETRY_PAUSE: Duration = Duration::from_secs(1);

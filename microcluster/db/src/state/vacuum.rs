@@ -7,13 +7,15 @@ use std::sync::mpsc;
 
 use rusqlite::OpenFlags;
 
-use super::apply::{Applier, ApplyError};
+use super::apply::Applier;
+use super::error::{ApplyError, SnapshotError};
 use super::execution::determinism::install_for_schema;
 use super::operation::{vfs, without_depth_limit};
-use super::state_machine::SnapshotError;
 use crate::entry::{Entry, IncomingSnapshot, is_restore};
 use crate::support::files::File;
 use crate::support::progress::Meter;
+
+pub(crate) use super::error::CopyLost;
 
 /// Reads entries of the log.
 pub(crate) type ReadEntries = dyn FnMut(Range<u64>) -> io::Result<Vec<Entry>> + Send;
@@ -24,19 +26,6 @@ const ENTRIES_MAX: u64 = 64;
 const STEPS_PER_CHECK: i32 = 1_000;
 /// The copy is synced after this many bytes. One large sync at the end would delay the syncs of the log.
 const SYNC_BYTES: u64 = 8 << 20;
-
-/// Why the copy did not take the place of the state.
-#[derive(Debug, thiserror::Error)]
-pub enum CopyLost {
-    #[error("the log no longer has all entries since the copy was made")]
-    Purged,
-    #[error("the tables were restored in the meantime")]
-    Restored,
-    #[error(transparent)]
-    Apply(#[from] ApplyError),
-    #[error("cannot read the log")]
-    Log(#[from] io::Error),
-}
 
 /// Writes a compact copy of the state to an empty file. The rows keep their rowids.
 pub(crate) fn copy_compactly(state: &Path, to: &IncomingSnapshot, meter: Meter) -> Result<(), SnapshotError> {

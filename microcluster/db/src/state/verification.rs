@@ -1,5 +1,4 @@
 //! Checks a whole replica, by itself and against the other members.
 
 pub(super) mod digest;
-pub(crate) mod integrity;
 pub(crate) mod scrub;

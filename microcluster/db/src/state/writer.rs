@@ -5,36 +5,32 @@ mod thread;
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::activity::Activity;
-use super::apply::{Applier, ApplyError, Candidate, Position};
+use super::apply::{Applier, Candidate};
 use super::budgets::Budgets;
 use super::disk::damage::{Damage, ReadFailure};
 use super::disk::free_space::DiskSpace;
 use super::disk::page_checksums::PageChecksums;
-use super::disk::shortage::{Panicked, Shortage};
-use super::file_lock::FileLock;
+use super::error::{ApplyError, WriterError};
 use super::operation::{Quotas, vfs};
 use super::outcomes::waiters::Waiters;
-use super::reads::premises::AccessIndex;
+use super::position::Position;
 use super::reads::reader_pool::Readers;
-use super::reads::table_watch::TableClock;
 use super::recovery_history::recoveries;
+use super::replica::Replica;
+use super::replica::digests::Digests;
+use super::replica::wal_status::Wal;
 use super::state_file::{self, LiveFiles};
-use super::vacuum::{CopyLost, ReadEntries};
-use super::verification::digest::{Digest, Digests};
+use super::vacuum::ReadEntries;
 use super::verification::scrub;
 use super::wal::checkpoint::Checkpointer;
-use super::wal::limit::Wal;
 use crate::entry::{ClusterClock, Command, Entry, NodeId, RecoveryId};
-use crate::log::LogReader;
 use crate::support::disk_health::DiskHealth;
-use crate::support::pace::Pace;
 use crate::support::progress::{Meter, Steps};
 use crate::support::worker::Worker;
 use thread::WriterThread;
@@ -43,117 +39,9 @@ use thread::WriterThread;
 const JOBS_MAX: usize = 16;
 /// How often an oversized write-ahead log is checked, in addition to the checks after commits.
 const WAL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the read of the version of the cluster's own tables may take.
-const VERSION_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The checksums of a state file up to this size are learned when it is opened, in a few milliseconds.
 const LEARNED_BATCH_BYTES: u64 = 4 << 20;
-
-/// What the writer thread shares with the rest of the database.
-pub struct Replica {
-    pub budgets: Budgets,
-    pub quotas: Arc<Quotas>,
-    pub waiters: Waiters,
-    pub readers: Readers,
-    pub gate: Arc<FileLock>,
-    pub activity: Arc<Activity>,
-    pub digests: Digests,
-    pub steps: Steps,
-    /// When each table was written last.
-    pub tables: Arc<TableClock>,
-    /// The index of the last applied entry, sent after its commit.
-    pub applied: watch::Sender<u64>,
-    /// The highest index that a reader may have seen on any member: this member applies it, or has told other
-    /// members that it is committed. Never lower than `applied`. Once a leader has applied an entry of its own
-    /// term, this includes what earlier leaders have told other members.
-    pub visible: Arc<AtomicU64>,
-    pub access_index: AccessIndex,
-    /// The reason why this member's files must not be used any more; `None` if they may be used.
-    pub corruption: watch::Sender<Option<String>>,
-    pub damage: Arc<Damage>,
-    /// The Raft log, which a comparison of the members verifies too.
-    pub(crate) log: OnceLock<LogReader>,
-    /// The last recovery from a lost quorum in the history of the state; all zeros if there was none.
-    pub recovery: watch::Sender<RecoveryId>,
-    pub disk: Arc<DiskHealth>,
-    pub live_files: LiveFiles,
-    /// The free space on the disk of the state.
-    pub space: watch::Sender<DiskSpace>,
-    /// What this member lacks in order to apply the next committed entry; `None` while it applies entries.
-    pub shortage: watch::Sender<Option<Shortage>>,
-    pub wal: Wal,
-    /// The jobs of the writer thread.
-    pub pace: Arc<Pace>,
-    /// The time of new entries.
-    pub clock: ClusterClock,
-    /// The highest version of the cluster's own tables that this member has seen in its replica.
-    known_version: AtomicU64,
-}
-
-impl Replica {
-    /// Whether this member waits for disk space or memory, and applies no entries meanwhile.
-    pub fn has_shortage(&self) -> bool {
-        self.shortage.borrow().is_some()
-    }
-
-    /// The size of the state file, without its write-ahead log.
-    pub fn state_bytes(&self) -> u64 {
-        state_file::bytes(&self.readers.path())
-    }
-
-    /// Whether the cluster's own tables have this version, so that all members know what came with it.
-    pub fn has_version(&self, version: u64) -> bool {
-        if self.known_version.load(Ordering::Relaxed) >= version {
-            return true;
-        }
-        match self.readers.with(VERSION_READ_TIMEOUT, |reader| Ok(super::level(reader.connection())?.internal)) {
-            Ok(stored) => self.known_version.fetch_max(stored, Ordering::Relaxed).max(stored) >= version,
-            Err(error) => {
-                tracing::debug!(%error, "cannot read the internal schema version at the moment");
-                false
-            }
-        }
-    }
-
-    /// The digest of this member's state at `index`. [`Digest::Pending`] also if the member has not applied `index`
-    /// yet.
-    pub fn digest(&self, index: u64) -> Digest {
-        // A damaged member may never reach `index`.
-        if let Some(reason) = self.damage.of_state() {
-            return Digest::Damaged(reason);
-        }
-        match self.digests.get(index) {
-            Digest::Unknown if *self.applied.borrow() < index => Digest::Pending,
-            digest => digest,
-        }
-    }
-}
-
-/// Why the writer thread could not do a job.
-#[derive(Debug, thiserror::Error)]
-pub enum WriterError {
-    #[error(transparent)]
-    Apply(#[from] ApplyError),
-    #[error("the state file failed")]
-    Sqlite(#[from] rusqlite::Error),
-    #[error("cannot replace or sync the state file")]
-    Io(#[from] io::Error),
-    #[error("cannot open the state file")]
-    Damaged(#[source] io::Error),
-    #[error("cannot read a page")]
-    Unreadable(#[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("the state file cannot grow")]
-    Checkpoint(#[source] io::Error),
-    /// The state is at the entry before these.
-    #[error("this member does not have the restore file")]
-    LacksFile { rest: Vec<Entry> },
-    #[error(transparent)]
-    CopyLost(#[from] CopyLost),
-    #[error("the job was aborted")]
-    Panicked(#[from] Panicked),
-    #[error("the writer thread has stopped")]
-    Ended,
-}
 
 /// The entry to propose, and the candidates that it does not contain.
 pub(crate) type Executed = (Command, VecDeque<Candidate>);

@@ -30,6 +30,13 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// Waits until each earlier write of the session has committed, or never will.
+    pub async fn settled(&self) {
+        if let Some(order) = &self.order {
+            order.settled().await;
+        }
+    }
+
     /// The body with the fence's condition.
     pub fn guard(&self, body: Body) -> Body {
         match &self.fence {

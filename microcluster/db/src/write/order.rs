@@ -3,8 +3,6 @@
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::caller::Caller;
-
 /// The writes of one session that may still commit.
 #[derive(Clone)]
 pub(crate) struct WriteOrder(TaskTracker);
@@ -21,16 +19,13 @@ impl Default for WriteOrder {
     }
 }
 
-impl Caller {
-    /// Waits until each earlier write of the session has committed, or never will.
-    pub async fn settled(&self) {
-        if let Some(order) = self.order.as_ref().filter(|order| !order.0.is_empty()) {
-            Box::pin(order.0.wait()).await;
+impl WriteOrder {
+    pub(super) async fn settled(&self) {
+        if !self.0.is_empty() {
+            Box::pin(self.0.wait()).await;
         }
     }
-}
 
-impl WriteOrder {
     pub(super) fn begin_write(&self) -> Unsettled {
         self.0.token()
     }

@@ -19,18 +19,18 @@ use tokio::time::Instant;
 
 use super::deferred_keys::DeferredKeys;
 use super::isolated::catch_panic;
-use super::position::write_position;
 use super::{Applier, ApplyError, Place, Position, RESET};
 use crate::entry::{
     Batch, Body, Command, CompletedWrite, Entry, Execution, Failure, LeaderId, LogId, NodeId, Outcome, Premises,
     Request, Scope,
 };
-use crate::state::Rules;
 use crate::state::activity::{Activity, Kind, Listing};
 use crate::state::disk::corruption::means_corruption;
 use crate::state::execution::determinism::Hazard;
 use crate::state::execution::executor::cut;
+use crate::state::execution::replay::Rules;
 use crate::state::operation::{self, Operation, Quotas, Stopped};
+use crate::state::position::write_position;
 use crate::support::client_key::ClientKey;
 
 /// No further request joins a batch that has run for this long, so that waiting transactions get their turn.

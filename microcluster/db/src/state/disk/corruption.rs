@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use crate::entry::{LogId, NodeId, Vote, is_corruption};
-use crate::state::apply::ApplyError;
+use crate::state::error::ApplyError;
 use crate::support::errors::ignore_missing;
 use crate::support::files;
 

@@ -18,6 +18,7 @@ use super::corruption::means_corruption;
 use super::damage::Damage;
 use super::free_space::free_bytes;
 use crate::entry::Error;
+use crate::state::error::Panicked;
 use crate::support::disk_health::{DiskHealth, is_transient};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_secs(30));
@@ -47,11 +48,6 @@ pub struct Shortage {
     free_bytes: Option<u64>,
     cause: String,
 }
-
-/// A step has panicked, as rusqlite does after some failed allocations.
-#[derive(Debug, thiserror::Error)]
-#[error("the writer thread panicked: {0}")]
-pub struct Panicked(pub String);
 
 impl Need {
     /// `None` if no retry can help, as with a file that is corrupt or of another version.

@@ -36,13 +36,13 @@ use super::replay::step_limits::Work;
 use super::statement_cache::{CacheSize, STATEMENTS_CACHED};
 use super::written_tables::{WriteNotes, Written};
 use crate::entry::{AccessedTables, Failure, Permissions, QueryResult, Receipt, Request, Scope};
+use crate::state::journal_mode::set_journal_mode;
 use crate::state::operation;
-use crate::state::state_file::set_journal_mode;
 use error_classification::Stop;
 use hazards::Rowids;
 use request_state::RequestState;
 
-pub(crate) use closure::{Analysis, ConnectionState};
+pub(crate) use closure::{Analysis, ConnectionState, RESET, RESET_TABLE};
 pub(crate) use effects::Effects;
 pub(crate) use error_classification::{cut, is_local_fault};
 pub(crate) use footprint::{Footprint, KnownTables};

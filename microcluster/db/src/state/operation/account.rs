@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::allocator::allocated_bytes;
 use super::{Operation, Stopped, check_running, is_first_run, note_fault, with_current};
-use crate::state::Budgets;
+use crate::state::budgets::Budgets;
 use crate::state::disk::free_space::{DiskSpace, HEADROOM_BYTES, free_bytes};
 use crate::support::client_key::ClientKey;
 use crate::support::memory_budget::{Charge, MemoryBudget};

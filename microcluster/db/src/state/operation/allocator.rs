@@ -81,7 +81,7 @@ pub(crate) fn allocated_bytes() -> i64 {
 }
 
 /// Whether SQLite uses this allocator.
-pub(super) fn is_installed() -> bool {
+pub(crate) fn is_installed() -> bool {
     // SAFETY: the memory is not used, and SQLite may free a null pointer.
     unsafe {
         // Not as a part of the allocation below: initialising may free a mutex that another thread has allocated.

@@ -13,7 +13,7 @@ use super::connection::{self, outcome};
 use super::file_error::ApplicationFileError;
 use crate::entry::IncomingSnapshot;
 use crate::sql::identifier;
-use crate::state::verification::integrity::{Findings, Mismatch, table_names};
+use crate::state::integrity::{Findings, Mismatch, table_names};
 use crate::support::files;
 
 /// From SQLite's file format: the first page and the length of the list of free pages.

@@ -8,7 +8,7 @@ use rusqlite::Connection;
 use super::connection::{self, Kind, Table, outcome};
 use super::file_error::ApplicationFileError;
 use super::index_repair;
-use crate::state::verification::integrity::{Findings, Mismatch};
+use crate::state::integrity::{Findings, Mismatch};
 
 /// Fails if the file is corrupt, and returns warnings otherwise. For a cluster's file, intact tables are enough: its
 /// indexes are repaired. No connection may have the file open.

@@ -5,8 +5,8 @@ use std::path::Path;
 use rusqlite::{Connection, Row};
 
 use crate::sql::identifier;
-use crate::state::apply::ApplyError;
 use crate::state::dump::{columns, rowid_name};
+use crate::state::error::ApplyError;
 use crate::state::execution::authorizer::{BOOKKEEPING_PREFIX, SEQUENCES, is_cluster_table};
 use crate::state::execution::determinism::install_for_schema;
 use crate::state::state_file;

@@ -13,11 +13,11 @@ use super::kept_cluster_tables::{drop_reserved, is_reserved};
 use super::{go_daemon, integrity, warnings};
 use crate::entry::{Statement, Value, is_corruption};
 use crate::sql::identifier;
-use crate::state::Rules;
 use crate::state::dump::{columns, rowid_name};
 use crate::state::execution::determinism::allow_list::TABLE_MODULES;
 use crate::state::execution::determinism::repair_checks;
 use crate::state::execution::executor::rejected_key;
+use crate::state::execution::replay::Rules;
 use crate::state::state_file::set_journal_mode;
 use crate::state::versions::feature_level::{Level, level};
 

@@ -10,8 +10,9 @@ use rusqlite::limits::Limit;
 
 use super::connection;
 use crate::sql::begins_with;
+use crate::state::error::SnapshotError;
 use crate::state::execution::determinism::with_clock_in_checks;
-use crate::state::{SnapshotError, check_space};
+use crate::state::snapshot::check_space;
 
 /// The longest statement: two digits for each byte of the largest value.
 const STATEMENT_BYTES_MAX: usize = 80 << 20;

@@ -5,10 +5,10 @@ use rusqlite::Connection;
 use super::connection::{Kind, Table, outcome};
 use crate::entry::Scope;
 use crate::sql::identifier;
-use crate::state::Rules;
 use crate::state::dump::columns;
 use crate::state::execution::authorizer::{Guard, Mode};
 use crate::state::execution::executor::time_zones::names_time_zone;
+use crate::state::execution::replay::Rules;
 
 /// Returns the warnings, and leaves the file unchanged. `cluster_schema` creates the cluster's own tables, which
 /// views and triggers may read.

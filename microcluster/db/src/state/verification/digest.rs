@@ -1,108 +1,54 @@
 //! Digests of the state, for comparing members. At a mark in the log, each member pins its state and hashes and checks
 //! it while writes continue.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
-use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use tokio::sync::Semaphore;
 
-use super::integrity::Findings;
 use super::scrub;
 use crate::sql::identifier;
 use crate::state::disk::corruption::means_corruption;
 use crate::state::dump::columns;
 use crate::state::execution::executor::is_local_fault;
 use crate::state::operation::without_depth_limit;
-use crate::state::state_machine::PinnedSnapshot;
-use crate::state::wal::limit::Holder;
-use crate::state::writer::Replica;
+use crate::state::replica::Replica;
+use crate::state::replica::digests::Digest;
+use crate::state::replica::wal_status::Holder;
+use crate::state::snapshot::PinnedSnapshot;
 use crate::support::errors::chain;
 use crate::support::progress::Step;
 use crate::support::worker;
 
-/// How many digests are kept.
-const KEPT_MAX: usize = 4;
-/// How many digests are computed concurrently.
-const RUNNING_MAX: usize = 2;
-
-/// The digest of a member's state at a log index.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Digest {
-    /// The member has not computed the digest yet.
-    Pending,
-    /// SHA-256 over the schema and all rows, in hexadecimal.
-    Done(String),
-    /// The state could not be read.
-    Damaged(String),
-    /// This member has no digest for the index: it was down, has dropped the digest since, or could not compute it.
-    Unknown,
-}
-
-/// The digests of this member, by log index.
-pub struct Digests {
-    digests: Mutex<BTreeMap<u64, (Digest, Option<Findings>)>>,
-    running: Arc<Semaphore>,
-}
-
-impl Default for Digests {
-    fn default() -> Digests {
-        Digests { digests: Mutex::default(), running: Arc::new(Semaphore::new(RUNNING_MAX)) }
+/// Pins the present state, which is that of `index`, and computes its digest on a separate thread.
+pub(crate) fn start(index: u64, shared: &Arc<Replica>) {
+    // A member that catches up passes many old marks, whose digests are not needed.
+    let Ok(running) = Arc::clone(&shared.digests.running).try_acquire_owned() else { return };
+    if shared.damage.verdict().is_some() {
+        shared.damage.request_check();
     }
-}
-
-impl Digests {
-    /// Pins the present state, which is that of `index`, and computes its digest on a separate thread.
-    pub fn start(&self, index: u64, shared: &Arc<Replica>) {
-        // A member that catches up passes many old marks, whose digests are not needed.
-        let Ok(running) = Arc::clone(&self.running).try_acquire_owned() else { return };
-        if shared.damage.verdict().is_some() {
-            shared.damage.request_check();
+    shared.digests.set(index, Digest::Pending, None);
+    let (hold, step) = (shared.wal.hold(Holder::Verification), shared.steps.start("verifying its database", 0));
+    let pinned = match shared.check_sound().and_then(|()| PinnedSnapshot::take(&shared.readers)) {
+        Ok(pinned) => pinned,
+        Err(error) => return shared.digests.set(index, unreadable(shared, &error), None),
+    };
+    let replica = Arc::clone(shared);
+    let work = move || {
+        let _running = (running, hold);
+        if let Err(error) = scrub::check_log(&replica) {
+            return replica.digests.set(index, unreadable(&replica, &error), None);
         }
-        self.set(index, Digest::Pending, None);
-        let (hold, step) = (shared.wal.hold(Holder::Verification), shared.steps.start("verifying its database", 0));
-        let pinned = match shared.check_sound().and_then(|()| PinnedSnapshot::take(&shared.readers)) {
-            Ok(pinned) => pinned,
-            Err(error) => return self.set(index, unreadable(shared, &error), None),
-        };
-        let replica = Arc::clone(shared);
-        let work = move || {
-            let _running = (running, hold);
-            if let Err(error) = scrub::check_log(&replica) {
-                return replica.digests.set(index, unreadable(&replica, &error), None);
-            }
-            let hashed = pinned.read(|connection| without_depth_limit(|| digest(connection, &step)));
-            match hashed.and_then(|hash| Ok((hash, scrub::check_view(&replica, pinned, &step.meter(), || false)?))) {
-                Ok((hash, findings)) => replica.digests.set(index, Digest::Done(hash), Some(findings)),
-                Err(error) => replica.digests.set(index, unreadable(&replica, &error), None),
-            }
-        };
-        // Not joined: the thread has its own connection, and exits when it is done.
-        if let Err(error) = worker::detach("checksum", work) {
-            self.set(index, unreadable(shared, &error), None);
+        let hashed = pinned.read(|connection| without_depth_limit(|| digest(connection, &step)));
+        match hashed.and_then(|hash| Ok((hash, scrub::check_view(&replica, pinned, &step.meter(), || false)?))) {
+            Ok((hash, findings)) => replica.digests.set(index, Digest::Done(hash), Some(findings)),
+            Err(error) => replica.digests.set(index, unreadable(&replica, &error), None),
         }
-    }
-
-    /// The digest of the state at `index`.
-    pub fn get(&self, index: u64) -> Digest {
-        self.digests.lock().get(&index).map_or(Digest::Unknown, |(digest, _)| digest.clone())
-    }
-
-    /// What the integrity check has found in the state at `index`, once its digest is done.
-    pub fn findings(&self, index: u64) -> Option<Findings> {
-        self.digests.lock().get(&index)?.1.clone()
-    }
-
-    fn set(&self, index: u64, digest: Digest, findings: Option<Findings>) {
-        let mut digests = self.digests.lock();
-        digests.insert(index, (digest, findings));
-        while digests.len() > KEPT_MAX {
-            digests.pop_first();
-        }
+    };
+    // Not joined: the thread has its own connection, and exits when it is done.
+    if let Err(error) = worker::detach("checksum", work) {
+        shared.digests.set(index, unreadable(shared, &error), None);
     }
 }
 

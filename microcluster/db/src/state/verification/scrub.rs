@@ -6,18 +6,19 @@ use std::sync::Arc;
 
 use rusqlite::{Connection, ffi};
 
-use super::integrity::Findings;
 use crate::entry::is_checksum_mismatch;
 use crate::log::LogError;
 use crate::state::disk::corruption::means_corruption;
 use crate::state::disk::damage::{Fault, FileKind, ReadFailure};
-use crate::state::disk::page_checksums::{FRAME_HEADER_BYTES, PageChecksums, WAL_HEADER_BYTES};
+use crate::state::disk::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
+use crate::state::error::SnapshotError;
+use crate::state::integrity::Findings;
 use crate::state::operation;
 use crate::state::operation::vfs::MainFile;
 use crate::state::reads::reader_pool::open_read_only;
-use crate::state::state_machine::{PinnedPages, PinnedSnapshot, SnapshotError};
-use crate::state::wal::limit::Holder;
-use crate::state::writer::Replica;
+use crate::state::replica::Replica;
+use crate::state::replica::wal_status::Holder;
+use crate::state::snapshot::{PinnedPages, PinnedSnapshot};
 use crate::support::errors::chain;
 use crate::support::progress::Meter;
 
@@ -145,17 +146,4 @@ where
         file.read_unverified(page, offset).or_else(|_| file.read(page, offset))?;
         Ok(meter.advance(page.len() as u64)?)
     })
-}
-
-impl Replica {
-    /// Fails if the replica is known to be corrupt, so that it must not be copied.
-    pub(crate) fn check_sound(&self) -> Result<(), SnapshotError> {
-        self.damage.of_state().map_or(Ok(()), |reason| Err(SnapshotError::Damaged { reason }))
-    }
-
-    /// The checksums of the present state file. Blocks.
-    pub(crate) fn checksums(&self) -> io::Result<Arc<PageChecksums>> {
-        let found = self.readers.connect(|path| path.canonicalize().map(|path| PageChecksums::of(&path)))?;
-        found.ok_or_else(|| io::Error::other("the state file is closed"))
-    }
 }

@@ -19,9 +19,9 @@ use crate::state::disk::corruption::means_corruption;
 use crate::state::disk::damage::Damage;
 use crate::state::disk::free_space::free_bytes;
 use crate::state::disk::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
+use crate::state::error::WriterError;
 use crate::state::operation::vfs::MainFile;
 use crate::state::state_file;
-use crate::state::writer::WriterError;
 use crate::support::disk_health::DiskHealth;
 use crate::support::errors::chain;
 use crate::support::worker::{Serve, Worker};
@@ -327,7 +327,7 @@ mod tests {
         fill().await;
         assert!(wal_bytes() < ROWS as u64 * ROW_BYTES * 3 / 4, "{} bytes", wal_bytes());
         // A pinned view keeps all later pages in the WAL.
-        let pinned = crate::state::state_machine::PinnedSnapshot::take(&db.inner.shared.readers).unwrap();
+        let pinned = crate::state::snapshot::PinnedSnapshot::take(&db.inner.shared.readers).unwrap();
         fill().await;
         assert!(wal_bytes() > ROWS as u64 * ROW_BYTES, "{} bytes", wal_bytes());
         drop(pinned);

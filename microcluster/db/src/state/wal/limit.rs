@@ -14,135 +14,31 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rusqlite::Connection;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::checkpoint::{Checkpointer, cut_unused, truncate};
-use crate::state::activity::Activity;
 use crate::state::disk::corruption::means_corruption;
 use crate::state::disk::free_space::{ENOUGH_BYTES, free_bytes};
+use crate::state::error::WriterError;
 use crate::state::operation::Stopped;
+use crate::state::replica::Replica;
+use crate::state::replica::wal_status::{Holder, Oversize, READS_HELD_MAX, SLOW_READ};
 use crate::state::state_file;
-use crate::state::writer::{Replica, WriterError};
 use crate::support::errors::chain;
 use crate::support::worker::wait_for_other_threads;
 
 /// Writes may wait for a read of this length. It is never held back.
 pub(crate) const BRIEF_READ: Duration = Duration::from_millis(100);
-/// A read that has run for this long is not waited for.
-const SLOW_READ: Duration = Duration::from_millis(150);
-/// How long new slow reads wait for a reset.
-const READS_HELD_MAX: Duration = Duration::from_secs(5);
 /// How long writes wait for a reset, not counting the checkpoint.
 const WRITES_HELD_MAX: Duration = Duration::from_millis(300);
 /// After a failed reset or checkpoint, writes are not held for this long.
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// A WAL that is reset within this time is not reported.
-const REPORT_AFTER: Duration = Duration::from_secs(2);
 /// The file is measured after a commit, but at most this often. Little can be written in that time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// A full disk does not lower the limit below this.
 const LIMIT_BYTES_MIN: u64 = 8 << 20;
-
-/// What the rest of the database knows of the WAL.
-#[derive(Default)]
-pub struct Wal {
-    holders: Arc<Mutex<Vec<Holder>>>,
-    /// Set from half the limit on.
-    oversize: watch::Sender<Option<Oversize>>,
-}
-
-/// A task that reads all of the database from one state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Holder {
-    /// For a backup, or a snapshot for another member.
-    Copy,
-    Verification,
-    Vacuum,
-    /// Unlike the others, it runs at its client's pace, and can be stopped.
-    Dump,
-}
-
-/// Keeps a [`Holder`] registered until it is dropped.
-pub struct Hold(Arc<Mutex<Vec<Holder>>>, Holder);
-
-#[derive(Clone, Debug)]
-struct Oversize {
-    since: Instant,
-    bytes: u64,
-    limit: u64,
-    reads_held_until: Option<Instant>,
-    /// Why the last checkpoint has failed.
-    failure: Option<String>,
-}
-
-impl Wal {
-    pub fn hold(&self, holder: Holder) -> Hold {
-        self.holders.lock().push(holder);
-        Hold(Arc::clone(&self.holders), holder)
-    }
-
-    /// Whether a slow read should call [`Wal::admit_slow_read`] first.
-    pub fn holds_reads(&self) -> bool {
-        self.reads_held_until().is_some_and(|until| Instant::now() < until)
-    }
-
-    /// Waits for the reset of the WAL, if one is under way, for at most [`READS_HELD_MAX`].
-    pub async fn admit_slow_read(&self) {
-        if let Some(until) = self.reads_held_until() {
-            let mut oversize = self.oversize.subscribe();
-            // The read starts in either case.
-            drop(tokio::time::timeout_at(until, oversize.wait_for(Option::is_none)).await);
-        }
-    }
-
-    /// Returns once the WAL has to be reset.
-    pub async fn oversized(&self) {
-        // The sender lives as long as `self`.
-        drop(self.oversize.subscribe().wait_for(Option::is_some).await);
-    }
-
-    /// The size of the WAL and what holds it, if that needs attention. Viewers see this, so it has no SQL.
-    pub fn report(&self, activity: &Activity) -> Option<String> {
-        let oversize = self.oversize.borrow().clone().filter(|oversize| oversize.since.elapsed() >= REPORT_AFTER)?;
-        let (holders, read) = (self.holders.lock().clone(), activity.oldest_read(SLOW_READ));
-        let copy = holders.iter().find_map(|holder| match holder {
-            Holder::Copy => Some("a backup, or a snapshot for another member,"),
-            Holder::Verification => Some("a comparison of the replicas"),
-            Holder::Vacuum => Some("a vacuum"),
-            Holder::Dump => None,
-        });
-        let is_over = oversize.bytes > oversize.limit;
-        let cause = match (oversize.failure, copy, read) {
-            (Some(failure), ..) => format!("a checkpoint has failed: {failure}"),
-            (None, Some(copy), _) if is_over => format!("{copy} holds it; wait for that to finish"),
-            (None, None, Some((id, elapsed))) => format!(
-                "{} has held it for {} s; see microctl sql --running, or run: microctl sql --cancel {id:08x}",
-                if holders.is_empty() { "a read" } else { "a dump or a read" },
-                elapsed.as_secs()
-            ),
-            (None, None, None) if is_over => "a checkpoint, or a process that has the file open, holds it".to_owned(),
-            _ => return None,
-        };
-        Some(format!("{} MiB, with a limit of {} MiB; {cause}", oversize.bytes >> 20, oversize.limit >> 20))
-    }
-
-    fn reads_held_until(&self) -> Option<Instant> {
-        self.oversize.borrow().as_ref()?.reads_held_until
-    }
-}
-
-impl Drop for Hold {
-    fn drop(&mut self) {
-        let mut holders = self.0.lock();
-        if let Some(at) = holders.iter().position(|holder| *holder == self.1) {
-            holders.swap_remove(at);
-        }
-    }
-}
 
 /// Enforces the limit, on the writer thread.
 pub(crate) struct WalLimit {

@@ -11,9 +11,10 @@ use std::path::Path;
 
 use rusqlite::config::DbConfig;
 
+use crate::state::error::WriterError;
+use crate::state::layout::RESTORE_PREFIX;
 use crate::state::operation::vfs::MainFile;
-use crate::state::writer::WriterError;
-use crate::state::{restore, state_file};
+use crate::state::state_file;
 use crate::support::disk_health::DiskHealth;
 use crate::support::files::{open_for_writing, with_suffix};
 
@@ -25,7 +26,7 @@ pub(crate) fn recover(dir: &Path, state: &Path, health: &DiskHealth) -> Result<(
         let name = entry?.file_name();
         let Some(name) = name.to_str().and_then(|name| name.strip_suffix("-wal")) else { continue };
         let database = dir.join(name);
-        if database == state || name.starts_with(restore::PREFIX) && database.try_exists()? {
+        if database == state || name.starts_with(RESTORE_PREFIX) && database.try_exists()? {
             write_again(&with_suffix(&database, "-wal"), health)?;
             discard_index(&database)?;
         }

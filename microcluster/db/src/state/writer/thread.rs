@@ -10,19 +10,23 @@ use std::sync::atomic::Ordering;
 use rusqlite::config::DbConfig;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Executed, Job, Replica, WriterError, last_recovery, open_applier};
+use super::{Executed, Job, last_recovery, open_applier};
 use crate::entry::{Entry, NodeId, is_mark, is_restore};
 use crate::state::activity::Kind;
-use crate::state::apply::{Applier, ApplyError, Candidate, Position};
+use crate::state::apply::{Applier, Candidate};
 use crate::state::disk::corruption::means_corruption;
 use crate::state::disk::page_checksums::{Attached, PageChecksums};
-use crate::state::disk::shortage::{Need, Panicked};
+use crate::state::disk::shortage::Need;
+use crate::state::error::{ApplyError, Panicked, WriterError};
 use crate::state::execution::written_tables::Written;
 use crate::state::operation::{Operation, without_depth_limit};
+use crate::state::position::Position;
+use crate::state::replica::Replica;
+use crate::state::replica::digests::Digest;
 use crate::state::restore;
 use crate::state::state_file::{self, Staged};
 use crate::state::vacuum::{ReadEntries, catch_up, finish};
-use crate::state::verification::digest::Digest;
+use crate::state::verification::digest;
 use crate::state::wal::checkpoint::{Checkpointer, check_growth, truncate};
 use crate::state::wal::limit::WalLimit;
 use crate::support::errors::chain;
@@ -241,7 +245,7 @@ impl WriterThread {
     /// Pins the state for a digest, if `entry` is a mark. It must be the last applied entry.
     fn start_digest(&self, entry: &Entry) {
         if is_mark(entry) {
-            self.shared.digests.start(entry.log_id.index, &self.shared);
+            digest::start(entry.log_id.index, &self.shared);
         }
     }
 

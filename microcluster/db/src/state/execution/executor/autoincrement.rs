@@ -12,8 +12,8 @@ use rusqlite::{Connection, OptionalExtension};
 use super::{Executor, Stop};
 use crate::entry::Scope;
 use crate::sql::{Verb, tokens};
-use crate::state::Rules;
 use crate::state::execution::authorizer::{SEQUENCES, is_cluster_table};
+use crate::state::execution::replay::Rules;
 
 /// The table before the request.
 #[derive(Debug)]

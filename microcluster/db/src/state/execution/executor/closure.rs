@@ -13,12 +13,14 @@ use std::sync::Arc;
 use super::{Collected, Executor, Footprint, Stop};
 use crate::entry::{AccessedTables, Body, Description, Error, Permissions, QueryResult, Scope, Seed, Statement};
 use crate::sql::{Directive, Script, Verb, expect_one, prepare_one, tokens};
-use crate::state::Rules;
-use crate::state::apply::RESET;
 use crate::state::execution::authorizer::{Mode, SEQUENCES};
 use crate::state::execution::determinism::Hazard;
+use crate::state::execution::replay::Rules;
 use crate::state::operation::{self, Stopped};
 
+/// Replacing a row of this table sets the results of `last_insert_rowid()` and `changes()` to known values.
+pub(crate) const RESET_TABLE: &str = "CREATE TABLE IF NOT EXISTS microcluster_reset(id INTEGER PRIMARY KEY) STRICT";
+pub(crate) const RESET: &str = "REPLACE INTO microcluster_reset(id) VALUES (0)";
 /// Sets the result of `last_insert_rowid()` to its parameter.
 const PUT_ROWID: &str = "REPLACE INTO microcluster_reset(id) VALUES (?1)";
 /// Adds as many rows as its parameter says, with ids from 1 on.

@@ -4,7 +4,7 @@ use rusqlite::ErrorCode;
 
 use super::{Executor, MachineError};
 use crate::entry::{Error, Failure, is_corruption};
-use crate::state::Rules;
+use crate::state::execution::replay::Rules;
 use crate::state::operation;
 
 /// The longest message of a failure.

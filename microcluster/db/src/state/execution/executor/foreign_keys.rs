@@ -11,7 +11,7 @@ use rusqlite::{Connection, ErrorCode, OptionalExtension, Statement};
 use super::{Executor, Stop, cut};
 use crate::entry::Failure;
 use crate::sql::identifier;
-use crate::state::Rules;
+use crate::state::execution::replay::Rules;
 
 /// Stands for a table whose foreign keys SQLite cannot check, because they match no unique index.
 const MISMATCH: &str = "mismatch";

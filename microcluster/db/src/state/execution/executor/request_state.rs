@@ -13,7 +13,7 @@ use super::virtual_tables::VirtualTable;
 use super::{Executor, Stop};
 use crate::entry::{AccessedTables, Body, Failure, Scope};
 use crate::sql::{Directive, begins_with};
-use crate::state::Rules;
+use crate::state::execution::replay::Rules;
 use crate::state::execution::statement_cache::status;
 
 #[derive(Debug, Default)]

@@ -5,8 +5,8 @@ use rusqlite::{Connection, OptionalExtension};
 
 use super::{Executor, Stop};
 use crate::entry::Scope;
-use crate::state::Rules;
 use crate::state::execution::authorizer::{BOOKKEEPING_PREFIX, CLUSTER_PREFIX, CLUSTER_TABLES, CORE_PREFIX};
+use crate::state::execution::replay::Rules;
 
 impl Executor {
     /// Checks the schema that a request has changed. SQLite does not ask the authorizer about the new name of a table

@@ -9,9 +9,9 @@ use super::virtual_tables::schema_row;
 use super::{Collected, Executor, Stop, time_zones};
 use crate::entry::{Body, Failure, QueryResult, RESULT_BYTES_MAX, Request, Scope, Statement, Value};
 use crate::sql::{Script, Verb, begins_with, lacks_statement, names_last_write, prepare_one, tokens};
-use crate::state::Rules;
 use crate::state::execution::authorizer::NO_LAST_WRITE;
 use crate::state::execution::replay::Rejection;
+use crate::state::execution::replay::Rules;
 use crate::state::operation::{self, interrupted};
 
 /// The result of a statement that does nothing.

@@ -6,7 +6,7 @@ use rusqlite::{OptionalExtension, Statement, TransactionState};
 use super::reserved_names::is_reserved;
 use super::{Executor, Stop};
 use crate::sql::{Verb, identifier};
-use crate::state::Rules;
+use crate::state::execution::replay::Rules;
 
 impl Executor {
     /// Checks the temporary objects after a statement. It does not rely on the authorizer, which sees neither a cached

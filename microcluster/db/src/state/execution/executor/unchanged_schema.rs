@@ -5,7 +5,7 @@
 use super::Executor;
 use crate::entry::AccessedTables;
 use crate::sql::Verb;
-use crate::state::Rules;
+use crate::state::execution::replay::Rules;
 
 impl Executor {
     /// The version of the schema, if `sql` begins with a definition. Under earlier rules, each definition is a change.

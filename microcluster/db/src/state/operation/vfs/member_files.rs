@@ -9,7 +9,7 @@ use std::{fs, io};
 use parking_lot::Mutex;
 use rusqlite::ffi;
 
-use crate::state::{restore, state_file};
+use crate::state::layout::{RESTORE_PREFIX, STATE_PREFIX};
 use crate::support::disk_health::DiskHealth;
 
 /// The name of a file that is created to learn why another cannot be.
@@ -48,8 +48,8 @@ impl MemberFile {
     pub fn at(path: &Path) -> Option<Box<MemberFile>> {
         let health = DIRECTORIES.lock().get(path.parent()?)?.upgrade()?;
         let role = match path.file_name()?.to_str()? {
-            name if name.starts_with(state_file::PREFIX) => Role::State,
-            name if name.starts_with(restore::PREFIX) => Role::Restore,
+            name if name.starts_with(STATE_PREFIX) => Role::State,
+            name if name.starts_with(RESTORE_PREFIX) => Role::Restore,
             _ => Role::Copy,
         };
         Some(Box::new(MemberFile { health, path: path.to_owned(), role }))

@@ -9,14 +9,14 @@ use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
 
 use super::disk_space::check_space;
-use super::error::SnapshotError;
 use crate::entry::{IncomingSnapshot, SnapshotMeta, SnapshotSource};
-use crate::state::apply::{Position, read_position};
 use crate::state::disk::free_space::HEADROOM_BYTES;
+use crate::state::error::SnapshotError;
+use crate::state::position::{Position, read_position};
 use crate::state::reads::reader_pool::{Readers, open_read_only};
+use crate::state::replica::Replica;
+use crate::state::replica::wal_status::Holder;
 use crate::state::state_file;
-use crate::state::wal::limit::Holder;
-use crate::state::writer::Replica;
 use crate::support::files::File;
 use crate::support::progress::Meter;
 

@@ -6,9 +6,10 @@ use rusqlite::{Connection, OptionalExtension};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::ApplyError;
+use super::error::ApplyError;
+use super::execution::executor::Executor;
+use super::layout::FORMAT;
 use crate::entry::{LogId, StoredMembership};
-use crate::state::execution::executor::Executor;
 
 /// The position of the state in the log. The table is in the state file, so it changes in the same transactions.
 pub(super) const TABLE: &str = "CREATE TABLE IF NOT EXISTS microcluster_raft(
@@ -18,9 +19,6 @@ pub(super) const TABLE: &str = "CREATE TABLE IF NOT EXISTS microcluster_raft(
     last_applied BLOB NOT NULL,
     membership BLOB NOT NULL
 ) STRICT";
-
-/// The version of the table with the position. Members reject other versions.
-pub(super) const FORMAT: i64 = 2;
 
 const PUT_POSITION: &str = "INSERT OR REPLACE INTO microcluster_raft(id, format, applied_index, \
      last_applied, membership) \

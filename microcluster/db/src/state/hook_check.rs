@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use super::{Operation, Stopped, allocator};
-use crate::state::Executor;
-use crate::state::execution::determinism::clock;
+use super::execution::determinism::clock;
+use super::execution::executor::Executor;
+use super::operation::{Operation, Stopped, is_allocator_installed};
 
 /// Fails with the cause and its remedy.
 pub fn check_hooks() -> Result<(), String> {
-    if !allocator::is_installed() {
+    if !is_allocator_installed() {
         return Err("SQLite does not use microcluster's allocator; link the bundled SQLite statically, and neither \
                     initialise it before main nor replace its allocator with sqlite3_config"
             .to_owned());

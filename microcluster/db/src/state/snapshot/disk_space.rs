@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::error::SnapshotError;
 use crate::state::disk::free_space::{DiskSpace, ENOUGH_BYTES, LAST_BYTES, RESERVE_BYTES, free_bytes};
+use crate::state::error::SnapshotError;
+use crate::state::replica::Replica;
 use crate::state::state_file;
-use crate::state::writer::Replica;
 use crate::support::aligned_timers::due;
 use crate::support::tasks::blocking;
 

@@ -15,14 +15,14 @@ use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ffi};
 
 use super::consistent_snapshot::PinnedSnapshot;
-use super::error::SnapshotError;
 use crate::entry::{SnapshotMeta, is_checksum_mismatch};
 use crate::state::disk::free_space::{RESERVE_BYTES, free_bytes};
 use crate::state::disk::page_checksums::{FRAME_HEADER_BYTES, WAL_HEADER_BYTES};
+use crate::state::error::SnapshotError;
 use crate::state::operation::vfs::MainFile;
+use crate::state::replica::Replica;
+use crate::state::replica::wal_status::{Hold, Holder};
 use crate::state::state_file;
-use crate::state::wal::limit::{Hold, Holder};
-use crate::state::writer::Replica;
 use crate::support::files::{File, with_suffix};
 
 /// How often a view is pinned until no commit comes in between.

@@ -1,0 +1,128 @@
+//! The data that the writer thread shares with readers and background tasks.
+
+pub(super) mod digests;
+pub(super) mod wal_status;
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::activity::Activity;
+use super::budgets::Budgets;
+use super::disk::damage::Damage;
+use super::disk::free_space::DiskSpace;
+use super::disk::page_checksums::PageChecksums;
+use super::disk::shortage::Shortage;
+use super::error::SnapshotError;
+use super::file_lock::FileLock;
+use super::operation::Quotas;
+use super::outcomes::waiters::Waiters;
+use super::reads::premises::AccessIndex;
+use super::reads::reader_pool::Readers;
+use super::reads::table_watch::TableClock;
+use super::state_file::{self, LiveFiles};
+use super::versions::feature_level::level;
+use crate::entry::{ClusterClock, RecoveryId};
+use crate::log::LogReader;
+use crate::support::disk_health::DiskHealth;
+use crate::support::pace::Pace;
+use crate::support::progress::Steps;
+use digests::{Digest, Digests};
+use wal_status::Wal;
+
+/// How long the read of the version of the cluster's own tables may take.
+const VERSION_READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What the writer thread shares with the rest of the database.
+pub struct Replica {
+    pub budgets: Budgets,
+    pub quotas: Arc<Quotas>,
+    pub waiters: Waiters,
+    pub readers: Readers,
+    pub gate: Arc<FileLock>,
+    pub activity: Arc<Activity>,
+    pub digests: Digests,
+    pub steps: Steps,
+    /// When each table was written last.
+    pub tables: Arc<TableClock>,
+    /// The index of the last applied entry, sent after its commit.
+    pub applied: watch::Sender<u64>,
+    /// The highest index that a reader may have seen on any member: this member applies it, or has told other
+    /// members that it is committed. Never lower than `applied`. Once a leader has applied an entry of its own
+    /// term, this includes what earlier leaders have told other members.
+    pub visible: Arc<AtomicU64>,
+    pub access_index: AccessIndex,
+    /// The reason why this member's files must not be used any more; `None` if they may be used.
+    pub corruption: watch::Sender<Option<String>>,
+    pub damage: Arc<Damage>,
+    /// The Raft log, which a comparison of the members verifies too.
+    pub(crate) log: OnceLock<LogReader>,
+    /// The last recovery from a lost quorum in the history of the state; all zeros if there was none.
+    pub recovery: watch::Sender<RecoveryId>,
+    pub disk: Arc<DiskHealth>,
+    pub live_files: LiveFiles,
+    /// The free space on the disk of the state.
+    pub space: watch::Sender<DiskSpace>,
+    /// What this member lacks in order to apply the next committed entry; `None` while it applies entries.
+    pub shortage: watch::Sender<Option<Shortage>>,
+    pub wal: Wal,
+    /// The jobs of the writer thread.
+    pub pace: Arc<Pace>,
+    /// The time of new entries.
+    pub clock: ClusterClock,
+    /// The highest version of the cluster's own tables that this member has seen in its replica.
+    pub(super) known_version: AtomicU64,
+}
+
+impl Replica {
+    /// Whether this member waits for disk space or memory, and applies no entries meanwhile.
+    pub fn has_shortage(&self) -> bool {
+        self.shortage.borrow().is_some()
+    }
+
+    /// The size of the state file, without its write-ahead log.
+    pub fn state_bytes(&self) -> u64 {
+        state_file::bytes(&self.readers.path())
+    }
+
+    /// Whether the cluster's own tables have this version, so that all members know what came with it.
+    pub fn has_version(&self, version: u64) -> bool {
+        if self.known_version.load(Ordering::Relaxed) >= version {
+            return true;
+        }
+        match self.readers.with(VERSION_READ_TIMEOUT, |reader| Ok(level(reader.connection())?.internal)) {
+            Ok(stored) => self.known_version.fetch_max(stored, Ordering::Relaxed).max(stored) >= version,
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the internal schema version at the moment");
+                false
+            }
+        }
+    }
+
+    /// The digest of this member's state at `index`. [`Digest::Pending`] also if the member has not applied `index`
+    /// yet.
+    pub fn digest(&self, index: u64) -> Digest {
+        // A damaged member may never reach `index`.
+        if let Some(reason) = self.damage.of_state() {
+            return Digest::Damaged(reason);
+        }
+        match self.digests.get(index) {
+            Digest::Unknown if *self.applied.borrow() < index => Digest::Pending,
+            digest => digest,
+        }
+    }
+
+    /// Fails if the replica is known to be corrupt, so that it must not be copied.
+    pub(crate) fn check_sound(&self) -> Result<(), SnapshotError> {
+        self.damage.of_state().map_or(Ok(()), |reason| Err(SnapshotError::Damaged { reason }))
+    }
+
+    /// The checksums of the present state file. Blocks.
+    pub(crate) fn checksums(&self) -> io::Result<Arc<PageChecksums>> {
+        let found = self.readers.connect(|path| path.canonicalize().map(|path| PageChecksums::of(&path)))?;
+        found.ok_or_else(|| io::Error::other("the state file is closed"))
+    }
+}

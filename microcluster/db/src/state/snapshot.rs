@@ -1,0 +1,10 @@
+//! Pins and copies a consistent view of the state, and checks that the disk has space for the copy.
+
+mod consistent_snapshot;
+mod disk_space;
+mod pinned_pages;
+
+pub(crate) use consistent_snapshot::{OwnState, PinnedSnapshot};
+pub use disk_space::check_space;
+pub(crate) use disk_space::{check_space_for_vacuum, watch_space};
+pub(crate) use pinned_pages::PinnedPages;
