@@ -11,6 +11,7 @@
 
 mod auth;
 mod caller;
+mod connection_user;
 mod context;
 mod dispatch;
 mod envelope;
@@ -27,12 +28,13 @@ mod rbac;
 mod request_scope;
 mod route;
 mod route_table;
+mod slots;
 mod streams;
 
 pub(crate) use auth::custom_authenticator::Authenticator;
 pub use auth::revocation::Revocation;
-pub(crate) use auth::user_authentication::ConnectionUser;
 pub use caller::{Caller, ClientAddress, ClientCertificates, Notification};
+pub(crate) use connection_user::ConnectionUser;
 pub(crate) use context::RequestContext;
 pub use dispatch::audited_requests::OwnAuditLine;
 pub(crate) use dispatch::cors::{AllowedOrigin, OriginError};
@@ -43,13 +45,13 @@ pub(crate) use envelope::{enveloped, fit_to_status};
 pub(crate) use extract::parse_json;
 pub(crate) use handlers::metrics::metrics_show;
 pub(crate) use handlers::sql::HeldSessions;
-pub(crate) use limits::admission_control::{Admission, ConnectionSlot, user_key};
+pub(crate) use limits::admission_control::user_key;
 pub(crate) use limits::body_limits::{BODY_MAX, may_stay_unread, read_body};
 pub(crate) use mounted_service::{ServiceUri, for_service, without_path};
 #[cfg(test)]
 pub(crate) use openapi::tests as openapi_rules;
 pub use openapi::{Describe, IntoOperation};
-pub(crate) use openapi::{Description, Operation, Success, Types};
+pub(crate) use openapi::{Operation, Success, Types};
 pub(crate) use rbac::Users;
 pub(crate) use request_scope::RequestScope;
 pub(crate) use route::Access as CoreAccess;
@@ -57,8 +59,10 @@ pub(crate) use route::{
     AccessCheck, Connection, ErrorForm, Handler, Head, ListenerKind, Owner, Peer, Phase, Route, WhileStopping, erase,
     takes_raw_body,
 };
+pub(crate) use route_table::description::Description;
 #[cfg(any(test, feature = "test-util"))]
 pub(crate) use route_table::table;
+pub(crate) use slots::{Admission, ConnectionSlot};
 pub(crate) use streams::file_ranges::ServedFile;
 pub(crate) use streams::server_sent_events::{ServerSent, begins_after, stream_events};
 pub(crate) use streams::stream_shutdown::ENDLESS;

@@ -3,11 +3,11 @@
 mod accessed_tables;
 mod binding;
 pub(crate) mod chunk;
-mod client_write;
 pub(crate) mod codec;
 mod deserialize;
 mod error;
 mod execution_header;
+mod failure;
 mod lock_messages;
 mod monotonic_clock;
 mod named_parameters;
@@ -25,20 +25,21 @@ mod shortage;
 mod size_limits;
 mod snapshot;
 mod spool;
+mod statement;
 mod statement_result;
 mod submission;
 mod value;
 
 pub(crate) use accessed_tables::AccessedTables;
 pub(crate) use binding::{Borrowed, RawText};
-pub use client_write::KeyReused;
-pub(crate) use client_write::{ClientWrite, IdempotencyKey};
 pub(crate) use codec::{CodecError, LOG_ID_BYTES, payload_bytes};
 pub use deserialize::from_row;
 pub(crate) use deserialize::{from_values, require_returning};
 pub use error::Error;
-pub(crate) use error::{is_checksum_mismatch, is_corruption};
+pub(crate) use error::{is_checksum_mismatch, is_corruption, is_local_fault};
 pub(crate) use execution_header::Execution;
+pub(crate) use failure::Failure;
+pub use failure::KeyReused;
 pub(crate) use lock_messages::{Claimant, Grant, LockCall, LockReply, Outcomes, Shares, Terms, TransactionGroup};
 pub(crate) use monotonic_clock::ClusterClock;
 pub use named_parameters::Named;
@@ -50,22 +51,22 @@ pub use premise::Premise;
 pub(crate) use premise::{AccessChanged, Premises};
 pub(crate) use raft_types::{
     Applied, Command, ERA_TERMS, Entry, LeaderId, LogId, Membership, NOBODY, Snapshot, SnapshotData, SnapshotMeta,
-    StoredMembership, TypeConfig, Vote,
+    SnapshotSource, StoredMembership, TypeConfig, Vote,
 };
 pub use raft_types::{NodeId, Peer};
 pub(crate) use receipt::Receipt;
 pub use recovery_id::RecoveryId;
 pub(crate) use request::{
-    Batch, Body, DecodeError, Failure, NO_SPACE, Outcome, Request, RequestId, Scope, command_of, is_mark, is_restore,
-    now_ms,
+    Batch, Body, ClientWrite, DecodeError, IdempotencyKey, NO_SPACE, Outcome, Request, RequestId, Scope, Seeded,
+    command_of, is_mark, is_restore, now_ms,
 };
-pub use request::{QueryResult, Statement};
 pub use restore_parameters::{Counter, RestoreParameters};
-pub(crate) use seed::{Key, Seed, Seeded};
+pub(crate) use seed::{Key, Seed};
 pub use shortage::Shortage;
 pub(crate) use size_limits::{PATTERN_BYTES_MAX, REQUEST_BYTES_MAX, RESULT_BYTES_MAX, VALUE_BYTES_MAX};
-pub(crate) use snapshot::{IncomingSnapshot, SnapshotSource};
+pub(crate) use snapshot::IncomingSnapshot;
 pub(crate) use spool::Spool;
+pub use statement::{QueryResult, Statement};
 pub use statement_result::{Column, Description, StatementResult};
 pub(crate) use submission::{CompletedWrite, Retired, Submission, SubmitError, WriteResponse};
 pub use value::Value;

@@ -6,7 +6,7 @@ use microcluster_client::internal::CallScope;
 use parking_lot::Mutex;
 
 use super::auth::revocation::Revocation;
-use super::limits::admission_control::Admitted;
+use super::slots::Admitted;
 use crate::db::{Authorization, Requester};
 use crate::memory_budget::RequestMemory;
 

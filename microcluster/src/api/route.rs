@@ -1,5 +1,7 @@
 //! The route type: path, method, listeners, access rules and handler.
 
+pub(super) mod operation;
+
 use std::any::type_name;
 use std::borrow::Cow;
 use std::fmt;
@@ -15,15 +17,15 @@ use futures_util::FutureExt;
 use http::{HeaderMap, Method, Uri, Version};
 use microcluster_client::Fingerprint;
 
-use super::auth::user_authentication::ConnectionUser;
 use super::caller::{Caller, ClientCertificates};
+use super::connection_user::ConnectionUser;
 use super::envelope::fit_to_status;
-use super::limits::admission_control::ConnectionSlot;
-use super::openapi::Operation;
 use super::rbac::Users;
+use super::slots::ConnectionSlot;
 use super::streams::websocket_close::StreamOwner;
 use crate::error::Error;
 use crate::state::State;
+use operation::Operation;
 
 /// The kind of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

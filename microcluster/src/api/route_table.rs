@@ -6,6 +6,7 @@ mod cluster;
 mod control;
 mod daemon;
 mod database;
+pub(super) mod description;
 mod fleet;
 mod internal;
 pub(super) mod permitted_routes;

@@ -54,28 +54,14 @@ const CLUSTER_LAYERS: &[&str] = &["tables", "local", "observation", "hooks", "op
 
 /// The only imports that close a cycle between siblings, as (directory, user, used). Do not add one.
 const BACK_IMPORTS: &[(&str, &str, &str)] = &[
-    // A request and its route carry the state of the checks that read them.
+    // A request carries its `Revocation`, which is built from its context and enters its scope.
     ("src/api", "request_scope", "auth"),
-    ("src/api", "request_scope", "limits"),
     ("src/api", "context", "auth"),
-    ("src/api", "route", "auth"),
-    ("src/api", "route", "limits"),
-    // Routes contain their descriptions, and one of them serves all descriptions.
-    ("src/api", "route", "openapi"),
-    ("src/api", "openapi", "route_table"),
     // A history starts its subscribers and its retention, which read it.
     ("src/changes", "retention", "history"),
     ("src/changes", "topics", "history"),
     ("src/changes", "subscriber", "history"),
-    // The types of a log entry contain each other.
-    ("db/src/entry", "restore_parameters", "request"),
-    ("db/src/entry", "shortage", "request"),
-    ("db/src/entry", "receipt", "request"),
-    ("db/src/entry", "request", "client_write"),
-    ("db/src/entry", "request", "seed"),
-    ("db/src/entry", "snapshot", "raft_types"),
     // SQLite's callbacks use the rules that install them.
-    ("db/src/state/execution", "determinism", "executor"),
     ("db/src/state/execution", "replay", "determinism"),
     // The allocator charges an account, which reads its counter. Tests inject faults into both.
     ("db/src/state/operation", "allocator", "account"),

@@ -234,6 +234,27 @@ pub(crate) fn is_corruption(error: &rusqlite::Error) -> bool {
         && error.sqlite_extended_error_code() != Some(ffi::SQLITE_CORRUPT_VTAB)
 }
 
+/// Whether an error can come from this machine alone: its disk, its memory, its shutdown, or another process that uses
+/// the file.
+pub(crate) fn is_local_fault(error: &rusqlite::Error) -> bool {
+    use rusqlite::ErrorCode;
+    matches!(
+        error.sqlite_error_code(),
+        Some(
+            ErrorCode::SystemIoFailure
+                | ErrorCode::OperationInterrupted
+                | ErrorCode::DiskFull
+                | ErrorCode::OutOfMemory
+                | ErrorCode::CannotOpen
+                | ErrorCode::ReadOnly
+                | ErrorCode::DatabaseBusy
+                | ErrorCode::PermissionDenied
+                | ErrorCode::NoLargeFileSupport
+                | ErrorCode::FileLockingProtocolFailed
+        )
+    )
+}
+
 /// Whether the VFS has rejected a page. That is an I/O error, so it never becomes the outcome of a request.
 pub(crate) fn is_checksum_mismatch(error: &rusqlite::Error) -> bool {
     error.sqlite_extended_error_code() == Some(rusqlite::ffi::SQLITE_IOERR_DATA)

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-use super::request::Statement;
+use super::statement::Statement;
 
 /// A query that returns true for as long as an authorization is certainly valid, for example because the row of its
 /// token exists. Writes carry their premises to the leader. They are never logged.

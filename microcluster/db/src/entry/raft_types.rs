@@ -1,13 +1,15 @@
 //! The type configuration for openraft.
 
-use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 
-use super::snapshot::{IncomingSnapshot, SnapshotSource};
+use super::snapshot::IncomingSnapshot;
+use crate::support::progress::Meter;
 
 /// Identifies a member in Raft. Node ids are allocated through the log and never reused.
 pub type NodeId = u64;
@@ -79,4 +81,13 @@ pub enum SnapshotData {
     Own(Arc<dyn SnapshotSource>),
     /// The file that receives the snapshot.
     Incoming(Arc<IncomingSnapshot>),
+}
+
+/// A state that can be copied while it changes.
+pub trait SnapshotSource: fmt::Debug + Send + Sync {
+    /// Copies the current state into a new file in `dir`, and describes the position of the copy in the log.
+    fn copy_to(&self, dir: &Path, meter: &Meter) -> io::Result<(SnapshotMeta, IncomingSnapshot)>;
+
+    /// The approximate size to announce to the receiver.
+    fn announced_bytes(&self) -> u64;
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::request::QueryResult;
+use super::statement::QueryResult;
 use super::value::Value;
 
 /// The result of one statement. Receipts are sent between members, and never logged or stored.

@@ -4,21 +4,19 @@
 //! unknown versions.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::client_write::{ClientWrite, KeyReused};
-use super::error::Error;
 use super::execution_header::{EXECUTED_VERSION, Execution, SEEDED_VERSION};
-use super::parameters::Parameters;
+use super::failure::Failure;
+use super::permissions::Permissions;
 use super::raft_types::{Command, Entry};
 use super::receipt::Receipt;
 use super::restore_parameters::RestoreParameters;
-use super::seed::Seeded;
-use super::value::Value;
-use crate::support::internal_handle::AsInternal;
+use super::seed::{Key, Seed};
+use super::statement::{QueryResult, Statement};
 
 /// The version of a batch that no member has run. Versions up to 0.1.2 logged all writes so.
 const BATCH_VERSION: u8 = 1;
@@ -29,79 +27,6 @@ const RESTORE_VERSION: u8 = 3;
 
 /// The rejection of a write by a member with a full disk.
 pub(crate) const NO_SPACE: &str = "the disk of a member is full: make room on it, or delete rows; until then it takes no writes except DELETE and DROP";
-
-/// One SQL statement with its bound parameters, for [`Database::batch`](crate::Database::batch).
-///
-/// ```
-/// # mod microcluster { pub use microcluster_db as db; }
-/// use microcluster::db::Statement;
-///
-/// let statement = Statement::new("UPDATE account SET balance = balance - ?1 WHERE id = ?2").bind(5).bind(1);
-/// # let _ = statement;
-/// ```
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Statement {
-    /// The SQL text: exactly one statement.
-    pub sql: String,
-    /// The values of `?1`, `?2`, …
-    pub parameters: Vec<Value>,
-}
-
-impl Statement {
-    /// Creates a statement without parameters.
-    pub fn new(sql: impl Into<String>) -> Self {
-        Statement { sql: sql.into(), parameters: Vec::new() }
-    }
-
-    /// Creates a statement and binds all its parameters, positional or named.
-    ///
-    /// ```
-    /// # mod microcluster { pub use microcluster_db as db; }
-    /// use microcluster::db::{Named, Statement};
-    ///
-    /// let sql = "UPDATE account SET balance = balance - :sum WHERE id = :id";
-    /// let statement = Statement::with(sql, Named::new().bind(":id", 1)?.bind(":sum", 5)?)?;
-    /// # assert_eq!(statement.parameters.len(), 2);
-    /// # Ok::<(), microcluster::db::Error>(())
-    /// ```
-    ///
-    /// # Errors
-    /// If the parameters do not match the statement: see [`Parameters::into_values`].
-    pub fn with(sql: impl Into<String>, parameters: impl Parameters) -> Result<Self, Error> {
-        let sql = sql.into();
-        Ok(Statement { parameters: parameters.into_values(&sql)?, sql })
-    }
-
-    /// About how many bytes the statement takes in the log.
-    pub(crate) fn size(&self) -> usize {
-        self.sql.len() + self.parameters.iter().map(|value| value.internal().size()).sum::<usize>() + 48
-    }
-
-    /// Binds the next positional parameter. The only integer type is `i64`, so that a large literal does not become an
-    /// `i32`; [`Statement::with`] takes all integer types and any other `ToSql` value.
-    #[must_use]
-    pub fn bind(mut self, value: impl Into<Value>) -> Self {
-        self.parameters.push(value.into());
-        self
-    }
-}
-
-/// The result of one statement.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum QueryResult {
-    /// The statement returns rows, possibly zero.
-    Rows {
-        /// The column names.
-        columns: Vec<String>,
-        /// The rows, each with one value for each column.
-        rows: Vec<Vec<Value>>,
-    },
-    /// The statement does not return rows.
-    Changed {
-        /// The number of rows that it inserted, updated or deleted.
-        rows_affected: u64,
-    },
-}
 
 /// Identifies a request. `origin` is a new random number each time that a member opens its database, and `sequence`
 /// counts from 1.
@@ -186,6 +111,39 @@ pub(crate) enum Body {
     Seeded(Box<Seeded>),
 }
 
+/// SQL that a client has sent. Members send it only once the cluster's level includes SQL permissions.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ClientWrite {
+    /// `None` for an unrestricted client. The leader enforces the permissions and removes them before it logs the
+    /// request, so their rules can change without affecting how entries are applied.
+    pub permissions: Option<Permissions>,
+    pub key: Option<IdempotencyKey>,
+    pub body: Body,
+}
+
+/// Identifies a write across a client's retries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct IdempotencyKey {
+    /// A digest of the key's owner and name.
+    pub name: [u8; 16],
+    /// The number of a `NAME:NUMBER` key.
+    pub number: Option<i64>,
+    /// A digest of the statements.
+    pub statements: i64,
+    /// The id that the write had while keys were shared by all users, for a retry that spans the upgrade.
+    pub shared_id: Option<RequestId>,
+}
+
+/// SQL whose random values come from a key.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Seeded {
+    pub key: Key,
+    /// The stream of each write of a transaction. Writes that failed or were undone have left gaps. Any other
+    /// statement uses its position.
+    pub streams: Vec<u64>,
+    pub body: Body,
+}
+
 impl Body {
     /// The approximate size in the log, in bytes.
     pub fn size(&self) -> usize {
@@ -206,6 +164,56 @@ impl Body {
     pub fn is_alone(&self) -> bool {
         matches!(self, Body::Mark | Body::Restore(_))
     }
+
+    pub fn seeded(&self) -> Option<&Seeded> {
+        if let Body::Seeded(seeded) = self { Some(seeded) } else { None }
+    }
+
+    /// The SQL, without the [`Seeded`] and the [`ClientWrite`] around it.
+    pub fn sql(&self) -> &Body {
+        match self {
+            Body::Seeded(seeded) => seeded.body.sql(),
+            Body::Client(write) => &write.body,
+            body => body,
+        }
+    }
+
+    /// Like [`Body::sql`], for replacing it.
+    pub fn sql_mut(&mut self) -> &mut Body {
+        match self {
+            Body::Seeded(seeded) => seeded.body.sql_mut(),
+            Body::Client(write) => &mut write.body,
+            body => body,
+        }
+    }
+
+    pub fn permissions(&self) -> Option<&Permissions> {
+        self.client()?.permissions.as_ref()
+    }
+
+    pub fn key(&self) -> Option<&IdempotencyKey> {
+        self.client()?.key.as_ref()
+    }
+
+    fn client(&self) -> Option<&ClientWrite> {
+        match self {
+            Body::Seeded(seeded) => seeded.body.client(),
+            Body::Client(write) => Some(write),
+            _ => None,
+        }
+    }
+
+    /// The body as it is logged.
+    pub fn without_permissions(self) -> Body {
+        match self {
+            Body::Seeded(seeded) => {
+                Body::Seeded(Box::new(Seeded { body: seeded.body.without_permissions(), ..*seeded }))
+            }
+            Body::Client(write) if write.key.is_none() => write.body,
+            Body::Client(write) => Body::Client(Box::new(ClientWrite { permissions: None, ..*write })),
+            body => body,
+        }
+    }
 }
 
 /// The outcome of a request. A retry gets the outcome of the first attempt.
@@ -221,89 +229,6 @@ impl Outcome {
     /// Whether the request's changes were applied.
     pub fn is_applied(&self) -> bool {
         matches!(self, Outcome::Done(_) | Outcome::Committed(_) | Outcome::Failed(Failure::ResultLost))
-    }
-}
-
-/// An error in the replicated state. The same on every member, including its message.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Failure {
-    Constraint {
-        unique: bool,
-        message: String,
-    },
-    Sql {
-        message: String,
-    },
-    Refused {
-        message: String,
-    },
-    ResultTooLarge {
-        size: u64,
-        limit: u64,
-    },
-    TooManySteps {
-        limit: u64,
-    },
-    /// The interactive transaction must run again on newer state.
-    Conflict,
-    /// The request came again after its origin had marked it as complete.
-    Stale,
-    /// The request was applied, but its result was too large to keep for a retry.
-    ResultLost,
-    /// The request ran past its deadline. Only in a [`Body::Rejected`].
-    TooLong {
-        limit: Duration,
-    },
-    /// The request was cancelled while it ran. Only in a [`Body::Rejected`].
-    Cancelled {
-        reason: String,
-    },
-    /// The client's permissions do not allow the SQL. Only in a [`Body::Rejected`].
-    Forbidden {
-        message: String,
-    },
-    /// See [`KeyReused`].
-    KeyReused,
-    /// A premise of the write was false. Only in a [`Body::Rejected`], from
-    /// [`Level::ACCESS_CHECKS`](crate::Level::ACCESS_CHECKS) on.
-    AccessChanged,
-}
-
-impl Failure {
-    /// The failure with `place` before its message.
-    #[must_use]
-    pub fn at(self, place: &str) -> Failure {
-        let put = |message: String| format!("{place}{message}");
-        match self {
-            Failure::Constraint { unique, message } => Failure::Constraint { unique, message: put(message) },
-            Failure::Sql { message } => Failure::Sql { message: put(message) },
-            Failure::Refused { message } => Failure::Refused { message: put(message) },
-            Failure::Forbidden { message } => Failure::Forbidden { message: put(message) },
-            other => other,
-        }
-    }
-}
-
-impl From<Failure> for Error {
-    fn from(failure: Failure) -> Self {
-        match failure {
-            Failure::Constraint { unique, message } => Error::Constraint { unique, message },
-            Failure::Sql { message } => Error::Sql { message },
-            Failure::Refused { message } => super::shortage::rejection(message),
-            Failure::ResultTooLarge { size, limit } => {
-                Error::TooLarge { what: "the result", size: size as usize, limit: limit as usize }
-            }
-            Failure::TooManySteps { limit } => Error::TooManySteps { limit },
-            // No caller waits for this response, because the origin has given up the request.
-            Failure::Stale => Error::Conflict { attempts: 1 },
-            Failure::AccessChanged => Error::Busy { detail: "the caller's permissions keep changing" },
-            Failure::Conflict => Error::Conflict { attempts: 1 },
-            Failure::ResultLost => Error::ResultLost,
-            Failure::TooLong { limit } => Error::TooLong { what: "the write", limit },
-            Failure::Cancelled { reason } => Error::Cancelled { reason },
-            Failure::Forbidden { message } => Error::Forbidden { message },
-            Failure::KeyReused => Error::other(KeyReused),
-        }
     }
 }
 
@@ -328,6 +253,24 @@ impl Request {
     /// About how many bytes the request takes in the log.
     pub fn size(&self) -> usize {
         self.body.size() + 48
+    }
+
+    /// The seed that applies, and [`Seeded::streams`].
+    pub fn randomness(&self) -> (Seed, &[u64]) {
+        match self.body.seeded() {
+            Some(seeded) => (Seed::Secret(seeded.key), &seeded.streams),
+            None => (Seed::Predictable(self.seed), &[]),
+        }
+    }
+
+    /// Gives a plain write a new key, unless it has one.
+    #[must_use]
+    pub fn with_key(self) -> Request {
+        if self.body.seeded().is_some() {
+            return self;
+        }
+        let seeded = Seeded { key: Key::random(), streams: Vec::new(), body: self.body };
+        Request { seed: 0, body: Body::Seeded(Box::new(seeded)), ..self }
     }
 }
 
@@ -362,24 +305,6 @@ impl Batch {
             Some((&(BATCH_VERSION | MARK_VERSION | RESTORE_VERSION), rest)) => Ok(postcard::from_bytes(rest)?),
             Some((&(EXECUTED_VERSION | SEEDED_VERSION), [_flags, rest @ ..])) => Ok(postcard::from_bytes(rest)?),
             Some((&found, _)) => Err(DecodeError::Version { found }),
-        }
-    }
-}
-
-impl QueryResult {
-    /// About how many bytes the result takes, for the bound on results.
-    pub(crate) fn size(&self) -> usize {
-        match self {
-            QueryResult::Changed { .. } => 16,
-            QueryResult::Rows { columns, rows } => {
-                let names = columns.iter().map(|name| name.len() + 24).sum::<usize>();
-                names
-                    + rows
-                        .iter()
-                        .map(|row| row.iter().map(|value| value.internal().size()).sum::<usize>() + 24)
-                        .sum::<usize>()
-                    + 16
-            }
         }
     }
 }

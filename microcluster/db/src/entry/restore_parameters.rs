@@ -3,7 +3,7 @@
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
-use super::request::Statement;
+use super::statement::Statement;
 use crate::support::internal_handle::{AsInternal, Internal};
 
 /// More numbers than a cluster gives while a backup or one member's log is behind.

@@ -4,7 +4,7 @@ use microcluster_client::sql::statements;
 
 use super::error::Error;
 use super::parameters::places;
-use super::request::Statement;
+use super::statement::Statement;
 use super::value::Value;
 use crate::sql::tokens;
 

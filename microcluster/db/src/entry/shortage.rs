@@ -1,9 +1,8 @@
 //! The rejection of a request for which a member lacks memory, disk space or the time before its shutdown.
 //!
-//! It is stored and sent as [`Failure::Refused`], which every version can decode, and is recognised by its message.
+//! It is stored and sent as `Failure::Refused`, which every version can decode, and is recognised by its message.
 
 use super::error::Error;
-use super::request::Failure;
 
 const LASTING: &str = "insufficient resources: ";
 const MEMORY_BUDGET_IN_USE: &str = "other requests are using this client's share of the member's --memory-budget";
@@ -22,20 +21,19 @@ pub enum Shortage<'a> {
     Shutdown,
 }
 
-impl From<Shortage<'_>> for Failure {
-    fn from(shortage: Shortage<'_>) -> Failure {
-        let message = match shortage {
+impl Shortage<'_> {
+    pub(super) fn message(self) -> String {
+        match self {
             Shortage::Lasting(reason) => format!("{LASTING}{reason}"),
             Shortage::MemoryBudgetInUse => MEMORY_BUDGET_IN_USE.to_owned(),
             Shortage::TempFilesInUse => TEMP_FILES_IN_USE.to_owned(),
             Shortage::Io => IO.to_owned(),
             Shortage::Shutdown => SHUTDOWN.to_owned(),
-        };
-        Failure::Refused { message }
+        }
     }
 }
 
-/// The error for a [`Failure::Refused`].
+/// The error for a `Failure::Refused`.
 pub(super) fn rejection(message: String) -> Error {
     match [MEMORY_BUDGET_IN_USE, TEMP_FILES_IN_USE, IO, SHUTDOWN].into_iter().find(|detail| *detail == message) {
         Some(detail) => Error::Busy { detail },

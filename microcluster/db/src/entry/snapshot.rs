@@ -1,21 +1,10 @@
-//! The two ends of a snapshot transfer: the sender's source and the receiver's file.
+//! The temporary file into which a snapshot is copied or received.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::{fmt, io};
 
-use super::raft_types::SnapshotMeta;
 use crate::support::files::{self, File};
-use crate::support::progress::Meter;
-
-/// A state that can be copied while it changes.
-pub trait SnapshotSource: fmt::Debug + Send + Sync {
-    /// Copies the current state into a new file in `dir`, and describes the position of the copy in the log.
-    fn copy_to(&self, dir: &Path, meter: &Meter) -> io::Result<(SnapshotMeta, IncomingSnapshot)>;
-
-    /// The approximate size to announce to the receiver.
-    fn announced_bytes(&self) -> u64;
-}
 
 /// How many bytes of a file are freed at once.
 const BYTES_PER_REMOVAL: u64 = 32 << 20;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::request::QueryResult;
 use super::spool::Spool;
+use super::statement::QueryResult;
 use super::value::Value;
 use crate::support::internal_handle::AsInternal;
 

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
-use super::execution::executor::{cut, is_local_fault};
+use super::execution::executor::cut;
 use super::operation::{self, attempt, without_depth_limit};
-use crate::entry::is_corruption;
+use crate::entry::{is_corruption, is_local_fault};
 
 /// Starts the report on B-trees and free pages.
 const STRUCTURE: &str = "*** in database main ***";

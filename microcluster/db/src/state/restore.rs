@@ -28,7 +28,7 @@ use rusqlite::{Connection, OptionalExtension};
 
 use super::apply::{Applier, is_sound};
 use super::error::ApplyError;
-use super::execution::executor::{cut, is_local_fault};
+use super::execution::executor::cut;
 use super::layout::RESTORE_PREFIX;
 use super::operation::attempt;
 use super::outcomes::deduplication::Deduplication;
@@ -37,7 +37,7 @@ use super::reads::reader_pool::open_read_only;
 use super::state_file;
 use crate::entry::{
     Batch, Body, CompletedWrite, Counter, DecodeError, Entry, Failure, LogId, Outcome, Request, RestoreParameters,
-    Scope, Statement, is_corruption,
+    Scope, Statement, is_corruption, is_local_fault,
 };
 use kept_cluster_tables::take_over;
 

@@ -4,61 +4,19 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use http::Version;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::User;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::request_scope::RequestScope;
 use crate::api::route::Peer;
+use crate::api::slots::Admission;
 use crate::error::Error;
 use crate::fair_share::{ClientKey, Share};
 use crate::state::State;
 
 const NO_SLOT: &str = "this member is handling too many concurrent requests; try again, or use another member";
-
-/// The slot that a connection holds in its listener.
-pub(crate) trait ConnectionSlot: Send + Sync {
-    /// Decides whether the connection may carry a request. The first request of a `user` moves an unauthenticated
-    /// connection to the users' slots.
-    fn admit(&self, user: Option<ClientKey>) -> Admission;
-
-    /// The same for a member's connection that carries an application's forwarded requests.
-    fn admit_forwarded(&self, client: ClientKey) -> Admission;
-}
-
-pub(crate) enum Admission {
-    Granted,
-    /// The client is unauthenticated, and the request needs a permit.
-    Limited(Arc<Semaphore>),
-    /// The client has too many connections, and this one is closing.
-    Full,
-}
-
-/// What a running request holds. Dropping it frees the slots.
-pub(crate) enum Admitted {
-    Unlimited,
-    Share(Share),
-    Token(#[expect(dead_code, reason = "held until the request ends")] OwnedSemaphorePermit),
-}
-
-impl Admitted {
-    /// The client in whose queue the request's slow reads wait.
-    pub fn client(&self) -> Option<ClientKey> {
-        match self {
-            Admitted::Share(share) => Some(share.client),
-            Admitted::Unlimited | Admitted::Token(_) => None,
-        }
-    }
-
-    /// Counts the slot against another client. `false` if that client could not have taken it.
-    fn transfer(&mut self, client: ClientKey) -> bool {
-        match self {
-            Admitted::Share(share) => share.transfer(client),
-            Admitted::Unlimited | Admitted::Token(_) => true,
-        }
-    }
-}
 
 impl State {
     /// Runs `work` as a request of `client`, for a handler that authenticates its callers itself.

@@ -10,7 +10,8 @@ use http::request::Parts;
 use http::{Extensions, HeaderMap, Method, Response, StatusCode, Uri, Version};
 use schemars::{JsonSchema, SchemaGenerator};
 
-use super::operation::{Describe, Success, Types};
+use super::operation::{Describe, Types};
+use crate::api::route::operation::Success;
 
 pub(super) const BINARY: &str = "application/octet-stream";
 const TEXT: &str = "text/plain";

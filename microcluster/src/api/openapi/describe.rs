@@ -6,9 +6,9 @@ use http::Method;
 use serde_json::{Map, Value, json};
 
 use super::axum_types::BINARY;
-use super::operation::{Operation, Success, Type};
 use super::schemas::Schemas;
 use crate::api::rbac::Users;
+use crate::api::route::operation::{Operation, Success, Type};
 use crate::api::route::{Access, ListenerKind, Phase, Route};
 
 /// An operation as the document has it.

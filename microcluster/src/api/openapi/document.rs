@@ -1,19 +1,16 @@
 //! The OpenAPI document that a daemon serves, with the operations of the Core API and the application.
 
 use std::collections::BTreeSet;
-use std::sync::OnceLock;
 
-use bytes::Bytes;
 use microcluster_client::{Envelope, Fingerprint, Name};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use super::describe::{describe, method_name};
-use super::operation::Operation;
 use super::schemas::{Schemas, unused, warn_of_numbered};
 use crate::api::route::Route;
-use crate::api::route_table::{CHAPTERS, table};
+use crate::api::route::operation::Operation;
 
 /// The version of the Core API, which is in its paths.
 const API_VERSION: &str = "1.0";
@@ -24,32 +21,11 @@ const ABOUT: &str = "\
      and errors in `ErrorEnvelope`. Every response has an `x-request-id` header, which identifies the request in the \
      daemon's log.";
 
-/// The description for clients. It is made when the first client asks for it.
-#[derive(Debug)]
-pub(crate) struct Description {
-    /// The routes of the application that have an operation.
-    routes: Vec<Route>,
-    document: OnceLock<Bytes>,
-}
-
-impl Description {
-    pub fn new(routes: &[Route]) -> Description {
-        let described = routes.iter().filter(|route| route.operation.is_some());
-        Description { routes: described.cloned().collect(), document: OnceLock::new() }
-    }
-
-    pub fn text(&self) -> Bytes {
-        // Texts and numbers can always be written as JSON.
-        let write = || serde_json::to_vec_pretty(&document(&self.routes)).unwrap_or_default().into();
-        self.document.get_or_init(write).clone()
-    }
-}
-
-/// The document of the Core API with these routes of the application.
-pub(super) fn document(application: &[Route]) -> Value {
+/// The document of these routes. `chapters` has the name and the description of each tag of `core`.
+pub(in crate::api) fn document(core: &[Route], chapters: &[(&str, &str)], application: &[Route]) -> Value {
     let (mut paths, mut ids, mut all_schemas) = (json!({}), BTreeSet::new(), Map::new());
     // The Core API comes first, so that its operations and types keep their names.
-    for routes in [&table(), application] {
+    for routes in [core, application] {
         let mut schemas = Schemas::new();
         // The description refers to these types by their names.
         schemas.response(SchemaGenerator::subschema_for::<(Name, Fingerprint)>);
@@ -67,7 +43,7 @@ pub(super) fn document(application: &[Route]) -> Value {
     warn_of_numbered(&all_schemas);
     let servers: BTreeSet<&str> =
         application.iter().filter_map(|route| Some(&*route.operation.as_ref()?.tag)).collect();
-    let tags = CHAPTERS.iter().map(|chapter| (chapter.name, chapter.about));
+    let tags = chapters.iter().copied();
     let tags = tags.chain(servers.into_iter().map(|server| (server, "Operations of the application.")));
     let tags: Vec<Value> = tags.map(|(name, about)| json!({ "name": name, "description": about })).collect();
     json!({

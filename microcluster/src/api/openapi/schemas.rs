@@ -9,8 +9,8 @@ use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value};
 
-use super::operation::Type;
 use super::portable::make_portable;
+use crate::api::route::operation::Type;
 
 /// Where schemas refer to each other, until they have their names in the document.
 const REQUESTS: &str = "/new/requests";

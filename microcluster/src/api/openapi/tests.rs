@@ -7,8 +7,8 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::describe::method_name;
-use super::document::document;
 use super::markdown;
+use crate::api::route_table::description::document;
 use crate::api::route_table::table;
 
 /// If this variable is set, the tests write the reference instead of comparing it.

@@ -1,8 +1,9 @@
 //! Routes for one daemon's status and configuration.
 
+use super::description::description_show;
 use super::row::{get, patch, put};
 use crate::api::handlers::{daemon, diagnostics, log_levels, metrics};
-use crate::api::openapi::{self, Success};
+use crate::api::openapi::Success;
 use crate::api::rbac::VIEWERS;
 use crate::api::route::{Access, EVERYWHERE, Phase, Route};
 
@@ -29,7 +30,7 @@ pub(super) fn routes() -> Vec<Route> {
             .access(Access::Open)
             .phase(Phase::Always)
             .details("`ready` is true if the daemon is a cluster member and has started."),
-        get("/core/1.0/openapi.json", "Show the OpenAPI description", openapi::description_show)
+        get("/core/1.0/openapi.json", "Show the OpenAPI description", description_show)
             .on(EVERYWHERE)
             .access(Access::Open)
             .phase(Phase::Always)

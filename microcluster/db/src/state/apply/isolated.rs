@@ -10,8 +10,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use rusqlite::Connection;
 
 use super::{Applier, ApplyError, Place, RESET, rolled_back};
-use crate::entry::{CompletedWrite, Entry, Failure, Outcome, Request, is_corruption};
-use crate::state::execution::executor::{cut, is_local_fault};
+use crate::entry::{CompletedWrite, Entry, Failure, Outcome, Request, is_corruption, is_local_fault};
+use crate::state::execution::executor::cut;
 use crate::state::execution::schema_copy::SchemaCopy;
 use crate::state::operation;
 use crate::support::errors::chain;

@@ -44,7 +44,7 @@ use request_state::RequestState;
 
 pub(crate) use closure::{Analysis, ConnectionState, RESET, RESET_TABLE};
 pub(crate) use effects::Effects;
-pub(crate) use error_classification::{cut, is_local_fault};
+pub(crate) use error_classification::cut;
 pub(crate) use footprint::{Footprint, KnownTables};
 pub(crate) use rebuilds::rebuild_marker;
 pub(crate) use reserved_names::rejected_key;

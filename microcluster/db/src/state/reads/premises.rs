@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rusqlite::params_from_iter;
 
 use super::reader_pool::Reader;
-use crate::entry::{Error, Premise, Statement};
-use crate::state::execution::executor::{Executor, is_local_fault};
+use crate::entry::{Error, Premise, Statement, is_local_fault};
+use crate::state::execution::executor::Executor;
 
 /// The index of the last entry that may have changed the cluster's own tables, such as its users. It rises before the
 /// change is visible to any read, and may therefore name an entry that is never committed. Clones share one value.

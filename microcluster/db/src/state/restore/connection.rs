@@ -6,9 +6,8 @@ use std::time::SystemTime;
 use rusqlite::functions::FunctionFlags;
 use rusqlite::{Connection, OpenFlags};
 
-use crate::entry::is_corruption;
+use crate::entry::{is_corruption, is_local_fault};
 use crate::state::execution::determinism::install_for_schema;
-use crate::state::execution::executor::is_local_fault;
 use crate::state::operation::{self, vfs};
 
 const STEPS_PER_CHECK: i32 = 10_000;

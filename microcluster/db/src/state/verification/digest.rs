@@ -8,10 +8,10 @@ use rusqlite::types::ValueRef;
 use sha2::{Digest as _, Sha256};
 
 use super::scrub;
+use crate::entry::is_local_fault;
 use crate::sql::identifier;
 use crate::state::disk::corruption::means_corruption;
 use crate::state::dump::columns;
-use crate::state::execution::executor::is_local_fault;
 use crate::state::operation::without_depth_limit;
 use crate::state::replica::Replica;
 use crate::state::replica::digests::Digest;

@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use rusqlite::{Connection, Result};
 
 use super::allow_list::{COLLATIONS, TABLE_MODULES, TOKENIZERS};
-use crate::state::execution::executor::is_local_fault;
+use crate::entry::is_local_fault;
 
 /// FTS5's functions, which SQLite lists like an application's.
 pub(super) const FUNCTIONS: &[&str] = &["highlight", "match", "snippet"];

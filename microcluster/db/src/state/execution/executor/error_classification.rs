@@ -3,7 +3,7 @@
 use rusqlite::ErrorCode;
 
 use super::{Executor, MachineError};
-use crate::entry::{Error, Failure, is_corruption};
+use crate::entry::{Error, Failure, is_corruption, is_local_fault};
 use crate::state::execution::replay::Rules;
 use crate::state::operation;
 
@@ -104,26 +104,6 @@ fn is_of_sql(code: ErrorCode) -> bool {
 fn has_heap_limit() -> bool {
     // SAFETY: a negative value only reads the limit.
     unsafe { rusqlite::ffi::sqlite3_hard_heap_limit64(-1) > 0 }
-}
-
-/// Whether an error can come from this machine alone: its disk, its memory, its shutdown, or another process that uses
-/// the file.
-pub(crate) fn is_local_fault(error: &rusqlite::Error) -> bool {
-    matches!(
-        error.sqlite_error_code(),
-        Some(
-            ErrorCode::SystemIoFailure
-                | ErrorCode::OperationInterrupted
-                | ErrorCode::DiskFull
-                | ErrorCode::OutOfMemory
-                | ErrorCode::CannotOpen
-                | ErrorCode::ReadOnly
-                | ErrorCode::DatabaseBusy
-                | ErrorCode::PermissionDenied
-                | ErrorCode::NoLargeFileSupport
-                | ErrorCode::FileLockingProtocolFailed
-        )
-    )
 }
 
 /// Cuts a message, which may quote a long statement, because outcomes are replicated and kept.
