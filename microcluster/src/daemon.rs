@@ -57,7 +57,7 @@ use crate::tasks::Tasks;
 pub(crate) use application::Application;
 pub use error::{RunError, StartError};
 
-/// Most commands that wait for the main loop.
+/// The maximum number of commands that wait for the main loop.
 const COMMANDS_MAX: usize = 16;
 /// How often a start that waits for its database checks for a failed migration.
 const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -111,7 +111,7 @@ impl Handle {
     }
 }
 
-/// Runs a daemon until a signal or its control API ends it.
+/// Runs a daemon until a signal or its control API stops it.
 pub(crate) fn run(application: Application) -> BoxFuture<'static, Result<(), RunError>> {
     Box::pin(run_until_ended(application))
 }
@@ -156,7 +156,7 @@ impl Drop for StopOnDrop {
     }
 }
 
-/// Polls, because a join or a rebuild replaces the node.
+/// Waits for a migration failure. It polls, because a join or a rebuild replaces the node.
 async fn migration_failure(state: &State) -> String {
     loop {
         if let Lifecycle::Member(node) = state.lifecycle()
@@ -199,13 +199,13 @@ async fn run_until_ended(application: Application) -> Result<(), RunError> {
 enum TaskMessage {
     Stop,
     Reload,
-    /// The member's files are corrupt; the text says why.
+    /// The member's files are corrupt; the string is the reason.
     Rebuild(String),
     /// The cluster removed this member while it was away.
     Removed,
     /// The cluster was upgraded past the version of this daemon.
     TooOld(TooOld),
-    /// An error stopped the database; the text says which.
+    /// An error stopped the database; the string describes it.
     DatabaseStopped(String),
     Fatal(Fatal),
 }
@@ -216,7 +216,7 @@ struct Core {
     commands: mpsc::Receiver<Command>,
     internal: mpsc::Receiver<TaskMessage>,
     control_socket: Listener,
-    /// For load balancers, over plain HTTP.
+    /// The plain HTTP listener for the health checks of load balancers.
     health: Option<Listener>,
     _threads: ReservedThreads,
 }
@@ -232,7 +232,7 @@ struct CoreShared {
     running: Mutex<Option<Running>>,
     pre_init: Mutex<PreInit>,
     servers: Arc<Servers>,
-    /// Set during a rebuild: the database may stop then.
+    /// Set during a rebuild, in which the database is allowed to stop.
     is_rebuilding: AtomicBool,
     previous_cluster: Arc<PreviousCluster>,
     application: ApplicationParts,
@@ -264,11 +264,11 @@ impl Core {
                         responder.send(Ok(())).ok();
                     }
                     Command::SetServerCertificate { new, responder } => {
-                        // Not in a task, so that no bootstrap or join begins with the old certificate.
+                        // This runs on the main loop, so that no bootstrap or join starts with the old certificate.
                         responder.send(self.shared.set_server_certificate(new).await).ok();
                     }
                     Command::SetServers { servers, responder } => {
-                        // Not in a task either, for the same reason.
+                        // This also runs on the main loop, so that no bootstrap or join starts with the old addresses.
                         responder.send(self.shared.servers.set_pre_init(servers).await).ok();
                     }
                     Command::SetAddress { to, on_rejection, span, responder } => {
@@ -281,7 +281,7 @@ impl Core {
                     TaskMessage::Stop => asked_to_stop.cancel(),
                     TaskMessage::Reload => {
                         self.shared.reload_server_certificate().await;
-                        // In a task, because it may wait for a server that is closing.
+                        // This runs in a task, because it may wait for a server that is closing.
                         let shared = self.shared.clone();
                         self.shared.changes.spawn("reload", async move { shared.reload_shared_certificates().await });
                     }

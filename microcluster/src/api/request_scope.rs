@@ -46,8 +46,9 @@ impl RequestScope {
         CURRENT.try_with(|_| ()).is_ok()
     }
 
-    /// For a stream or a WebSocket, which outlive their handler: the request's memory and authorization, and the
-    /// client that it counts against by now. The description would keep the connection's read buffer alive.
+    /// The scope for a stream or a WebSocket, which outlives its handler: the request's memory and authorization, and
+    /// the client that it now counts against. It omits the description, which would keep the connection's read buffer
+    /// alive.
     pub fn after_handler() -> RequestScope {
         let RequestScope { requester, memory, grant, .. } = RequestScope::current();
         let key = grant.slot.and_then(|slot| slot.lock().client()).or(requester.key);
@@ -63,7 +64,7 @@ impl RequestScope {
         self.authorized_by(revocation)
     }
 
-    /// Has the scope's reads and writes confirm this access, in addition to any that they confirm already.
+    /// Makes the scope's reads and writes confirm this access, in addition to any that they confirm already.
     pub(super) fn authorized_by(mut self, revocation: &Revocation) -> RequestScope {
         let own = Arc::clone(revocation.authorization());
         let both = match Authorization::of(&self.requester) {

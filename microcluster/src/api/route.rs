@@ -62,15 +62,15 @@ pub(crate) struct Connection {
     pub chain: ClientCertificates,
     /// The client, for the log.
     pub peer: Peer,
-    /// The same as text. The description of each write contains it.
+    /// `peer` as a string. The description of each write contains it.
     pub peer_name: Arc<str>,
     /// For a request whose `peer` another member has stated: the HTTP version between the two members.
     pub forwarded_over: Option<Version>,
     /// How long the body of a request may take by default.
     pub body_timeout: Duration,
-    /// Gets the stream back after a websocket.
+    /// Takes the stream back when a WebSocket handler drops it.
     pub stream_owner: StreamOwner,
-    /// Tells the listener of a user.
+    /// Tells the listener which users have authenticated on this connection.
     pub user: ConnectionUser,
     /// `None` for requests that do not come through a listener.
     pub slot: Option<Arc<dyn ConnectionSlot>>,
@@ -120,7 +120,7 @@ pub(crate) enum Phase {
     Always,
     /// Member, or joiner whose listener is open already.
     Joining,
-    /// Member, also while it waits for an upgrade of the cluster.
+    /// Member, even while it waits for an upgrade of the cluster.
     Member,
     /// As [`Phase::Current`], and also while an upgrade fails, because the request can fix the cause.
     Repair,
@@ -147,7 +147,7 @@ pub(crate) enum WhileStopping {
 }
 
 pub(crate) type Handler = Arc<dyn Fn(Request, State) -> Pin<Box<dyn Future<Output = Response> + Send>> + Send + Sync>;
-/// Makes the response of an error that a request with this method has.
+/// Renders an error as the response to a request with this method.
 pub(crate) type ErrorForm = Arc<dyn Fn(&Method, &Error) -> Response + Send + Sync>;
 type CheckFunction =
     dyn Fn(State, Caller, Head<'_>) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send>> + Send + Sync;
@@ -195,15 +195,15 @@ pub(crate) struct Route {
     pub leader: bool,
     /// With `?target=NAME` that member runs the handler. Other members forward the request.
     pub target: bool,
-    /// Completed once the log has said that the route ignores a target.
+    /// Ensures that the warning about an ignored target is logged only once.
     pub target_warning: Arc<Once>,
-    /// The number of its requests is bounded. Not for the routes with which members and operators keep an overloaded
-    /// cluster running.
+    /// Whether its concurrent requests are limited. False for the routes with which members and operators keep an
+    /// overloaded cluster running.
     pub bounded: bool,
     /// Served on the control runtime and in reserve connection slots, to members and the control socket, or to all
     /// clients if the route is open. The handler must be quick and must not run application code.
     pub reserved: bool,
-    /// Most bytes of a body.
+    /// The maximum body size in bytes.
     pub body_max: usize,
     /// `None` for the listener's default.
     pub body_timeout: Option<Duration>,
@@ -222,7 +222,7 @@ pub(crate) struct Route {
     /// The response can contain keys or tokens, so the audit log records reads too.
     pub has_secrets: bool,
     pub handler: Handler,
-    /// `None` for the form of the Core API.
+    /// How errors are rendered; `None` for the Core API's format.
     pub errors: Option<ErrorForm>,
     /// The description for clients.
     pub operation: Option<Arc<Operation>>,
@@ -239,23 +239,23 @@ impl Route {
         self.owner == Owner::CoreApi
     }
 
-    /// Whether the route is an operation of the cluster. It runs to completion, with its hooks, also if it revokes its
+    /// Whether the route is an operation of the cluster. It runs to completion, with its hooks, even if it revokes its
     /// own caller.
     pub(super) fn is_operation(&self) -> bool {
         self.detached && self.is_core()
     }
 
-    /// Whether users may do here what other clients may not.
+    /// Whether the route needs authentication and admits some users.
     pub(super) fn is_for_users(&self) -> bool {
         self.users != Users::None && matches!(self.access, Access::Member | Access::Joiner)
     }
 
-    /// Puts the operation of the route into this part of the description.
+    /// Sets the OpenAPI tag of the route's operation.
     pub fn tag(self, tag: &str) -> Route {
         self.describe(|operation| tag.clone_into(&mut operation.tag))
     }
 
-    /// Changes the operation of the route, if the description has the route.
+    /// Changes the route's OpenAPI operation, if it has one.
     pub(super) fn describe(mut self, change: impl FnOnce(&mut Operation)) -> Route {
         if let Some(operation) = &mut self.operation {
             change(Arc::make_mut(operation));

@@ -76,7 +76,7 @@ pub(crate) fn table() -> Vec<Route> {
 pub(super) fn health_routes(routes: &[Route]) -> Vec<Route> {
     let mut taken = matchit::Router::new();
     for route in routes {
-        // Fails for the further methods of a path.
+        // This fails if another method has already inserted the path.
         taken.insert(&*route.path, ()).ok();
     }
     let all =

@@ -23,8 +23,9 @@ use crate::listener;
 use crate::state::{InitError, Lifecycle, OnRejection};
 use crate::tasks::blocking;
 
-/// How long the cluster may take to store a new address, apart from any wait in a queue. Then the member goes back.
-const TELL_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the cluster may take to store a new address, apart from any wait in a queue. After that, the member returns
+/// to its old address.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The HTTP status when a member keeps its old address.
 const CONFLICT: u16 = 409;
 
@@ -43,7 +44,7 @@ impl Core {
             Ok(None) => return drop(response.send(Ok(()))),
             Err(e) => return drop(response.send(Err(e))),
         };
-        // Not in the task, so that no removal and no rebuild begins at the same time.
+        // Set this before spawning the task, so that no removal or rebuild can start concurrently.
         shared.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
         let readdress = async move { drop(response.send(shared.readdress(&node, to, on_rejection, tcp).await)) };
         self.shared.spawn_transition("readdress", readdress.instrument(span));
@@ -82,7 +83,7 @@ impl CoreShared {
         Err(StartError::AddressGone { address, own, state_dir: self.state.dir().path().to_owned() })
     }
 
-    /// Listens on the new address, unless the member's listener is in the way. `None` if nothing changes.
+    /// Listens on the new address, unless it overlaps the member's current listener. `None` if nothing changes.
     async fn begin_address(&self, to: &Advertised) -> Result<Option<(Arc<Node>, Option<TcpListener>)>, InitError> {
         let (node, settings) = (self.state.node()?, self.state.settings());
         if advertised(&node) == *to {
@@ -108,7 +109,7 @@ impl CoreShared {
         tracing::info!(%before, %address, "moving this member to another address");
         let rejected = match self.resume_at(node, to, tcp).await {
             Ok(_) if on_rejection == OnRejection::Retry => return Ok(()),
-            Ok(node) => match node.config.wait_until_announced(TELL_TIMEOUT, QUEUE_TIMEOUT).await {
+            Ok(node) => match node.config.wait_until_announced(ANNOUNCE_TIMEOUT, QUEUE_TIMEOUT).await {
                 Ok(()) => return Ok(()),
                 Err(reason) => reason,
             },
@@ -139,7 +140,7 @@ impl CoreShared {
         self.stop_member(self.state.settings().drain_timeout).await;
         let (dir, stored) = (self.state.dir().clone(), config.clone());
         blocking("daemon.yaml", move || dir.write_daemon_config(&stored)).await??;
-        self.be_member(StoredMember { config, cluster, trusted }, tcp).await?;
+        self.start_member(StoredMember { config, cluster, trusted }, tcp).await?;
         self.state.node().map_err(|_| StartError::Stopped)
     }
 }

@@ -66,7 +66,7 @@ impl CoreShared {
         match admitted.unwrap_or_else(|e| Err(InitError::Tls(e.into()))) {
             Ok(record) => {
                 self.reached("presented");
-                self.carry_on(record, Step::Record, Some(tcp)).await
+                self.run_join_steps(record, Step::Record, Some(tcp)).await
             }
             Err(e) => {
                 drop(tcp);
@@ -79,7 +79,7 @@ impl CoreShared {
     /// Resumes a join that was interrupted when the daemon stopped.
     pub(super) async fn resume_join(&self, record: JoinRecord) {
         tracing::info!(member = %record.name, id = record.id, "resuming a join");
-        if let Err(e) = self.carry_on(record, Step::Reopen, None).await {
+        if let Err(e) = self.run_join_steps(record, Step::Reopen, None).await {
             tracing::error!(error = %Chain(&e), "the join failed");
         }
     }
@@ -119,7 +119,7 @@ impl CoreShared {
     }
 
     /// Runs the steps of a join, starting at `first`, until the join has finished or the daemon stops.
-    pub(super) async fn carry_on(
+    pub(super) async fn run_join_steps(
         &self,
         record: JoinRecord,
         first: Step,

@@ -37,7 +37,7 @@ use crate::tasks::Tasks;
 use crate::tls::{self, CertificateCell, ClusterResolver, KeyPair};
 use crate::trust_store::Trust;
 
-/// How long Raft's connections may take to end once the database is closed.
+/// How long Raft's connections may take to close once the database is closed.
 const TRANSPORTS_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The running parts of a member, or of a joiner that the others can reach.
@@ -47,7 +47,7 @@ pub(super) struct Running {
     tasks: Tasks,
 }
 
-/// What a node needs to know of itself to open its database.
+/// The identity that a node needs to open its database.
 pub(super) struct Identity {
     pub config: MemberConfig,
     /// Whether the node was a member before, so that its database must exist.
@@ -72,7 +72,7 @@ impl Running {
     pub async fn stop(self, drain: Duration, last_work: impl Future<Output = ()>) {
         self.listener.close(drain).await;
         self.node.config.end().await;
-        // Without a drain time: the next leader or the next start finishes what the tasks leave half done.
+        // No drain time is needed: the next leader or the next start finishes what the tasks leave half done.
         self.tasks.shutdown(Duration::ZERO).await;
         last_work.await;
         self.node.system_db.internal().shutdown().await;
@@ -109,8 +109,8 @@ impl CoreShared {
             runtime: state.runtimes().raft,
             supervisor: state.supervisor(),
         };
-        // In a task of its own, because Raft keeps the span in which it is opened, and outlives the request that opens
-        // it.
+        // Open it in its own task, because Raft keeps the span in which it is opened, and outlives the request that
+        // opens it.
         let db = self.changes.detached("database", Internal::<Database>::open(options)).await??;
         peers.set_recovery_generation(db.internal().generation());
         let feeds = Feeds::new(&self.application.feeds);
@@ -235,7 +235,7 @@ impl CoreShared {
         supervisor
             .spawn(tasks, "late hooks", &context, |it, task| it.hooks.deliver_missed_changes(it.state, it.node, task));
         supervisor.spawn(tasks, "newer members", &context, |it, _| watch_versions(it.hooks, it.state, it.node));
-        // Not earlier, because a bootstrap that is rolled back must not have claimed an S3 prefix.
+        // Backups start only now, because a bootstrap that is rolled back must not have claimed an S3 prefix.
         supervisor.spawn(tasks, "backups", &context, |it, _| run_backup_schedule(it.state, it.node));
         supervisor.spawn(tasks, "declarations", &context, |it, task| async move {
             let Some(restores) = it.state.shared::<Restores>() else { return };
@@ -267,7 +267,7 @@ impl CoreShared {
     }
 }
 
-/// Reads the histories for the followers on this member, and shortens them while it leads.
+/// Reads the histories for this member's subscribers, and trims them while it leads.
 async fn run_histories(histories: Histories, node: Arc<Node>) {
     if histories.is_empty() {
         return;
@@ -293,7 +293,7 @@ async fn retry_after_outages(db: Database) {
     }
 }
 
-/// Has the member rebuilt if its database is condemned, and stops the daemon if the database fails.
+/// Triggers a rebuild if the database is condemned, and stops the daemon if the database fails.
 async fn watch_database(db: Database, control: mpsc::Sender<TaskMessage>, tasks: Tasks) {
     let (mut status, mut corruption) = (db.status_watch(), db.internal().corruption());
     let corrupt = async {
@@ -305,7 +305,7 @@ async fn watch_database(db: Database, control: mpsc::Sender<TaskMessage>, tasks:
     };
     let mut failed = std::pin::pin!(failed);
     tokio::select! {
-        // Damage first, because it can be the reason for the failure.
+        // Check for corruption first, because it may have caused the failure.
         biased;
         () = tasks.stopping() => return,
         reason = corrupt => {

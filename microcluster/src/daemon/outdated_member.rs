@@ -11,7 +11,7 @@ use crate::error::Fatal;
 use crate::state::Lifecycle;
 
 impl Core {
-    /// Stops the running member. A daemon that is too old for another reason has to end.
+    /// Stops the running member. A daemon that is too old for another reason has to exit.
     pub(super) fn stay_behind(&self, too_old: TooOld) -> Result<(), Fatal> {
         let shared = self.shared.clone();
         let (Lifecycle::Member(node), true) = (shared.state.lifecycle(), too_old.is_left_behind) else {

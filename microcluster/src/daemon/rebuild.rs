@@ -44,7 +44,7 @@ pub(super) struct CorruptMember {
     /// The certificate of the cluster.
     pub cluster: Fingerprint,
     pub others: Vec<Address>,
-    /// The running member, if it runs.
+    /// The member's node, if it is running.
     pub node: Option<Arc<Node>>,
 }
 
@@ -64,7 +64,7 @@ impl Core {
         shared.state.set_lifecycle(Lifecycle::Initialising(Some(node.clone())));
         shared.is_rebuilding.store(true, Ordering::Relaxed);
         self.shared.spawn_transition("rebuild", async move {
-            // On disk before the others are asked, because this id is invalid as soon as they agree.
+            // Write the marker before asking the others, because this id is invalid as soon as they agree.
             node.system_db.internal().mark_for_rebuild(reason.clone()).await;
             shared.rebuild(corrupt, reason).await;
         });
@@ -79,7 +79,7 @@ impl CoreShared {
         if corrupt.node.is_none()
             && let Some(recovery) = self.last_recovery().await
         {
-            // So that members of another recovery reject this one.
+            // Send the recovery ID, so that members of a different recovery reject this one.
             corrupt.peers.set_recovery_generation(Arc::new(RecoveryGeneration::noted(recovery)));
         }
         let reply = self.give_up_files(&corrupt, &damage).await;
@@ -144,7 +144,7 @@ impl CoreShared {
             id: welcome.member_id,
             name: corrupt.name,
             address: corrupt.address,
-            // The present one stays.
+            // Ignored: a rebuilt member keeps its failure domain.
             host: None,
             config: Default::default(),
             secret,
@@ -153,12 +153,12 @@ impl CoreShared {
             members: welcome.cluster_members,
             is_rebuild: true,
             is_agreed: false,
-            // The present one stays.
+            // Ignored: a rebuilt member keeps its failure domain.
             failure_domain: 0,
         };
         self.write_record(&record).await?;
         self.is_rebuilding.store(false, Ordering::Relaxed);
-        self.carry_on(record, Step::Reopen, None).await
+        self.run_join_steps(record, Step::Reopen, None).await
     }
 }
 

@@ -53,7 +53,7 @@ impl Core {
 }
 
 impl CoreShared {
-    /// Decides the reset of a member that was removed before its rebuild could finish.
+    /// Records the pending reset of a member that was removed before its rebuild could finish.
     pub(super) async fn mark_removed_in_rebuild(&self) -> Result<(), Fatal> {
         self.mark_reset_keeping_database().await?;
         if self.record_own_removal(true).await {
@@ -62,7 +62,7 @@ impl CoreShared {
         Ok(())
     }
 
-    /// Decides a reset that keeps the database.
+    /// Records a pending reset that keeps the database.
     async fn mark_reset_keeping_database(&self) -> Result<(), Fatal> {
         let dir = self.state.dir().clone();
         let failed = |e: Box<dyn Error + Send + Sync>| Fatal::new("cannot record the pending reset").caused_by(e);
@@ -70,11 +70,11 @@ impl CoreShared {
         marked.map_err(|e| failed(e.into()))?.map_err(|e| failed(e.into()))
     }
 
-    /// Stops what runs for the member, and forgets its cluster. A failure stops the daemon.
+    /// Stops the member's running parts, and forgets its cluster. A failure stops the daemon.
     pub(super) async fn reset(&self, force: bool) {
         let hooks = &self.application.hooks;
         let is_recorded = self.record_own_removal(force).await;
-        // Before `on_start` is done, it has yet to run anyway.
+        // If `on_start` has not finished yet, it will run anyway, so the hooks need no restart.
         let restarts_hooks = self.application.restart_hooks && self.state.is_started();
         if restarts_hooks {
             let node = self.running.lock().await.as_ref().map(|running| running.node.clone());
@@ -86,7 +86,7 @@ impl CoreShared {
         if let Err(fatal) = self.forget().await {
             return self.give_up(fatal).await;
         }
-        // Before the daemon can join again.
+        // Run `post_remove` before the daemon can join again.
         let reported = match is_recorded {
             true => hooks.finish_own_removal(&self.state).await,
             false => hooks.run(&self.state, None, Event::PostRemove { force }).await.map_err(InitError::Hook),
@@ -107,7 +107,7 @@ impl CoreShared {
     /// With `reconcile_hooks`, records that this member's own `post_remove` is due. Returns whether it did.
     async fn record_own_removal(&self, force: bool) -> bool {
         let hooks = &self.application.hooks;
-        // A full disk must not prevent the reset, which may free it.
+        // A full disk must not prevent the reset, which may free space.
         let unrecorded = |e: &InitError| tracing::warn!(error = %Chain(e), "cannot record that post_remove is due");
         hooks.is_reconciling() && hooks.note_own_removal(self.state.dir(), force).await.inspect_err(unrecorded).is_ok()
     }
@@ -135,7 +135,7 @@ impl CoreShared {
         if let Err(e) = self.open_pre_init().await {
             tracing::error!(error = %Chain(&e), "cannot serve the pre-init address");
         }
-        // Last, because a bootstrap or a join can begin from here on.
+        // Do this last, because a bootstrap or a join can begin from here on.
         self.state.set_lifecycle(Lifecycle::Uninitialised);
     }
 }

@@ -25,10 +25,11 @@ use crate::tls::{self, listener_names};
 
 use certificate_selection::{Resolver, ServerCertificate};
 
-/// How often the daemon looks for new key pairs in `certificates/`, and how soon it retries to open a server. Further
-/// retries have growing pauses.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
-const RETRY_POLICY: RetryPolicy = RetryPolicy::reported_elsewhere(Backoff::new(LOOK_INTERVAL, Duration::from_secs(60)));
+/// How often the daemon checks `certificates/` for new key pairs, and how soon it retries opening a server. Further
+/// retries back off.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+const RETRY_POLICY: RetryPolicy =
+    RetryPolicy::reported_elsewhere(Backoff::new(RELOAD_INTERVAL, Duration::from_secs(60)));
 const NOT_LISTENING: &str = "a server could not be opened";
 /// How long closing a server may take beyond its drain time.
 const CLOSE_MARGIN: Duration = Duration::from_secs(10);
@@ -47,7 +48,7 @@ pub(super) struct Servers {
 #[derive(Default)]
 struct Opened {
     servers: BTreeMap<Name, Open>,
-    /// The daemon stops, so no server is opened any more.
+    /// The daemon is stopping, so no more servers are opened.
     is_stopped: bool,
 }
 
@@ -84,7 +85,7 @@ pub(super) enum OpenServerError {
 pub(super) struct NotOpened(BTreeMap<Name, OpenServerError>);
 
 impl NotOpened {
-    /// Whether all errors are addresses that another program uses.
+    /// Whether every error is that the address is already in use.
     pub fn is_taken(&self) -> bool {
         let in_use = |source: &io::Error| source.kind() == io::ErrorKind::AddrInUse;
         self.0.values().all(|e| matches!(e, OpenServerError::Listen { source, .. } if in_use(source)))
@@ -193,7 +194,8 @@ impl Servers {
             }
         }
         drop(open);
-        // In a task, because the operator who has moved a server does not wait for the clients at its old address.
+        // Close them in a task, so that the operator who has moved a server need not wait for the clients at its old
+        // address.
         for (name, server) in closing {
             self.moved.spawn("server that has moved", self.close(name, server));
         }
@@ -220,7 +222,7 @@ impl Servers {
             std::mem::take(&mut open.servers)
         };
         let closing = join_all(servers.into_iter().map(|(name, server)| self.close(name, server)));
-        // As long as the slowest server may take.
+        // Wait as long as the slowest server may take to drain.
         let usual = self.state.settings().drain_timeout;
         let longest = self.described.iter().filter_map(|server| server.drain_timeout).fold(usual, Duration::max);
         tokio::join!(closing, self.moved.shutdown(longest.saturating_add(CLOSE_MARGIN)));
@@ -295,14 +297,14 @@ pub(super) fn check_plain_http(
 }
 
 /// Until the daemon stops, makes the open servers present new certificates. While the daemon is uninitialised this also
-/// retries to open the servers of that phase.
+/// retries opening the pre-init servers.
 pub(super) async fn reload_certificates(servers: Arc<Servers>, task: Arc<Task>) {
     if servers.described.is_empty() {
         return;
     }
     task.set_policy(RETRY_POLICY);
     loop {
-        aligned_timers::due(LOOK_INTERVAL).await;
+        aligned_timers::due(RELOAD_INTERVAL).await;
         servers.reload_certificates().await;
         if matches!(servers.state.lifecycle(), Lifecycle::Uninitialised) && !task.is_backing_off() {
             if servers.open_each_pre_init().await.is_empty() { task.succeeded() } else { task.failed(NOT_LISTENING) }
@@ -328,7 +330,7 @@ pub(super) async fn reconcile_servers(servers: Arc<Servers>, node: Arc<Node>, ta
         tokio::select! {
             changed = config.changed() => if changed.is_err() { return },
             () = task.retry_due() => {}
-            () = aligned_timers::due(LOOK_INTERVAL), if are_open => {}
+            () = aligned_timers::due(RELOAD_INTERVAL), if are_open => {}
         }
     }
 }

@@ -22,14 +22,14 @@ impl Core {
         // Later commands fail because the daemon is stopping.
         drop(self.commands);
         let drain = shared.state.settings().drain_timeout;
-        // Ends running hooks, and so the tasks that wait for them.
+        // Cancel the running hooks, which also releases the tasks that wait for them.
         shared.state.stopping().cancel();
         if let Ok(node) = shared.state.joined_node() {
             node.membership.announce_stop(StopIntent::new(shared.state.settings().keeps_vote));
             node.system_db.internal().cancel_slow_writes();
         }
         shared.changes.shutdown(INIT_STOP_TIMEOUT).await;
-        // The next member begins the jobs when these have ended.
+        // The next job runner starts the jobs once they have stopped here.
         tokio::join!(shared.on_stop(drain), shared.has_ended_jobs(drain));
         let (shipping, mut has_led) = (shared.state.shared::<Shipping>(), false);
         if let Ok(node) = shared.state.node() {
@@ -39,7 +39,7 @@ impl Core {
             }
             node.graceful_stop.step_down().await;
         }
-        // The drain time counts once for all listeners, not once for each.
+        // All listeners share one drain deadline.
         let deadline = Instant::now() + drain;
         tokio::join!(
             shared.requests.shutdown(drain),
@@ -57,9 +57,9 @@ impl Core {
             };
             running.stop(deadline.saturating_duration_since(Instant::now()), flush).await;
         }
-        // Only now, because the cluster address responds to its last requests while the member stops.
+        // Change the state only now, because the cluster address responds to its last requests while the member stops.
         shared.state.set_lifecycle(Lifecycle::ShuttingDown);
-        // Last, because until now it tells load balancers that the daemon stops.
+        // Close this last, because it tells load balancers that the daemon is stopping.
         if let Some(health) = self.health {
             health.close(Duration::ZERO).await;
         }

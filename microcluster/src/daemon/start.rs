@@ -46,7 +46,7 @@ use crate::tasks::{Tasks, blocking};
 use crate::tls::CertificateCell;
 use crate::trust_store::Trust;
 
-/// How long a page must stay unreadable at the start to count as damage.
+/// How long a page must stay unreadable at startup to count as corrupt.
 const READ_RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Starts a daemon, and returns when it is up.
@@ -211,7 +211,7 @@ fn socket_group_id(settings: &Settings) -> Result<Option<u32>, StartError> {
 }
 
 impl CoreShared {
-    /// Becomes what the state directory says.
+    /// Starts as a member, a joiner or an uninitialised daemon, according to the state directory.
     async fn begin(self: &Arc<Self>, stored: Stored) -> Result<(), StartError> {
         match stored {
             Stored::Nothing => {
@@ -233,14 +233,14 @@ impl CoreShared {
             Stored::Member(mut stored) => {
                 identity_check::check_not_running(&self.state, &stored).await?;
                 dns_refresh::resolve_at_start(&self.state, &mut stored.config).await?;
-                self.be_member(*stored, None).await?;
+                self.start_member(*stored, None).await?;
             }
         }
         self.note_auto_init().await
     }
 
-    /// Starts the member that the state directory holds. `tcp` listens on its address, if it does already.
-    pub(super) async fn be_member(
+    /// Starts the member that the state directory holds. `tcp` is its listener, if that is already open.
+    pub(super) async fn start_member(
         self: &Arc<Self>,
         stored: StoredMember,
         tcp: Option<TcpListener>,
@@ -251,7 +251,7 @@ impl CoreShared {
         let certificate = self.state.server_certificate().current().identity();
         let trust = Trust::new(trusted);
         let peers = Peers::new(&certificate, trust.clone()).map_err(|e| StartError::Tls { reason: e.to_string() })?;
-        // For the case that the member cannot listen, or its database is corrupt.
+        // Needed if the member cannot listen, or its database is corrupt.
         let corrupt = CorruptMember { id, name, address, peers, cluster: cluster.fingerprint(), others, node: None };
         let socket = self.state.settings().listens_on(address).socket_addr();
         let tcp = match tcp {
@@ -303,7 +303,7 @@ impl CoreShared {
         }
         // A database that cannot be read is rebuilt anyway.
         node.upgrades.distrust_entries_of_old_version().await.ok();
-        // Before the first request. The task `users` logs a failure, and tries again.
+        // Load the users before the first request. The task `users` logs a failure, and tries again.
         node.users.refresh().await.ok();
         self.serve(&node, tcp).await.map_err(failed)?;
         let moved = config_servers.into_iter().map(|(name, server)| (name, server.address)).collect();
@@ -314,7 +314,7 @@ impl CoreShared {
     }
 
     /// Opens the member's database. A page that stays unreadable counts as damage if the rebuild can start now.
-    /// Otherwise the start fails, because all members may share a fault that passes.
+    /// Otherwise the start fails, because all members may share a transient fault.
     async fn open_stored(
         &self,
         identity: impl Fn() -> Identity,
@@ -332,7 +332,7 @@ impl CoreShared {
         if !member.has_turn(&self.state).await {
             return Err(InitError::Open(db::OpenError::State { dir, message }));
         }
-        // The page may be readable at the next start, when this id is no longer valid.
+        // Write a marker, because the page may be readable at the next start, when this id is no longer valid.
         let (path, id, reason) = (dir.clone(), member.id, message.clone());
         Err(InitError::Open(match blocking("marker", move || db::condemn_for_damage(&path, id, &reason)).await? {
             Ok(()) => db::OpenError::Damaged { dir, message },

@@ -28,7 +28,7 @@ impl Core {
         let Lifecycle::Member(node) = shared.state.lifecycle() else {
             return drop(response.send(Err(shared.state.lifecycle().not_now().into())));
         };
-        // Not in the task, so that no removal and no rebuild begins at the same time.
+        // Set this before spawning the task, so that no removal or rebuild can start concurrently.
         shared.state.set_lifecycle(Lifecycle::Initialising(None));
         let alone = async move { drop(response.send(shared.continue_alone(&node, lost).await)) };
         self.shared.spawn_transition("recovery", alone.instrument(span));
@@ -48,7 +48,7 @@ impl CoreShared {
             return Err(InitError::StillJoining);
         }
         // After an error that has changed nothing, the member continues as before.
-        if let Err(e) = self.be_member(StoredMember { config, cluster, trusted }, None).await {
+        if let Err(e) = self.start_member(StoredMember { config, cluster, trusted }, None).await {
             self.give_up(Fatal::new("this member cannot continue after the recovery").caused_by(e)).await;
         }
         recovered.map_err(|e| {

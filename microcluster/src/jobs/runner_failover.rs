@@ -19,7 +19,7 @@ use crate::tasks::Tasks;
 
 /// How long other members wait for a new leader to become the job runner, and how often they check that some member
 /// runs the jobs while the leader does not.
-const LOOK: Duration = Duration::from_millis(300);
+const RUNNER_CHECK_INTERVAL: Duration = Duration::from_millis(300);
 /// How often a runner that is not the leader confirms that it still reaches a quorum, and the timeout for that. Their
 /// sum equals the time for which a leader continues without a quorum.
 const CONFIRM: Duration = Duration::from_millis(500);
@@ -27,8 +27,8 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);
 /// Pause after a failure.
 const RETRY: Duration = Duration::from_millis(100);
 /// How long the previous runner may take to stop its jobs: a run's grace period, plus time to learn of the takeover.
-const END_TIMEOUT: Duration = Duration::from_secs(1);
-const END_LOOK: Duration = Duration::from_millis(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 struct JobRunner {
     jobs: Vec<Job>,
@@ -120,8 +120,8 @@ impl JobRunner {
             Step::Record => part.record_term(&self.node.system_db, raft.term).await.map(|()| None),
             Step::Take => self.take(part, raft.term).await,
             // First the leader has its time.
-            Step::TakeIfFree if !is_due => Ok(Some(LOOK)),
-            Step::TakeIfFree if self.runs_elsewhere(part).await => Ok(Some(LOOK)),
+            Step::TakeIfFree if !is_due => Ok(Some(RUNNER_CHECK_INTERVAL)),
+            Step::TakeIfFree if self.runs_elsewhere(part).await => Ok(Some(RUNNER_CHECK_INTERVAL)),
             Step::TakeIfFree => self.take(part, 0).await,
             Step::Leave => Ok(None),
         }
@@ -131,14 +131,14 @@ impl JobRunner {
     async fn take(&mut self, part: RunnerLease, term: u64) -> Result<Option<Duration>, db::Error> {
         let Some(generation) = part.take(&self.node.system_db, self.node.id, term).await? else {
             // The row of the faster member wakes this one.
-            return Ok(Some(LOOK));
+            return Ok(Some(RUNNER_CHECK_INTERVAL));
         };
         let has_ended = async {
             while self.runs_elsewhere(part).await {
-                tokio::time::sleep(END_LOOK).await;
+                tokio::time::sleep(STOP_POLL_INTERVAL).await;
             }
         };
-        if tokio::time::timeout(END_TIMEOUT, has_ended).await.is_err() {
+        if tokio::time::timeout(STOP_TIMEOUT, has_ended).await.is_err() {
             tracing::warn!(
                 member = part.member,
                 "the previous job runner has not stopped its jobs; their writes are rejected"

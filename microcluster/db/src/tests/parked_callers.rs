@@ -131,7 +131,7 @@ async fn parked_closures_keep_no_slot() {
     let (release, released) = mpsc::channel::<()>();
     let (closed, is_closed) = tokio::sync::oneshot::channel();
     let closing = Arc::clone(&gate);
-    let keeper = std::thread::spawn(move || {
+    let gate_thread = std::thread::spawn(move || {
         let _closed = (closing.write(), closed.send(()));
         released.recv().ok();
     });
@@ -144,7 +144,7 @@ async fn parked_closures_keep_no_slot() {
     let mut parked: Vec<_> = (0..40).map(|_| closure()).collect();
     assert!(parked.iter_mut().all(|closure| closure.now_or_never().is_none()));
     drop(release);
-    keeper.join().unwrap();
+    gate_thread.join().unwrap();
     closure().await.unwrap();
     assert!(join_all(parked).await.iter().all(Result::is_ok));
 }

@@ -17,18 +17,18 @@ use crate::error::Error;
 use crate::oidc::is_jwt;
 use crate::state::LifecycleError;
 
-/// The credentials that a request shows. The first valid one counts.
+/// The credentials that a request presents. The first valid one is used.
 type Shown = [Option<(CredentialKind, Fingerprint)>; 2];
 
-/// What the memory of this member says about the user of a request.
+/// The result of looking up a request's user in this member's cache.
 pub(crate) enum Authentication {
     /// The credential is valid.
     User(Arc<Credential>),
-    /// The request shows no credential, or its client is a member or on the control socket.
+    /// The request presents no credential, or its client is a member or on the control socket.
     NoUser,
     /// This member does not know the credentials. They may be new, or the member has just started.
     Unknown(Shown),
-    /// The request shows a token that may be one of an issuer.
+    /// The request presents a token that may come from an OIDC issuer.
     Issued(Secret),
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn user_of(context: &RequestContext, request: &Request) -> Authentica
     user_of_cluster(context, request)
 }
 
-/// The same for the credentials that the cluster has made.
+/// Finds the user of a credential that the cluster has created, in memory.
 pub(crate) fn user_of_cluster(context: &RequestContext, request: &Request) -> Authentication {
     let connection = &context.connection;
     let shown = match connection.listener {
@@ -70,8 +70,8 @@ pub(crate) fn user_of_cluster(context: &RequestContext, request: &Request) -> Au
     })
 }
 
-/// The unknown credentials that are worth a question to the cluster. A certificate is only on a route for users: on the
-/// other routes of an application it may belong to a client that only the application knows.
+/// Selects the unknown credentials to look up in the cluster. A certificate is looked up only on a route for users,
+/// because on an application's other routes it may belong to a client that only the application knows.
 pub(crate) fn to_look_up(route: &Route, shown: Shown) -> Option<Shown> {
     if route.is_for_users() {
         return Some(shown);
@@ -81,8 +81,8 @@ pub(crate) fn to_look_up(route: &Route, shown: Shown) -> Option<Shown> {
     (!route.is_core() && secrets != [None; 2]).then_some(secrets)
 }
 
-/// Finds the user of a request in the newest state of the cluster. A client takes the rejection of its credential for
-/// final, so an old state must not decide.
+/// Finds the user of a request in the newest state of the cluster. Clients treat a rejected credential as final, so the
+/// rejection must not be based on stale state.
 pub(crate) async fn look_up(context: &RequestContext, shown: Shown) -> Result<Option<Arc<Credential>>, Error> {
     let node = match context.state.joined_node() {
         Ok(node) => node,
@@ -99,14 +99,14 @@ pub(crate) async fn look_up(context: &RequestContext, shown: Shown) -> Result<Op
     Ok(None)
 }
 
-/// Finds the user of an issuer's token. `None` for a token that names no issuer of this daemon, and that may be one of
-/// the application.
+/// Finds the user of an issuer's token. `None` for a token that names no issuer of this daemon, and so may be the
+/// application's own.
 pub(crate) async fn verify(context: &RequestContext, token: Secret) -> Result<Option<Arc<Credential>>, Error> {
     let credential = context.state.issued_credential(token.expose()).await?;
     Ok(credential.inspect(|credential| context.connection.user.note(credential)))
 }
 
-/// The token of a request that has the form of an issuer's. The cookie of a browser is such a token itself.
+/// The request's token, if it has the form of an issuer's token. An OIDC user's session cookie is the token itself.
 pub(crate) fn issued_token(request: &Request) -> Option<&str> {
     let headers = request.headers();
     let cookie = || session_cookie(headers).filter(|_| is_same_origin(request));
@@ -164,7 +164,7 @@ pub(crate) fn invalid(message: &str) -> Error {
     Error::new(StatusCode::UNAUTHORIZED, message)
 }
 
-/// A bearer token that the cluster has made.
+/// The request's bearer token, if it has the prefix of the cluster's own tokens.
 fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     any_bearer_token(headers).filter(|token| token.starts_with(TOKEN_PREFIX))
 }

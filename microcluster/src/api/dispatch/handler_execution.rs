@@ -193,7 +193,7 @@ async fn confirm_first(route: &Route, access: &Revocation, is_forwarded: bool) -
         return if route.works_without_quorum { access.try_confirm().await } else { access.confirm().await };
     }
     if is_forwarded {
-        // From then on, the handler may remove the member that has forwarded the request.
+        // Once the access is confirmed, the handler may remove the member that forwarded the request.
         access.confirm_in_background(false);
     }
     Ok(())

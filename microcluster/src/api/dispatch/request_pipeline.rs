@@ -208,7 +208,7 @@ impl PathRoutes {
     ) -> Result<OwnedSemaphorePermit, Error> {
         let body = std::mem::take(request.body_mut());
         *request.body_mut() = body_limits::read(context, body).await?.into();
-        // A joiner of 0.1.13 or earlier takes a 429 for a rejection.
+        // A joiner of 0.1.13 or earlier treats a 429 as a final rejection.
         let backs_off = request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "backoff=1"));
         let status = if backs_off { StatusCode::TOO_MANY_REQUESTS } else { StatusCode::SERVICE_UNAVAILABLE };
         let slot = self.token_slots.clone().try_acquire_owned();

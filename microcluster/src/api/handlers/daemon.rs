@@ -70,7 +70,7 @@ pub async fn config_replace(
     update_config(&state, update, Missing::Clear).await
 }
 
-/// PATCH `/core/1.0/daemon/config`: missing fields stay as they are. The name and the address are no part of a patch.
+/// PATCH `/core/1.0/daemon/config`: missing fields stay as they are. The name and the address cannot be patched.
 pub async fn config_change(
     state: State,
     flags: Flags,

@@ -72,7 +72,7 @@ pub async fn votes_transfer(state: State) -> Result<ApiResponse<Votes>> {
     Ok(ApiResponse(state.node()?.membership.replace_stopping_voters().await?))
 }
 
-/// GET `/core/internal/jobs`: the jobs that run on this member. The next member waits for their end.
+/// GET `/core/internal/jobs`: the jobs that run on this member. The next job runner waits until they have stopped.
 pub async fn jobs_show(state: State) -> ApiResponse<Running> {
     ApiResponse(state.shared::<Progress>().map(|progress| progress.running()).unwrap_or_default())
 }
@@ -82,24 +82,25 @@ pub async fn member_job_wait(state: State, Body(request): Body<RunRequest>) -> R
     Ok(ApiResponse(wait_for_local_run(&state, &request).await?))
 }
 
-/// GET `/core/internal/backup`: whether this member makes a backup by itself. Other members wait for their turn.
+/// GET `/core/internal/backup`: whether this member is taking a scheduled backup. Other members wait for their turn.
 pub async fn backup_phase_show(state: State) -> ApiResponse<BackupPhase> {
     ApiResponse(state.shared::<Backups>().map(|backups| backups.phase()).unwrap_or_default())
 }
 
-/// POST `/core/internal/presence`: which of some names this member has heard of lately, or a heartbeat for the leader.
+/// POST `/core/internal/presence`: asks which of the given names have recently sent this member a heartbeat, or passes
+/// a heartbeat to the leader.
 pub async fn presence_show(state: State, Body(query): Body<PresenceQuery>) -> Result<ApiResponse<PresenceReport>> {
     let Some(memory) = state.shared::<Memory>() else { return Ok(ApiResponse(PresenceReport::default())) };
     Ok(ApiResponse(memory.respond(&state.node()?.system_db, &query).await))
 }
 
-/// POST `/core/internal/truststore`: a hint that there is a new member. The member table decides.
+/// POST `/core/internal/truststore`: a hint that there is a new member. The member table is authoritative.
 pub async fn trust_nudge(state: State, Body(member): Body<MemberLocal>) -> Result<ApiResponse<Empty>> {
     state.node()?.trust_refresher.accept_introduction(member).await?;
     Ok(EMPTY)
 }
 
-/// DELETE `/core/internal/truststore/{name}`: a hint that a member was removed. The member table decides.
+/// DELETE `/core/internal/truststore/{name}`: a hint that a member was removed. The member table is authoritative.
 pub async fn trust_nudge_removed(state: State, PathName(_name): PathName) -> Result<ApiResponse<Empty>> {
     state.node()?.wake_reconciler();
     Ok(EMPTY)

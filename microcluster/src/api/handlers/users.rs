@@ -14,7 +14,7 @@ use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, PathName};
-use crate::cluster::{Revoked, SESSION_TIME, UserError};
+use crate::cluster::{Revoked, SESSION_LIFETIME, UserError};
 use crate::error::{Error, Result};
 use crate::oidc::Issuers;
 use crate::state::State;
@@ -119,7 +119,7 @@ pub async fn session_begin(
         return Ok(with_cookie(ApiResponse(user).into_response(), issued, time_left.as_secs()));
     }
     let (secret, user) = state.node()?.users.create_session(&token).await?;
-    Ok(with_cookie(ApiResponse(user).into_response(), secret.expose(), SESSION_TIME.as_secs()))
+    Ok(with_cookie(ApiResponse(user).into_response(), secret.expose(), SESSION_LIFETIME.as_secs()))
 }
 
 /// DELETE `/core/1.0/users/session`: revokes the cookie of the request.

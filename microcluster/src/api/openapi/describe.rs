@@ -11,7 +11,7 @@ use crate::api::rbac::Users;
 use crate::api::route::operation::{Operation, Success, Type};
 use crate::api::route::{Access, ListenerKind, Phase, Route};
 
-/// An operation as the document has it.
+/// Builds the OpenAPI object of an operation.
 pub(super) fn describe(route: &Route, operation: &Operation, id: &str, schemas: &mut Schemas) -> Value {
     let mut parameters = parameters(route, operation, schemas);
     let description = format!("{} {} {}", operation.details, over(route), callers(route));

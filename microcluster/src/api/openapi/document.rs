@@ -32,7 +32,7 @@ pub(in crate::api) fn document(core: &[Route], chapters: &[(&str, &str)], applic
         for route in routes {
             let Some(operation) = &route.operation else { continue };
             let id = unused(&id_of(route, operation), |id| ids.contains(id));
-            // The rest of a path has no form of its own in OpenAPI.
+            // OpenAPI has no syntax for a wildcard that matches the rest of a path.
             let path = route.path.replace("{*", "{");
             paths[&path][method_name(route)] = describe(route, operation, &id, &mut schemas);
             ids.insert(id);

@@ -140,7 +140,7 @@ impl<A: JsonSchema, B: JsonSchema> Describe for BothBodies<A, B> {
     }
 }
 
-// The path of the route names its parts, and its row the parameters in the query.
+// These add nothing: the route's path names the path parameters, and its row lists the query parameters.
 impl Describe for PathName {}
 impl Describe for Flags {}
 impl Describe for State {}

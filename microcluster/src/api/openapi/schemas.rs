@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use super::portable::make_portable;
 use crate::api::route::operation::Type;
 
-/// Where schemas refer to each other, until they have their names in the document.
+/// The temporary prefixes of references between schemas, until the schemas have their final names.
 const REQUESTS: &str = "/new/requests";
 const RESPONSES: &str = "/new/answers";
 
@@ -105,7 +105,7 @@ impl Definitions {
 
     /// Renames each schema whose name stands for a different one in `others`.
     fn distinguish_from(&mut self, others: &Map<String, Value>, new_name: &dyn Fn(&str) -> String) {
-        // A new name changes the schemas that refer to it, so that they can differ now too.
+        // Renaming a schema changes those that refer to it, which may cause further conflicts.
         while let Some((key, name)) =
             self.names.iter().find(|(key, name)| others.get(*name).is_some_and(|other| *other != self.resolved(key)))
         {
@@ -126,7 +126,7 @@ impl Definitions {
     }
 }
 
-/// Lets all references to schemas below `place` lead to those of the document.
+/// Rewrites all references below `place` to point to the document's schemas.
 fn rename(value: &mut Value, place: &str, names: &BTreeMap<String, String>) {
     match value {
         Value::Object(fields) => fields.values_mut().for_each(|field| rename(field, place, names)),
@@ -141,7 +141,7 @@ fn rename(value: &mut Value, place: &str, names: &BTreeMap<String, String>) {
     }
 }
 
-/// The name, or the name with the first number that makes it new.
+/// The name, or the name with the first number that makes it unique.
 pub(super) fn unused(name: &str, is_used: impl Fn(&str) -> bool) -> String {
     let numbered = (2_u32..).map(|number| format!("{name}{number}"));
     std::iter::once(name.to_owned()).chain(numbered).find(|name| !is_used(name)).unwrap_or_default()

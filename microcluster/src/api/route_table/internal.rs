@@ -18,7 +18,7 @@ pub(super) fn routes() -> Vec<Route> {
             .on(TLS)
             .body_max(CONTROL_BODY_MAX),
         Route::new(Method::PUT, "/core/internal/cluster/{name}", cluster::member_reset).on(TLS),
-        // The leader knows which machines have asked.
+        // Only the leader records the machines' polls.
         with_token(Route::new(Method::POST, "/core/internal/registrations", registrations::machine_register))
             .on(TLS)
             .untraced()

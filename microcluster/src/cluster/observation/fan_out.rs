@@ -12,10 +12,10 @@ use crate::error::Chain;
 use crate::tasks::join_all;
 
 /// Timeouts of a ping when the next step depends on the response.
-pub const ALIVE: ResponseTimeout =
+pub const LIVENESS_TIMEOUT: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(250) };
 /// Timeouts for a notification. They are short, because the member soon learns the same from the log.
-pub const NEWS: ResponseTimeout =
+pub const NOTIFICATION_TIMEOUT: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_millis(250), least: Duration::from_millis(100) };
 
 /// Calls each of these members and returns the responses that arrive.
@@ -47,7 +47,7 @@ impl LocalMember {
             let call = tell(self.peers.client(row.identity.address).timeout(timeout).notification());
             async move {
                 let member = &row.identity.name;
-                match self.while_responsive(row, NEWS, call).await {
+                match self.while_responsive(row, NOTIFICATION_TIMEOUT, call).await {
                     Some(Ok(Empty {})) => {}
                     Some(Err(e)) => tracing::debug!(%member, error = %Chain(&e), "cannot notify a member of {what}"),
                     None => tracing::debug!(%member, "a member is unresponsive and was not notified of {what}"),
@@ -64,7 +64,11 @@ impl LocalMember {
 
     /// Whether a member responds to a new ping.
     pub async fn responds(&self, row: &MemberRow) -> bool {
-        self.system_db.internal().ping(row.id, &row.identity.address.to_string(), self.lengthened(ALIVE)).await.is_ok()
+        self.system_db
+            .internal()
+            .ping(row.id, &row.identity.address.to_string(), self.lengthened(LIVENESS_TIMEOUT))
+            .await
+            .is_ok()
     }
 
     /// Runs `work`, which needs another member. Returns `None` as soon as that member stops responding.

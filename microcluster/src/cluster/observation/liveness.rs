@@ -23,7 +23,7 @@ pub use self::heartbeat::RoleStatus;
 use self::stalled_disk::{Progress, StalledDisks};
 pub(crate) use self::unknown_leader::MEMBERSHIP_PATH;
 use crate::cluster::local::LocalMember;
-use crate::cluster::observation::fan_out::ALIVE;
+use crate::cluster::observation::fan_out::LIVENESS_TIMEOUT;
 use crate::cluster::tables::members::MemberRow;
 use crate::db::{AsInternal, Database, NodeId};
 
@@ -160,7 +160,7 @@ impl Liveness {
     /// Whether a member responds now. Sends no ping if the member is known to be unresponsive, so that the steps of a
     /// change do not each wait for it.
     pub async fn is_alive(&self, row: &MemberRow) -> bool {
-        let (address, silence) = (row.identity.address.to_string(), self.local.lengthened(ALIVE).silence);
+        let (address, silence) = (row.identity.address.to_string(), self.local.lengthened(LIVENESS_TIMEOUT).silence);
         // It has missed several heartbeats, and all of Raft's requests since.
         if self.unreachable().contains(&row.id) && self.system_db.internal().is_unresponsive(row.id, &address, silence)
         {

@@ -33,7 +33,7 @@ pub(crate) const CLUSTER: &str = "cluster";
 
 /// Timeout for telling another member to install a new certificate. A member that misses the request learns of it from
 /// the log.
-const TELL_TIMEOUT: Duration = Duration::from_secs(5);
+const NOTIFY_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Installs and renews the cluster-wide certificates and this member's own.
 pub(crate) struct Certificates {
@@ -253,7 +253,7 @@ impl Certificates {
     /// Asks the other members to install the certificates immediately.
     async fn notify_members(&self) {
         let tell = |client: Client| async move { client.query(Method::POST, "/core/internal/certificates", ()).await };
-        self.local.notify_others("a new certificate", TELL_TIMEOUT, tell).await;
+        self.local.notify_others("a new certificate", NOTIFY_REQUEST_TIMEOUT, tell).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! The leader periodically compares all replicas, and has those rebuilt that differ from the majority.
+//! The leader periodically compares all replicas, and triggers a rebuild of those that differ from the majority.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::cluster::operations::upgrade::Upgrades;
 use crate::db::{self, AsInternal, Comparison, Verdict};
 use crate::supervisor::Task;
 
-/// The longest time from a start to the first comparison, so that a daemon that restarts every day compares too.
+/// The maximum delay from startup to the first comparison, so that it also runs on a daemon that restarts daily.
 const VERIFY_FIRST: Duration = Duration::from_secs(600);
 
 /// Compares the members once per `interval` while this member leads, until the tasks are stopped.
@@ -39,7 +39,8 @@ pub(crate) async fn detect_divergence(
     }
 }
 
-/// Checks and compares the data of all members, and has those rebuilt that are corrupt or differ from the majority.
+/// Checks and compares the data of all members, and triggers a rebuild of those that are corrupt or differ from the
+/// majority.
 pub async fn verify(local: &LocalMember, upgrades: &Upgrades) -> Result<Comparison, db::Error> {
     let was_upgrading = upgrades.applies_differently().await?;
     let mut comparison = local.system_db.internal().compare(!was_upgrading).await?;

@@ -15,9 +15,9 @@ use crate::error::Error;
 use crate::events::{self, StoredEvent, TABLE};
 use crate::supervisor::Task;
 
-/// Most events of a list.
+/// The maximum number of events in a list.
 const LIST_MAX: u64 = 1_000;
-/// How long the last leader may take to respond to its successor.
+/// How long the previous leader may take to respond to its successor.
 const LAST_LEADER_TIMEOUT: ResponseTimeout =
     ResponseTimeout { silence: Duration::from_secs(1), least: Duration::from_secs(1) };
 /// The time of the log entry, in milliseconds since 1970.
@@ -101,7 +101,7 @@ impl Events {
             };
             match added.await {
                 Err(db::Error::ShuttingDown) => return Err(db::Error::ShuttingDown),
-                // The next leader tells of itself.
+                // The next leader records its own event.
                 Err(error) => {
                     tracing::debug!(%error, "cannot record in the cluster events that this member is the leader")
                 }
@@ -112,8 +112,8 @@ impl Events {
         }
     }
 
-    /// Notes the last leader as silent if it does not respond, so that the events say why another member leads. The
-    /// heartbeats would miss a leader that is back within seconds.
+    /// Records the previous leader as unreachable if it does not respond, so that the events say why another member
+    /// leads. The heartbeats would miss a leader that is back within seconds.
     async fn record_unreachable_leader(&self) -> Result<(), db::Error> {
         let sql = format!("SELECT member FROM {TABLE} WHERE kind = 'leader' ORDER BY number DESC LIMIT 1");
         let name: Option<String> = self.system_db.query_row_as(Consistency::Linearizable, &sql, ()).await?;
@@ -130,7 +130,7 @@ impl Events {
         Ok(())
     }
 
-    /// Returns once the cluster has events.
+    /// Waits until the cluster's schema supports events.
     async fn wait_until_enabled(&self) -> Result<(), db::Error> {
         let mut versions = self.system_db.watch(["core_schema"]);
         while !self.is_enabled() {
@@ -146,7 +146,7 @@ pub(crate) fn record_rebuild(tx: &db::Transaction<'_>, member: &Name, reason: &s
     tx.execute(&sql, (member.as_str(), reason)).map(drop)
 }
 
-/// Reads the events for the followers on this member, and writes those of this member as the leader.
+/// Reads the events for this member's subscribers, and records this member's leadership and divergence events.
 pub(crate) async fn run_event_log(events: Arc<Events>, task: Arc<Task>) {
     let kept = async {
         events.wait_until_enabled().await?;

@@ -23,7 +23,7 @@ use crate::tasks::{TaskLost, blocking};
 /// first.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The wanted addresses of the servers, and the reasons of those that do not listen there.
+/// The configured addresses of the servers, and the error of each server that is not listening at its address.
 type Opened = (BTreeMap<Name, ServerConfig>, BTreeMap<Name, String>);
 
 /// The configuration of this member.
@@ -38,7 +38,7 @@ pub(crate) struct CurrentConfig {
     address: watch::Sender<Option<Result<(), AnnounceError>>>,
     /// Held during a change.
     changing: Mutex<()>,
-    /// Held while the file is written.
+    /// Whether further writes are rejected. The lock is held while the file is written.
     is_over: Mutex<bool>,
     ended: CancellationToken,
 }
@@ -55,7 +55,7 @@ pub(crate) enum Missing {
 /// Why the configuration was not changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
-    // Programs for the Go daemon look for the first words of these two.
+    // Clients of the Go daemon match on the first words of this message and the next.
     #[error("{what} is immutable: it is {present}, and cannot be changed to {given}")]
     Fixed { what: &'static str, present: String, given: String },
     #[error("No matching additional listener found for \"{name}\": this daemon has {}", listed(.known))]
@@ -80,7 +80,7 @@ pub(crate) enum ConfigError {
     Lost(#[from] TaskLost),
 }
 
-/// Why the cluster does not have this member's address yet.
+/// Why the cluster has not recorded this member's address yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AnnounceError {
     pub reason: String,
@@ -116,7 +116,7 @@ impl CurrentConfig {
         self.current.borrow().clone()
     }
 
-    /// Wakes up after each change.
+    /// A receiver that is notified of each change.
     pub fn watch(&self) -> watch::Receiver<MemberConfig> {
         self.current.subscribe()
     }
@@ -124,7 +124,7 @@ impl CurrentConfig {
     /// Rejects all further changes, because this daemon is leaving or rejoining the cluster.
     pub async fn end(&self) {
         self.ended.cancel();
-        // Wait until the present change is undone.
+        // Wait until any change in progress is undone.
         let _changing = self.changing.lock().await;
         *self.is_over.lock().await = true;
     }
@@ -166,7 +166,7 @@ impl CurrentConfig {
                 match outcome.map(|outcome| outcome.map_err(|error| error.kind)) {
                     Some(Ok(()) | Err(AnnounceErrorKind::Rejected)) => return,
                     Some(Err(AnnounceErrorKind::Queued)) => {
-                        // The sender is `self`.
+                        // This cannot fail, because `self` owns the sender.
                         address.changed().await.ok();
                         deadline = tokio::time::Instant::now() + limit;
                     }
@@ -220,7 +220,8 @@ impl CurrentConfig {
         let agreed = |config| async move {
             let hook = Hook::OnDaemonConfigUpdate(config);
             hooks.runner.run(hook.clone()).await?;
-            // Within the change, so that the other members see successive changes in their order.
+            // Broadcast while the change holds the lock, so that the other members see successive changes in their
+            // order.
             if settings.broadcasts_config {
                 hooks.run_on_others(&hook).await;
             }
@@ -248,14 +249,14 @@ impl CurrentConfig {
             return Ok(());
         }
         try_to_listen(&present, &changed, known).await?;
-        // On disk first, so that a restart does not lose a change that was visible.
+        // Write the file first, so that a restart does not lose a change that was visible.
         self.write(changed.clone()).await?;
         let MemberConfig { failure_domain, servers, .. } = &changed;
         tracing::info!(failure_domain, ?servers, "the configuration was changed");
-        // Drop the result of the change before.
+        // Drop the result of the previous change.
         self.opened.send_replace(None);
         self.current.send_replace(changed.clone());
-        // Still with the lock, so that undoing this change does not undo a later one.
+        // Keep holding the lock, so that undoing this change does not undo a later one.
         let in_force = async {
             if changed.servers != present.servers {
                 self.wait_for_servers(&changed.servers, &moved(&present, &changed, known)).await?;
@@ -485,7 +486,7 @@ mod tests {
         let update = |json| serde_json::from_value::<DaemonConfigUpdate>(json).unwrap();
         let gateway = json!({"servers": {"gateway": {"address": "127.0.0.1:9444"}}});
         let known = known();
-        // As the daemon's server task does.
+        // Simulates the daemon's server task.
         let mut watch = config.watch();
         let open = async {
             watch.wait_for(|config| config.servers != present().servers).await.unwrap();
@@ -555,13 +556,13 @@ mod tests {
     async fn only_servers_with_new_addresses_can_fail_a_change() {
         let both = [("gateway", "one reason"), ("metrics", "another reason")];
         let metrics = json!({"address": "127.0.0.1:9443"});
-        // The server that stays could not listen before either.
+        // The unchanged server was already unable to listen.
         let moves_gateway = json!({"servers": {"gateway": {"address": "127.0.0.1:9446"}, "metrics": metrics}});
         let changed = change_while(&both[1..], moves_gateway.clone()).await.unwrap();
         assert_eq!(changed.servers, servers(moves_gateway["servers"].clone()));
         let rejected = change_while(&both, moves_gateway).await.unwrap_err();
         assert!(matches!(&rejected, ConfigError::NotOpened { reason } if reason == "one reason"), "{rejected}");
-        // The usual address, given explicitly, is no change.
+        // Setting the default address explicitly is not a change.
         let usual = json!({"servers": {"gateway": {"address": "127.0.0.1:9445"}, "metrics": metrics}});
         change_while(&both, usual).await.unwrap();
         // The error has all reasons.
@@ -569,7 +570,7 @@ mod tests {
             json!({"servers": {"gateway": {"address": "127.0.0.1:9446"}, "metrics": {"address": "127.0.0.1:9447"}}});
         let rejected = change_while(&both, moves_both).await.unwrap_err().to_string();
         assert!(rejected.contains("one reason; another reason"), "{rejected}");
-        // The way back to the usual address is a change.
+        // Returning to the default address is a change.
         let mut config = present();
         config.servers = servers(json!({"metrics": {"address": "127.0.0.1:9999"}}));
         let metrics: Name = "metrics".parse().unwrap();

@@ -15,14 +15,14 @@ use crate::supervisor::Task;
 /// How far AUTOINCREMENT is advanced. Less than other counters, because applications display these numbers.
 const ROWS: i64 = 1_000_000;
 
-/// Notes the counters once the cluster is upgraded, and again when this member begins to lead.
+/// Records the counters once the cluster is upgraded, and again when this member becomes the leader.
 pub(crate) async fn record_recovery_counters(
     system_db: Database,
     upgrades: Arc<Upgrades>,
     counters: Vec<Counter>,
     task: Arc<Task>,
 ) {
-    // Texts always have a JSON form.
+    // Serializing strings to JSON cannot fail.
     let counters: BTreeSet<String> =
         counters.iter().filter_map(|counter| serde_json::to_string(counter).ok()).collect();
     let mut status = system_db.status_watch();

@@ -16,9 +16,9 @@ use crate::cluster::operations::upgrade::Upgrades;
 use crate::db::{self, AsInternal, Findings, Verdict};
 use crate::supervisor::{RetryPolicy, Task};
 
-/// How long the same mismatches are not compared again.
+/// The minimum time before the same mismatches trigger another comparison.
 const COMPARISON_LIFETIME: Duration = Duration::from_secs(60);
-/// Between two comparisons that some member has missed.
+/// The delay before repeating a comparison that some member has missed.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3600));
 
 pub(crate) struct SourceCheck {

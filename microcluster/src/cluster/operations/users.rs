@@ -33,8 +33,8 @@ use crate::supervisor::Task;
 pub(crate) use credential_cache::Credential;
 use credential_cache::CredentialCache;
 pub use credential_cache::User;
-pub(crate) use credential_expiry::SESSION_TIME;
-use credential_expiry::{CERTIFICATE_TIME, INVITATION_TIME, TOKEN_TIME, until};
+pub(crate) use credential_expiry::SESSION_LIFETIME;
+use credential_expiry::{CERTIFICATE_LIFETIME, INVITATION_LIFETIME, TOKEN_LIFETIME, until};
 pub(crate) use first_admin::Owner;
 use member_requirements::MemberRequirements;
 pub(crate) use pending_revocation::Revoked;
@@ -43,12 +43,12 @@ use table::{CredentialRow, Grant};
 pub(crate) use token_hashing::TOKEN_PREFIX;
 use token_hashing::hash;
 
-/// Last parts of the paths below `/core/1.0/users`, which cannot be names of users.
+/// The path segments below `/core/1.0/users` that are reserved, and so cannot be user names.
 const RESERVED: [&str; 2] = ["accept", "session"];
 const ADMINS: &str = "admins";
-/// Timeout for telling another member of a change. Without a response it follows the log.
-const TELL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a client with an unknown credential waits for the newest state.
+/// Timeout for notifying another member of a change. A member that misses the request learns of it from the log.
+const NOTIFY_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of the linearizable read that looks up an unknown credential.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a change, and before a retry.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -72,7 +72,7 @@ pub(crate) enum UserError {
     TooManyGroups { count: usize, max: usize },
     #[error("access cannot last longer than ten years; give a shorter time")]
     TooLong,
-    /// One text for all reasons, so that it tells nothing to a client that guesses.
+    /// All causes share one message, so that a client that guesses invitations learns nothing.
     #[error("the invitation cannot be used: it was accepted or revoked, or it has expired; ask an admin for a new one")]
     Invitation,
     #[error("connect with the client certificate that should become the user's credential")]
@@ -112,7 +112,7 @@ impl Users {
         Ok(records(rows, |credential| credential.expires_at > now))
     }
 
-    /// How many credentials end soon, or have ended without a later one: see [`UserRecord::ending`].
+    /// How many credentials expire soon, or have expired without a replacement: see [`UserRecord::ending`].
     pub async fn expiring_credentials(&self) -> Result<usize, db::Error> {
         if !self.is_enabled() {
             return Ok(0);
@@ -122,20 +122,20 @@ impl Users {
         Ok(records(rows, |_| true).iter().map(|user| user.ending(now).len()).sum())
     }
 
-    /// Makes a user, or another credential of a user. Returns an invitation or a bearer token.
+    /// Creates a user, or adds a credential to an existing one. Returns an invitation or a bearer token.
     pub async fn add(&self, request: UserRequest) -> Result<Secret, UserError> {
         let UserRequest { name, groups, token: is_token, expire_after, .. } = request;
         if RESERVED.contains(&name.as_str()) {
             return Err(UserError::Reserved { name });
         }
-        let usual = if is_token { TOKEN_TIME } else { CERTIFICATE_TIME };
+        let usual = if is_token { TOKEN_LIFETIME } else { CERTIFICATE_LIFETIME };
         let now = self.local.now();
         let access_until = until(now, expire_after.unwrap_or(usual))?;
         let secret = join_token::new_secret();
         let credential = if is_token {
             CredentialRow::new(CredentialKind::Token, hash(&secret), now, access_until)
         } else {
-            let ends_at = until(now, INVITATION_TIME)?;
+            let ends_at = until(now, INVITATION_LIFETIME)?;
             let invitation = CredentialRow::new(CredentialKind::Invitation, hash(&secret), now, ends_at);
             CredentialRow { access_until: Some(access_until), ..invitation }
         };
@@ -202,7 +202,7 @@ impl Users {
     pub async fn create_session(&self, token: &Credential) -> Result<(Secret, SignedIn), UserError> {
         let secret = join_token::new_secret();
         let now = self.local.now();
-        let expires_at = until(now, SESSION_TIME)?.min(token.expires_at);
+        let expires_at = until(now, SESSION_LIFETIME)?.min(token.expires_at);
         let mut session = CredentialRow::new(CredentialKind::Session, hash(&secret), now, expires_at);
         session.made_from = Some(token.fingerprint);
         let grant = Grant { user: token.user.name.clone(), groups: Vec::new(), credential: session };
@@ -223,7 +223,7 @@ impl Users {
         }
         let now = self.local.now();
         let is_valid = move |db: &rusqlite::Connection| table::is_valid(db, kind, fingerprint, now);
-        // One row, because any client can cause this read.
+        // Read only one row, because any client can cause this read.
         let read = tokio::time::timeout(LOOK_UP_TIMEOUT, self.system_db.read(Consistency::Linearizable, is_valid));
         let late = |_| Err(db::Error::NoQuorum { detail: "cannot read the users now".to_owned() });
         if !read.await.unwrap_or_else(late)? {
@@ -244,7 +244,7 @@ impl Users {
         Ok(name.to_owned())
     }
 
-    /// Reads the users again. Another member has announced a change, or the log has.
+    /// Reloads the users from the local replica, after a notification from another member or a change in the log.
     pub async fn refresh(&self) -> Result<(), db::Error> {
         // One at a time, so that an older result does not overwrite a newer one.
         let _reading = self.cache.reading.lock().await;
@@ -256,17 +256,17 @@ impl Users {
         Ok(())
     }
 
-    /// Reads a change of the users that another member has made.
+    /// Catches up with the leader and reloads the users, after another member has changed them.
     pub async fn sync(&self) -> Result<(), db::Error> {
         self.system_db.linearize().await?;
         self.refresh().await
     }
 
-    /// Has all members use the changed users. Members that do not respond in time follow the log.
+    /// Makes all members reload the users. Members that do not respond in time learn of the change from the log.
     async fn notify_members(&self) {
         let tell = |client: Client| async move { client.query(Method::POST, "/core/internal/users", ()).await };
         let (followed, ()) =
-            tokio::join!(self.sync(), self.local.notify_others("a change of users", TELL_TIMEOUT, tell));
+            tokio::join!(self.sync(), self.local.notify_others("a change of users", NOTIFY_REQUEST_TIMEOUT, tell));
         if let Err(e) = followed {
             tracing::debug!(error = %Chain(&e), "cannot read the users yet");
         }
@@ -291,7 +291,7 @@ fn records((users, credentials): table::Rows, filter: impl Fn(&CredentialRow) ->
     users.into_iter().map(record).collect()
 }
 
-/// Keeps the users in memory equal to the tables, and ends credentials when they expire.
+/// Keeps the cached users in sync with the tables, and invalidates credentials when they expire.
 pub(crate) async fn refresh_users(users: Arc<Users>, liveness: Arc<Liveness>, task: Arc<Task>) {
     let mut changes = users.system_db.watch(table::TABLES);
     loop {
@@ -300,7 +300,7 @@ pub(crate) async fn refresh_users(users: Arc<Users>, liveness: Arc<Liveness>, ta
         let next = users.cache.next_expiry().map(|at| at.since(users.local.now()).unwrap_or_default().min(SLEEP_MAX));
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            // Credentials that had expired by the wrong time may be valid again.
+            // Credentials that had expired according to a wrong clock may be valid again.
             () = liveness.time_changed.notified() => {}
             () = tokio::time::sleep(next.unwrap_or_default()), if next.is_some() => {}
             () = task.retry_due() => {}

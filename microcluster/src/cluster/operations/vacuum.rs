@@ -10,22 +10,22 @@ use crate::db::{AsInternal, Database, DiskSpace, NodeId, StateSize};
 use crate::error::Chain;
 use crate::supervisor::{RetryPolicy, Task};
 
-/// How often the size of the database is looked at.
-const LOOK_INTERVAL: Duration = Duration::from_secs(60);
-/// How long it is the turn of one member, so that not all copy their databases at the same time.
+/// How often the size of the database is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The length of each member's turn. Members take turns so that they do not all copy their databases concurrently.
 const TURN: Duration = Duration::from_secs(600);
-/// The database becomes smaller when so many bytes and a quarter of it are unused.
+/// A vacuum is due when at least this many bytes, and at least a quarter of the database, are unused.
 const UNUSED_BYTES_MIN: u64 = 64 << 20;
-/// The same two values on a nearly full disk, where members do not take turns either.
+/// The check interval and the threshold on a nearly full disk, where a member also does not wait for its turn.
 const URGENT_INTERVAL: Duration = Duration::from_secs(2);
 const URGENT_BYTES_MIN: u64 = 8 << 20;
 /// The name of a vacuum in `status`.
 const VACUUM: &str = "vacuum its database";
 
-/// Makes the database smaller when much of the file is unused, and it is this member's turn or its disk is nearly full.
+/// Vacuums the database when much of the file is unused, and it is this member's turn or its disk is nearly full.
 pub(crate) async fn vacuum_when_due(system_db: Database, id: NodeId, task: Arc<Task>) {
     let (mut space, disk) = (system_db.internal().space(), system_db.internal().disk());
-    task.set_policy(RetryPolicy::reported_elsewhere(Backoff::new(URGENT_INTERVAL, LOOK_INTERVAL)));
+    task.set_policy(RetryPolicy::reported_elsewhere(Backoff::new(URGENT_INTERVAL, CHECK_INTERVAL)));
     loop {
         let urgent = async {
             if task.is_backing_off() {
@@ -37,7 +37,7 @@ pub(crate) async fn vacuum_when_due(system_db: Database, id: NodeId, task: Arc<T
             }
         };
         tokio::select! {
-            () = due(LOOK_INTERVAL) => {}
+            () = due(CHECK_INTERVAL) => {}
             () = urgent => {}
         }
         let is_urgent = *space.borrow() < DiskSpace::Enough;
@@ -70,7 +70,7 @@ fn is_worth_it(size: StateSize, is_urgent: bool) -> bool {
     size.unused >= if is_urgent { URGENT_BYTES_MIN } else { UNUSED_BYTES_MIN } && size.unused >= size.bytes / 4
 }
 
-/// Whether it is the turn of the member `id`, at a time since 1970.
+/// Whether it is the turn of the member `id`. `now` is the time since the Unix epoch.
 fn is_turn(now: Duration, nodes: &[NodeId], id: NodeId) -> bool {
     let turn = now.as_secs() / TURN.as_secs() % (nodes.len().max(1) as u64);
     nodes.get(turn as usize).is_none_or(|node| *node == id)

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::aligned_timers::due;
 use crate::cluster::observation::fan_out;
-use crate::cluster::observation::fan_out::ALIVE;
+use crate::cluster::observation::fan_out::LIVENESS_TIMEOUT;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::db::{self, AsInternal, ClockOffset, Consistency, NodeId, ResponseTimeout};
@@ -80,7 +80,7 @@ impl Liveness {
         let voters = self.system_db.status().voters;
         let mut rows = self.system_db.read(Consistency::Local, members::all).await?;
         rows.retain(|row| voters.contains(&row.id));
-        let offsets = self.clock_offsets(&rows, ALIVE).await;
+        let offsets = self.clock_offsets(&rows, LIVENESS_TIMEOUT).await;
         if let Some(ahead_ms) = cluster_ahead_ms(&offsets, voters.len()) {
             let changed_ms = self.system_db.internal().correct_time(ahead_ms);
             if changed_ms.saturating_abs() > DIFFERENCE_MAX {
@@ -128,7 +128,7 @@ impl Liveness {
     }
 }
 
-/// Keeps the time of the cluster right on this member.
+/// Keeps this member's estimate of cluster time correct.
 pub(crate) async fn correct_clock_skew(liveness: Arc<Liveness>, task: Arc<Task>) {
     let mut status = liveness.system_db.status_watch();
     loop {
@@ -136,7 +136,7 @@ pub(crate) async fn correct_clock_skew(liveness: Arc<Liveness>, task: Arc<Task>)
         tokio::select! {
             () = task.retry_due() => {}
             () = due(INTERVAL) => {}
-            // The voters are known, and a new leader gives entries their time.
+            // Compare again when the voters become known or the leader changes, because the leader timestamps entries.
             changed = status.changed() => if changed.is_err() { return },
         }
     }

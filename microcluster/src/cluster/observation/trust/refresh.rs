@@ -21,21 +21,21 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Timeout of an attempt to catch up with the leader, and the pause before a retry.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(500);
-/// The name of a write of the trust store in `status`, and the pause before a failed one is repeated.
+/// The name under which `status` reports a failed write of the trust store, and the delay before a retry.
 const STORE: &str = "write its trust store";
 const STORE_RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// The shortest time between two questions to other members. Any client can show an unknown certificate.
+/// The minimum interval between requests for the member list, because any client can present an unknown certificate.
 const ASK_INTERVAL: Duration = Duration::from_secs(2);
-/// Timeout for telling another member of a new one.
+/// Timeout for notifying another member of a new member.
 const INTRODUCE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Timeout for the list of members. The responding member may wait for one that is down.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Follows the member table until the tasks are stopped.
 ///
-/// While a member was down, a new member may have joined and become the leader. The log would tell of that leader, but
-/// only the leader sends the log. So when a client shows an unknown certificate, this member asks some members that
-/// it knows for the list.
+/// While a member was down, a new member may have joined and become the leader. The log contains that leader's row, but
+/// only the leader sends the log. So when a client shows an unknown certificate, this member asks some members that it
+/// knows for the list.
 pub(crate) async fn refresh_trust_store(refresher: Arc<TrustRefresher>, task: Arc<Task>) {
     let (mut changes, mut trusted) =
         (refresher.system_db.watch(["core_cluster_members"]), refresher.local.trust.watch());
@@ -126,7 +126,7 @@ impl TrustRefresher {
         if let Some(members) = first_response(&addresses, by_certificate, by_cluster, ask).await {
             self.learn(members);
         }
-        // Even after a response, which may come from a member that has missed the same renewals.
+        // Do this even after a response, because the responding member may have missed the same renewals.
         if !self.system_db.status().has_quorum {
             let clients = others.iter().filter_map(|member| self.local.peers.former_client(member));
             let calls = clients.map(ask).collect();
@@ -174,7 +174,7 @@ where
     F: Future<Output = Result<A, NoResponse>>,
 {
     let questions = addresses.iter().filter_map(|address| Some((*address, ask(by_certificate(*address)?))));
-    // All at the same time, so that a silent member does not delay the response.
+    // Ask concurrently, so that an unresponsive member does not delay the response.
     let mut questions: FuturesUnordered<_> =
         questions.map(async |(address, response)| (address, response.await)).collect();
     let mut others = Vec::new();

@@ -23,7 +23,7 @@ use microcluster_client::{Address, Backoff, Client, Error, Fingerprint};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::local::Peers;
-use crate::cluster::observation::fan_out::NEWS;
+use crate::cluster::observation::fan_out::NOTIFICATION_TIMEOUT;
 use crate::cluster::observation::liveness::MEMBERSHIP_PATH;
 use crate::cluster::observation::peer_rotation::PeerRotation;
 use crate::cluster::observation::trust::TrustRefresher;
@@ -34,14 +34,14 @@ use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
 use crate::tasks::{blocking, join_all};
 
-/// How long this member is without a quorum before it asks. An election takes less.
-const QUIET: Duration = Duration::from_secs(2);
-/// Timeout of a question. The other member asks a majority before it responds.
+/// How long this member must lack a quorum before it checks whether it was removed. An election takes less time.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of a membership request. The other member contacts a majority before it responds.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay between two rounds of requests.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 
-/// Whether the caller is a member, after all committed entries.
+/// Whether the caller is a member, according to a linearizable read.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Membership {
     pub is_member: bool,
@@ -57,14 +57,14 @@ pub(crate) struct Membership {
 /// What another member says about this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Finding {
-    /// This is a member.
+    /// This daemon is still a member.
     Member,
-    /// This is not a member.
+    /// This daemon is no longer a member.
     Removed {
-        /// The other member has proven that it is of this cluster.
+        /// The other member has proven that it belongs to this cluster.
         is_proven: bool,
     },
-    /// The other member does not respond, or is of another recovery.
+    /// The other member does not respond, or its database comes from a different recovery.
     Unknown,
 }
 
@@ -92,7 +92,7 @@ async fn find_removal(refresher: &TrustRefresher) -> bool {
         if status.wait_for(|status| !status.has_quorum).await.is_err() {
             return false;
         }
-        if let Ok(back) = tokio::time::timeout(QUIET, status.wait_for(|status| status.has_quorum)).await {
+        if let Ok(back) = tokio::time::timeout(QUORUM_TIMEOUT, status.wait_for(|status| status.has_quorum)).await {
             if back.is_err() {
                 return false;
             }
@@ -120,7 +120,7 @@ async fn find_removal(refresher: &TrustRefresher) -> bool {
     }
 }
 
-/// Whether it is certain that this member, as which `peers` connects, was removed. `cluster` is the cluster's
+/// Whether it is certain that the member whose certificate `peers` presents was removed. `cluster` is the cluster's
 /// certificate, and `others` are the addresses of the other members.
 pub(crate) async fn was_removed(
     peers: &Peers,
@@ -214,12 +214,12 @@ impl TrustRefresher {
     }
 
     /// Asks the member with this certificate, over a connection for Raft, which recovery its database stems from.
-    /// Returns what to do if that is not this member's recovery.
+    /// Returns advice for the operator if that is not this member's recovery.
     pub async fn differs_in_recovery(&self, certificate: &Fingerprint) -> Option<String> {
         let member = self.local.trust.current().get(certificate).cloned()?;
         let nodes = self.system_db.status().nodes;
         let (id, peer) = nodes.iter().find(|(_, peer)| peer.name == member.name.as_str())?;
-        match self.system_db.internal().ping(*id, &peer.address, NEWS).await {
+        match self.system_db.internal().ping(*id, &peer.address, NOTIFICATION_TIMEOUT).await {
             Err(PingError::OtherRecovery { detail }) => Some(detail),
             _ => None,
         }

@@ -11,7 +11,7 @@ use crate::supervisor::{RetryPolicy, Task};
 /// Pause after a change, so that a busy database does not cause a read for every write.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Follows the table until the tasks are stopped.
+/// Installs the certificates whenever the table changes, until the tasks are stopped.
 pub(crate) async fn install_certificates(certificates: Arc<Certificates>, task: Arc<Task>) {
     task.set_policy(RetryPolicy::reported_elsewhere(RetryPolicy::DEFAULT.backoff));
     let mut changes = certificates.system_db.watch(["core_certificates"]);
@@ -20,7 +20,7 @@ pub(crate) async fn install_certificates(certificates: Arc<Certificates>, task: 
         let installed = certificates.install_all().await;
         certificates.system_db.internal().disk().note("install a cluster-wide certificate", &installed);
         let removed = certificates.remove_unset(None).await;
-        // A missing quorum is no storage fault, and the status reports it anyway.
+        // A missing quorum is not a storage fault, and the status reports it anyway.
         if !matches!(removed, Err(InstallError::Database(_))) {
             certificates.system_db.internal().disk().note("remove a cluster-wide certificate", &removed);
         }

@@ -29,14 +29,14 @@ use crate::tls::{Certificate, FormerPairs, Generate, KeyPair, KeyPairError, Pair
 pub(crate) const SERVER: &str = "server";
 /// The name of the pair that is to replace it. No server can have this name.
 const NEXT: &str = "server_next";
-/// How long before its end a generated certificate is renewed: a month before the first warning.
+/// How long before its expiry a generated certificate is renewed: a month before the first warning.
 const RENEWAL_AHEAD: Duration = Duration::from_secs(60 * 86_400);
-/// How often the member looks at the date and for the next pair.
+/// How often the member checks the expiry date and looks for the next key pair.
 const INTERVAL: Duration = Duration::from_secs(3600);
 /// How often a rejected pair is read again, so that the status clears soon after the operator has fixed or removed it.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long another member may take to store the new certificate.
-const TELL_TIMEOUT: Duration = Duration::from_secs(5);
+const NOTIFY_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the old certificate stays trusted for requests that are under way.
 const OVERLAP: Duration = Duration::from_secs(1);
 
@@ -67,8 +67,8 @@ pub(crate) enum RenewalError {
     Lost(#[from] TaskLost),
 }
 
-/// Takes the next pair from the state directory, and renews a generated certificate before its end, until the tasks are
-/// stopped.
+/// Switches to the next key pair when one appears in the state directory, and renews a generated certificate before it
+/// expires. Runs until the tasks are stopped.
 pub(crate) async fn rotate_member_certificate(
     certificates: Arc<Certificates>,
     upgrades: Arc<Upgrades>,
@@ -126,7 +126,7 @@ impl Certificates {
         self.change_to(new).await.inspect_err(|_| self.next_due.notify_one())
     }
 
-    /// Keeps a copy of the pair that the cluster knows, for the case that a tool overwrites `server.crt`.
+    /// Keeps a copy of the pair that the cluster knows, in case a tool overwrites `server.crt`.
     pub async fn back_up_own(&self) {
         let (dir, pair) = (self.local.dir.clone(), self.server.current());
         if !self.local.trust.is_trusted(&pair.fingerprint()) {
@@ -147,7 +147,7 @@ impl Certificates {
         self.former.clone()
     }
 
-    /// Keeps the pair in use as a former one.
+    /// Adds the key pair in use to the former pairs.
     async fn retire_own(&self) -> Result<(), RenewalError> {
         let rows = self.local.full_members().await?;
         let absent = fan_out::each(&rows, async |row| (!self.local.responds(row).await).then_some(())).await;
@@ -187,7 +187,7 @@ impl Certificates {
         let (name, address) = (self.local.name.clone(), self.local.address);
         let identity = MemberLocal { name, address, certificate: certificate.pem.clone() };
         self.trust_refresher.accept_introduction(identity.clone()).await?;
-        self.trust_refresher.introduce_within(&identity, TELL_TIMEOUT).await;
+        self.trust_refresher.introduce_within(&identity, NOTIFY_REQUEST_TIMEOUT).await;
         self.local.reached("certificate recorded");
 
         self.retire_own().await?;
@@ -227,7 +227,7 @@ impl Certificates {
     }
 }
 
-/// The next pair; `None` without its certificate.
+/// Reads the next key pair. Returns `None` if its certificate file is missing.
 fn read_next(dir: &StateDir, now: Timestamp) -> Result<Option<SharedPair>, RenewalError> {
     let paths = dir.key_pair(NEXT);
     let Some(certificate) = read_file(&paths.certificate)? else { return Ok(None) };
@@ -237,7 +237,7 @@ fn read_next(dir: &StateDir, now: Timestamp) -> Result<Option<SharedPair>, Renew
 
 fn remove_next(dir: &StateDir) -> Result<(), FileError> {
     let paths = dir.key_pair(NEXT);
-    // The certificate first, because the other files mean nothing without it.
+    // Remove the certificate first, because the other files mean nothing without it.
     [paths.certificate, paths.key, paths.authority].iter().try_for_each(|path| remove_file(path).map(drop))?;
     sync_directory(dir.path())
 }

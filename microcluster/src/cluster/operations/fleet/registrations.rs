@@ -29,17 +29,17 @@ use crate::supervisor::Task;
 use polls::DuplicateKey;
 pub(crate) use polls::Polls;
 
-/// Most machines that wait or are rejected.
+/// The maximum number of waiting or rejected machines.
 const REGISTRATIONS_MAX: usize = 2048;
-/// After this time without a request, a machine is forgotten.
+/// A registration is deleted after this long without a request from its machine.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// How often the leader looks for machines to forget.
-const LOOK_INTERVAL: Duration = Duration::from_secs(600);
+/// How often the leader checks for stale registrations.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(600);
 /// How long an approved machine may take to join.
-const TOKEN_TIME: Duration = Duration::from_secs(24 * 3600);
+const TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 /// The shortest and the longest pause between two requests of a machine.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
-/// How many requests a second all machines may make together. Beyond that, their pauses get longer.
+/// The total request rate of all machines. Above it, they are told to poll less often.
 const REQUESTS_PER_SECOND: u32 = 16;
 
 /// The request that a machine repeats until it gets a join token.
@@ -68,7 +68,7 @@ pub(crate) struct RegistrationResponse {
     pub addresses: Vec<Address>,
 }
 
-/// What an approved machine joins with.
+/// The name and the token with which an approved machine joins.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Approved {
     pub name: Name,
@@ -117,7 +117,7 @@ impl From<db::Error> for RegisterError {
     }
 }
 
-/// The beginning of a fingerprint, as commands take it.
+/// The prefix of a fingerprint that commands accept.
 fn short(machine: &Fingerprint) -> String {
     machine.to_string().chars().take(12).collect()
 }
@@ -157,7 +157,7 @@ impl Situation {
         Situation { machine: existing.map(|row| row.record), secret, registered, ticket, closed, member, now }
     }
 
-    /// Rejects a machine, or returns the record that the table is to have.
+    /// Rejects a machine, or returns the record to store for it.
     fn decide(
         &self,
         fingerprint: Fingerprint,
@@ -176,7 +176,7 @@ impl Situation {
         let Some(ticket) = &self.ticket else { return Err(RegisterError::UnknownTicket) };
         let before = self.machine.as_ref().filter(|machine| machine.ticket == ticket.record.name);
         if before.is_none() {
-            // A machine that waits already has its use of the ticket.
+            // A machine that is already waiting has been counted against the ticket's uses.
             if let Some(reason) = &self.closed {
                 return Err(RegisterError::ClosedTicket { reason: reason.clone() });
             }
@@ -186,7 +186,7 @@ impl Situation {
         }
         let (name, ticket_name) = (request.name.clone(), ticket.record.name.clone());
         let mut record = RegistrationRecord::new(fingerprint, name, request.address, ticket_name);
-        // Enough for any version, and a machine cannot fill the table with it.
+        // The limit fits any version, and keeps a machine from filling the table.
         record.version = request.version.chars().filter(|c| !c.is_control()).take(64).collect();
         record.since = before.map_or(self.now, |before| before.since);
         record.labels = ticket.record.labels.clone();
@@ -208,14 +208,13 @@ impl Fleet {
             let (tickets, machines, members) = (tickets::all(db)?, all(db, now)?, members::all(db)?);
             Ok(Situation::new(machine, &sent_request, tickets, machines, &members, now))
         };
-        // The leader's own replica is enough for a machine that waits: it asks again. A rejection needs the newest
-        // state.
+        // A local read is enough for a waiting machine, because it polls again. A rejection needs a linearizable read.
         let mut situation = self.system_db.read(Consistency::Local, read.clone()).await?;
         if situation.decide(machine, &request).is_err() {
             situation = self.system_db.read(Consistency::Linearizable, read).await?;
         }
         let wanted = situation.decide(machine, &request)?;
-        // Only now, because machines without a ticket must not fill the leader's memory.
+        // Record the poll only after the checks, because machines without a ticket must not fill the leader's memory.
         if let Err(DuplicateKey) = self.heard.note(machine, request.run, Instant::now()) {
             return Err(RegisterError::Twins);
         }
@@ -289,7 +288,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Forgets the machines that this leader has not heard of for a day.
+    /// Deletes the registrations of machines that have not polled this leader for a day.
     async fn delete_stale_registrations(&self) -> Result<(), RegisterError> {
         let now = self.local.now();
         let rows = self.system_db.read(Consistency::Local, move |db| all(db, now)).await?;
@@ -309,7 +308,7 @@ impl Fleet {
     }
 }
 
-/// Makes the join token of a machine, unless it has one. Returns the token's secret and name.
+/// Creates the join token of a machine, unless it has one. Returns the token's secret and name.
 fn approve(
     tx: &Transaction<'_>,
     machine: Fingerprint,
@@ -328,7 +327,7 @@ fn approve(
         None => table::free_name(tx, &row.record, now)?,
     };
     let secret = join_token::new_secret();
-    let expires_at = now.checked_add(TOKEN_TIME).unwrap_or(now);
+    let expires_at = now.checked_add(TOKEN_LIFETIME).unwrap_or(now);
     tokens::add(tx, &name, &secret, expires_at, now).map_err(|e| match e.downcast::<AddError>() {
         Ok(rejected) => db::Error::other(RegisterError::Name(rejected)),
         Err(e) => e,
@@ -341,14 +340,14 @@ fn approve(
     Ok((secret, name))
 }
 
-/// Follows the tickets, and forgets machines that do not ask any more.
+/// Keeps the ticket key up to date, and deletes the registrations of machines that have stopped polling.
 pub(crate) async fn track_registrations(fleet: Arc<Fleet>, task: Arc<Task>) {
     let mut changes = fleet.system_db.watch([tickets::TABLE]);
-    let mut looked = Instant::now();
+    let mut cleaned_at = Instant::now();
     loop {
         task.note(fleet.refresh_ticket_key().await);
-        if fleet.system_db.status().is_leader() && looked.elapsed() >= LOOK_INTERVAL && fleet.is_enabled() {
-            looked = Instant::now();
+        if fleet.system_db.status().is_leader() && cleaned_at.elapsed() >= CLEANUP_INTERVAL && fleet.is_enabled() {
+            cleaned_at = Instant::now();
             if let Err(e) = fleet.delete_stale_registrations().await {
                 task.warn(&format!("cannot delete stale registrations: {}", Chain(&e)));
             }
@@ -356,7 +355,7 @@ pub(crate) async fn track_registrations(fleet: Arc<Fleet>, task: Arc<Task>) {
         tokio::select! {
             () = task.retry_due() => {}
             changed = changes.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(LOOK_INTERVAL) => {}
+            () = tokio::time::sleep(CLEANUP_INTERVAL) => {}
         }
     }
 }

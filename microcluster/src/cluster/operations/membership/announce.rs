@@ -24,14 +24,14 @@ use crate::error::{Chain, Fatal};
 use crate::supervisor::Task;
 use crate::trust_store::{TrustSet, TrustedAs, TrustedMember};
 
-/// How long a member waits for contact with a leader before it sends its address. An election takes less.
-const QUIET: Duration = Duration::from_secs(2);
+/// How long a member waits for contact with a leader before it sends its address. An election takes less time.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The first and the longest pause between two attempts.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
-/// The shortest pause between two attempts, when there is news.
+/// The minimum delay between two attempts when a change triggers an early retry.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// Timeout of the request. The leader changes the membership before it responds.
-const TELL_TIMEOUT: Duration = Duration::from_secs(10);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before the next attempt to record the DNS name.
 const HOST_PAUSE: Duration = Duration::from_secs(1);
 
@@ -55,7 +55,7 @@ pub(crate) async fn announce_address(announcer: Arc<Announcer>, task: Arc<Task>)
     }
 }
 
-/// Has the cluster record this member's address and DNS name.
+/// Asks the cluster to record this member's address and DNS name.
 pub(crate) struct Announcer {
     local: Arc<LocalMember>,
     system_db: Database,
@@ -83,13 +83,13 @@ impl Announcer {
         Ok(())
     }
 
-    /// Returns when the cluster has this member's address.
+    /// Returns once the cluster has recorded this member's address.
     async fn announce(&self) -> Result<(), Fatal> {
         let (mut changes, mut backoff) = (self.system_db.applied_index_watch(), Backoff::new(PAUSE.0, PAUSE.1));
         let mut rotation = PeerRotation::random();
         loop {
             changes.mark_unchanged();
-            let news = self.news();
+            let next_change = self.next_change();
             let peers = match self.own_row().await {
                 Ok(Some(row)) if self.is_recorded(&row) && self.is_confirmed().await => return Ok(()),
                 // This replica does not have the joiner's row yet.
@@ -97,7 +97,7 @@ impl Announcer {
                     let _ = tokio::time::timeout(PAUSE.1, changes.changed()).await;
                     continue;
                 }
-                // Also with the right address, because the replica may be older than the last change.
+                // Announce even if the row has the right address, because the replica may be stale.
                 Ok(Some(row)) if self.is_recorded(&row) => rotation.advance(&self.local),
                 Ok(Some(_)) | Err(_) => self.local.trust.current().iter().cloned().collect(),
             };
@@ -120,13 +120,13 @@ impl Announcer {
             };
             tokio::select! {
                 attempted = attempt => attempted?,
-                () = news => tokio::time::sleep(PAUSE_MIN).await,
+                () = next_change => tokio::time::sleep(PAUSE_MIN).await,
             }
         }
     }
 
-    /// Completes when a new attempt may go differently than one that starts now.
-    fn news(&self) -> impl Future<Output = ()> + use<> {
+    /// Completes after a change that could give a new attempt a different outcome.
+    fn next_change(&self) -> impl Future<Output = ()> + use<> {
         let (mut trusted, mut found, mut raft) =
             (self.local.trust.watch(), self.local.peers.locations.watch(), self.system_db.status_watch());
         let before = self.system_db.status();
@@ -149,12 +149,13 @@ impl Announcer {
         }
     }
 
-    /// Completes when this member's row has another address, as after an exchange that it was not asked about.
+    /// Completes when this member's row has a different address, for example after another member's move has swapped
+    /// their addresses.
     async fn loses_address(&self) {
         tokio::time::sleep(PAUSE.0).await;
         let LocalMember { name, address, .. } = &*self.local;
         let is_lost = |trusted: &Arc<TrustSet>| trusted.named(name).is_some_and(|own| own.address != *address);
-        // The sender lives as long as this does.
+        // This cannot fail, because the sender lives as long as `self`.
         drop(self.local.trust.watch().wait_for(is_lost).await);
     }
 
@@ -172,14 +173,14 @@ impl Announcer {
     async fn is_confirmed(&self) -> bool {
         let mut status = self.system_db.status_watch();
         let has_leader = status.wait_for(|status| status.has_quorum);
-        if !matches!(tokio::time::timeout(QUIET, has_leader).await, Ok(Ok(_))) {
+        if !matches!(tokio::time::timeout(CONTACT_TIMEOUT, has_leader).await, Ok(Ok(_))) {
             return false;
         }
         let current = async {
             self.system_db.linearize().await.is_ok()
                 && matches!(self.own_row().await, Ok(Some(row)) if self.is_recorded(&row))
         };
-        tokio::time::timeout(TELL_TIMEOUT, current).await.unwrap_or(false)
+        tokio::time::timeout(ANNOUNCE_TIMEOUT, current).await.unwrap_or(false)
     }
 
     /// Writes this member's DNS name into its row. Returns false until the cluster is converted.
@@ -200,14 +201,14 @@ impl Announcer {
         let LocalMember { name, address, trust, peers, .. } = &*self.local;
         let is_contested = trust.current().at(*address).is_some_and(|member| member.name != *name);
         if is_contested
-            && let Ok(owner) = peers.identify(*address, QUIET).await
+            && let Ok(owner) = peers.identify(*address, CONTACT_TIMEOUT).await
             && owner != *name
         {
             return Err(AnnounceError { reason: format!("{owner} is listening at {address}"), kind: Rejected });
         }
         let mut moving = std::pin::pin!(self.membership.move_member(self.local.id, self.local.address));
         let moved = loop {
-            match tokio::time::timeout(TELL_TIMEOUT, &mut moving).await {
+            match tokio::time::timeout(ANNOUNCE_TIMEOUT, &mut moving).await {
                 Ok(moved) => break moved,
                 Err(_) if self.system_db.status().has_quorum => self.record_outcome(Err(queued())),
                 Err(_) => {}
@@ -224,7 +225,7 @@ impl Announcer {
         let request = Move { member_id: self.local.id, address: self.local.address };
         let mut calls: FuturesUnordered<_> = others
             .map(|member| {
-                let client = self.local.peers.client_of(&member.name, member.address).timeout(TELL_TIMEOUT);
+                let client = self.local.peers.client_of(&member.name, member.address).timeout(ANNOUNCE_TIMEOUT);
                 let path = path.as_str();
                 async move { (&member.name, client.query::<Moved>(Method::PUT, path, request).await) }
             })
@@ -234,7 +235,7 @@ impl Announcer {
             match &mut response {
                 Ok(Moved { members, is_queued, .. }) => {
                     if *is_queued {
-                        // Immediately, because an unresponsive member can delay the outcome of this round.
+                        // Record this immediately, because an unresponsive member can delay the outcome of this round.
                         self.record_outcome(Err(queued()));
                     }
                     for (other, address) in std::mem::take(members) {
@@ -271,7 +272,7 @@ fn outcome(responses: &[(Name, Result<Moved, Error>)]) -> AnnounceError {
     let mut unreachable = Vec::new();
     for (name, response) in responses {
         match response {
-            // Its version has no such path.
+            // The member's version lacks this route.
             Err(Error::Status { code: 404 | 405, .. }) => {
                 let reason = format!(
                     "{name} runs a version that does not support changing a member's address; upgrade it, or give \

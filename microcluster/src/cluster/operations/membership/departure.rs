@@ -6,7 +6,7 @@ use http::Method;
 use microcluster_client::{Empty, MemberLocal};
 
 use crate::cluster::hooks::calls::Departed;
-use crate::cluster::observation::fan_out::NEWS;
+use crate::cluster::observation::fan_out::NOTIFICATION_TIMEOUT;
 use crate::cluster::operations::membership::MembershipChanges;
 use crate::cluster::tables::departures::{self, Roster};
 use crate::cluster::tables::members::{self, MemberRow, RowRole};
@@ -14,7 +14,7 @@ use crate::cluster::tables::{data_deletion, registrations};
 use crate::db::{self, AsInternal, Consistency, PingError};
 
 /// Timeout for telling a removed member. A member that was not told finds out by asking (`removal_detection.rs`).
-const TELL_TIMEOUT: Duration = Duration::from_secs(1);
+const NOTIFY_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl MembershipChanges {
     /// Completes a committed removal. The caller holds the membership lock, and then runs `post_remove` unless another
@@ -67,7 +67,7 @@ impl MembershipChanges {
         // cluster, which is still running. A member of an earlier version would obey and reset.
         let MemberLocal { name, address, .. } = &row.identity;
         if let Err(PingError::OtherRecovery { detail }) =
-            self.system_db.internal().ping(row.id, &address.to_string(), NEWS).await
+            self.system_db.internal().ping(row.id, &address.to_string(), NOTIFICATION_TIMEOUT).await
         {
             tracing::warn!(
                 member = %name,
@@ -76,12 +76,20 @@ impl MembershipChanges {
             );
             return;
         }
-        let client =
-            self.local.peers.client(*address).timeout(TELL_TIMEOUT + self.local.extra_response_time).notification();
+        let client = self
+            .local
+            .peers
+            .client(*address)
+            .timeout(NOTIFY_REQUEST_TIMEOUT + self.local.extra_response_time)
+            .notification();
         // Include the id, because a member of the same name may have joined before this request arrives.
         let delete_data = if delete_data { "&delete-data=1" } else { "" };
         let path = format!("/core/internal/cluster/{name}?force={}&id={}{delete_data}", u8::from(force), row.id);
-        match self.local.while_responsive(row, NEWS, client.query::<Empty>(Method::PUT, &path, ())).await {
+        match self
+            .local
+            .while_responsive(row, NOTIFICATION_TIMEOUT, client.query::<Empty>(Method::PUT, &path, ()))
+            .await
+        {
             Some(Ok(Empty {})) => {}
             Some(Err(e)) => tracing::warn!(member = %name, error = %e, "cannot tell a removed member to reset"),
             None => tracing::warn!(member = %name, "a removed member is unresponsive and was not notified"),

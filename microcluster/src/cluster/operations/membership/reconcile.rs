@@ -31,23 +31,23 @@ const PAUSE: Duration = Duration::from_millis(250);
 enum Action {
     /// Finish the removal of a member.
     FinishRemoval(NodeId),
-    /// Give a joiner that votes already its role.
+    /// Assign its role to a joiner that is already a voter in Raft.
     MakeMember(NodeId),
     /// Drop a joiner that has not asked for its confirmation in time, or whose token was revoked.
     DropPending(NodeId),
-    /// Remove a node without a row from Raft.
+    /// Remove a node from Raft because it has no row.
     DropOrphan(NodeId),
-    /// Add a full member to Raft that Raft does not know.
+    /// Add a full member that is missing from the Raft membership.
     RestoreNode(NodeId),
-    /// Let another voter lead, because this member is not to vote.
+    /// Transfer leadership, because this member must stop voting.
     TransferLeadership,
     /// Change the voters.
     SetVoters(BTreeSet<NodeId>),
-    /// Change the roles in these rows, from the first to the second.
+    /// Change the roles in these rows. Each pair holds the old and the new role.
     SetRoles(BTreeMap<NodeId, (RowRole, RowRole)>),
 }
 
-/// The state that the leader's actions follow from.
+/// The state that determines the leader's actions.
 struct View<'a> {
     rows: &'a [MemberRow],
     tokens: &'a [TokenRow],
@@ -57,7 +57,7 @@ struct View<'a> {
     learners: &'a BTreeSet<NodeId>,
     /// Joiners that are catching up.
     confirming: &'a HashSet<NodeId>,
-    /// Joiners whose timeout is over.
+    /// Joiners whose timeout has expired.
     overdue: &'a HashSet<NodeId>,
 }
 
@@ -107,7 +107,7 @@ impl MembershipChanges {
             return Ok(());
         }
         let now = Instant::now();
-        // The timeout of a joiner begins again while it catches up or waits for its turn.
+        // The timeout of a joiner restarts while it catches up or waits for its turn.
         pending_since.extend(self.confirming.lock().iter().map(|id| (*id, now)));
         pending_since.extend(self.waiting.lock().drain().map(|id| (id, now)));
         let overdue = overdue(&rows, pending_since, now, self.pending_timeout);
@@ -115,7 +115,7 @@ impl MembershipChanges {
         if self.actions(&rows, &token_rows, &overdue, &layout).is_empty() {
             return Ok(());
         }
-        // Decide again with all committed entries, and with the lock.
+        // Decide again under the lock, with a linearizable read.
         let _membership = self.turn.lock().await;
         let (rows, token_rows) = self.system_db.read(Consistency::Linearizable, read).await?;
         let (_, mut layout) = self.layout().await?;
@@ -141,7 +141,7 @@ impl MembershipChanges {
         layout: &Layout,
     ) -> Vec<Action> {
         let raft = self.system_db.status();
-        // Such a change wakes the reconciler again.
+        // The layout is stale if the voters or the leader have changed. Such a change wakes the reconciler again.
         if raft.voters != layout.voters || !raft.is_leader() || layout.leader != self.local.id {
             return Vec::new();
         }
@@ -156,8 +156,9 @@ impl MembershipChanges {
         })
     }
 
-    /// Asks the members concerned. A new leader has no heartbeats to judge by, and a recovered cluster would
-    /// lose its quorum again with a dead voter. A receiver that is not up is skipped until it responds to a heartbeat.
+    /// Confirms the layout by asking the members that its steps depend on. A new leader has no heartbeats to judge by,
+    /// and a recovered cluster would lose its quorum again with a dead voter. A receiver that is not up is skipped
+    /// until it responds to a heartbeat.
     async fn confirm(&self, rows: &[MemberRow], layout: &mut Layout) {
         self.confirmed_steps(rows, layout).await;
         for (id, member) in layout.members.iter_mut().filter(|(id, _)| !layout.voters.contains(id)) {
@@ -177,7 +178,7 @@ impl MembershipChanges {
                 if let Some(row) = row(id)
                     && let Some(departed) = self.finish_removal(row).await?
                 {
-                    // In a task of its own, so that a slow hook does not delay the reconciler.
+                    // Run it in its own task, so that a slow hook does not delay the reconciler.
                     let hooks = self.hooks.clone();
                     tasks.spawn("post_remove", async move { drop(hooks.post_remove(departed).await) });
                 }
@@ -248,7 +249,7 @@ fn plan(view: &View<'_>) -> Vec<Action> {
     actions.extend(lost.map(|row| Action::RestoreNode(row.id)));
     let is_voting_joiner = |row: &MemberRow| row.role.is_joining() && view.layout.voters.contains(&row.id);
     if actions.is_empty() && !view.rows.iter().any(is_voting_joiner) {
-        // Not while a joiner votes that has no role yet: it would lose its vote.
+        // Roles are not planned while a voting joiner still lacks its role, because it would lose its vote.
         actions.extend(plan_roles(view));
     }
     actions
@@ -284,7 +285,7 @@ mod tests {
     use crate::config::RoleCounts;
     use crate::join_token::new_secret;
 
-    /// A row whose member, if it joins, has the first token.
+    /// A member row. A pending member has the first token.
     fn row(id: NodeId, role: RowRole) -> MemberRow {
         MemberRow { token_id: (role == Pending).then_some(1), ..members::tests::row(id, role) }
     }

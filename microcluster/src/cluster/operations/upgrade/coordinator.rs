@@ -17,7 +17,7 @@ use crate::supervisor::Task;
 
 /// The table with the versions of the cluster.
 const TABLE: &str = "core_schema";
-/// The tables that the steps follow from.
+/// The tables that determine the next step.
 const DECIDING_TABLES: [&str; 3] = [TABLE, "core_cluster_members", "core_cluster_settings"];
 /// How often the task runs without a change.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -28,7 +28,7 @@ const BACKOFF: Backoff = Backoff::new(RETRY_PAUSE, Duration::from_secs(600));
 const SETTLE_PAUSE: Duration = Duration::from_secs(2);
 /// Pause after a change, so that one run handles many changes.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Timeout of the question to the leader why an update fails.
+/// Timeout for asking the leader why a migration fails.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The advice that follows the error of a failed migration.
@@ -39,13 +39,13 @@ struct Coordinator {
     /// Whether this member's row has its versions.
     is_recorded: bool,
     postponed: Option<Postponed>,
-    /// When this member last handed the leadership over.
+    /// When this member last transferred leadership.
     transferred: Option<Instant>,
     /// Since when this member has led a cluster below the version floor.
     converting_since: Option<Instant>,
 }
 
-/// An update that has failed, or waits because some members have other rows.
+/// A migration that has failed, or that waits because the rows of some members differ.
 #[derive(Debug, PartialEq, Eq)]
 struct Postponed {
     to: Level,
@@ -58,7 +58,7 @@ struct Postponed {
 pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, task: Arc<Task>) -> Result<(), TooOld> {
     let (mut changes, mut restores) = (upgrades.system_db.applied_index_watch(), upgrades.system_db.watch([TABLE]));
     let (mut deciding, mut raft) = (upgrades.system_db.watch(DECIDING_TABLES), upgrades.system_db.status_watch());
-    let mut keeper = Coordinator {
+    let mut coordinator = Coordinator {
         upgrades: upgrades.clone(),
         is_recorded: false,
         postponed: None,
@@ -67,18 +67,18 @@ pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, task: Arc<Task>
     };
     loop {
         changes.mark_unchanged();
-        let pause = match task.note(keeper.step().await) {
+        let pause = match task.note(coordinator.step().await) {
             Some(Standing::TooOld(too_old)) => return Err(too_old),
-            Some(Standing::Current) if keeper.is_recorded => {
+            Some(Standing::Current) if coordinator.is_recorded => {
                 if upgrades.other_versions(&mut restores).await.is_err() {
                     return Ok(());
                 }
                 continue;
             }
-            standing => standing.map(|standing| keeper.pause(standing)),
+            standing => standing.map(|standing| coordinator.pause(standing)),
         };
         // A member may serve like this for days, so the writes of its application do not wake the task.
-        let is_calm = keeper.is_recorded && upgrades.check_serving().is_ok();
+        let is_calm = coordinator.is_recorded && upgrades.check_serving().is_ok();
         tokio::select! {
             () = task.retry_due() => {}
             () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {}
@@ -155,7 +155,7 @@ impl Coordinator {
 
     /// How long to wait for a change before the next step.
     fn pause(&self, mut standing: Standing) -> Duration {
-        // The leader's next attempt changes nothing here if it fails.
+        // Poll while an upgrade is due, because a failed attempt on the leader changes nothing in this replica.
         let is_converting = self.upgrades.cluster().internal < Level::FLOOR;
         let usual = if is_converting || standing.due().is_some() { RETRY_PAUSE } else { INTERVAL };
         self.postponed
@@ -257,20 +257,20 @@ impl Postponed {
 }
 
 impl Upgrades {
-    /// Hands over to another voter before this member stops, preferably to one that serves.
+    /// Transfers leadership to another voter before this member stops, preferably to one that serves.
     pub async fn transfer_leadership(&self) -> Result<(), db::Error> {
         self.system_db.internal().transfer_leadership_to(&self.serving_voters().await?).await
     }
 
-    /// The other voters of which this member knows that they serve.
+    /// The other voters that are known to be serving.
     async fn serving_voters(&self) -> Result<BTreeSet<NodeId>, db::Error> {
         let view = self.view().await?;
         let level = if self.check_serving().is_ok() { self.local.versions.level() } else { view.cluster.clone() };
         Ok(view.voters_at(&level, self.local.id))
     }
 
-    /// Waits until the cluster has other versions than this member: a restore can bring back tables without the newest
-    /// updates.
+    /// Waits until the cluster's versions differ from this member's. A restore can bring back tables that lack the
+    /// newest migrations.
     async fn other_versions(&self, restores: &mut Watch) -> Result<(), db::Error> {
         loop {
             restores.changed().await?;
@@ -280,8 +280,8 @@ impl Upgrades {
         }
     }
 
-    /// Records the versions of this member in its row; returns whether they are there now. The cluster cannot get newer
-    /// versions than those from then on.
+    /// Records the versions of this member in its row; returns whether they are there now. From then on, the cluster
+    /// cannot upgrade beyond them.
     async fn record_versions(&self) -> Result<bool, db::Error> {
         self.system_db.linearize().await?;
         let (local, id) = (self.local.versions.clone(), self.local.id);
@@ -343,7 +343,7 @@ impl Upgrades {
         report.upgrade.or(report.coming_upgrade)?.error
     }
 
-    /// Stores why the updates cannot be applied, if this member only waits for that.
+    /// Stores why the migrations cannot be applied, if they are all that this member is waiting for.
     pub(super) fn set_error(&self, error: Option<String>) {
         self.standing.send_if_modified(|standing| match standing.due() {
             Some(waits) if waits.error != error => {

@@ -57,7 +57,7 @@ impl Upgrades {
         Ok(Some(waits))
     }
 
-    /// Makes the triggers that are missing, if this member can serve with the application's tables as they are. Returns
+    /// Creates the missing triggers, if this member can serve with the application's tables as they are. Returns
     /// whether it can.
     pub(super) async fn create_feeds(&self) -> Result<bool, db::Error> {
         let cluster = self.system_db.read(Consistency::Local, level).await?;
@@ -67,8 +67,8 @@ impl Upgrades {
         self.feeds.make(&self.app_db, cluster.updates()).await.map(|()| true)
     }
 
-    /// Applies an upgrade while the application may write. Its log entry also removes the triggers of feeds that are in
-    /// the way, and makes the new ones.
+    /// Applies an upgrade while the application may write. Its log entry also drops the feed triggers that would block
+    /// it, and creates the new ones.
     pub(super) async fn upgrade_with_feeds(&self, upgrade: Upgrade<'_>) -> Result<bool, db::Error> {
         let reached = upgrade.from.highest(&upgrade.to);
         let mut plans_triggers = self.has_application_schema(&reached) && !self.has_application_schema(&upgrade.from);
@@ -88,7 +88,7 @@ impl Upgrades {
             };
             match removal_of_triggers(&self.app_db, &error).await? {
                 Some(removal) if !first.contains(&removal) => first.push_str(&removal),
-                // An update that is a function may have changed the tables. Then the members make the triggers later.
+                // A function migration may have changed the tables. In that case the members create the triggers later.
                 _ if finally != upgrade.finally && matches!(error, db::Error::Constraint { .. }) => {
                     plans_triggers = false
                 }
@@ -99,7 +99,7 @@ impl Upgrades {
 
     /// Recreates the triggers when SQL outside the schema migrations has altered a table.
     async fn follow_schema(&self, task: &Task) -> Result<(), db::Error> {
-        // Without a table, it wakes up for changes of the schema alone.
+        // A watch on no tables wakes only for schema changes.
         let mut watch = self.system_db.watch([""; 0]);
         loop {
             tokio::select! {

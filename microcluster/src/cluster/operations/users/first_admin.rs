@@ -3,7 +3,7 @@
 use microcluster_client::{CredentialKind, Fingerprint, Name, Timestamp};
 
 use super::ADMINS;
-use super::credential_expiry::CERTIFICATE_TIME;
+use super::credential_expiry::CERTIFICATE_LIFETIME;
 use super::table::{self, CredentialRow, Grant};
 use crate::db::{self, Transaction};
 use crate::tls::{Certificate, CertificateError, DateError};
@@ -33,7 +33,7 @@ impl Owner {
         let certificate = Certificate::parse(pem)?;
         let now = Timestamp::now();
         certificate.check_dates(now)?;
-        let latest = now.checked_add(CERTIFICATE_TIME).unwrap_or(certificate.expires_at);
+        let latest = now.checked_add(CERTIFICATE_LIFETIME).unwrap_or(certificate.expires_at);
         Ok(Owner { fingerprint: certificate.fingerprint, expires_at: certificate.expires_at.min(latest) })
     }
 

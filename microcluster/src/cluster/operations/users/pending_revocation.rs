@@ -7,7 +7,7 @@ use microcluster_client::{Client, Fingerprint, Name};
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast::error::RecvError;
 
-use super::{Credential, TELL_TIMEOUT, Users};
+use super::{Credential, NOTIFY_REQUEST_TIMEOUT, Users};
 
 /// The delay before writes are cancelled. A revocation gets the write lock next, so a short write that is already
 /// running can finish.
@@ -42,7 +42,7 @@ impl Users {
                 let revoked = revoked.clone();
                 async move { client.query(Method::POST, "/core/internal/revocation", revoked).await }
             };
-            self.local.notify_others("a revocation", TELL_TIMEOUT, tell).await;
+            self.local.notify_others("a revocation", NOTIFY_REQUEST_TIMEOUT, tell).await;
         }
     }
 
