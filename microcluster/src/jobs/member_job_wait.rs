@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::member_job::{CURRENT_JOB, MemberJobs, RunOutcome, stops_serving};
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow, RowRole};
-use crate::db::{AsInternal, Consistency, ResponseTimeout};
+use crate::db::{AsInternal, Consistency, Level, ResponseTimeout};
 use crate::error::{Error, Result};
 use crate::state::{State, machine_name};
 use crate::tasks::join_all;
@@ -118,6 +118,9 @@ async fn wait_for_member(state: &State, node: &Node, member: &MemberRow, request
 
 async fn wait_for_remote_run(node: &Node, member: &MemberRow, request: &RunRequest) -> Result<RunOutcome> {
     let (name, peer) = (&member.identity.name, member.peer());
+    if member.level().internal < Level::MEMBER_JOBS {
+        return Err(request.no_such_job(name));
+    }
     let down = || Error::unavailable(format!("{name} is down or unreachable; it runs the job when it is back"));
     let client = node.peers.client_of(name, member.identity.address).timeout(request.timeout()).notification();
     let response = tokio::select! {
@@ -127,7 +130,6 @@ async fn wait_for_remote_run(node: &Node, member: &MemberRow, request: &RunReque
         () = node.system_db.internal().gone(member.id, &peer.address, DOWN_TIMEOUT) => return Err(down()),
     };
     response.map_err(|error| match error.code() {
-        // Also from a release without the route.
         Some(404) => request.no_such_job(name),
         Some(504) => request.timed_out(name),
         Some(_) => Error::unavailable(format!("{name} cannot run the job now: {error}")),

@@ -78,6 +78,8 @@ impl Level {
     pub const STREAMING_PROXY: u64 = 21;
     /// The cluster records the checksums of its migrations.
     pub const MIGRATION_CHECKSUMS: u64 = 21;
+    /// A member can be asked to wait for a member job.
+    pub const MEMBER_JOBS: u64 = 21;
     /// A peer call lists the calls that have caused it.
     pub const CALL_CHAINS: u64 = 21;
     /// One rule places the votes, also for a member that stops.

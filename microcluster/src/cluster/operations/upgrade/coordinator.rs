@@ -70,10 +70,12 @@ pub(crate) async fn coordinate_upgrades(upgrades: Arc<Upgrades>, task: Arc<Task>
         let pause = match task.note(coordinator.step().await) {
             Some(Standing::TooOld(too_old)) => return Err(too_old),
             Some(Standing::Current) if coordinator.is_recorded => {
-                if upgrades.other_versions(&mut restores).await.is_err() {
-                    return Ok(());
+                match upgrades.other_versions(&mut restores).await {
+                    Ok(()) => continue,
+                    Err(db::Error::ShuttingDown) => return Ok(()),
+                    Err(error) => task.failed(&error.to_string()),
                 }
-                continue;
+                None
             }
             standing => standing.map(|standing| coordinator.pause(standing)),
         };
