@@ -1,5 +1,5 @@
-//! `core_cluster_migrations`: the checksums of the applied migrations. A migration is known by its position, so one that
-//! has moved in a release's list would run twice, and the one in its place never.
+//! `core_cluster_migrations`: the checksums of the applied migrations. A migration is known by its position, so one
+//! that has moved in a release's list would run twice, and the one in its place would never run.
 //!
 //! Each upgrade records its leader's list in its own log entry. A position keeps its earlier checksums too, so that a
 //! migration is recognised with and without an edit.
