@@ -15,6 +15,7 @@ tokio::task_local! {
 pub struct CallScope {
     effects: AtomicU32,
     was_throttled: AtomicBool,
+    has_dropped_writes: AtomicBool,
     /// The request's [`CallScope::CHAIN`] header.
     pub(crate) chain: Option<HeaderValue>,
 }
@@ -49,6 +50,19 @@ impl CallScope {
         if let Some(scope) = CallScope::current() {
             scope.was_throttled.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// Records that the current request has dropped a transaction with writes, without a commit or a rollback.
+    pub fn note_dropped_writes() {
+        if let Some(scope) = CallScope::current() {
+            scope.has_dropped_writes.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// See [`CallScope::note_dropped_writes`].
+    #[must_use]
+    pub fn has_dropped_writes(&self) -> bool {
+        self.has_dropped_writes.load(Ordering::Relaxed)
     }
 
     /// Whether this status would tell the client that nothing was executed, although something may have been.

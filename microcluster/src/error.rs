@@ -53,31 +53,37 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
     /// Creates an error with any HTTP status.
+    #[must_use]
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
         Error { status, message: message.into(), retry_after_seconds: None, source: None }
     }
 
     /// 400: the request is invalid.
+    #[must_use]
     pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
     /// 403: the caller lacks permission.
+    #[must_use]
     pub fn forbidden(message: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, message)
     }
 
     /// 404: the requested object does not exist.
+    #[must_use]
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, message)
     }
 
     /// 409: the request conflicts with the current state.
+    #[must_use]
     pub fn conflict(message: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, message)
     }
 
     /// 413: the request or its result exceeds a limit.
+    #[must_use]
     pub fn too_large(message: impl Into<String>) -> Self {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, message)
     }
@@ -87,16 +93,19 @@ impl Error {
     /// Clients repeat such a request on another member. So the daemon sends 504 instead, once a mutating request has
     /// written to the database, called a peer, or started an action with
     /// [`side_effects`](crate::Action::side_effects).
+    #[must_use]
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
 
     /// 504: the operation timed out, and its outcome is unknown.
+    #[must_use]
     pub fn timeout(message: impl Into<String>) -> Self {
         Self::new(StatusCode::GATEWAY_TIMEOUT, message)
     }
 
     /// 500: an internal error.
+    #[must_use]
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }

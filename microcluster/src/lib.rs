@@ -107,7 +107,7 @@ mod yaml;
 #[cfg(feature = "internal")]
 pub mod yaml;
 
-use microcluster_db::internal::support::{aligned_timers, backoff, supervisor, tasks, test_breakpoints};
+use microcluster_db::internal::support::{aligned_timers, backoff, mistakes, supervisor, tasks, test_breakpoints};
 
 // L1
 #[cfg(feature = "web")]

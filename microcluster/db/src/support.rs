@@ -13,6 +13,7 @@ pub mod held;
 pub(crate) mod internal_handle;
 pub mod latencies;
 pub mod memory_budget;
+pub mod mistakes;
 pub mod opaque;
 pub(crate) mod own_tasks;
 pub(crate) mod pace;

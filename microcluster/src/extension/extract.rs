@@ -54,7 +54,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T>
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
         let path = axum::extract::Path::from_request_parts(parts, state).await;
-        path.map(|axum::extract::Path(value)| Path(value)).map_err(|e| Error::bad_request(e.body_text()))
+        path.map(|axum::extract::Path(value)| Path(value)).map_err(|e| Error::new(e.status(), e.body_text()))
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use axum::extract::FromRequestParts;
 use http::request::Parts;
-use parking_lot::Mutex;
+use microcluster_client::sql::tokens::tokens;
 use rusqlite::Connection;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -21,6 +21,7 @@ use super::query_string::TARGET;
 use crate::api::{RequestContext, ServiceUri};
 use crate::db::{Consistency, Parameters, Value, from_row, identifier};
 use crate::error::{Error, Result};
+use crate::mistakes::warn_once;
 use crate::state::State;
 
 /// Rows on a page, if the request does not say.
@@ -193,9 +194,10 @@ impl List {
         let Some(key_columns) = keyset::key_columns(connection, select, key)? else {
             return Ok(Err(Error::internal(format!(
                 "the key {key:?} of this list is not among its columns; pass the names of selected columns to \
-                 List::page, separated by commas"
+                 List::page, separated by commas, and use List::descending for the reverse order"
             ))));
         };
+        check_clauses(select);
         let is_descending = self.is_descending;
         let keyset = Keyset { connection, select, conditions, parameters, key_columns, is_descending };
         self.read_rows(&keyset, key)
@@ -262,14 +264,17 @@ fn not_unique(key: &str) -> String {
     )
 }
 
-fn warn_once(message: String) {
-    // Bounded, because an application may let its clients choose the key.
-    const WARNINGS_MAX: usize = 100;
-    static WARNED: Mutex<Vec<String>> = Mutex::new(Vec::new());
-    let mut warned = WARNED.lock();
-    if warned.len() < WARNINGS_MAX && !warned.contains(&message) {
-        tracing::warn!("{message}");
-        warned.push(message);
+/// Warns of clauses that paging overrides or hides. Those of subqueries are the application's own business.
+fn check_clauses(select: &str) {
+    let mut depth = 0;
+    for (_, token) in tokens(select) {
+        depth += i32::from(token == "(") - i32::from(token == ")");
+        if depth == 0 && ["ORDER", "LIMIT"].iter().any(|word| token.eq_ignore_ascii_case(word)) {
+            return warn_once(format!(
+                "a list is sorted by its key and limited per page, so ORDER BY has no effect, and LIMIT ends the whole \
+                 list; use List::descending, or a subquery if that is intended: {select:.200}"
+            ));
+        }
     }
 }
 

@@ -292,7 +292,9 @@ impl Endpoint {
     }
 
     fn on<M>(mut self, method: Method, action: impl IntoAction<M>) -> Endpoint {
-        self.actions.retain(|(other, _)| *other != method);
+        if self.actions.extract_if(.., |(other, _)| *other == method).count() > 0 {
+            tracing::warn!(path = self.paths.first(), %method, "an endpoint has two actions for a method; using the last");
+        }
         self.actions.push((method, action.into_action()));
         self
     }

@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 
 use super::runner_election::ABSENCE_PREFIX;
 use crate::error::Result;
+use crate::runtimes::WatchedHandler;
 use crate::state::State;
 
 /// The most jobs of an application.
@@ -26,6 +27,7 @@ pub(crate) struct Job {
     pub kind: Kind,
     /// The tables that a member job watches.
     pub tables: Vec<String>,
+    pub watched: Arc<WatchedHandler>,
     pub work: Arc<dyn Fn(State) -> BoxFuture<'static, Result<()>> + Send + Sync>,
 }
 
@@ -48,7 +50,8 @@ impl Job {
         F: Fn(State) -> R + Send + Sync + 'static,
         R: Future<Output = Result<()>> + Send + 'static,
     {
-        Job { name: name.into(), kind, tables: Vec::new(), work: Arc::new(move |state| Box::pin(work(state))) }
+        let watched = WatchedHandler::new(format!("job {name}"));
+        Job { name: name.into(), kind, tables: Vec::new(), watched, work: Arc::new(move |state| Box::pin(work(state))) }
     }
 
     /// The job of a presence group.

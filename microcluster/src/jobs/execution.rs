@@ -40,7 +40,11 @@ pub(super) async fn run_once(
     let job_state = state.for_job(node.clone(), cancelled.clone(), fence);
     // Unwind safe: the future is dropped after a panic. The application has to keep its shared values consistent.
     let requester = Requester::described_as(format!("job {}", job.name));
-    let run = AssertUnwindSafe(requester.scope(async { (job.work)(job_state).await })).catch_unwind();
+    let work = async {
+        let mut work = (job.work)(job_state);
+        std::future::poll_fn(|context| job.watched.poll(|| work.as_mut().poll(context))).await
+    };
+    let run = AssertUnwindSafe(requester.scope(work)).catch_unwind();
     let mut run = std::pin::pin!(run);
     let limit = job.interval().map(|interval| interval.max(state.settings().hook_timeout));
     let ended = tokio::select! {

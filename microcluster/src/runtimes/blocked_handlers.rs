@@ -26,9 +26,9 @@ thread_local! {
     };
 }
 
-/// A handler of the application.
+/// The handler of an application's route or job.
 pub(crate) struct WatchedHandler {
-    route: String,
+    name: String,
     logged_at: Mutex<Option<Instant>>,
 }
 
@@ -44,8 +44,8 @@ struct RunningPoll {
 struct PollGuard<'a>(&'a Slot);
 
 impl WatchedHandler {
-    pub fn new(route: String) -> Arc<WatchedHandler> {
-        Arc::new(WatchedHandler { route, logged_at: Mutex::default() })
+    pub fn new(name: String) -> Arc<WatchedHandler> {
+        Arc::new(WatchedHandler { name, logged_at: Mutex::default() })
     }
 
     /// Runs one poll of the handler.
@@ -67,7 +67,7 @@ impl RunningPoll {
         *logged_at = Some(Instant::now());
         drop(logged_at);
         tracing::warn!(
-            route = self.handler.route,
+            handler = self.handler.name,
             ?blocked_for,
             "a handler blocks its thread, which can delay other requests; use asynchronous calls such as \
              tokio::process::Command, or tokio::task::spawn_blocking"

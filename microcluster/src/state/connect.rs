@@ -113,6 +113,7 @@ impl Connect {
     /// }
     /// ```
     #[doc(alias = "broadcast")]
+    #[must_use = "each member's call can fail"]
     pub async fn fan_out<T, F, R>(
         &self,
         timeout: Duration,

@@ -9,7 +9,7 @@ use http::Method;
 use microcluster::changes::{Columns, History, Kept};
 use microcluster::db::Counter;
 use microcluster::{
-    App, Builder, Daemon, Endpoint, Module, Name, Path, Resources, Result, SchemaUpdate, Server, State, action,
+    App, Builder, Daemon, Endpoint, List, Module, Name, Path, Resources, Result, SchemaUpdate, Server, State, action,
 };
 
 /// A daemon for tests of the SDK's checks
@@ -66,8 +66,16 @@ fn main() -> ExitCode {
 fn misdeclared_module() -> Module {
     let history =
         |table| History::new(Columns { table, number: "id", time: "at", carried: &[] }, Kept::default(), |_| Ok(()));
-    let swapped = Endpoint::new("{zone}/{host}").alias("old/{host}/{zone}").get(async || ());
+    let swapped = Endpoint::new("{zone}/{host}").alias("old/{host}/{zone}").get(async || ()).get(async || ());
+    let ordered = Endpoint::new("list").get(async |state: State, list: List| {
+        list.page::<i64>(&state, "SELECT * FROM (SELECT id FROM m_good LIMIT 1)", "id").await?;
+        list.page::<i64>(&state, "SELECT id FROM m_bad ORDER BY at", "id").await
+    });
     Module::new("m")
+        .member_job("slow", [""; 0], Duration::from_secs(3600), async |_| {
+            std::thread::sleep(Duration::from_secs(3));
+            Ok(())
+        })
         .schema(["CREATE TABLE m_good (id INTEGER PRIMARY KEY, at);
                   CREATE TABLE m_bad (id INTEGER PRIMARY KEY, at NOT NULL REFERENCES m_good)"])
         .history(&history("m_good"))
@@ -78,7 +86,7 @@ fn misdeclared_module() -> Module {
         .credential_table("m_typo")
         .access_query("SELECT id, at FROM m_good")
         .access_query("SELECT id FROM m_bad")
-        .server("m", Server::core_api().resources(Resources::at("m").endpoint(swapped)))
+        .server("m", Server::core_api().serve_unix().resources(Resources::at("m").endpoint(swapped).endpoint(ordered)))
 }
 
 fn schema_update(text: String) -> SchemaUpdate {
@@ -98,6 +106,13 @@ async fn mistake(state: State, dir: PathBuf, kind: String) -> Result<()> {
         "json" => serde_json::from_str("\"secret\"")?,
         "name" => "a secret".parse::<Name>().map(drop)?,
         "relayed" => App::new(dir).local_client().query(Method::GET, "/1.0/mistakes/io", ()).await?,
+        "quiet" => {
+            let database = state.database()?;
+            let _watch = database.watch(["m_good", "m_unwatched"]);
+            database.execute("UPDATE m_good SET at = $1 WHERE id IN ($2, $1, '$9')", (1, 2)).await?;
+            database.execute("UPDATE m_bad SET at = $2 WHERE id = $1", (1, 2)).await?;
+            database.begin().await?.execute("DELETE FROM m_bad", ()).await?;
+        }
         "panic" => panic!("a secret"),
         "block" => {
             while !dir.join("unblock").exists() {

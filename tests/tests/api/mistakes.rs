@@ -71,9 +71,17 @@ async fn a_handler_that_blocks_is_named_while_other_requests_continue() {
 }
 
 #[tokio::test]
-async fn declarations_that_do_not_match_are_logged() {
+async fn mistakes_that_cause_no_error_are_logged() {
     let cluster = TestCluster::of(vec![product("c1", &["--misdeclared"])]).await;
+    cluster.any().client().query::<()>(Method::POST, "/1.0/mistakes/quiet", ()).await.unwrap();
+    cluster.any().client().list::<i64>("/m/list").await.unwrap();
     for warning in [
+        "two actions for a method",
+        "m_unwatched",
+        "in their order of appearance",
+        "dropped a transaction",
+        "ORDER BY has no effect",
+        "job slow",
         "an alias has other path parameters",
         "NOT NULL constraint failed: m_bad.at",
         "no such column: typo",

@@ -7,6 +7,7 @@ use rusqlite::{Connection, ParamsFromIter, Row, Statement, ToSql};
 use super::error::Error;
 use super::value::Value;
 use crate::sql::tokens;
+use crate::support::mistakes::warn_once;
 
 /// Values for `?1`, `?2`, …: `()`, an array, a tuple of up to eight values, or a vector of [`Value`]s. Each element
 /// must implement rusqlite's [`ToSql`]. For more values, use [`params!`](crate::params) or
@@ -49,6 +50,22 @@ fn with_echo<T>(sql: &str, run: impl FnOnce(&mut Statement<'_>) -> rusqlite::Res
     })
 }
 
+/// To SQLite, `$2` is a name, which takes the next free position.
+fn check_dollar_order(sql: &str) {
+    if !sql.contains('$') {
+        return;
+    }
+    let mut highest = 0;
+    for number in tokens(sql).filter_map(|(_, token)| token.strip_prefix('$')?.parse::<usize>().ok()) {
+        if number > highest + 1 {
+            return warn_once(format!(
+                "SQLite binds $1, $2, … in their order of appearance, not by number; write ?1, ?2, … in {sql:.200}"
+            ));
+        }
+        highest = highest.max(number);
+    }
+}
+
 fn first_column(row: &Row<'_>) -> rusqlite::Result<Value> {
     row.get_ref(0).map(Value::from)
 }
@@ -66,14 +83,16 @@ impl Parameters for Vec<Value> {
 }
 
 impl<T: ToSql, const N: usize> Parameters for [T; N] {
-    fn into_values(self, _sql: &str) -> Result<Vec<Value>, Error> {
+    fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
+        check_dollar_order(sql);
         self.iter().map(|each| value(each)).collect()
     }
 }
 
 /// The output of `rusqlite::params!`. Async handlers and hooks cannot use it, because it is not `Send`.
 impl Parameters for &[&dyn ToSql] {
-    fn into_values(self, _sql: &str) -> Result<Vec<Value>, Error> {
+    fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
+        check_dollar_order(sql);
         self.iter().map(|each| value(each)).collect()
     }
 }
@@ -132,7 +151,8 @@ macro_rules! tuple {
         #[diagnostic::do_not_recommend]
         impl<$($name: ToSql),+> Parameters for ($($name,)+) {
             #[allow(non_snake_case)]
-            fn into_values(self, _sql: &str) -> Result<Vec<Value>, Error> {
+            fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
+check_dollar_order(sql);
                 let ($($name,)+) = self;
                 Ok(vec![$(value(&$name)?),+])
             }

@@ -24,6 +24,7 @@ use crate::api::route::{Access, AccessCheck, Head, Route, WhileStopping};
 use crate::api::slots::Admitted;
 use crate::api::streams::stream_shutdown::{end_when, is_endless};
 use crate::error::Error;
+use crate::mistakes::warn_once;
 use crate::readiness::Held;
 use crate::state::LifecycleError;
 
@@ -180,6 +181,13 @@ impl PathRoutes {
         on_disconnect.into_iter().for_each(CancelOnDisconnect::disarm);
         if is_mutating && revocation.calls().is_some_and(|calls| calls.is_misreported_by(response.status())) {
             response = unknown_outcome::instead_of(response);
+        }
+        if revocation.calls().is_some_and(|calls| calls.has_dropped_writes()) && response.status().is_success() {
+            warn_once(format!(
+                "a handler of {} succeeded, but dropped a transaction, whose writes were rolled back; call commit(), \
+                 or rollback() if that is intended",
+                route.path
+            ));
         }
         if !revocation.is_revoked() {
             // A request that was rejected before its handler still has its body.

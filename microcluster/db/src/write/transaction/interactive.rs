@@ -7,8 +7,9 @@ mod session;
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
+use microcluster_client::internal::CallScope;
 use parking_lot::Mutex;
 use rusqlite::Row;
 use serde::de::DeserializeOwned;
@@ -20,6 +21,7 @@ use super::queue::{Queued, Work};
 use super::rows::{Rows, required};
 use super::run::{self, Run, affected, lock_lost};
 use crate::entry::{Error, Parameters, Premises, Statement, from_row, require_returning};
+use crate::sql::Verb;
 use crate::state::operation::{CancelOnDrop, Operation, Stopped};
 use crate::write::Caller;
 
@@ -59,6 +61,31 @@ pub struct AsyncTransaction {
     last_insert_rowid: AtomicI64,
     /// Set once a call was dropped before its result, so that its statement may still be running.
     unfinished: Mutex<Option<CancelOnDrop>>,
+    open_writes: OpenWrites,
+}
+
+/// Tells the request of writes that end in neither a commit nor a rollback. If it succeeds, it has probably lost them.
+#[derive(Default)]
+struct OpenWrites(AtomicBool);
+
+impl OpenWrites {
+    fn note(&self, sql: &str) {
+        if !self.0.load(Ordering::Relaxed) {
+            self.0.fetch_or(Verb::of(sql).writes(), Ordering::Relaxed);
+        }
+    }
+
+    fn clear(&self) {
+        self.0.store(false, Ordering::Relaxed);
+    }
+}
+
+impl Drop for OpenWrites {
+    fn drop(&mut self) {
+        if *self.0.get_mut() {
+            CallScope::note_dropped_writes();
+        }
+    }
 }
 
 /// A nested transaction, from [`AsyncTransaction::savepoint`]. Dropping it rolls back the statements since it started.
@@ -89,8 +116,8 @@ impl AsyncTransaction {
         tokio::select! {
             biased;
             Ok(operation) = has_started => {
-                let (last_insert_rowid, unfinished) = Default::default();
-                Ok(AsyncTransaction { commands, operation, queued, last_insert_rowid, unfinished })
+                let (last_insert_rowid, unfinished, open_writes) = Default::default();
+                Ok(AsyncTransaction { commands, operation, queued, last_insert_rowid, unfinished, open_writes })
             }
             outcome = queued.outcome() => Err(outcome.err().unwrap_or_else(lock_lost)),
         }
@@ -103,6 +130,7 @@ impl AsyncTransaction {
     /// leaves it open whether the transaction was committed. After [`Error::ResultMismatch`], it was.
     pub async fn commit(mut self) -> Result<(), Error> {
         self.unfinished.get_mut().iter_mut().for_each(CancelOnDrop::disarm);
+        self.open_writes.clear();
         self.queued.note_commit();
         // If the transaction is already over, the outcome says why.
         drop(self.commands.send(Command::Commit));
@@ -114,6 +142,7 @@ impl AsyncTransaction {
     /// # Errors
     /// None at present: a transaction that is already over has been rolled back too.
     pub async fn rollback(self) -> Result<(), Error> {
+        self.open_writes.clear();
         let AsyncTransaction { commands, mut queued, unfinished, .. } = self;
         drop((unfinished, commands));
         drop(queued.outcome().await);
@@ -123,11 +152,13 @@ impl AsyncTransaction {
     /// See [`Transaction::execute`](super::Transaction::execute).
     pub async fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
         let it = Statement::with(sql, parameters)?;
+        self.open_writes.note(sql);
         self.call(it.size(), move |run| Ok(affected(&run.execute(&it.sql, it.parameters.clone())?))).await
     }
 
     /// See [`Transaction::execute_batch`](super::Transaction::execute_batch).
     pub async fn execute_batch(&self, sql: &str) -> Result<(), Error> {
+        self.open_writes.note(sql);
         let sql = sql.to_owned();
         self.call(sql.len(), move |run| run.execute_batch(&sql)).await
     }
@@ -215,6 +246,7 @@ impl AsyncTransaction {
 
     async fn rows(&self, sql: &str, parameters: impl Parameters, rows_max: usize) -> Result<Rows, Error> {
         let it = Statement::with(sql, parameters)?;
+        self.open_writes.note(sql);
         self.call(it.size(), move |run| run.copy_rows(&it.sql, it.parameters.clone(), rows_max)).await
     }
 
