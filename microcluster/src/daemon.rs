@@ -35,6 +35,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -242,14 +243,16 @@ struct CoreShared {
 impl Core {
     async fn run(mut self, done: oneshot::Sender<Result<(), Fatal>>) {
         let supervisor = self.shared.state.supervisor();
+        let panicked = async || {
+            let panic = supervisor.fatal_panic().await;
+            Fatal::new(format!("{panic}; start the daemon again, and report this as a bug"))
+        };
         let (state, asked_to_stop) = (self.shared.state.clone(), CancellationToken::new());
         let mut delay = Box::pin(shutdown_delay::run(state, asked_to_stop.clone()));
         let ended = loop {
             tokio::select! {
                 biased;
-                panic = supervisor.fatal_panic() => {
-                    break Err(Fatal::new(format!("{panic}; start the daemon again, and report this as a bug")));
-                }
+                fatal = panicked() => break Err(fatal),
                 () = &mut delay => break Ok(()),
                 // Never closed, because `shared.state` holds a sender.
                 Some(command) = self.commands.recv() => match command {
@@ -302,7 +305,8 @@ impl Core {
         systemd::stopping();
         self.stop().await;
         tracing::info!("stopped");
-        done.send(ended).ok();
+        // A task drops its channels while it unwinds, so the consequence of a panic can arrive before the panic.
+        done.send(ended.map_err(|fatal| panicked().now_or_never().unwrap_or(fatal))).ok();
     }
 
     fn begin_initialise(
