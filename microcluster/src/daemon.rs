@@ -51,6 +51,7 @@ use crate::cluster::{HookError, TooOld};
 use crate::error::{Chain, Fatal};
 use crate::hooks::Event;
 use crate::listener::Listener;
+use crate::logging::tell_without_log;
 use crate::runtimes::ReservedThreads;
 use crate::state::{Command, InitError, InitRequest, InitialRestore, Lifecycle, State};
 use crate::tasks::Tasks;
@@ -180,6 +181,7 @@ async fn run_until_ended(application: Application) -> Result<(), RunError> {
             return Ok(());
         }
     };
+    tell_without_log("warnings and errors are discarded; call microcluster::log_to_stderr(), or install a subscriber");
     systemd::ready();
     loop {
         tokio::select! {

@@ -3,7 +3,7 @@
 pub mod escape;
 pub mod escaped;
 
-use std::io;
+use std::io::{self, Write as _};
 
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -34,5 +34,14 @@ pub fn log_to_stderr() {
         && let Some(error) = invalid
     {
         tracing::warn!(%error, "RUST_LOG is ignored; use levels such as `info` or `microcluster=debug`");
+    }
+}
+
+/// Writes a line to standard error if the process has no log, in which its reader could otherwise find it.
+pub(crate) fn tell_without_log(line: &str) {
+    // Without a subscriber, `tracing` passes its events to the `log` crate.
+    if !tracing::dispatcher::has_been_set() && log::max_level() == log::LevelFilter::Off {
+        // `eprintln!` would panic if standard error is closed, and a passing test would hide its output.
+        writeln!(io::stderr(), "microcluster: {}", escape::text(line)).ok();
     }
 }

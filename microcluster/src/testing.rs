@@ -37,7 +37,9 @@ use crate::api::{Route, table};
 use crate::app::App;
 use crate::builder::{Builder, Daemon};
 use crate::daemon::{Handle, StartError};
+use crate::jobs::Progress;
 use crate::listener::partition::{self, Way};
+use crate::logging::tell_without_log;
 use crate::runtimes::Runtimes;
 use crate::state::{Lifecycle, State};
 
@@ -283,6 +285,17 @@ impl Member {
         self.paused.take().expect("the member must be paused");
     }
 
+    /// A failing job fails no test, and a test usually has no log.
+    fn tell_failing_jobs(&self) {
+        let Some(state) = self.running.as_ref().map(|(_, handle)| handle.state()) else { return };
+        let jobs = state.shared::<Progress>().unwrap_or_default().running().jobs.into_iter();
+        let jobs = jobs.filter_map(|(name, job)| Some((format!("job {name}"), job.error?)));
+        let tasks = state.supervisor().report().into_iter().filter(|(_, task)| task.is_failing);
+        for (name, error) in jobs.chain(tasks.map(|(name, task)| (name, task.last_error))) {
+            tell_without_log(&format!("{name:?} is failing on {} at the end of the test: {error}", self.name));
+        }
+    }
+
     fn way_to(&self, other: &Member) -> Way {
         let certificate = std::fs::read_to_string(self.dir().join("server.crt")).expect("the daemon was started");
         // The member may have changed its address.
@@ -301,6 +314,7 @@ impl Member {
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.heal();
+        self.members.iter().for_each(Member::tell_failing_jobs);
     }
 }
 

@@ -23,6 +23,7 @@ mod schema_check;
 mod scripts;
 mod session;
 mod slow_reads;
+mod sql_review;
 mod stats;
 mod submit;
 mod temporary_copy;
@@ -128,8 +129,6 @@ pub(super) struct Inner {
     /// Each open transaction of a session holds a clone.
     open_transactions: Arc<()>,
     journals: OnceLock<std::collections::BTreeSet<String>>,
-    /// The names that [`Database::watch`] has looked up.
-    watched_tables: parking_lot::Mutex<std::collections::BTreeSet<String>>,
     pub(super) tasks: TaskTracker,
     pub(super) own_tasks: OwnTasks,
     pub(super) cancelled: CancellationToken,
@@ -172,7 +171,7 @@ impl Database {
     /// # Errors
     /// Any [`Error`]. Only after [`Error::OutcomeUnknown`] is it unknown whether the statement was committed.
     pub async fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
-        let statement = Statement::with(sql, parameters)?;
+        let statement = self.statement(sql, parameters)?;
         match self.batch(vec![statement]).await?.pop() {
             Some(QueryResult::Changed { rows_affected }) => Ok(rows_affected),
             Some(QueryResult::Rows { rows, .. }) => Ok(rows.len() as u64),
@@ -267,33 +266,11 @@ impl Database {
     /// # }
     /// ```
     pub fn watch<T: AsRef<str>>(&self, tables: impl IntoIterator<Item = T>) -> Watch {
-        let tables = tables.into_iter().inspect(|table| self.warn_if_missing(table.as_ref()));
+        let reviews = &self.inner.shared.readers.reviews;
+        let tables = tables.into_iter().inspect(|table| reviews.note_watch(self.caller.scope, table.as_ref()));
         let tables = tables.map(|table| table.as_ref().to_lowercase()).collect();
         let clock = Arc::clone(&self.inner.shared.tables);
         Watch::new(tables, self.caller.scope, clock, self.applied_index_watch(), self.inner.cancelled.clone())
-    }
-
-    /// Looks up each name that an application watches once. It is no error, because the table may be created later.
-    fn warn_if_missing(&self, table: &str) {
-        const NAMES_MAX: usize = 256;
-        const READ_TIMEOUT: Duration = Duration::from_millis(100);
-        let is_new = || {
-            let mut known = self.inner.watched_tables.lock();
-            known.len() < NAMES_MAX && known.insert(table.to_owned())
-        };
-        // The daemon watches the table of a feed before it creates it.
-        if self.caller.scope != Scope::User || table.is_empty() || table.starts_with("feed_") || !is_new() {
-            return;
-        }
-        let sql = "SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ?1 COLLATE NOCASE";
-        let exists = self
-            .inner
-            .shared
-            .readers
-            .with(READ_TIMEOUT, |reader| Ok(reader.connection().prepare(sql)?.exists([table])?));
-        if matches!(exists, Ok(false)) {
-            tracing::warn!(table, "a watched table does not exist; check its name, or watch the tables behind a view");
-        }
     }
 
     /// The index of the last entry that log compaction has purged.

@@ -23,7 +23,7 @@ pub use crate::state::operation::without_depth_limit;
 pub use crate::state::restore::{ApplicationFileError, PreparedFile, SqlFileError, keep_application_tables, load_sql};
 pub use crate::state::{
     Budgets, Contents, Damage, DiskSpace, Findings, KEY_PROBE_TABLE, Level, ModuleVersions, Need, Shortage,
-    SnapshotError, check_space, level,
+    SnapshotError, WatchingJob, check_space, level,
 };
 pub use crate::support::disk_health::DiskHealth;
 pub use crate::support::internal_handle::{AsInternal, Internal};

@@ -243,6 +243,11 @@ impl CoreShared {
                 task.warn(&format!("cannot check the application's counters and credential tables: {error}"));
             }
         });
+        let has_migrations = !self.application.schema.is_empty() || !self.state.settings().modules.is_empty();
+        supervisor.spawn(tasks, "SQL review", &context, move |it, task| async move {
+            it.node.upgrades.wait_until_upgraded().await;
+            it.node.system_db.internal().review_sql(has_migrations, &task).await;
+        });
         supervisor.spawn(tasks, "rebuild turn", &context, |it, _| rebuild_in_turn(it.state, it.node, it.control));
         supervisor.spawn(tasks, "index mismatches", &node.source_check, |check, task| check.compare_mismatches(task));
         supervisor.spawn(tasks, "DNS name", &context, |it, task| follow_host(it.state, it.node, task));

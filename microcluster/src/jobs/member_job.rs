@@ -19,7 +19,7 @@ use super::execution::{Ended, run_once};
 use crate::aligned_timers::due;
 use crate::cluster::Node;
 use crate::cluster::members::{self, MemberRow};
-use crate::db::Consistency;
+use crate::db::{Consistency, WatchingJob};
 use crate::state::{Lifecycle, State};
 use crate::supervisor::{RetryPolicy, Task};
 use crate::tasks::Tasks;
@@ -170,7 +170,8 @@ impl MemberJob {
         }
         let cancelled = CancellationToken::new();
         let _cancel = cancelled.clone().drop_guard();
-        let run = run_once(&self.job, state, node, cancelled.clone(), None);
+        let watching = WatchingJob { name: self.job.name.clone(), tables: self.job.tables.clone() };
+        let run = watching.scope(run_once(&self.job, state, node, cancelled.clone(), None));
         let mut run = std::pin::pin!(CURRENT_JOB.scope(self.job.name.clone(), run));
         tokio::select! {
             biased;

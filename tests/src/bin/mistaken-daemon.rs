@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Parser;
 use http::Method;
 use microcluster::changes::{Columns, History, Kept};
-use microcluster::db::Counter;
+use microcluster::db::{Consistency, Counter};
 use microcluster::{
     App, Builder, Daemon, Endpoint, List, Module, Name, Path, Resources, Result, SchemaUpdate, Server, State, action,
 };
@@ -30,12 +30,16 @@ struct Arguments {
     /// Start as the README's example does
     #[arg(long)]
     plain: bool,
+    /// With --plain, install no subscriber
+    #[arg(long)]
+    without_log: bool,
     #[command(flatten)]
     options: microclusterd::daemon::Options,
 }
 
 fn main() -> ExitCode {
-    let Arguments { state_dir, migration, module_migration, misdeclared, plain, options } = Arguments::parse();
+    let Arguments { state_dir, migration, module_migration, misdeclared, plain, without_log, options } =
+        Arguments::parse();
     let dir = state_dir.clone();
     let product = |builder: Builder| {
         let mistake = action(move |state, Path(kind)| mistake(state, dir.clone(), kind)).proxy_target();
@@ -56,7 +60,9 @@ fn main() -> ExitCode {
     if !plain {
         return options.run(state_dir, product);
     }
-    microcluster::log_to_stderr();
+    if !without_log {
+        microcluster::log_to_stderr();
+    }
     match tokio::runtime::Runtime::new().map(|runtime| runtime.block_on(product(Daemon::builder(state_dir)).run())) {
         Ok(Ok(())) => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
@@ -76,7 +82,13 @@ fn misdeclared_module() -> Module {
             std::thread::sleep(Duration::from_secs(3));
             Ok(())
         })
+        .member_job("stale", ["m_good"], Duration::from_secs(3600), async |state: State| {
+            let sql = "SELECT count(\"id\") FROM m_good JOIN m_bad USING (id)";
+            Ok(state.database()?.query_as::<i64>(Consistency::Local, sql, ()).await.map(drop)?)
+        })
+        .leader_task("brief", async |_| Ok(()))
         .schema(["CREATE TABLE m_good (id INTEGER PRIMARY KEY, at);
+                  CREATE TABLE m_orphan (id REFERENCES m_parent);
                   CREATE TABLE m_bad (id INTEGER PRIMARY KEY, at NOT NULL REFERENCES m_good)"])
         .history(&history("m_good"))
         .history(&history("m_bad"))
@@ -111,6 +123,10 @@ async fn mistake(state: State, dir: PathBuf, kind: String) -> Result<()> {
             let _watch = database.watch(["m_good", "m_unwatched"]);
             database.execute("UPDATE m_good SET at = $1 WHERE id IN ($2, $1, '$9')", (1, 2)).await?;
             database.execute("UPDATE m_bad SET at = $2 WHERE id = $1", (1, 2)).await?;
+            database.execute("DELETE FROM m_bad WHERE \"in_write\" = 1", ()).await?;
+            database.try_transaction(|tx| tx.query_as::<String>("SELECT \"in_closure\" FROM m_bad", ())).await?;
+            let twice = "SELECT 1 AS m_good, 1 AS m_good, 1 AS twice, \"in_read\" AS twice";
+            database.query_as::<serde_json::Value>(Consistency::Local, twice, ()).await?;
             database.begin().await?.execute("DELETE FROM m_bad", ()).await?;
         }
         "panic" => panic!("a secret"),

@@ -82,6 +82,13 @@ async fn mistakes_that_cause_no_error_are_logged() {
         "dropped a transaction",
         "ORDER BY has no effect",
         "job slow",
+        "without watching it",
+        "brief has returned",
+        "m_parent",
+        "in_write",
+        "in_closure",
+        "in_read",
+        "two columns named",
         "an alias has other path parameters",
         "NOT NULL constraint failed: m_bad.at",
         "no such column: typo",
@@ -92,4 +99,12 @@ async fn mistakes_that_cause_no_error_are_logged() {
         eventually(warning, async || cluster.any().log().contains(warning).then_some(()).ok_or("not yet")).await;
     }
     assert!(!cluster.any().log().contains("m_good"));
+}
+
+#[tokio::test]
+async fn a_daemon_without_a_log_says_so() {
+    let cluster =
+        TestCluster::of(vec![product("c1", &["--plain", "--without-log"]), product("c2", &["--plain"])]).await;
+    let says = |daemon: &Daemon| daemon.log().contains("log_to_stderr()");
+    assert!(says(&cluster.members[0]) && !says(&cluster.members[1]));
 }

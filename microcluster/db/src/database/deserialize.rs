@@ -84,8 +84,7 @@ impl Database {
             tracing::error!(%reason, "a write was committed, but its result cannot be converted");
             Error::ResultLost
         };
-        let Some(QueryResult::Rows { columns, rows }) =
-            self.batch(vec![Statement::with(sql, parameters)?]).await?.pop()
+        let Some(QueryResult::Rows { columns, rows }) = self.batch(vec![self.statement(sql, parameters)?]).await?.pop()
         else {
             return Err(unfit(&"the statement returns no rows"));
         };

@@ -163,7 +163,6 @@ impl Database {
             schema_check: OnceLock::new(),
             open_transactions: Arc::default(),
             journals: OnceLock::new(),
-            watched_tables: Default::default(),
             tasks,
             own_tasks,
             cancelled,

@@ -122,7 +122,7 @@ impl Database {
     }
 
     fn new_query(&self, sql: &str, parameters: impl Parameters) -> Result<Query, Error> {
-        Ok(Query { statement: Statement::with(sql, parameters)?, permissions: self.caller.permissions.clone() })
+        Ok(Query { statement: self.statement(sql, parameters)?, permissions: self.caller.permissions.clone() })
     }
 
     /// While the write-ahead log is being reset, waits for that unless the query is brief.

@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 
-use parking_lot::Mutex;
 use rusqlite::Row;
 use rusqlite::types::ValueRef;
 use serde::de::value::{SeqDeserializer, StrDeserializer};
@@ -15,6 +14,7 @@ use serde::forward_to_deserialize_any;
 use super::error::Error;
 use super::value::Value;
 use crate::sql::{Verb, tokens};
+use crate::support::mistakes::warn_once;
 
 /// Deserializes a row into any type that implements `Deserialize`. Use it with [`read`](crate::Database::read) and
 /// prepared statements.
@@ -112,6 +112,17 @@ impl<'a> RowReader<'a> {
         }
     }
 
+    /// A map keeps only the last of several columns with one name. The columns of a join's condition lose nothing.
+    fn warn_of_equal_names(self) -> Result<(), RowError> {
+        let mut columns: Vec<_> = (0..self.column_count()).map(|index| self.column(index)).collect::<Result<_, _>>()?;
+        while let Some(Column { name, value, .. }) = columns.pop() {
+            if columns.iter().any(|other| other.name == name && other.value != value) {
+                warn_once(format!("a query has two columns named {name:?}, but a map keeps one; rename one with AS"));
+            }
+        }
+        Ok(())
+    }
+
     /// The only column, for a type that is not made of several.
     fn single(self) -> Result<Column<'a>, RowError> {
         match self.column_count() {
@@ -142,6 +153,7 @@ impl<'de> de::Deserializer<'de> for RowReader<'_> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, RowError> {
+        self.warn_of_equal_names()?;
         visitor.visit_map(Columns { row: self, next: 0, target: None })
     }
 
@@ -201,7 +213,6 @@ struct Struct<'a> {
 impl Struct<'_> {
     /// Warns once for each field. It is no error, because the application may want the field's default.
     fn warn_if_misspelled(&self, unused_column: &str) {
-        static WARNED: Mutex<Vec<(&str, &str)>> = Mutex::new(Vec::new());
         fn letters(name: &str) -> impl Iterator<Item = u8> {
             name.bytes().filter(|byte| !b"_- ".contains(byte)).map(|byte| byte.to_ascii_lowercase())
         }
@@ -209,15 +220,11 @@ impl Struct<'_> {
         if (0..self.row.column_count()).any(|index| self.row.column(index).is_ok_and(|column| column.name == field)) {
             return;
         }
-        let mut warned = WARNED.lock();
-        if !warned.contains(&(self.name, field)) {
-            warned.push((self.name, field));
-            tracing::warn!(
-                "the column {unused_column:?} is not read into the field {field:?} of {}, because their spelling \
-                 differs; select it AS {field:?}, or add #[serde(alias = {unused_column:?})] to the field",
-                self.name
-            );
-        }
+        warn_once(format!(
+            "the column {unused_column:?} is not read into the field {field:?} of {}, because their spelling differs; \
+             select it AS {field:?}, or add #[serde(alias = {unused_column:?})] to the field",
+            self.name
+        ));
     }
 }
 

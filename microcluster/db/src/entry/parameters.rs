@@ -119,7 +119,8 @@ impl Params {
 }
 
 impl Parameters for Params {
-    fn into_values(self, _sql: &str) -> Result<Vec<Value>, Error> {
+    fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
+        check_dollar_order(sql);
         self.0
     }
 }
@@ -152,7 +153,7 @@ macro_rules! tuple {
         impl<$($name: ToSql),+> Parameters for ($($name,)+) {
             #[allow(non_snake_case)]
             fn into_values(self, sql: &str) -> Result<Vec<Value>, Error> {
-check_dollar_order(sql);
+                check_dollar_order(sql);
                 let ($($name,)+) = self;
                 Ok(vec![$(value(&$name)?),+])
             }

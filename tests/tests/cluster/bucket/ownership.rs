@@ -77,6 +77,25 @@ async fn a_test_copy_writes_nothing_until_the_operator_transfers_the_prefix() {
 }
 
 #[tokio::test]
+async fn a_member_that_is_salvaged_without_its_log_waits_for_the_transfer_of_the_prefix() {
+    let site = Site::new().await;
+    let mut cluster = TestCluster::of(vec![site.daemon("c1", &[])]).await;
+    let member = &mut cluster.members[0];
+    begin(member).await;
+    ship(member, "order 1").await;
+    member.stop().await;
+    fs::remove_dir_all(member.dir().join("database/log")).unwrap();
+    microctl(member, &["cluster", "salvage", "--yes"]).await.done();
+    member.start_again().await;
+    insert(member, "order 2").await;
+    problem(member, "has the backups of another incarnation of this cluster").await;
+    assert_eq!(site.restorable_notes(&[]).await, ["order 1"]);
+    microctl(member, &["backup", "take-over", "--yes"]).await.done();
+    ship(member, "order 3").await;
+    assert_eq!(site.restorable_notes(&[]).await, ["order 1", "order 2", "order 3"]);
+}
+
+#[tokio::test]
 async fn a_clone_without_a_recovery_does_not_keep_the_prefix() {
     let site = Site::new().await;
     let mut cluster = TestCluster::of(vec![site.daemon("c1", &[])]).await;

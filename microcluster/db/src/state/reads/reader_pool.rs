@@ -6,6 +6,7 @@ mod permissions;
 mod raw_connection;
 mod read_set;
 mod read_transaction;
+mod review;
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -29,8 +30,11 @@ use crate::state::position::read_applied_index;
 use cached_view::CachedView;
 use idle::Idle;
 use read_transaction::Pinned;
+use review::ReviewQueue;
 
 pub(crate) use read_transaction::ReadTransaction;
+pub(crate) use review::Subject;
+pub use review::WatchingJob;
 
 /// A running read checks its deadline after this many steps of SQLite's virtual machine. With values of many megabytes,
 /// some steps take more than 10 ms.
@@ -58,6 +62,7 @@ pub struct Readers {
     switched: watch::Sender<PathBuf>,
     /// A place for each read with memory for sorting.
     sorting: Semaphore,
+    pub(crate) reviews: ReviewQueue,
 }
 
 struct Pool {
@@ -87,8 +92,8 @@ impl Readers {
     pub fn new(path: PathBuf, damage: Arc<Damage>) -> Readers {
         let (sorting, switched) = (Semaphore::new(SORTING_MAX), watch::Sender::new(path.clone()));
         let pool = Mutex::new(Pool { path, generation: 0, idle: Idle::default() });
-        let (kept_view, pinned, tables) = Default::default();
-        Readers { pool, kept_view, pinned, tables, damage, switched, sorting }
+        let (kept_view, pinned, tables, reviews) = Default::default();
+        Readers { pool, kept_view, pinned, tables, damage, switched, sorting, reviews }
     }
 
     /// Lets read transactions find out which tables were written since they began.

@@ -1,13 +1,13 @@
 //! The handle through which a closure uses its transaction.
 
-use rusqlite::{OptionalExtension, Row, params_from_iter};
+use rusqlite::{Row, params_from_iter};
 use serde::de::DeserializeOwned;
 
 use super::prepared::Prepared;
 use super::rows::required;
 use super::run::{Access, Run, affected};
 use super::savepoint::Savepoint;
-use crate::entry::{Error, Parameters, from_row, require_returning};
+use crate::entry::{Error, Parameters, Value, from_row, require_returning};
 use crate::state::reserve_row;
 
 /// A closure's handle on its transaction: see [`Database::try_transaction`](crate::Database::try_transaction).
@@ -48,7 +48,7 @@ impl Transaction<'_> {
     /// # Errors
     /// See [`Transaction`].
     pub fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
-        Ok(affected(&self.run.execute(sql, parameters.into_values(sql)?)?))
+        Ok(affected(&self.run.note_for_review(sql).execute(sql, parameters.into_values(sql)?)?))
     }
 
     /// Runs a script of statements without parameters. If one fails, the earlier ones stay in the transaction.
@@ -83,12 +83,12 @@ impl Transaction<'_> {
         parameters: impl Parameters,
         map: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
     ) -> Result<Option<T>, Error> {
-        let values = parameters.into_values(sql)?;
-        if self.run.access != Access::ReadOnly {
-            return self.run.copy_rows(sql, values, 1)?.map_first(map);
-        }
-        let map = |row: &Row<'_>| reserve_row(row).and_then(|()| map(row));
-        self.read_in_place(sql, |statement| statement.query_row(params_from_iter(values), map).optional())
+        let (mut map, mut first) = (Some(map), None);
+        self.for_each_row(sql, parameters.into_values(sql)?, 1, &mut |row| {
+            first = map.take().map(|map| map(row)).transpose()?;
+            Ok(())
+        })?;
+        Ok(first)
     }
 
     /// Maps all rows of a query, or of a write with `RETURNING`.
@@ -102,12 +102,9 @@ impl Transaction<'_> {
         parameters: impl Parameters,
         mut map: impl FnMut(&Row<'_>) -> rusqlite::Result<T>,
     ) -> Result<Vec<T>, Error> {
-        let values = parameters.into_values(sql)?;
-        if self.run.access != Access::ReadOnly {
-            return self.run.copy_rows(sql, values, usize::MAX)?.map(map);
-        }
-        let map = |row: &Row<'_>| reserve_row(row).and_then(|()| map(row));
-        self.read_in_place(sql, |statement| statement.query_map(params_from_iter(values), map)?.collect())
+        let mut rows = Vec::new();
+        self.for_each_row(sql, parameters.into_values(sql)?, usize::MAX, &mut |row| map(row).map(|it| rows.push(it)))?;
+        Ok(rows)
     }
 
     /// Deserializes each row into a `T`: a struct, a tuple or a single value, as [`from_row`] describes.
@@ -183,16 +180,26 @@ impl Transaction<'_> {
         self.run.last_insert_rowid.get()
     }
 
-    /// Without the write lock, rows need no copy.
-    fn read_in_place<T>(
+    /// Not generic, so that it is compiled once instead of for each query.
+    fn for_each_row(
         &self,
         sql: &str,
-        query: impl FnOnce(&mut rusqlite::Statement<'_>) -> rusqlite::Result<T>,
-    ) -> Result<T, Error> {
-        let analysis = self.run.analyze(sql)?;
-        if !analysis.is_reading {
-            self.run.require_lock()?;
+        values: Vec<Value>,
+        rows_max: usize,
+        visit: &mut dyn FnMut(&Row<'_>) -> rusqlite::Result<()>,
+    ) -> Result<(), Error> {
+        let run = self.run.note_for_review(sql);
+        if run.access != Access::ReadOnly {
+            return run.copy_rows(sql, values, rows_max)?.for_each(rows_max, visit);
         }
-        self.run.read(sql, &analysis, query)
+        // Without the write lock, the rows need no copy, because a slow `visit` delays no other transaction.
+        let analysis = run.analyze(sql)?;
+        if !analysis.is_reading {
+            run.require_lock()?;
+        }
+        let visit = |row: &Row<'_>| reserve_row(row).and_then(|()| visit(row));
+        run.read(sql, &analysis, |statement| {
+            statement.query_map(params_from_iter(values), visit)?.take(rows_max).collect()
+        })
     }
 }

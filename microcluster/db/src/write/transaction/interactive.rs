@@ -153,7 +153,10 @@ impl AsyncTransaction {
     pub async fn execute(&self, sql: &str, parameters: impl Parameters) -> Result<u64, Error> {
         let it = Statement::with(sql, parameters)?;
         self.open_writes.note(sql);
-        self.call(it.size(), move |run| Ok(affected(&run.execute(&it.sql, it.parameters.clone())?))).await
+        self.call(it.size(), move |run| {
+            Ok(affected(&run.note_for_review(&it.sql).execute(&it.sql, it.parameters.clone())?))
+        })
+        .await
     }
 
     /// See [`Transaction::execute_batch`](super::Transaction::execute_batch).
@@ -247,7 +250,10 @@ impl AsyncTransaction {
     async fn rows(&self, sql: &str, parameters: impl Parameters, rows_max: usize) -> Result<Rows, Error> {
         let it = Statement::with(sql, parameters)?;
         self.open_writes.note(sql);
-        self.call(it.size(), move |run| run.copy_rows(&it.sql, it.parameters.clone(), rows_max)).await
+        self.call(it.size(), move |run| {
+            run.note_for_review(&it.sql).copy_rows(&it.sql, it.parameters.clone(), rows_max)
+        })
+        .await
     }
 
     /// Runs `work`, which holds `bytes` of SQL and parameters, inside the transaction.

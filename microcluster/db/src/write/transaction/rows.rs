@@ -54,21 +54,32 @@ impl Rows {
         Ok(self.map(|row| map.take().map(|map| map(row)).transpose())?.pop().flatten())
     }
 
-    /// Passes each row to `map`. rusqlite makes a `Row` only from a statement, so an empty database selects the values.
+    /// Passes each row to `map`.
     pub fn map<T>(self, mut map: impl FnMut(&Row<'_>) -> rusqlite::Result<T>) -> Result<Vec<T>, Error> {
+        let mut mapped = Vec::new();
+        self.for_each(usize::MAX, &mut |row| map(row).map(|it| mapped.push(it)))?;
+        Ok(mapped)
+    }
+
+    /// rusqlite makes a `Row` only from a statement, so an empty database selects the values.
+    pub fn for_each(
+        self,
+        rows_max: usize,
+        visit: &mut dyn FnMut(&Row<'_>) -> rusqlite::Result<()>,
+    ) -> Result<(), Error> {
         thread_local! {
             static MIRROR: rusqlite::Result<Connection> = Connection::open_in_memory();
         }
         if self.rows.is_empty() {
-            return Ok(Vec::new());
+            return Ok(());
         }
         let column = |name: &String| format!("? AS \"{}\"", name.replace('"', "\"\""));
         let sql = format!("SELECT {}", self.columns.iter().map(column).collect::<Vec<_>>().join(", "));
         MIRROR.with(|mirror| {
             let mirror = mirror.as_ref().map_err(|error| Error::Fatal(error.to_string()))?;
             let mut select = mirror.prepare_cached(&sql)?;
-            let mapped = self.rows.into_iter().map(|row| select.query_row(rusqlite::params_from_iter(row), &mut map));
-            Ok(mapped.collect::<rusqlite::Result<_>>()?)
+            let mut rows = self.rows.into_iter().take(rows_max);
+            Ok(rows.try_for_each(|row| select.query_row(rusqlite::params_from_iter(row), &mut *visit))?)
         })
     }
 }

@@ -174,6 +174,12 @@ impl Run {
         }
     }
 
+    /// Queues a statement of the application for its review.
+    pub fn note_for_review(&self, sql: &str) -> &Run {
+        self.shared.readers.reviews.note_statement(self.scope, sql);
+        self
+    }
+
     /// Compiles a statement.
     pub fn analyze(&self, sql: &str) -> Result<Arc<Analysis>, Error> {
         self.operation.note_statement(sql);
