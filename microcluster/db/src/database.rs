@@ -198,6 +198,11 @@ impl Database {
         T: Send + 'static,
         F: FnOnce(&rusqlite::Connection) -> Result<T, rusqlite::Error> + Send + 'static,
     {
+        self.read_raw(consistency, Box::new(move |connection| Ok(Box::new(read(connection)?)))).await.map(unerase)
+    }
+
+    /// Not generic, so that it is compiled once instead of for each closure.
+    async fn read_raw(&self, consistency: Consistency, read: RawRead) -> Result<Erased, Error> {
         if self.internal().is_restricted() {
             let message = "SQL permissions cannot be enforced on a raw connection; use query_as or try_transaction";
             return Err(Error::Forbidden { message: message.to_owned() });
@@ -208,7 +213,8 @@ impl Database {
             Scope::Core => reader.in_transaction(|connection| Ok(read(connection)?)),
             Scope::User => reader.lend(|connection| Ok(read(connection)?)),
         };
-        self.read_sql_blocking("", move |readers, operation| readers.with_operation(operation, read)).await
+        let read: ErasedRead = Box::new(move |readers, operation| readers.with_operation(operation, read));
+        self.read_erased("", self.inner.timings.read, read).await
     }
 
     /// Whether the database accepts calls. This is true from member startup until the daemon shuts down or its storage
@@ -293,7 +299,9 @@ impl Database {
             return result;
         }
         // Boxed, so that the future of a quick read stays small.
-        Box::pin(self.read_sql_slow(sql, read)).await
+        Box::pin(self.read_sql_slow(sql, Arc::new(move |readers, operation| Ok(Box::new(read(readers, operation)?)))))
+            .await
+            .map(unerase)
     }
 
     /// Runs `read`, which executes `sql`, on a blocking thread.
@@ -482,6 +490,7 @@ impl Internal<Database> {
 }
 
 type ErasedRead = Box<dyn FnOnce(&Readers, &Operation) -> Result<Erased, Error> + Send>;
+type RawRead = Box<dyn FnOnce(&rusqlite::Connection) -> rusqlite::Result<Erased> + Send>;
 
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use rusqlite::{OptionalExtension, Row, params_from_iter};
+use rusqlite::{Row, params_from_iter};
 
 use super::{Consistency, Database, Inner};
 use crate::entry::{Error, Parameters, Permissions, Statement};
@@ -94,11 +94,12 @@ impl Database {
         let query = self.new_query(sql, parameters)?;
         self.reach(consistency).await?;
         self.read_sql(sql, move |readers, operation| {
+            let mut first = None;
             // No step follows the row, so a read that is still running here does not start again.
-            let map = |row: &Row<'_>| reserve_row(row).and_then(|()| check_running()).and_then(|()| map(row));
-            query.run(readers, operation, |prepared| {
-                prepared.query_row(params_from_iter(&query.statement.parameters), map).optional()
-            })
+            query.for_each_row(readers, operation, 1, &mut |row| {
+                check_running().and_then(|()| map(row)).map(|it| first = Some(it))
+            })?;
+            Ok(first)
         })
         .await
     }
@@ -167,9 +168,22 @@ impl Query {
         operation: &Operation,
         map: &impl Fn(&Row<'_>) -> rusqlite::Result<T>,
     ) -> Result<Vec<T>, Error> {
+        let mut rows = Vec::new();
+        self.for_each_row(readers, operation, usize::MAX, &mut |row| map(row).map(|it| rows.push(it)))?;
+        Ok(rows)
+    }
+
+    /// Not generic, so that it is compiled once instead of for each query.
+    fn for_each_row(
+        &self,
+        readers: &Readers,
+        operation: &Operation,
+        rows_max: usize,
+        visit: &mut dyn FnMut(&Row<'_>) -> rusqlite::Result<()>,
+    ) -> Result<(), Error> {
         self.run(readers, operation, |prepared| {
-            let map = |row: &Row<'_>| reserve_row(row).and_then(|()| map(row));
-            prepared.query_map(params_from_iter(&self.statement.parameters), map)?.collect()
+            let visit = |row: &Row<'_>| reserve_row(row).and_then(|()| visit(row));
+            prepared.query_map(params_from_iter(&self.statement.parameters), visit)?.take(rows_max).collect()
         })
     }
 }

@@ -7,18 +7,17 @@ use super::Database;
 use crate::entry::Error;
 use crate::state::operation::Operation;
 use crate::state::{BRIEF_READ, Readers};
+use crate::support::tasks::Erased;
+
+type RepeatableRead = dyn Fn(&Readers, &Operation) -> Result<Erased, Error> + Send + Sync;
 
 impl Database {
     /// Runs `read` on a blocking thread. While a reset is under way, a read that is not brief starts again after it.
-    pub(super) async fn read_sql_slow<T: Send + 'static>(
-        &self,
-        sql: &str,
-        read: impl Fn(&Readers, &Operation) -> Result<T, Error> + Send + Sync + 'static,
-    ) -> Result<T, Error> {
-        let (wal, read) = (&self.inner.shared.wal, Arc::new(read));
+    pub(super) async fn read_sql_slow(&self, sql: &str, read: Arc<RepeatableRead>) -> Result<Erased, Error> {
+        let wal = &self.inner.shared.wal;
         let attempt = |limit: Duration| {
             let read = Arc::clone(&read);
-            self.read_sql_within(sql, limit, move |readers, operation| read(readers, operation))
+            self.read_erased(sql, limit, Box::new(move |readers, operation| read(readers, operation)))
         };
         if wal.holds_reads() {
             match attempt(BRIEF_READ).await {

@@ -11,6 +11,8 @@
 //! | the turn of a membership change or a leadership transfer | a task for each change |
 //! | a reader, its memory, and its hold on the write-ahead log | the thread that runs the query |
 
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -41,6 +43,11 @@ impl OwnTasks {
 
     /// Starts a task, which must end when the database shuts down.
     pub fn spawn(&self, task: impl Future<Output: Send> + Send + 'static) {
+        self.spawn_boxed(task.map(drop).boxed());
+    }
+
+    /// Not generic, so that tokio's task is compiled once.
+    fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {
         self.tracker.spawn_on(self.adopt(task), &self.runtime);
     }
 
@@ -58,7 +65,7 @@ impl OwnTasks {
 
     /// Like [`OwnTasks::spawn`], for a background task whose panic stops Raft and the daemon.
     pub fn spawn_critical(&self, name: &str, task: impl Future<Output: Send> + Send + 'static) {
-        self.spawn(self.supervisor.critical(name, Box::pin(async { drop(task.await) })));
+        self.spawn_boxed(self.supervisor.critical(name, Box::pin(async { drop(task.await) })));
     }
 
     /// Runs `work` for the caller, whether or not that polls. Dropping the call cancels the work. `None` if the runtime
