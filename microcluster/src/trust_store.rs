@@ -1,6 +1,6 @@
 //! The certificates of trusted members, as a value that tasks can watch. `truststore/` caches it on disk.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
@@ -56,7 +56,7 @@ pub(crate) enum TrustedAs {
 
 /// The trusted members at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TrustSet(HashMap<Fingerprint, TrustedMember>);
+pub(crate) struct TrustSet(BTreeMap<Fingerprint, TrustedMember>);
 
 /// The current [`TrustSet`]. Clones share it.
 #[derive(Clone, Debug)]

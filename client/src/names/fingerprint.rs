@@ -3,9 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
+use ring::digest::{SHA256, digest};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use sha2::{Digest, Sha256};
 
 use crate::names::serde_as_text;
 
@@ -42,7 +42,10 @@ impl Fingerprint {
     /// Computes the fingerprint of a DER-encoded certificate.
     #[must_use]
     pub fn of_der(certificate: &[u8]) -> Self {
-        Fingerprint(Sha256::digest(certificate).into())
+        // Each request with a token needs a hash. On CPUs without SHA instructions, ring is faster than `sha2`.
+        let mut hash = [0; 32];
+        hash.copy_from_slice(digest(&SHA256, certificate).as_ref());
+        Fingerprint(hash)
     }
 
     /// Computes the fingerprint of the first certificate in a PEM string.

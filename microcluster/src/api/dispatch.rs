@@ -27,12 +27,14 @@ use http::{HeaderName, HeaderValue, Method, StatusCode};
 use microcluster_client::{CredentialKind, Fingerprint};
 use tokio::sync::Semaphore;
 use tower::Service;
+use tracing::level_filters::LevelFilter;
 use tracing::{Instrument, Span, field};
 
 use super::auth::access_checks::is_on_socket;
 use super::context::{RequestContext, RequestId};
 use super::envelope::log_error;
 use super::forwarding::leader_forwarding::mark_handled;
+use super::forwarding::proxy::is_forwarded;
 use super::limits::body_limits::{BODY_MAX, close_if_unread, drain_rejected};
 use super::route::{Access, Connection, ListenerKind, Peer, Route};
 use super::route_table::{health_routes, table};
@@ -183,6 +185,9 @@ impl Api {
             // Boxed, because few listeners need it, and it would make the future of every request larger.
             let cors = (!self.origins.is_empty())
                 .then(|| Box::new(cors::response_headers(&self.origins, &method, request.headers())));
+            // The member that has forwarded a request replaces the ID.
+            let is_relayed =
+                context.connection.certificate.is_some_and(|it| is_forwarded(&request) && self.is_member(&it));
             let mut response = match self.fixed.get(uri.path()) {
                 Some(routes) if method != Method::HEAD => routes.call(&mut context, &mut request).await,
                 _ => {
@@ -194,7 +199,9 @@ impl Api {
             if let Some(error) = response.extensions_mut().remove::<Arc<Error>>() {
                 tracing::error_span!("request", %id, %peer, %method, path = %uri.path()).in_scope(|| log_error(&error));
             }
-            response.headers_mut().insert(REQUEST_ID, id.header());
+            if !is_relayed {
+                response.headers_mut().insert(REQUEST_ID, id.header());
+            }
             for (name, value) in cors.iter().flat_map(|headers| headers.iter()) {
                 response.headers_mut().append(name, value.clone());
             }
@@ -257,7 +264,12 @@ impl PathRoutes {
         let Some(route) = self.route(request.method()) else {
             return self.other_method(context, request).await;
         };
-        let span = if route.traced { span(context, request) } else { Span::none() };
+        // Without a subscriber, `tracing` would pass each span to the `log` crate, as an error.
+        let span = if route.traced && LevelFilter::current() != LevelFilter::OFF {
+            span(context, request)
+        } else {
+            Span::none()
+        };
         let form = route.errors.as_ref().map(|form| (form, request.method().clone()));
         let mut response = self.check_and_run(route, context, request).instrument(span).await;
         if let Some(error) = response.extensions().get::<Arc<Error>>().cloned() {
@@ -367,6 +379,7 @@ mod tests {
             certificate: None,
             chain: Default::default(),
             peer: Peer::Unknown,
+            peer_key: Peer::Unknown.key(),
             peer_name: Arc::default(),
             forwarded_over: None,
             body_timeout: Duration::from_millis(500),

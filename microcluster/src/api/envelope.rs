@@ -15,6 +15,9 @@ use serde_json::value::RawValue;
 
 use crate::error::{Chain, Error};
 
+const SUCCESS_START: &[u8] =
+    br#"{"type":"sync","status":"Success","status_code":200,"operation":"","error_code":0,"error":"","metadata":"#;
+
 /// A result in its envelope.
 pub(crate) struct ApiResponse<T>(pub T);
 
@@ -23,7 +26,7 @@ pub(super) const EMPTY: ApiResponse<Empty> = ApiResponse(Empty {});
 
 impl<T: Serialize> IntoResponse for ApiResponse<T> {
     fn into_response(self) -> Response {
-        match serde_json::to_vec(&Envelope::success(self.0)) {
+        match success_json(&self.0) {
             Ok(json) => json_response(StatusCode::OK, json),
             Err(e) => unserializable(e),
         }
@@ -36,7 +39,16 @@ struct Provisional(Bytes);
 
 /// An application's result in its envelope. The application can still set an error status: see [`fit_to_status`].
 pub(crate) fn enveloped(metadata: impl Serialize) -> Response {
-    provisional(serde_json::to_vec(&Envelope::success(metadata)))
+    provisional(success_json(&metadata))
+}
+
+/// The JSON of [`Envelope::success`]. Serializing its constant fields would cost a small response more than its content.
+fn success_json(metadata: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+    let mut json = Vec::with_capacity(256);
+    json.extend_from_slice(SUCCESS_START);
+    serde_json::to_writer(&mut json, metadata)?;
+    json.push(b'}');
+    Ok(json)
 }
 
 fn provisional(json: serde_json::Result<Vec<u8>>) -> Response {
@@ -125,5 +137,15 @@ pub(super) fn log_error(error: &Error) {
         tracing::error!(status, error = %Chain(error), "request failed");
     } else {
         tracing::debug!(status, error = %Chain(error), "request rejected");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_success_has_the_envelope_that_clients_parse() {
+        assert_eq!(success_json(&["a"]).unwrap(), serde_json::to_vec(&Envelope::success(["a"])).unwrap());
     }
 }

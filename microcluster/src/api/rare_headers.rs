@@ -6,3 +6,11 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 pub(super) fn find<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
     headers.keys().find(|present| *present == name).and_then(|name| headers.get(name))
 }
+
+pub(super) fn contains(headers: &HeaderMap, name: &HeaderName) -> bool {
+    headers.keys().any(|present| present == name)
+}
+
+pub(super) fn remove(headers: &mut HeaderMap, name: &HeaderName) -> Option<HeaderValue> {
+    if contains(headers, name) { headers.remove(name) } else { None }
+}

@@ -24,6 +24,8 @@ use super::rbac::Users;
 use super::slots::ConnectionSlot;
 use super::streams::websocket_close::StreamOwner;
 use crate::error::Error;
+use crate::fair_share::ClientKey;
+use crate::runtimes::WatchedHandler;
 use crate::state::State;
 use operation::Operation;
 
@@ -64,6 +66,8 @@ pub(crate) struct Connection {
     pub peer: Peer,
     /// `peer` as a string. The description of each write contains it.
     pub peer_name: Arc<str>,
+    /// See [`Peer::key`].
+    pub peer_key: ClientKey,
     /// For a request whose `peer` another member has stated: the HTTP version between the two members.
     pub forwarded_over: Option<Version>,
     /// How long the body of a request may take by default.
@@ -86,6 +90,17 @@ pub(crate) enum Peer {
     },
     Network(SocketAddr),
     Unknown,
+}
+
+impl Peer {
+    /// The client that requests without a user count against.
+    pub fn key(self) -> ClientKey {
+        match self {
+            Peer::Process { user, .. } => ClientKey::of(("uid", user)),
+            Peer::Network(address) => ClientKey::of_address(address.ip()),
+            Peer::Unknown => ClientKey::of(()),
+        }
+    }
 }
 
 impl fmt::Display for Peer {
@@ -222,6 +237,8 @@ pub(crate) struct Route {
     /// The response can contain keys or tokens, so the audit log records reads too.
     pub has_secrets: bool,
     pub handler: Handler,
+    /// Set for an application's handler, which may block its thread.
+    pub watched: Option<Arc<WatchedHandler>>,
     /// How errors are rendered; `None` for the Core API's format.
     pub errors: Option<ErrorForm>,
     /// The description for clients.

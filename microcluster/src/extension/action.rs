@@ -276,6 +276,7 @@ impl Action {
             traced: self.traced,
             has_secrets: false,
             works_without_quorum: false,
+            watched: None,
             handler: self.gates.around(self.handler.clone(), false),
             errors: self.errors.clone(),
             operation: self.operation.clone(),

@@ -134,6 +134,7 @@ fn connection(server: &Server, listener: ListenerKind, peer: Peer, slot: &Arc<Sl
         certificate: None,
         chain: ClientCertificates::default(),
         peer,
+        peer_key: peer.key(),
         peer_name: peer.to_string().into(),
         forwarded_over: None,
         body_timeout: server.limits.body,

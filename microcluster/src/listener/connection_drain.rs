@@ -80,6 +80,11 @@ impl Running {
         }
     }
 
+    /// Whether the head of a request has arrived.
+    pub fn has_received(&self) -> bool {
+        self.0.version.get().is_some()
+    }
+
     pub fn may_be_sending(&self) -> bool {
         self.0.may_be_sending.load(Ordering::Relaxed)
     }

@@ -19,7 +19,7 @@ use futures_util::{FutureExt, StreamExt};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -190,12 +190,19 @@ where
         return Box::pin(http2.serve(stream, handle, |task| placement.spawn(task))).await;
     }
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(limits.head).max_buf_size(HEAD_BYTES_MAX as usize);
+    // hyper would start a timer for each request. This one is polled only when it fires.
+    let mut idle = FuturesUnordered::from_iter([slot.running.idle_for(limits.head)]);
+    builder.header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX as usize);
     builder.half_close(limits.allows_half_close);
     let service = service_fn(move |request: Request<Incoming>| handle(request.map(Body::new)));
     let mut serving = pin!(builder.serve_connection(TokioIo::new(stream), service).with_upgrades());
     let served = poll_fn(|context| {
-        if has_to_close.swap(false, Ordering::Relaxed) {
+        let is_idle = idle.poll_next_unpin(context) == Poll::Ready(Some(()));
+        // A graceful shutdown would wait for the rest of the first head.
+        if is_idle && !slot.running.has_received() {
+            return Poll::Ready(Ok(()));
+        }
+        if has_to_close.swap(false, Ordering::Relaxed) || is_idle {
             serving.as_mut().graceful_shutdown();
         }
         serving.as_mut().poll(context)

@@ -105,6 +105,9 @@ async fn an_incomplete_head_ends_the_connection() {
         let response = rest(&mut stream).await;
         assert!(!response.contains(" 200 "), "{response}");
     }
+    let mut stream = UnixStream::connect(&path).await.unwrap();
+    stream.write_all(b"GET /core/1.0 HTTP/1.1\r\nhost: x\r\n\r\nGET /core/1.0 HT").await.unwrap();
+    assert_eq!(rest(&mut stream).await.matches("HTTP/1.1 ").count(), 1, "a later head");
     listener.close(DEADLINE).await;
 }
 

@@ -56,7 +56,8 @@ pub(crate) async fn find_caller(
     }
     Some(match (context.connected(), forwarded_for) {
         (Caller::Member(_), Some(caller)) => caller,
-        (connected, _) => {
+        (connected, None) => connected,
+        (connected, Some(_)) => {
             headers.remove(PASSED_ON);
             connected
         }

@@ -6,7 +6,10 @@ mod disconnect;
 mod forwarded;
 
 use std::fmt;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 use axum::extract::FromRequestParts;
@@ -144,7 +147,7 @@ impl Revocation {
         if let (None, Some(certificate)) = (&context.user, context.connection.certificate)
             && let Ok(node) = context.state.joined_node()
         {
-            let is_forwarded = headers.contains_key(PASSED_ON);
+            let is_forwarded = rare_headers::contains(headers, &PASSED_ON);
             // The member may have been removed since the checks.
             let is_member = is_forwarded
                 || matches!(route.access, Access::Member | Access::Joiner)
@@ -221,21 +224,29 @@ impl Revocation {
 
     /// Runs `work` until the access is revoked, and returns the cause then.
     pub(crate) async fn until_ended<T>(&self, work: impl Future<Output = T>) -> Result<T, End> {
-        tokio::select! {
-            biased;
-            end = self.ended() => Err(end),
-            done = work => Ok(done),
-        }
+        let (mut work, mut ended) = (pin!(work), self.0.has_ended().then(|| Box::pin(self.ended())));
+        poll_fn(|context| {
+            if let Some(Poll::Ready(end)) = ended.as_mut().map(|ended| ended.as_mut().poll(context)) {
+                return Poll::Ready(Err(end));
+            }
+            match work.as_mut().poll(context) {
+                // Work that never waits needs no subscription to the revocation.
+                Poll::Pending if ended.is_none() => {
+                    ended.insert(Box::pin(self.ended())).as_mut().poll(context).map(Err)
+                }
+                polled => polled.map(Ok),
+            }
+        })
+        .await
     }
 
     /// Runs `work` to completion, and notices a revocation meanwhile.
     pub(crate) async fn finish<T>(&self, work: impl Future<Output = T>) -> T {
-        let mut work = std::pin::pin!(work);
-        tokio::select! {
-            biased;
-            _ = self.ended() => work.await,
-            done = &mut work => done,
+        let mut work = pin!(work);
+        if let Ok(done) = self.until_ended(work.as_mut()).await {
+            return done;
         }
+        work.await
     }
 
     pub(crate) fn writes(&self) -> &Arc<RevocableWrites> {
@@ -300,6 +311,15 @@ impl Admitted {
 
     fn over(&self) -> &CancellationToken {
         self.over.get_or_init(CancellationToken::new)
+    }
+
+    /// Whether [`Revocation::ended`] would complete at once.
+    fn has_ended(&self) -> bool {
+        let is_removed = |member| self.state.joined_node().is_ok_and(|node| !node.trust.is_trusted(member));
+        self.end.get().is_some()
+            || self.credential.as_ref().is_some_and(|credential| credential.has_ended())
+            || self.expires_at.is_some_and(|at| at <= tokio::time::Instant::now())
+            || self.members.iter().flatten().any(is_removed)
     }
 
     /// Completes when the calling or forwarding member is removed. Returns `None` if the request depends on no member.

@@ -36,8 +36,8 @@ pub(crate) enum Authentication {
 pub(crate) fn user_of(context: &RequestContext, request: &Request) -> Authentication {
     let connection = &context.connection;
     if connection.listener != ListenerKind::Unix
-        && let Some(token) = issued_token(request)
         && context.state.has_issuers()
+        && let Some(token) = issued_token(request)
         && matches!(Caller::of(&context.state, connection), Caller::Anonymous | Caller::Certificate(_))
     {
         return Authentication::Issued(token.into());

@@ -86,11 +86,12 @@ pub(super) async fn run(
         on_disconnect.disarm();
         return done.unwrap_or_else(|lost| Error::from(lost).into_response());
     }
-    let run = scope.enter(forward_or_handle(route, context.state.clone(), metered, revocation, request));
+    // Pinned first, because each wrapper would copy this large future.
+    let run = std::pin::pin!(forward_or_handle(route, context.state.clone(), metered, revocation, request));
     // A panic drops all that the handler held, so no half-changed value remains.
-    let run = AssertUnwindSafe(run).catch_unwind();
+    let run = std::pin::pin!(AssertUnwindSafe(scope.enter(run)).catch_unwind());
     let done = if route.traced {
-        match Box::pin(context.tasks.counted("request", run)).await {
+        match context.tasks.counted("request", run).await {
             Ok(done) => done,
             Err(lost) => {
                 log_dropped(route);
@@ -113,11 +114,7 @@ fn panicked(route: &Route, panic: &(dyn Any + Send)) -> Response {
 pub(super) fn watched(mut route: Route) -> Route {
     if !route.is_core() {
         let method = route.method.as_ref().map_or("*", http::Method::as_str);
-        let (watched, handler) = (WatchedHandler::new(format!("{method} {}", route.path)), route.handler);
-        route.handler = Arc::new(move |request, state| {
-            let (watched, mut response) = (watched.clone(), handler(request, state));
-            Box::pin(poll_fn(move |context| watched.poll(|| response.as_mut().poll(context))))
-        });
+        route.watched = Some(WatchedHandler::new(format!("{method} {}", route.path)));
     }
     route
 }
@@ -150,7 +147,7 @@ async fn forward_or_handle(
         if let Err(e) = target_forwarding::check_ignored(route, &state, request) {
             break 'response e.into_response();
         }
-        if route.leader || route.target {
+        if route.leader || route.target && request.uri().query().is_some() {
             match Box::pin(forward(route, &state, std::mem::take(request))).await {
                 Ok(Outcome::Here(own)) => *request = own,
                 Ok(Outcome::Responded(response)) => break 'response response,
@@ -166,7 +163,12 @@ async fn forward_or_handle(
         let usual = state.settings().request_timeout.filter(|_| !route.is_core());
         let may_use_cache = !route.is_core() && request.method().is_safe();
         let (expiry, range) = (body_limits::bound(route, request), RangeRequest::of(request));
-        let response = within(route.timeout.or(usual), (route.handler)(std::mem::take(request), state)).await;
+        let mut handler = (route.handler)(std::mem::take(request), state);
+        let handler = poll_fn(move |context| match &route.watched {
+            Some(watched) => watched.poll(|| handler.as_mut().poll(context)),
+            None => handler.as_mut().poll(context),
+        });
+        let response = within(route.timeout.or(usual), handler).await;
         let response = match range {
             Some(range) => range.apply(response),
             None => expiry.explain(response),

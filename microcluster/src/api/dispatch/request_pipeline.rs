@@ -157,7 +157,7 @@ impl PathRoutes {
         }
         context.revocation = Some(revocation.clone());
         request.extensions_mut().insert(context.clone());
-        // Boxed, here and below, because few requests need it, and it would make the future of every request larger.
+        // Boxed, because few requests need it, and it would make the future of every request larger.
         let admitted = match route.access {
             Access::Token => Box::pin(self.take_token_slot(context, request)).await.map(Admitted::Token),
             _ if route.bounded => {
@@ -167,15 +167,14 @@ impl PathRoutes {
         };
         let on_disconnect = if route.detached { None } else { CancelOnDisconnect::of(request.headers(), &revocation) };
         let mut response = match admitted {
-            Ok(slot) if is_revocable || on_disconnect.is_some() => {
-                while_valid(
-                    &revocation,
-                    route.detached,
-                    Box::pin(run(route, context, request, slot, Some(&revocation))),
-                )
-                .await
+            Ok(slot) => {
+                let revocation = Some(&revocation).filter(|_| is_revocable || on_disconnect.is_some());
+                let run = std::pin::pin!(run(route, context, request, slot, revocation));
+                match revocation {
+                    Some(revocation) => while_valid(revocation, route.detached, run).await,
+                    None => run.await,
+                }
             }
-            Ok(slot) => run(route, context, request, slot, None).await,
             Err(e) => e.into_response(),
         };
         on_disconnect.into_iter().for_each(CancelOnDisconnect::disarm);

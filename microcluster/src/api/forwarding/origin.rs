@@ -23,14 +23,15 @@ pub(super) fn describe(peer: Peer, version: Version, uri: &Uri) -> Option<Header
     };
     let (_, version) = VERSIONS.iter().find(|(known, _)| *known == version)?;
     let server = uri.scheme().zip(uri.authority()).map(|(scheme, authority)| format!(" {scheme}://{authority}"));
-    format!("{client} {version}{}", server.unwrap_or_default()).try_into().ok()
+    [&client, " ", version, &server.unwrap_or_default()].concat().try_into().ok()
 }
 
 /// Makes a forwarded request look as its client has sent it. Call this after the caller is authenticated.
 pub(in crate::api) fn restore(context: &mut RequestContext, request: &mut Request) {
     let Some((peer, version, uri)) = parse(request) else { return };
     let (forwarded_over, peer_name) = (Some(request.version()), peer.to_string().into());
-    context.connection = Arc::new(Connection { peer, peer_name, forwarded_over, ..(*context.connection).clone() });
+    context.connection =
+        Arc::new(Connection { peer, peer_name, peer_key: peer.key(), forwarded_over, ..(*context.connection).clone() });
     *request.version_mut() = version;
     *request.uri_mut() = uri;
 }
@@ -40,6 +41,7 @@ fn parse(request: &Request) -> Option<(Peer, Version, Uri)> {
     let (client, version, server) = (words.next()?, words.next()?, words.next().unwrap_or_default());
     let on_socket = |_| client.parse().map_or(Peer::Unknown, |user| Peer::Process { user, process: None });
     let (version, _) = VERSIONS.into_iter().find(|(_, known)| *known == version)?;
-    let uri = format!("{server}{}", request.uri().path_and_query()?).try_into().ok()?;
+    let path = request.uri().path_and_query()?;
+    let uri = if server.is_empty() { path.clone().into() } else { format!("{server}{path}").try_into().ok()? };
     Some((client.parse().map_or_else(on_socket, Peer::Network), version, uri))
 }

@@ -13,7 +13,8 @@ use axum::response::Response;
 use futures_util::FutureExt;
 use http::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
-use http::{HeaderValue, Method, StatusCode, Version};
+use http::uri::{PathAndQuery, Scheme};
+use http::{HeaderValue, Method, StatusCode, Uri, Version};
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -29,6 +30,7 @@ use crate::api::caller::PASSED_ON;
 use crate::api::context::RequestContext;
 use crate::api::limits::admission_control::client_key;
 use crate::api::limits::body_limits;
+use crate::api::rare_headers;
 use crate::api::route::Route;
 use crate::cluster::Node;
 use crate::cluster::proxy_pool::{Destination, SHARED_WINDOW_BODY_MAX, SharedConnection};
@@ -98,7 +100,7 @@ pub(crate) fn timeout(route: &Route, hook_timeout: Duration) -> Duration {
 
 /// Whether another member has forwarded the request to this one.
 pub(crate) fn is_forwarded(request: &Request) -> bool {
-    request.headers().contains_key(PASSED_ON)
+    rare_headers::contains(request.headers(), &PASSED_ON)
 }
 
 impl<'a> Proxied<'a> {
@@ -131,7 +133,7 @@ impl<'a> Proxied<'a> {
         let late = |_| client::Error::Timeout { server: Server::Tls(address), after: self.timeout };
         let sent = tokio::time::timeout(self.timeout, sent).await.map_err(|e| Failure::Unknown(late(e).into()))?;
         let sent = sent.and_then(|mut response| {
-            let is_handled = response.headers_mut().remove(PASSED_ON).is_some();
+            let is_handled = rare_headers::remove(response.headers_mut(), &PASSED_ON).is_some();
             let is_misdirected = response.status() == StatusCode::MISDIRECTED_REQUEST && !is_handled;
             match is_misdirected && self.context.is_for_leader && !to.is_core {
                 true => Err(Failure::NotExecuted(no_leader())),
@@ -186,7 +188,7 @@ impl<'a> Proxied<'a> {
             let connection = peers.proxy.connection(to);
             let sender = connection.sender(|| peers.dial_proxy(to, "h2").boxed()).await;
             let mut sender = sender.map_err(|e| unreachable(to, e))?;
-            let error = match sender.try_send_request(self.outgoing(to, Version::HTTP_2)?).await {
+            let error = match sender.try_send_request(self.outgoing(to, Some(&connection))?).await {
                 Ok(response) => return Ok(self.relay(response, shares, Some(connection))),
                 Err(error) => error,
             };
@@ -211,7 +213,7 @@ impl<'a> Proxied<'a> {
         let (mut sender, connection) = opened.map_err(|e| unreachable(to, io::Error::other(e)))?;
         // The request reports the connection's error.
         tasks.spawn("proxied connection", connection.with_upgrades().map(drop));
-        let sent = sender.send_request(self.outgoing(to, Version::HTTP_11)?);
+        let sent = sender.send_request(self.outgoing(to, None)?);
         // HTTP/1.1 has no pings.
         let mut response = tokio::select! {
             biased;
@@ -245,11 +247,11 @@ impl<'a> Proxied<'a> {
         }
     }
 
-    /// The request as the other member receives it.
-    fn outgoing(&self, to: &Destination, version: Version) -> Result<Request, Failure> {
+    /// The request as the other member receives it, over a shared connection or a dedicated one.
+    fn outgoing(&self, to: &Destination, shared: Option<&SharedConnection>) -> Result<Request, Failure> {
         let Proxied { head, context, .. } = self;
         let mut headers = head.headers.clone();
-        let is_upgrade = self.is_upgrade() && version == Version::HTTP_11;
+        let is_upgrade = self.is_upgrade() && shared.is_none();
         for name in
             [TRANSFER_ENCODING, EXPECT].into_iter().chain([CONNECTION, UPGRADE].into_iter().filter(|_| !is_upgrade))
         {
@@ -274,15 +276,20 @@ impl<'a> Proxied<'a> {
         ForwardedCredential::write(ForwardedCredential::of(context), &mut headers);
         self.node.peers.mark(&mut headers);
 
-        let path = context.full_uri.as_deref().unwrap_or(&head.uri).path_and_query().map_or("/", |path| path.as_str());
-        let request = http::Request::builder().method(&head.method).version(version);
-        let request = match version {
-            Version::HTTP_2 => request.uri(format!("https://{}{path}", to.address)),
-            _ => request.uri(path).header(HOST, to.address.to_string()),
-        };
-        let invalid = |e| Failure::Final(Error::bad_request(format!("the request cannot be forwarded: {e}")));
-        let mut request = request.body(self.whole_body()?).map_err(invalid)?;
-        request.headers_mut().extend(headers);
+        let invalid =
+            |e: http::Error| Failure::Final(Error::bad_request(format!("the request cannot be forwarded: {e}")));
+        let path = context.full_uri.as_deref().unwrap_or(&head.uri).path_and_query().cloned();
+        let mut uri = Uri::builder().path_and_query(path.unwrap_or_else(|| PathAndQuery::from_static("/")));
+        let mut request = Request::new(self.whole_body()?);
+        if let Some(shared) = shared {
+            uri = uri.scheme(Scheme::HTTPS).authority(&*shared.authority);
+            *request.version_mut() = Version::HTTP_2;
+        } else if !headers.contains_key(HOST) {
+            headers.insert(HOST, HeaderValue::try_from(to.address.to_string()).map_err(|e| invalid(e.into()))?);
+        }
+        *request.uri_mut() = uri.build().map_err(invalid)?;
+        *request.method_mut() = head.method.clone();
+        *request.headers_mut() = headers;
         Ok(request)
     }
 

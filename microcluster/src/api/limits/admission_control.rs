@@ -62,12 +62,10 @@ pub(crate) fn user_key(user: &User) -> ClientKey {
 
 /// The client that a request counts against: its user, the Unix user on the control socket, or the IP address.
 pub(crate) fn client_key(context: &RequestContext) -> ClientKey {
-    match (&context.caller, &context.user, context.connection.peer) {
-        (Some(Caller::User(user)), ..) => user_key(user),
-        (_, Some(credential), _) => user_key(&credential.user),
-        (.., Peer::Process { user, .. }) => ClientKey::of(("uid", user)),
-        (.., Peer::Network(address)) => ClientKey::of_address(address.ip()),
-        (.., Peer::Unknown) => ClientKey::of(()),
+    match (&context.caller, &context.user) {
+        (Some(Caller::User(user)), _) => user_key(user),
+        (_, Some(credential)) => user_key(&credential.user),
+        _ => context.connection.peer_key,
     }
 }
 

@@ -63,10 +63,12 @@ pub(crate) fn lend(request: &mut Request) -> Unread {
 
 /// Applies the route's limits to a body, on the member that runs the handler.
 pub(crate) fn bound(route: &Route, request: &mut Request) -> Expiry {
-    // The default bound of axum's extractors is lower than that of some routes.
-    DefaultBodyLimit::disable().apply(request);
     if request.body().is_end_stream() {
         return Expiry(None);
+    }
+    // The default bound of axum's extractors is lower than that of some routes. A middleware may enlarge a short body.
+    if !route.is_core() || !is_short(request.body()) {
+        DefaultBodyLimit::disable().apply(request);
     }
     let body = limited(std::mem::take(request.body_mut()), route.body_max);
     let context = route.may_collect_body.then(|| RequestContext::of(request.extensions()).ok()).flatten();

@@ -53,6 +53,7 @@ fn usual(method: Method, path: &'static str, handler: Handler) -> Route {
         has_secrets: false,
         works_without_quorum: false,
         handler,
+        watched: None,
         errors: None,
         operation: None,
     }

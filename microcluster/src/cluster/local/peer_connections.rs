@@ -111,10 +111,10 @@ impl Peers {
 
     /// Sets the header [`Peers::RECOVERY`] of a request to another member.
     pub fn mark(&self, headers: &mut HeaderMap) {
-        headers.remove(Self::RECOVERY);
-        if let Some(recovery) = self.recovery() {
-            headers.insert(Self::RECOVERY, to_header(recovery));
-        }
+        match self.recovery() {
+            Some(recovery) => headers.insert(Self::RECOVERY, to_header(recovery)),
+            None => headers.remove(Self::RECOVERY),
+        };
     }
 
     /// A client of the member whose row has that address.

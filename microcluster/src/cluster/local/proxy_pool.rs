@@ -74,6 +74,8 @@ pub(crate) struct ProxyShares {
 /// An HTTP/2 connection. Each of its streams holds a reference.
 #[derive(Debug)]
 pub(crate) struct SharedConnection {
+    /// The member's address, for the URI of each request.
+    pub authority: String,
     shape: Shape,
     sender: OnceCell<io::Result<SendRequest<Body>>>,
     is_retired: AtomicBool,
@@ -108,11 +110,11 @@ impl ProxyPool {
         let connections = all.entry(destination.clone()).or_default();
         connections.retain(|connection| connection.is_usable());
         if connections.first().is_none_or(|first| first.shape != FIRST) {
-            connections.insert(0, SharedConnection::new(FIRST));
+            connections.insert(0, SharedConnection::new(destination.address, FIRST));
         }
         let free = connections.iter().find(|connection| Arc::strong_count(connection) <= connection.shape.streams);
         free.cloned().unwrap_or_else(|| {
-            let added = SharedConnection::new(FURTHER);
+            let added = SharedConnection::new(destination.address, FURTHER);
             connections.push(Arc::clone(&added));
             added
         })
@@ -150,8 +152,13 @@ impl ProxyPool {
 }
 
 impl SharedConnection {
-    fn new(shape: Shape) -> Arc<SharedConnection> {
-        Arc::new(SharedConnection { shape, sender: OnceCell::new(), is_retired: AtomicBool::new(false) })
+    fn new(address: Address, shape: Shape) -> Arc<SharedConnection> {
+        Arc::new(SharedConnection {
+            authority: address.to_string(),
+            shape,
+            sender: OnceCell::new(),
+            is_retired: AtomicBool::new(false),
+        })
     }
 
     /// The first request opens the connection with `dial`. The others wait for it, and share its error.

@@ -28,7 +28,7 @@ pub(in crate::api) fn cut_off_request(revocation: &Revocation, request: &mut Req
 pub(in crate::api) async fn while_valid(
     revocation: &Revocation,
     is_detached: bool,
-    run: Pin<Box<impl Future<Output = Response>>>,
+    run: Pin<&mut impl Future<Output = Response>>,
 ) -> Response {
     let response = if is_detached { Ok(run.await) } else { revocation.until_ended(run).await };
     let response = response.and_then(|response| match (revocation.0.end.get(), response.status()) {

@@ -150,6 +150,10 @@ impl Credential {
         Credential { ends_at: Instant::now().checked_add(EXTERNAL_LIFETIME), premise: None, ..credential }
     }
 
+    pub fn has_ended(&self) -> bool {
+        self.ends_at.map_or_else(|| self.ended.is_cancelled(), |ends_at| ends_at <= Instant::now())
+    }
+
     /// Completes when the credential expires or is revoked.
     pub fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
         let (ended, ends_at) = (self.ended.clone(), self.ends_at);
