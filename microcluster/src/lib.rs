@@ -110,6 +110,13 @@ pub mod yaml;
 use microcluster_db::internal::support::{aligned_timers, backoff, mistakes, supervisor, tasks, test_breakpoints};
 
 // L1
+// Some of it serves only the command line.
+#[cfg(not(feature = "internal"))]
+#[allow(dead_code, unused_imports)]
+mod diagnosis;
+#[doc(hidden)]
+#[cfg(feature = "internal")]
+pub mod diagnosis;
 #[cfg(feature = "web")]
 mod http_client;
 mod join_token;

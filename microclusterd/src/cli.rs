@@ -25,7 +25,6 @@ mod init;
 mod kubeconfig;
 mod lifecycle;
 mod log;
-mod metrics_sample;
 mod output;
 mod program_name;
 mod progress;
@@ -63,7 +62,6 @@ pub use exit_code::{AlreadyMember, Usage, block_on};
 pub use kubeconfig::Arguments as Kubeconfig;
 pub use output::ClosedPipe;
 pub use query::Arguments as Query;
-pub(crate) use status::ProblemMetric;
 pub use suggestions::parse;
 pub use target_selection::Context;
 

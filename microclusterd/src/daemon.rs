@@ -218,9 +218,7 @@ impl Options {
                 .build()
                 .context("cannot start the asynchronous runtime")?;
             let builder = self.builder(state_dir)?.log_levels(move |change| levels(change));
-            let problems = crate::cli::ProblemMetric::default();
-            let builder = builder.measure(move |state, metrics| {
-                problems.measure(&state, &metrics);
+            let builder = builder.measure(move |_, metrics| {
                 measure_log(&lines, &metrics);
                 std::future::ready(Ok(()))
             });

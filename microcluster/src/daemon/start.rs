@@ -30,6 +30,7 @@ use crate::cluster::{ModuleTables, Node, Peers, Standing};
 use crate::config::{MemberConfig, Settings};
 use crate::db;
 use crate::db::AsInternal;
+use crate::diagnosis::ProblemMetric;
 use crate::error::Chain;
 use crate::extension::{self, Described};
 use crate::hooks::Runner;
@@ -85,6 +86,7 @@ pub(super) async fn start(application: Application) -> Result<Handle, StartError
     let previous_cluster = Arc::new(PreviousCluster::default());
     checks.extend(settings.unattended.may_bootstrap().then(|| previous_cluster.clone().check()));
     values.insert(Arc::new(Health::new(checks).map_err(StartError::invalid)?));
+    values.insert(Arc::new(ProblemMetric::default()));
     values.insert(Arc::new(Measurements(application.measurements)));
     let described = extension::check(&application.servers, application.pre_init_listen.as_deref());
     let described = described.map_err(StartError::invalid)?;

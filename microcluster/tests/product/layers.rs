@@ -20,7 +20,7 @@ const LAYERS: &[&[&str]] = &[
         "tar_gz",
         "yaml",
     ],
-    &["oidc", "s3", "state_dir", "tls", "join_token", "trust_store", "http_client"],
+    &["diagnosis", "oidc", "s3", "state_dir", "tls", "join_token", "trust_store", "http_client"],
     &["db"],
     &["changes", "cluster", "events", "hooks", "jobs", "presence", "readiness", "state"],
     &["api", "backup", "extension", "module", "recovery"],

@@ -12,6 +12,7 @@ mod verify;
 use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand};
+use microcluster::diagnosis;
 use microcluster::{RaftMember, Readdressed};
 use microcluster_client::{Client, Fingerprint, HostAddress, Member, MemberReport, MemberStatus, Name};
 
@@ -143,7 +144,7 @@ impl Command {
                 if members.iter().any(|member| member.member.status == MemberStatus::Upgrading)
                     && let Some(waits) = client.daemon_report().await.ok().and_then(|r| r.upgrade.or(r.coming_upgrade))
                 {
-                    note(&format!("The upgrade {}.", status::upgrade(&waits)));
+                    note(&format!("The upgrade {}.", diagnosis::upgrade(&waits)));
                 }
                 for (member, ahead_ms) in members.iter().filter_map(|m| Some((&m.member, m.clock_ahead_ms?))) {
                     note(&format!("Warning: the clock of {} is {}.", member.name, clock(ahead_ms)));

@@ -9,6 +9,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use microcluster::diagnosis::{self, Survey};
 use microcluster_client::{Client, DaemonReport, Error, MemberStatus, Timestamp};
 use serde::Serialize;
 use tempfile::NamedTempFile;
@@ -18,8 +19,7 @@ use super::duration::parse_duration;
 use super::exit_code::one_line;
 use super::output::{note, print, tell};
 use super::signals::Interruption;
-use super::status::evidence::Survey;
-use super::status::{problems, verdict};
+use super::status::verdict;
 use super::target_selection::Context;
 use super::unresponsive;
 
@@ -101,7 +101,7 @@ async fn collect(client: &Client, profile: Option<Duration>) -> anyhow::Result<F
     };
     let mut survey = Survey::take(client, report).await;
     survey.report = without_sql(survey.report);
-    let problems = problems::of(&survey, Timestamp::now());
+    let problems = diagnosis::of(&survey, Timestamp::now());
     findings.text("status.txt", Ok(verdict(&survey, &problems)));
     findings.json("problems.json", Ok(problems.iter().map(ToString::to_string).collect::<Vec<_>>()));
     findings.json("members.json", Ok(&survey.members));

@@ -2,27 +2,22 @@
 
 mod cluster_health;
 mod details;
-pub(super) mod evidence;
 mod fault_tolerance;
-mod problem_metric;
-pub(super) mod problems;
 
 use std::process::exit;
 
 use clap::Args;
+use microcluster::diagnosis::{self, Problem, Survey};
 use microcluster_client::{Client, Error, ServerStatus, Timestamp};
 
 use self::details::Details;
-use self::evidence::Survey;
-use self::problems::Problem;
 use super::certificates::mismatches;
 use super::exit_code::advice;
 use super::output::{Format, Look, Rendered, note, tell};
 use super::program_name::named;
 
 pub(super) use cluster_health::{headline, verdict};
-pub(super) use details::upgrade;
-pub(crate) use problem_metric::ProblemMetric;
+pub(super) use details::round_trip;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -47,7 +42,7 @@ impl Arguments {
                 if let Some(error) = &survey.steps_error {
                     note(&format!("Running and failing snapshots are not shown: {error}"));
                 }
-                let problems = problems::of(&survey, now);
+                let problems = diagnosis::of(&survey, now);
                 // They would distract from an outage.
                 let is_outage = problems.iter().any(Problem::stops_writes);
                 let mut warnings = if is_outage { Vec::new() } else { mismatches::of_cluster(&survey.probes) };
@@ -77,7 +72,7 @@ impl Arguments {
                 let status = client.status().await?;
                 // It may be joining or rebuilding.
                 let steps = client.progress().await.unwrap_or_default();
-                let damage = match problems::of_pending_rebuild(&steps) {
+                let damage = match diagnosis::of_pending_rebuild(&steps) {
                     None if status.address.is_some() => corruption(client, &status).await,
                     pending => pending,
                 };

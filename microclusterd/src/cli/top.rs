@@ -5,10 +5,10 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
+use microcluster::diagnosis::sample::{Sample, bytes, samples};
 use microcluster_client::{Client, MemberReport, Name, Timestamp};
 
 use super::exit_code::one_line;
-use super::metrics_sample::{Sample, bytes, samples};
 use super::output::{Field, Listing, Look, print_unescaped};
 use super::parse_duration;
 use crate::escape;

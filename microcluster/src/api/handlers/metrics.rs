@@ -6,6 +6,7 @@ use http::header::CONTENT_TYPE;
 use crate::backup::{Backups, Shipping};
 use crate::cluster::certificates::Validity;
 use crate::cluster::measure_certificate;
+use crate::diagnosis::ProblemMetric;
 use crate::error::Error;
 use crate::metrics::{self, Metrics, number};
 use crate::oidc::Issuers;
@@ -54,6 +55,9 @@ impl State {
         }
         if let Some(backups) = self.shared::<Backups>() {
             backups.measure(self, &core);
+        }
+        if let Some(problems) = self.shared::<ProblemMetric>() {
+            problems.measure(self.dir().control_socket(), &core);
         }
         // A daemon has this certificate before it is a member.
         measure_certificate(&core, &Validity::of("server", &self.server_certificate().current().certificate));

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use microcluster::axum::Json;
 use microcluster::axum::extract::{Query, State};
+use microcluster::diagnosis::sample::{Rates, Sample};
+use microcluster::diagnosis::{self, Problem, Survey};
 use microcluster_client::{
     BackupStatus, BucketStatus, Client, ClusterEvent, ClusterName, Error, JobStatus, MemberReport, Name, ProbeResult,
     RegistrationRecord, Timestamp,
@@ -18,11 +20,8 @@ use super::Console;
 use super::failover::{Contact, View};
 use super::response::ApiResult;
 use crate::cli::exit_code::one_line;
-use crate::cli::metrics_sample::{Rates, Sample};
 use crate::cli::program_name::named;
-use crate::cli::status::evidence::{Survey, round_trip};
-use crate::cli::status::headline;
-use crate::cli::status::problems::{self, Problem};
+use crate::cli::status::{headline, round_trip};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Most moments in the graphs: ten minutes.
@@ -206,7 +205,7 @@ impl Live {
 
 impl Seen {
     fn note(&mut self, survey: Survey, machines: Vec<RegistrationRecord>) {
-        let problems = problems::of(&survey, Timestamp::now());
+        let problems = diagnosis::of(&survey, Timestamp::now());
         let Survey { report, members, samples: now, probes, .. } = survey;
         let newest = now.values().map(|sample| sample.last_index).fold(0.0, f64::max);
         let lag = |sample: &Sample| newest - sample.applied_index;

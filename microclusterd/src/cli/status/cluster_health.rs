@@ -1,9 +1,8 @@
 //! Says whether the cluster is healthy, needs attention or cannot accept writes.
 
+use microcluster::diagnosis::{Problem, Survey};
 use microcluster_client::{MemberReport, Role};
 
-use super::evidence::Survey;
-use super::problems::Problem;
 use crate::cli::quorum_advice::{LOCAL_READS, RECOVERY};
 
 /// Most problems of a response, which has ten lines at most.
@@ -73,15 +72,15 @@ pub(in crate::cli) fn verdict(survey: &Survey, problems: &[Problem]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use microcluster::diagnosis;
     use microcluster_client::Timestamp;
 
     use super::*;
-    use crate::cli::status::problems;
 
     /// What c1 reports as the leader with a quorum, while the three voters have these statuses.
     fn response(statuses: [&str; 3]) -> String {
         let survey = Survey::example("c1", &statuses);
-        verdict(&survey, &problems::of(&survey, Timestamp::now()))
+        verdict(&survey, &diagnosis::of(&survey, Timestamp::now()))
     }
 
     #[test]

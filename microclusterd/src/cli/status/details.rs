@@ -3,27 +3,27 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use microcluster::diagnosis::{Problem, Survey};
 use microcluster_client::{
-    DaemonReport, DatabaseStatus, Error, FaultTolerance, JobStatus, MemberProbe, Name, ServerStatus, Timestamp,
-    UpgradeStatus,
+    DaemonReport, DatabaseStatus, Error, FaultTolerance, JobStatus, MemberProbe, Name, ProbeResult, ServerStatus,
+    Timestamp,
 };
 use serde::Serialize;
 
-use super::evidence::{Survey, round_trip};
 use super::fault_tolerance;
-use super::problems::Problem;
 use crate::cli::output::{Field, Listing};
 use crate::cli::program_name::named;
 
 /// A run of a job that takes longer is shown.
 const LONG_RUN: Duration = Duration::from_secs(60);
 
-/// What an upgrade waits for, in words.
-pub(in crate::cli) fn upgrade(upgrade: &UpgradeStatus) -> String {
-    match (&upgrade.error, &upgrade.members[..]) {
-        (Some(error), _) => format!("fails: {error}"),
-        (None, []) => "is about to be applied".to_owned(),
-        (None, members) => format!("waits for {}", members.iter().map(Name::as_str).collect::<Vec<_>>().join(", ")),
+/// A round-trip time for people, or the failure.
+pub(in crate::cli) fn round_trip(result: &ProbeResult) -> Result<String, &str> {
+    match (&result.error, result.round_trip_us.map(|micros| Duration::from_micros(micros).as_secs_f64() * 1e3)) {
+        (Some(error), _) => Err(error),
+        (None, Some(ms)) if ms < 10.0 => Ok(format!("{ms:.1} ms")),
+        (None, Some(ms)) => Ok(format!("{ms:.0} ms")),
+        (None, None) => Ok("not measured".to_owned()),
     }
 }
 

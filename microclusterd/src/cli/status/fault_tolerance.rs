@@ -1,9 +1,7 @@
 //! Says which failures the cluster would survive. This is information, and never counts as a problem.
 
+use microcluster::diagnosis::{Problem, Survey};
 use microcluster_client::FaultTolerance;
-
-use super::evidence::Survey;
-use super::problems::Problem;
 
 /// The leader's report, unless the cluster has an outage already.
 pub(super) fn of<'a>(survey: &'a Survey, problems: &[Problem]) -> Option<&'a FaultTolerance> {

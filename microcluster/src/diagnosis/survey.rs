@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use microcluster_client::{
-    Client, DaemonReport, MemberProbe, MemberReport, Name, ProbeResult, RunningStatement, StatementKind, StepProgress,
-    Timestamp, UserRecord,
+    Client, DaemonReport, MemberProbe, MemberReport, Name, RunningStatement, StatementKind, StepProgress, Timestamp,
+    UserRecord,
 };
 use tokio::task::JoinSet;
 
-use crate::cli::exit_code::one_line;
-use crate::cli::metrics_sample::{Sample, samples};
+use super::sample::{Sample, samples};
+use crate::error::Chain;
 
 /// A member limits its test write to 4 s.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(7);
@@ -20,7 +20,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The cluster, as seen through one member.
-pub(in crate::cli) struct Survey {
+pub struct Survey {
     /// The report of the contacted member.
     pub report: DaemonReport,
     /// Empty if the contacted member could not list them.
@@ -76,19 +76,9 @@ impl Survey {
         }
         let (steps, steps_error) = match steps {
             Ok(steps) => (steps, None),
-            Err(error) => (Vec::new(), Some(one_line(&error.into()))),
+            Err(error) => (Vec::new(), Some(Chain(&error).to_string())),
         };
         Survey { report, members, samples, probes, ending: Vec::new(), none_serves, steps, steps_error }
-    }
-}
-
-/// A round-trip time for people, or the failure.
-pub(in crate::cli) fn round_trip(result: &ProbeResult) -> Result<String, &str> {
-    match (&result.error, result.round_trip_us.map(|micros| Duration::from_micros(micros).as_secs_f64() * 1e3)) {
-        (Some(error), _) => Err(error),
-        (None, Some(ms)) if ms < 10.0 => Ok(format!("{ms:.1} ms")),
-        (None, Some(ms)) => Ok(format!("{ms:.0} ms")),
-        (None, None) => Ok("not measured".to_owned()),
     }
 }
 
@@ -109,7 +99,7 @@ async fn probe(client: &Client) -> MemberProbe {
     };
     let is_unavailable = error.code() == Some(503);
     let mut probe = MemberProbe::default();
-    probe.write.error = Some(one_line(&error.into()));
+    probe.write.error = Some(Chain(&error).to_string());
     // A member that has stopped serving for its rebuild gives the reason only here.
     if is_unavailable && let Some(step) = client.timeout(LOOKUP_TIMEOUT).progress().await.unwrap_or_default().pop() {
         (probe.corruption, probe.rebuild_obstacle) = (step.damage, step.error);
@@ -138,12 +128,13 @@ async fn none_serves(client: &Client, report: &DaemonReport) -> bool {
     upgrade.is_ok_and(|upgrade| upgrade.members.iter().all(|member| !member.serves))
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "test-util"))]
 #[allow(clippy::unwrap_used)]
 impl Survey {
     /// What c1 finds in a cluster of voters `c1`, `c2`, … with these statuses. Each online member confirms its write,
     /// and reaches the online members.
     pub fn example(leader: &str, statuses: &[&str]) -> Survey {
+        use microcluster_client::ProbeResult;
         use serde_json::{from_value, json};
         let report = json!({
             "name": "c1", "address": "10.0.0.1:9000", "version": "1.0.0", "ready": true, "role": "voter",

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use microcluster_client::{Member, MemberReport, MemberStatus, Role, RunningStatement, StatementKind, Timestamp};
+use microcluster_client::{
+    Member, MemberReport, MemberStatus, Name, Role, RunningStatement, StatementKind, Timestamp, UpgradeStatus,
+};
 
 use super::disks::{disk, has_space};
-use super::{Problem, backups, connectivity, expiry, hooks, probes, rebuilds, shortages};
-use crate::cli::status::details::upgrade;
-use crate::cli::status::evidence::Survey;
+use super::problem::Problem;
+use super::survey::Survey;
+use super::{backups, connectivity, expiry, hooks, probes, rebuilds, shortages};
 
 /// A cluster of so many members can survive the loss of one.
 const MEMBERS_SAFE: usize = 3;
@@ -15,7 +17,7 @@ const MEMBERS_SAFE: usize = 3;
 const BACKLOG_MAX: u64 = 10_000;
 
 /// What is wrong now, the worst first.
-pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
+pub fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let Survey { report, members, samples, .. } = survey;
     let (status, has_quorum) = (&report.status, connectivity::has_quorum(survey));
     let mut problems = connectivity::of_quorum(survey);
@@ -101,6 +103,15 @@ pub(in crate::cli) fn of(survey: &Survey, now: Timestamp) -> Vec<Problem> {
     let clocks = members.iter().filter(|member| member.clock_ahead_ms.is_some());
     problems.extend(clocks.map(|member| Problem::Clock { member: member.member.name.to_string() }));
     problems
+}
+
+/// What an upgrade waits for, in words.
+pub fn upgrade(upgrade: &UpgradeStatus) -> String {
+    match (&upgrade.error, &upgrade.members[..]) {
+        (Some(error), _) => format!("fails: {error}"),
+        (None, []) => "is about to be applied".to_owned(),
+        (None, members) => format!("waits for {}", members.iter().map(Name::as_str).collect::<Vec<_>>().join(", ")),
+    }
 }
 
 /// What an upgrade waits for. A member with the old version knows that only from the list of members.

@@ -22,7 +22,7 @@ const OWN_ROUTES: [&str; 8] = [
 ];
 
 /// The metrics of all members that respond.
-pub(super) async fn samples(client: &Client, members: &[MemberReport]) -> BTreeMap<Name, Sample> {
+pub async fn samples(client: &Client, members: &[MemberReport]) -> BTreeMap<Name, Sample> {
     let mut calls = JoinSet::new();
     for member in members.iter().filter(|member| member.member.status != MemberStatus::Unreachable) {
         let name = member.member.name.clone();
@@ -34,7 +34,7 @@ pub(super) async fn samples(client: &Client, members: &[MemberReport]) -> BTreeM
 
 /// What these commands need of the metrics of a member.
 #[derive(Debug, Clone)]
-pub(super) struct Sample {
+pub struct Sample {
     at: Instant,
     /// Whether the member leads and has a quorum.
     pub is_leader: bool,
@@ -68,7 +68,7 @@ pub(super) struct Sample {
 
 /// The change of a member in a second.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(super) struct Rates {
+pub struct Rates {
     pub entries: f64,
     pub requests: f64,
     /// The mean time until the response to a request begins; `None` without one.
@@ -133,11 +133,11 @@ impl Sample {
 }
 
 /// A number of bytes in few characters.
-pub(super) fn bytes(number: f64) -> String {
+pub fn bytes(number: f64) -> String {
     if number < 1e9 { format!("{:.0} MB", number / 1e6) } else { format!("{:.1} GB", number / 1e9) }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "test-util"))]
 impl Sample {
     /// The same, with its counters at an earlier moment.
     pub fn scaled(mut self, factor: f64) -> Sample {

@@ -2,8 +2,8 @@
 
 use microcluster_client::{MemberReport, MemberStatus, Name, Role};
 
-use super::Problem;
-use crate::cli::status::evidence::Survey;
+use super::problem::Problem;
+use super::survey::Survey;
 
 /// Whether the contacted member has a quorum. For a moment after its loss, only the list of members shows it.
 pub(super) fn has_quorum(survey: &Survey) -> bool {
@@ -112,7 +112,7 @@ mod tests {
     use microcluster_client::{ProbeResult, Timestamp};
 
     use super::*;
-    use crate::cli::status::problems;
+    use crate::diagnosis;
 
     fn set_link(survey: &mut Survey, from: &str, to: &str, is_up: bool) {
         let result = if is_up { ProbeResult::default() } else { ProbeResult::failed("down") };
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn removal_is_advised_only_if_the_leader_does_not_reach_the_member() {
         let mut survey = Survey::example("c2", &["ONLINE", "ONLINE", "UNREACHABLE"]);
-        let found = |survey: &Survey| problems::of(survey, Timestamp::now());
+        let found = |survey: &Survey| diagnosis::of(survey, Timestamp::now());
         assert_eq!(found(&survey), [Problem::Unresponsive { member: "c3".into() }]);
         set_link(&mut survey, "c2", "c3", true);
         assert_eq!(found(&survey), [link("c1", "c3")]);
@@ -139,10 +139,10 @@ mod tests {
     fn only_a_majority_without_data_is_sent_to_disaster_recovery() {
         let mut survey = Survey::example("c1", &["ONLINE", "UNREACHABLE", "UNREACHABLE"]);
         survey.members[1].lacks_data = true;
-        assert_eq!(problems::of(&survey, Timestamp::now()), [Problem::NoQuorum { unresponsive: "c3".into() }]);
+        assert_eq!(diagnosis::of(&survey, Timestamp::now()), [Problem::NoQuorum { unresponsive: "c3".into() }]);
         survey.members[2].lacks_data = true;
         assert_eq!(
-            problems::of(&survey, Timestamp::now()),
+            diagnosis::of(&survey, Timestamp::now()),
             [Problem::MajorityWithoutData { members: "c2, c3".into() }]
         );
     }
@@ -150,9 +150,9 @@ mod tests {
     #[test]
     fn a_broken_link_between_two_other_members_is_reported() {
         let mut survey = Survey::example("c1", &["ONLINE"; 3]);
-        assert_eq!(problems::of(&survey, Timestamp::now()), []);
+        assert_eq!(diagnosis::of(&survey, Timestamp::now()), []);
         set_link(&mut survey, "c2", "c3", false);
-        assert_eq!(problems::of(&survey, Timestamp::now()), [link("c2", "c3")]);
+        assert_eq!(diagnosis::of(&survey, Timestamp::now()), [link("c2", "c3")]);
     }
 
     #[test]
@@ -161,6 +161,6 @@ mod tests {
         survey.report.status.quorum = false;
         survey.probe_mut("c1").write = ProbeResult::failed("no leader");
         set_link(&mut survey, "c2", "c3", true);
-        assert_eq!(problems::of(&survey, Timestamp::now()), [Problem::CutOff, link("c1", "c3")]);
+        assert_eq!(diagnosis::of(&survey, Timestamp::now()), [Problem::CutOff, link("c1", "c3")]);
     }
 }

@@ -2,8 +2,8 @@
 
 use microcluster_client::{MemberProbe, StepProgress};
 
-use super::Problem;
-use crate::cli::status::evidence::Survey;
+use super::problem::Problem;
+use super::survey::Survey;
 
 /// The members that run with a corrupt database, and those that are being rebuilt without a running transfer.
 pub(super) fn of(survey: &Survey) -> Vec<Problem> {
@@ -28,7 +28,7 @@ pub(super) fn of(survey: &Survey) -> Vec<Problem> {
 }
 
 /// The problem of a daemon that has no usable database, and so no report.
-pub(in crate::cli) fn of_pending_rebuild(steps: &[StepProgress]) -> Option<Problem> {
+pub fn of_pending_rebuild(steps: &[StepProgress]) -> Option<Problem> {
     steps.iter().find_map(|step| {
         let (member, reason) = (step.member.clone(), step.damage.clone()?);
         Some(match step.error.clone() {
@@ -43,7 +43,7 @@ mod tests {
     use microcluster_client::{ProbeResult, Role, Timestamp};
 
     use super::*;
-    use crate::cli::status::problems;
+    use crate::diagnosis;
 
     #[test]
     fn only_the_cause_is_reported() {
@@ -52,16 +52,16 @@ mod tests {
         let probe = survey.probe_mut("c3");
         (probe.write, probe.lag, probe.storage_errors) = (ProbeResult::failed("late"), Some(text()), vec![text()]);
         survey.members[2].disk_hangs = true;
-        assert_eq!(problems::of(&survey, Timestamp::now()), [Problem::Storage { member: member(), failure: text() }]);
+        assert_eq!(diagnosis::of(&survey, Timestamp::now()), [Problem::Storage { member: member(), failure: text() }]);
 
         let probe = survey.probe_mut("c3");
         (probe.shortage, probe.corruption, probe.rebuild_obstacle) = (Some(text()), Some(text()), Some(text()));
         let corrupt = Problem::Corrupt { member: member(), reason: text(), obstacle: text() };
-        assert_eq!(problems::of(&survey, Timestamp::now()), [corrupt]);
+        assert_eq!(diagnosis::of(&survey, Timestamp::now()), [corrupt]);
 
         let mut survey = Survey::example("c1", &["ONLINE", "ONLINE", "UNREACHABLE"]);
         let report = &mut survey.members[2];
         (report.member.role, report.is_rebuilding, report.lacks_data) = (Role::Spare, true, true);
-        assert_eq!(problems::of(&survey, Timestamp::now()), [Problem::Rebuilding { member: member() }]);
+        assert_eq!(diagnosis::of(&survey, Timestamp::now()), [Problem::Rebuilding { member: member() }]);
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use microcluster_client::{Member, MemberReport, MemberStatus, Name, Role};
 
-use super::Problem;
-use crate::cli::metrics_sample::{Sample, bytes};
+use super::problem::Problem;
+use super::sample::{Sample, bytes};
 
 /// A disk is nearly full with less than this share of it free, within these bounds. `doc/alerts.yml` has the same.
 const DISK_SHARE_MIN: f64 = 0.05;
@@ -42,7 +42,7 @@ pub(super) fn disk(member: &Name, sample: &Sample) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::status::evidence::Survey;
+    use crate::diagnosis::survey::Survey;
 
     fn sample(free: f64, size: f64, full: u8) -> Sample {
         Sample::parse(&format!(

@@ -1,7 +1,7 @@
 //! Problems with the application's hooks, on any member.
 
-use super::Problem;
-use crate::cli::status::evidence::Survey;
+use super::problem::Problem;
+use super::survey::Survey;
 
 /// The hooks that block, and the late hooks that fail.
 pub(super) fn of(Survey { report, probes, .. }: &Survey) -> Vec<Problem> {

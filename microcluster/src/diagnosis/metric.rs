@@ -4,15 +4,17 @@
 //! starts the next one. A daemon that nobody scrapes does nothing.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use microcluster::{App, Metrics, State};
 use microcluster_client::{Client, Role, Timestamp};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use super::evidence::Survey;
-use super::problems::{self, Problem};
+use super::problem::Problem;
+use super::survey::Survey;
+use super::{findings, rebuilds};
+use crate::metrics::Metrics;
 
 /// The least time between two diagnoses.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -22,30 +24,31 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The kind that says that other problems may be missing.
 const INCOMPLETE: &str = "incomplete_diagnosis";
 
-#[derive(Clone, Default)]
-pub(crate) struct ProblemMetric(Arc<Mutex<Diagnoses>>);
+#[derive(Default)]
+pub(crate) struct ProblemMetric(Mutex<Diagnoses>);
 
 /// Each diagnosis has the time when it finished, and the kind of each problem.
 #[derive(Default)]
 struct Diagnoses {
-    latest: Option<(Instant, Vec<String>)>,
-    running: JoinSet<(Instant, Vec<String>)>,
+    latest: Option<(Instant, Vec<&'static str>)>,
+    running: JoinSet<(Instant, Vec<&'static str>)>,
 }
 
 impl ProblemMetric {
-    pub fn measure(&self, state: &State, metrics: &Metrics) {
-        let app = App::new(state.state_dir());
+    pub fn measure(&self, control_socket: PathBuf, metrics: &Metrics) {
         let help = "Problems that `microctl status` reported at the previous scrape, by kind";
-        for (kind, count) in self.counts(async move { diagnose(&app.local_client().timeout(REQUEST_TIMEOUT)).await }) {
+        for (kind, count) in
+            self.counts(async move { diagnose(&Client::unix(control_socket).timeout(REQUEST_TIMEOUT)).await })
+        {
             metrics.gauge("microcluster_problems", help).with("kind", kind).set(f64::from(count));
         }
     }
 
     /// Counts the problems of the latest diagnosis, and starts the next one if it is due.
-    fn counts(&self, next: impl Future<Output = Vec<String>> + Send + 'static) -> BTreeMap<String, u32> {
-        let Diagnoses { latest, running } = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    fn counts(&self, next: impl Future<Output = Vec<&'static str>> + Send + 'static) -> BTreeMap<&'static str, u32> {
+        let Diagnoses { latest, running } = &mut *self.0.lock();
         if let Some(finished) = running.try_join_next() {
-            *latest = Some(finished.unwrap_or_else(|_panic| (Instant::now(), vec![INCOMPLETE.to_owned()])));
+            *latest = Some(finished.unwrap_or_else(|_panic| (Instant::now(), vec![INCOMPLETE])));
         }
         if running.is_empty() && latest.as_ref().is_none_or(|(at, _)| at.elapsed() >= INTERVAL) {
             running.spawn(async move {
@@ -55,7 +58,7 @@ impl ProblemMetric {
         }
         let mut counts = BTreeMap::new();
         for kind in latest.iter().filter(|(at, _)| at.elapsed() < LIFETIME).flat_map(|(_, kinds)| kinds) {
-            *counts.entry(kind.clone()).or_default() += 1;
+            *counts.entry(*kind).or_default() += 1;
         }
         counts
     }
@@ -63,10 +66,10 @@ impl ProblemMetric {
 
 /// The leader asks all members, and so does a voter without a quorum. The others ask only themselves, so that the
 /// requests grow linearly with the cluster.
-async fn diagnose(client: &Client) -> Vec<String> {
+async fn diagnose(client: &Client) -> Vec<&'static str> {
     let Ok(report) = client.daemon_report().await else {
         let steps = client.progress().await.unwrap_or_default();
-        return vec![problems::of_pending_rebuild(&steps).unwrap_or(Problem::NotStarted).kind()];
+        return vec![rebuilds::of_pending_rebuild(&steps).unwrap_or(Problem::NotStarted).kind()];
     };
     let status = &report.status;
     let is_leader = status.leader.as_ref().is_some_and(|leader| leader.name == status.name);
@@ -78,21 +81,9 @@ async fn diagnose(client: &Client) -> Vec<String> {
     kinds(&survey)
 }
 
-fn kinds(survey: &Survey) -> Vec<String> {
-    let incomplete = (survey.members.is_empty() || survey.steps_error.is_some()).then(|| INCOMPLETE.to_owned());
-    problems::of(survey, Timestamp::now()).iter().map(Problem::kind).chain(incomplete).collect()
-}
-
-impl Problem {
-    /// The name of the variant in snake case, so that no problem can lack a kind.
-    fn kind(&self) -> String {
-        let mut kind = String::new();
-        for letter in format!("{self:?}").chars().take_while(char::is_ascii_alphanumeric) {
-            kind.extend((letter.is_ascii_uppercase() && !kind.is_empty()).then_some('_'));
-            kind.push(letter.to_ascii_lowercase());
-        }
-        kind
-    }
+fn kinds(survey: &Survey) -> Vec<&'static str> {
+    let incomplete = (survey.members.is_empty() || survey.steps_error.is_some()).then_some(INCOMPLETE);
+    findings::of(survey, Timestamp::now()).iter().map(Problem::kind).chain(incomplete).collect()
 }
 
 #[cfg(test)]
@@ -105,7 +96,7 @@ mod tests {
         assert_eq!(kinds(&survey), [""; 0]);
         survey.steps_error = Some("timed out".to_owned());
         assert_eq!(kinds(&survey), [INCOMPLETE]);
-        assert!(kinds(&Survey::example("c1", &[])).contains(&INCOMPLETE.to_owned()));
+        assert!(kinds(&Survey::example("c1", &[])).contains(&INCOMPLETE));
     }
 
     #[tokio::test]
@@ -116,6 +107,6 @@ mod tests {
             panic!("on purpose")
         });
         unwound.await.ok();
-        assert_eq!(metric.counts(async { Vec::new() }), BTreeMap::from([(INCOMPLETE.to_owned(), 1)]));
+        assert_eq!(metric.counts(async { Vec::new() }), BTreeMap::from([(INCOMPLETE, 1)]));
     }
 }

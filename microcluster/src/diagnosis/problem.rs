@@ -1,22 +1,8 @@
 //! The problems that `status` reports, each with its remedy. `doc/troubleshooting.md` explains every message.
 
-mod backups;
-mod connectivity;
-mod diagnosis;
-mod disks;
-mod expiry;
-mod hooks;
-mod probes;
-mod rebuilds;
-mod shortages;
-
-pub(in crate::cli) use self::diagnosis::of;
-pub(in crate::cli) use self::rebuilds::of_pending_rebuild;
-
-/// Something that needs attention. Its message says what is wrong, and what to do. The name of a variant is
-/// its `kind` in the metric `microcluster_problems`.
+/// Something that needs attention. Its message says what is wrong, and what to do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(in crate::cli) enum Problem {
+pub enum Problem {
     #[error("{}", no_quorum(unresponsive))]
     NoQuorum { unresponsive: String },
     #[error(
@@ -193,6 +179,71 @@ pub(in crate::cli) enum Problem {
 }
 
 impl Problem {
+    /// The label `kind` of the metric `microcluster_problems`. Alerts depend on these values.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Problem::NoQuorum { .. } => "no_quorum",
+            Problem::PossibleVoters { .. } => "possible_voters",
+            Problem::MajorityWithoutData { .. } => "majority_without_data",
+            Problem::Damaged { .. } => "damaged",
+            Problem::AwaitsRebuild { .. } => "awaits_rebuild",
+            Problem::Corrupt { .. } => "corrupt",
+            Problem::Rebuilding { .. } => "rebuilding",
+            Problem::Storage { .. } => "storage",
+            Problem::CutOff => "cut_off",
+            Problem::UnknownLeader { .. } => "unknown_leader",
+            Problem::NoWrites { .. } => "no_writes",
+            Problem::Unconfirmed { .. } => "unconfirmed",
+            Problem::Link { .. } => "link",
+            Problem::UnresponsiveHere { .. } => "unresponsive_here",
+            Problem::Setting { .. } => "setting",
+            Problem::Diverged { .. } => "diverged",
+            Problem::Renewal { .. } => "renewal",
+            Problem::TooManyFullDisks { .. } => "too_many_full_disks",
+            Problem::NoneApplies => "none_applies",
+            Problem::Shortage { .. } => "shortage",
+            Problem::Snapshot { .. } => "snapshot",
+            Problem::Joining { .. } => "joining",
+            Problem::MembershipChange { .. } => "membership_change",
+            Problem::LargeWal { .. } => "large_wal",
+            Problem::NoneServes => "none_serves",
+            Problem::SlowWrite { .. } => "slow_write",
+            Problem::SlowApply { .. } => "slow_apply",
+            Problem::Waits => "waits",
+            Problem::NotStarted => "not_started",
+            Problem::Unresponsive { .. } => "unresponsive",
+            Problem::UnresponsiveAfterRecovery { .. } => "unresponsive_after_recovery",
+            Problem::UnresponsiveInUpgrade { .. } => "unresponsive_in_upgrade",
+            Problem::NotTrusted { .. } => "not_trusted",
+            Problem::OtherDaemon { .. } => "other_daemon",
+            Problem::DiskFull { .. } => "disk_full",
+            Problem::DiskNearlyFull { .. } => "disk_nearly_full",
+            Problem::Upgrade { .. } => "upgrade",
+            Problem::FewVoters { .. } => "few_voters",
+            Problem::Behind { .. } => "behind",
+            Problem::Lagging { .. } => "lagging",
+            Problem::Check { .. } => "check",
+            Problem::Job { .. } => "job",
+            Problem::Task { .. } => "task",
+            Problem::Hook { .. } => "hook",
+            Problem::BlockedHook { .. } => "blocked_hook",
+            Problem::Certificate { .. } => "certificate",
+            Problem::Access { .. } => "access",
+            Problem::Backup { .. } => "backup",
+            Problem::Bucket { .. } => "bucket",
+            Problem::BucketMismatch { .. } => "bucket_mismatch",
+            Problem::BucketLoss { .. } => "bucket_loss",
+            Problem::ForeignWriter { .. } => "foreign_writer",
+            Problem::Gap { .. } => "gap",
+            Problem::Issuer { .. } => "issuer",
+            Problem::DiskHangs { .. } => "disk_hangs",
+            Problem::NotReached { .. } => "not_reached",
+            Problem::OneWay { .. } => "one_way",
+            Problem::ClosedServer { .. } => "closed_server",
+            Problem::Clock { .. } => "clock",
+        }
+    }
+
     /// Whether this problem belongs on the console's Backups page.
     pub fn is_about_backups(&self) -> bool {
         use Problem::{Backup, Bucket, BucketLoss, BucketMismatch, ForeignWriter, Gap};
@@ -309,12 +360,12 @@ mod tests {
     }
 
     #[test]
-    fn the_handbook_explains_every_sentence() {
+    fn the_handbook_has_every_message_with_its_kind() {
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../doc/troubleshooting.md");
         let page = std::fs::read_to_string(page).unwrap();
         let page = page.split_whitespace().collect::<Vec<_>>().join(" ");
         let missing: Vec<_> =
-            all().iter().map(ToString::to_string).filter(|text| !page.contains(&format!("`{text}`"))).collect();
+            all().iter().map(|it| format!("`{it}` (**{}**)", it.kind())).filter(|text| !page.contains(text)).collect();
         assert!(missing.is_empty(), "{missing:#?}");
     }
 }

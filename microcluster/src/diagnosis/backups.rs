@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use microcluster_client::{BackupIncident, DaemonReport, Name, Timestamp};
 
-use super::Problem;
-use crate::cli::metrics_sample::Sample;
-use crate::cli::status::evidence::Survey;
+use super::problem::Problem;
+use super::sample::Sample;
+use super::survey::Survey;
 
 /// A gap in the backups cannot be fixed, so it needs attention only for this time. `doc/alerts.yml` has the same.
 const GAP_REPORTED_FOR: Duration = Duration::from_secs(3600);

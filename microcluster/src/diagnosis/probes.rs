@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use microcluster_client::{MemberReport, MemberStatus, Name, Role, StepProgress};
 
-use super::Problem;
 use super::connectivity::list;
-use crate::cli::status::evidence::Survey;
+use super::problem::Problem;
+use super::survey::Survey;
 
 /// Why a member does not keep up with the log.
 pub(super) fn lag<'a>(survey: &'a Survey, member: &Name) -> Option<&'a String> {
@@ -82,7 +82,7 @@ mod tests {
     use microcluster_client::{ProbeResult, Timestamp};
 
     use super::*;
-    use crate::cli::status::problems;
+    use crate::diagnosis;
 
     #[test]
     fn a_cluster_is_healthy_only_if_every_member_has_confirmed_a_write() {
@@ -92,10 +92,10 @@ mod tests {
             survey.probe_mut(name).write = ProbeResult::failed(&reason);
         }
         let unconfirmed = Problem::Unconfirmed { members: "c2, c3".into(), reason: reason.clone() };
-        assert_eq!(problems::of(&survey, Timestamp::now()), [unconfirmed]);
+        assert_eq!(diagnosis::of(&survey, Timestamp::now()), [unconfirmed]);
         survey.probe_mut("c1").write = ProbeResult::failed(&reason);
-        assert_eq!(problems::of(&survey, Timestamp::now()), [Problem::NoWrites { reason }]);
-        assert_ne!(problems::of(&Survey::example("c1", &[]), Timestamp::now()), [], "no evidence at all");
+        assert_eq!(diagnosis::of(&survey, Timestamp::now()), [Problem::NoWrites { reason }]);
+        assert_ne!(diagnosis::of(&Survey::example("c1", &[]), Timestamp::now()), [], "no evidence at all");
     }
 
     #[test]
@@ -117,9 +117,9 @@ mod tests {
         survey.probe_mut("c2").write = ProbeResult::failed("starting");
         survey.steps.push(StepProgress::default());
         survey.steps[0].member = member();
-        assert_eq!(problems::of(&survey, Timestamp::now()), [Problem::Joining { member: member() }]);
+        assert_eq!(diagnosis::of(&survey, Timestamp::now()), [Problem::Joining { member: member() }]);
         survey.steps[0].error = Some("no space".into());
         let failed = Problem::Snapshot { member: member(), reason: "no space".into() };
-        assert_eq!(problems::of(&survey, Timestamp::now()), [failed]);
+        assert_eq!(diagnosis::of(&survey, Timestamp::now()), [failed]);
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use microcluster_client::{CertificateExpiry, Name, Timestamp};
 
-use super::Problem;
-use crate::cli::status::evidence::Survey;
+use super::problem::Problem;
+use super::survey::Survey;
 
 pub(super) fn of(Survey { report, samples, probes, ending, .. }: &Survey, now: Timestamp) -> Vec<Problem> {
     let own = report.status.certificates.iter();
@@ -46,7 +46,7 @@ fn in_words(left: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::metrics_sample::Sample;
+    use crate::diagnosis::sample::Sample;
 
     #[test]
     fn a_certificate_of_another_member_is_due_in_the_last_quarter_of_its_lifetime() {

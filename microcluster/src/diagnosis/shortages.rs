@@ -1,8 +1,8 @@
 //! Members that cannot apply a committed write, receive a snapshot or use their files, and write-ahead logs that cannot
 //! shrink.
 
-use super::Problem;
-use crate::cli::status::evidence::Survey;
+use super::problem::Problem;
+use super::survey::Survey;
 
 /// What each member lacks. If the leader is one of them, that stops all writes, and comes first.
 pub(super) fn of(survey: &Survey) -> Vec<Problem> {
@@ -47,7 +47,7 @@ mod tests {
     use microcluster_client::{ProbeResult, Timestamp};
 
     use super::*;
-    use crate::cli::status::problems;
+    use crate::diagnosis;
 
     #[test]
     fn a_shortage_is_reported_once_and_stops_writes_only_on_the_leader() {
@@ -55,7 +55,7 @@ mod tests {
         let mut make_short = |name: &str| {
             let probe = survey.probe_mut(name);
             (probe.write, probe.shortage) = (ProbeResult::failed("rejected"), Some("more".to_owned()));
-            problems::of(&survey, Timestamp::now())
+            diagnosis::of(&survey, Timestamp::now())
         };
         let shortage = |name: &str| Problem::Shortage { member: name.to_owned(), reason: "more".to_owned() };
         assert_eq!(make_short("c2"), [shortage("c2")]);
