@@ -19,7 +19,7 @@ const DEFAULT_LEVELS: &str = "info,microcluster=warn";
 /// level up. `RUST_LOG` selects other levels, such as `info` or `microcluster=debug`. Call it at the start of `main`.
 ///
 /// The SDK installs no subscriber unless you call this, and this keeps one that is already installed. A thread that
-/// logs waits for standard error. `microclusterd::daemon::Options` instead sets up a log that never blocks, with flags
+/// logs waits for standard error. `microclusterd_options::Options` instead sets up a log that never blocks, with flags
 /// for files and formats.
 pub fn log_to_stderr() {
     let parse = |levels: &str| format!("{BASE_LEVELS},{levels}").parse::<Targets>();

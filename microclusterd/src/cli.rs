@@ -13,7 +13,6 @@ mod confirmation;
 mod console;
 mod debug;
 mod demo;
-mod duration;
 #[cfg(feature = "apiserver")]
 mod envtest;
 mod events;
@@ -57,9 +56,10 @@ pub use apiservice::Arguments as ApiService;
 pub use application_output::{Format, Output, print, print_escaped};
 pub use completions::{Completions, ShellCommand};
 pub use debug::Arguments as DebugArchive;
-pub use duration::{DurationError, parse_duration};
 pub use exit_code::{AlreadyMember, Usage, block_on};
 pub use kubeconfig::Arguments as Kubeconfig;
+#[doc(inline)]
+pub use microclusterd_options::{DurationError, parse_duration};
 pub use output::ClosedPipe;
 pub use query::Arguments as Query;
 pub use suggestions::parse;

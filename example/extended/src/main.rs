@@ -13,7 +13,7 @@ struct Extendedd {
     #[arg(long, value_name = "DIR", env = "MICROCLUSTERD_STATE_DIR")]
     state_dir: PathBuf,
     #[command(flatten)]
-    options: microclusterd::daemon::Options,
+    options: microclusterd_options::Options,
 }
 
 fn main() -> ExitCode {

@@ -10,7 +10,7 @@ struct Arguments {
     #[arg(long, value_name = "DIR")]
     state_dir: std::path::PathBuf,
     #[command(flatten)]
-    options: microclusterd::daemon::Options,
+    options: microclusterd_options::Options,
 }
 
 fn main() -> std::process::ExitCode {

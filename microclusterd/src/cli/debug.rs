@@ -15,9 +15,9 @@ use serde::Serialize;
 use tempfile::NamedTempFile;
 use tokio::task::JoinSet;
 
-use super::duration::parse_duration;
 use super::exit_code::one_line;
 use super::output::{note, print, tell};
+use super::parse_duration;
 use super::signals::Interruption;
 use super::status::verdict;
 use super::target_selection::Context;

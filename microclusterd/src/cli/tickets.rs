@@ -7,8 +7,8 @@ use clap::{Args, Subcommand};
 use microcluster_client::{Client, HostAddress, LabelText, Name, TicketRecord, TicketRequest};
 
 use super::cluster::{label_pair, labels_text};
-use super::duration::parse_duration;
 use super::output::{Listing, Output, print, time_or_never};
+use super::parse_duration;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::Subcommand;
 use microcluster_client::{Client, Error, Name, TokenRecord, TokenRequest};
 
-use super::duration::parse_duration;
 use super::output::{Listing, Output, print, time_or_never};
+use super::parse_duration;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

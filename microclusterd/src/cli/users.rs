@@ -10,8 +10,8 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use microcluster_client::{Client, CredentialRecord, HostAddress, Invitation, Name, Secret, UserRecord, UserRequest};
 
-use super::duration::parse_duration;
 use super::output::{Field, Listing, Output, note, print, tell};
+use super::parse_duration;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

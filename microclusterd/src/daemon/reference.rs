@@ -25,7 +25,7 @@ pub(crate) struct Microclusterd {
     options: Options,
     /// Serve libSQL drivers on the cluster address, with the Hrana protocol over HTTP
     #[cfg(feature = "apiserver")]
-    #[arg(long, env = "MICROCLUSTERD_HRANA", value_parser = super::SWITCH, help_heading = "SQL drivers")]
+    #[arg(long, env = "MICROCLUSTERD_HRANA", value_parser = super::switch::SWITCH, help_heading = "SQL drivers")]
     hrana: bool,
     #[cfg(feature = "apiserver")]
     #[command(flatten)]
@@ -50,8 +50,7 @@ pub fn main() -> ExitCode {
         let builder = builder.without_module("apiserver");
         builder.version(env!("CARGO_PKG_VERSION")).serves_sqlite_since(3_054_001)
     };
-    // None of its handlers blocks, so one worker is enough on a small machine.
-    flags.options.run_boxed(flags.state_dir, super::worker_threads(), Box::new(describe))
+    flags.options.run_nonblocking(flags.state_dir, describe)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::book::{doc, read};
 
 const UPDATE: &str = "MICROCLUSTER_WRITE_DOC";
 const SOURCES: [&str; 4] =
-    ["microcluster/src", "microcluster/apiserver/src", "microcluster/hrana/src", "microclusterd/src"];
+    ["microcluster/src", "microcluster/apiserver/src", "microcluster/hrana/src", "microclusterd/options/src"];
 const INTRODUCTION: &str = "# Metrics
 
 <!-- Generated: MICROCLUSTER_WRITE_DOC=1 cargo test --workspace --test daemons book::metrics -->

@@ -10,9 +10,9 @@ use microcluster::{BackupBucket, Restorable, describe_backup};
 use microcluster_client::Timestamp;
 use tempfile::TempDir;
 
-use crate::cli::duration::parse_duration;
 use crate::cli::exit_code::Usage;
 use crate::cli::output::{Listing, note, whole_seconds};
+use crate::cli::parse_duration;
 use crate::cli::progress::Progress;
 use crate::cli::signals::Interruption;
 

@@ -6,8 +6,8 @@ use anyhow::{anyhow, bail, ensure};
 use clap::Args;
 use microcluster_client::{Client, Error, Name, TIMEOUT_DEFAULT, UpgradeMember, UpgradeReport};
 
-use crate::cli::duration::parse_duration;
 use crate::cli::output::{Field, Format, Listing, Output, advise};
+use crate::cli::parse_duration;
 
 /// Pause between two questions of `--wait`.
 const PAUSE: Duration = Duration::from_millis(200);

@@ -7,8 +7,8 @@ use clap::Args;
 use microcluster_client::{Client, Name, Verdict, Verification};
 use tokio::time::Instant;
 
-use crate::cli::duration::parse_duration;
 use crate::cli::output::{Field, Listing, Output, note};
+use crate::cli::parse_duration;
 use crate::cli::progress::with_steps;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

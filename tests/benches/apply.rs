@@ -1,6 +1,6 @@
 //! The time to apply log entries: one SQLite transaction with a savepoint for each request, without a sync.
 //!
-//! `cargo bench -p microcluster --features bench --bench apply`. `TMPDIR` selects the disk.
+//! `cargo bench -p cluster-tests --bench apply`. `TMPDIR` selects the disk.
 
 use std::error::Error;
 use std::time::{Duration, Instant};

@@ -15,7 +15,7 @@ use tracing_subscriber::{Layer, Registry, reload};
 pub(super) const DEFAULT: &str = "warn,openraft=off";
 
 /// Changes the levels, if some are given, and returns those in force. The error says what is wrong with them.
-pub(in crate::daemon) type SetLevels = Arc<dyn Fn(Option<&str>) -> Result<String, String> + Send + Sync>;
+pub(crate) type SetLevels = Arc<dyn Fn(Option<&str>) -> Result<String, String> + Send + Sync>;
 
 /// The levels of targets.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! The time to encode and decode a log entry, and the frame that replicates entries to a follower.
 //!
-//! `cargo bench -p microcluster --features bench --bench codec`
+//! `cargo bench -p cluster-tests --bench codec`
 
 use std::error::Error;
 use std::hint::black_box;

@@ -1,6 +1,6 @@
 //! The rate of durable appends, compared with plain writes to the same disk, and the time to open a log.
 //!
-//! `cargo bench -p microcluster --features bench --bench log_append`. `TMPDIR` selects the disk.
+//! `cargo bench -p cluster-tests --bench log_append`. `TMPDIR` selects the disk.
 
 use std::error::Error;
 use std::fs::File;

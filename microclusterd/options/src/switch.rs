@@ -14,12 +14,12 @@ static UNKNOWN: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
 
 /// The parser, by what an unknown value means.
 #[derive(Clone, Copy)]
-pub(super) struct Switch {
+pub struct Switch {
     /// Otherwise an unknown value turns the switch on, with a warning.
     pub rejects_unknown: bool,
 }
 
-pub(super) const SWITCH: Switch = Switch { rejects_unknown: false };
+pub const SWITCH: Switch = Switch { rejects_unknown: false };
 
 impl TypedValueParser for Switch {
     type Value = bool;
@@ -38,7 +38,7 @@ impl TypedValueParser for Switch {
 }
 
 /// Whether a value turns a switch on; `None` if it is unknown.
-pub(super) fn meaning(value: &str) -> Option<bool> {
+pub fn meaning(value: &str) -> Option<bool> {
     match without_comment(value).to_ascii_lowercase().as_str() {
         "1" | "t" | "true" | "y" | "yes" | "on" | "enabled" => Some(true),
         "" | "0" | "f" | "false" | "n" | "no" | "off" | "disabled" => Some(false),

@@ -1,7 +1,7 @@
 //! The speed of the SDK within a product: reads, writes and interactive transactions on a cluster
 //! of three daemons in one process.
 //!
-//! `cargo bench -p microcluster --bench sdk [-- SECONDS]`
+//! `cargo bench -p cluster-tests --bench sdk [-- SECONDS]`
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::future::Future;

@@ -1,0 +1,327 @@
+//! The flags, logging setup and main loop of `microclusterd`, for reuse in an application's own daemon.
+
+mod duration;
+mod environment;
+mod log;
+#[cfg(feature = "profiler")]
+mod profiler;
+mod size;
+#[doc(hidden)]
+pub mod switch;
+#[doc(hidden)]
+pub mod value_parsers;
+
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use clap::Args;
+use clap::builder::RangedU64ValueParser;
+use microcluster::db::WriteTimeouts;
+use microcluster::{BackupBucket, BackupSchedule, Builder, Daemon, Issuers, Metrics, RunError, escape};
+use microcluster_client::Address;
+use microcluster_db::internal::support::tasks::blocking;
+use tokio::signal::unix::{SignalKind, signal};
+
+pub use duration::{DurationError, parse_duration};
+pub use environment::parse;
+use log::{Log, LogFile, Queue};
+use switch::SWITCH;
+use value_parsers::{heartbeat, log_interval, positive, voters};
+
+/// How often there is a backup if only the place for backups was given.
+const DAILY: Duration = Duration::from_secs(24 * 3600);
+
+// Each flag names its heading, because `next_help_heading` would also apply to an application's later flags.
+const CLUSTER: &str = "Cluster";
+const LISTENERS: &str = "Listeners";
+const SETUP: &str = "Unattended setup";
+const SECURITY: &str = "Security";
+const LIMITS: &str = "Limits and timeouts";
+const BACKUPS: &str = "Backups";
+
+/// The daemon's flags, except for the state directory. An application flattens them into its own clap parser.
+#[derive(Debug, Args)]
+pub struct Options {
+    /// How often the leader checks the other members; does not affect how quickly a new leader is elected
+    #[arg(long, value_name = "DURATION", default_value = "10s", env = "MICROCLUSTERD_HEARTBEAT")]
+    #[arg(value_parser = heartbeat, help_heading = CLUSTER)]
+    heartbeat: Duration,
+    /// Number of voters in a new cluster; must be odd [default: 3]
+    ///
+    /// For an existing cluster, use `microctl cluster settings`.
+    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_VOTERS", value_parser = voters, help_heading = CLUSTER)]
+    voters: Option<usize>,
+    /// Number of stand-bys (non-voting members that can replace a failed voter) in a new cluster [default: 3]
+    ///
+    /// For an existing cluster, use `microctl cluster settings`.
+    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_STAND_BYS", help_heading = CLUSTER)]
+    stand_bys: Option<usize>,
+    /// Keep this member's vote at every shutdown, instead of passing it to another member
+    #[arg(long, env = "MICROCLUSTERD_KEEP_VOTE", value_parser = SWITCH, help_heading = CLUSTER)]
+    keep_vote: bool,
+    /// Address to listen on, as IP:PORT, if it differs from the address that the other members connect to
+    ///
+    /// Use this behind NAT, or in a container with a published port. By default, the daemon listens on the address
+    /// passed to `microctl init`.
+    #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_LISTEN", help_heading = LISTENERS)]
+    listen: Option<Address>,
+    /// Unix group that can use the control socket
+    #[arg(long, value_name = "NAME", env = "MICROCLUSTERD_SOCKET_GROUP", help_heading = LISTENERS)]
+    socket_group: Option<String>,
+    /// Address to listen on until the daemon bootstraps or joins a cluster, as IP:PORT
+    #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_PRE_INIT_LISTEN", help_heading = LISTENERS)]
+    pre_init_listen: Option<Address>,
+    /// Register with the ticket in this file (from `microctl tickets add`), wait for approval, and join
+    ///
+    /// All machines that boot from one image can share the file. It is ignored once the daemon is a member.
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_REGISTER", requires = "register_port", help_heading = SETUP)]
+    register: Option<PathBuf>,
+    /// Port of this machine's cluster address, for --register
+    #[arg(long, value_name = "PORT", env = "MICROCLUSTERD_REGISTER_PORT")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..), help_heading = SETUP)]
+    register_port: Option<u16>,
+    /// Bootstrap a cluster from this YAML file (name, address, owner); use it on one machine only
+    ///
+    /// It is ignored if the daemon is or was a member.
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BOOTSTRAP", help_heading = SETUP)]
+    bootstrap: Option<PathBuf>,
+    /// Allow servers without TLS to listen on non-loopback addresses
+    #[arg(long, env = "MICROCLUSTERD_ALLOW_PLAIN_HTTP", value_parser = SWITCH, help_heading = LISTENERS)]
+    allow_plain_http: bool,
+    /// Address for /livez and /readyz health checks over plain HTTP, as IP:PORT
+    #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_HEALTH_LISTEN", help_heading = LISTENERS)]
+    health_listen: Option<Address>,
+    /// Keep serving for this long after SIGTERM or `microctl shutdown`, while /readyz fails, so that a load balancer can
+    /// move the clients first [default: no delay]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_SHUTDOWN_DELAY", value_parser = parse_duration)]
+    #[arg(help_heading = LISTENERS)]
+    shutdown_delay: Option<Duration>,
+    /// Write an audit log to this file: one JSON line for each change, download of secrets and rejected request
+    ///
+    /// The file is rotated at 16 MiB, and four old files are kept.
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_AUDIT_LOG", help_heading = SECURITY)]
+    audit_log: Option<PathBuf>,
+    /// Accept the PROXY protocol from these IP addresses or CIDR ranges, so that the audit log shows the clients
+    #[arg(long, value_name = "IP,…", env = "MICROCLUSTERD_PROXY_PROTOCOL_FROM", value_delimiter = ',')]
+    #[arg(help_heading = LISTENERS)]
+    proxy_protocol_from: Vec<String>,
+    /// Maximum number of concurrent requests; further requests are rejected with 429 [default: 4096]
+    #[arg(long, value_name = "COUNT", env = "MICROCLUSTERD_REQUESTS", help_heading = LIMITS)]
+    requests: Option<usize>,
+    /// Memory that all requests together may use [default: half of the available memory, at most 1GiB]
+    ///
+    /// The available memory is the lowest of the machine's, the cgroup's limit and the resource limits.
+    #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_MEMORY_BUDGET", value_parser = size::parse)]
+    #[arg(help_heading = LIMITS)]
+    memory_budget: Option<u64>,
+    /// Total size of the temporary files for sorts and index builds, of which one client can use 7/16 [default: 16GiB]
+    #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_TEMP_FILE_LIMIT", value_parser = size::parse)]
+    #[arg(help_heading = LIMITS)]
+    temp_file_limit: Option<u64>,
+    /// Size of the write-ahead log from which the reads that keep it from shrinking are stopped [default: 128MiB]
+    #[arg(long, value_name = "SIZE", env = "MICROCLUSTERD_WAL_LIMIT", value_parser = size::parse)]
+    #[arg(help_heading = LIMITS)]
+    wal_limit: Option<u64>,
+    /// Maximum time until an application route starts its response [default: no limit]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_REQUEST_TIMEOUT", value_parser = parse_duration)]
+    #[arg(help_heading = LIMITS)]
+    request_timeout: Option<Duration>,
+    /// Maximum time that a write or transaction may run; all other writes wait meanwhile [default: 5s]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_WRITE_TIMEOUT", value_parser = positive)]
+    #[arg(help_heading = LIMITS)]
+    write_timeout: Option<Duration>,
+    /// Maximum time that a write or transaction waits for the write lock [default: 30s]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_WRITE_QUEUE_TIMEOUT", value_parser = positive)]
+    #[arg(help_heading = LIMITS)]
+    write_queue_timeout: Option<Duration>,
+    /// Maximum time that an open transaction may be idle between two statements [default: 1s once another write waits]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_TRANSACTION_IDLE_TIMEOUT", value_parser = positive)]
+    #[arg(help_heading = LIMITS)]
+    transaction_idle_timeout: Option<Duration>,
+    /// Maximum time that the schema migrations of an upgrade may run [default: 10m]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_MIGRATION_TIMEOUT", value_parser = positive)]
+    #[arg(help_heading = LIMITS)]
+    migration_timeout: Option<Duration>,
+    /// Interval between scheduled backups [default: 24h with --backup-dir or --backup-to, otherwise none]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_EVERY", value_parser = parse_duration)]
+    #[arg(help_heading = BACKUPS)]
+    backup_every: Option<Duration>,
+    /// Number of scheduled backups to retain
+    #[arg(long, value_name = "COUNT", default_value_t = 7, env = "MICROCLUSTERD_BACKUP_KEEP")]
+    #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..), help_heading = BACKUPS)]
+    backup_keep: usize,
+    /// Directory for scheduled backups [default: `backups` in the state directory]
+    #[arg(long, value_name = "DIR", env = "MICROCLUSTERD_BACKUP_DIR", help_heading = BACKUPS)]
+    backup_dir: Option<PathBuf>,
+    /// Upload scheduled backups and the Raft log to S3, for point-in-time recovery
+    ///
+    /// Use the same value on all members. The endpoint comes from AWS_ENDPOINT_URL or AWS_REGION, and the credentials
+    /// from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    #[arg(long, value_name = "s3://BUCKET/PREFIX", env = "MICROCLUSTERD_BACKUP_TO", help_heading = BACKUPS)]
+    backup_to: Option<String>,
+    /// Encrypt the backups in S3 with the key in this file; create one with `openssl rand -hex 32`
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_BACKUP_KEY", requires = "backup_to")]
+    // The variable may contain the key itself by mistake.
+    #[arg(hide_env_values = true, help_heading = BACKUPS)]
+    backup_key: Option<PathBuf>,
+    /// Interval between Raft log uploads to S3, which sets the data loss (RPO) if all members are lost [default: 5s]
+    #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_BACKUP_LOG_EVERY", requires = "backup_to")]
+    #[arg(value_parser = log_interval, help_heading = BACKUPS)]
+    backup_log_every: Option<Duration>,
+    /// YAML file that lists the trusted OpenID Connect issuers for SSO; use the same file on all members
+    #[arg(long, value_name = "FILE", env = "MICROCLUSTERD_ISSUERS", help_heading = SECURITY)]
+    issuers: Option<PathBuf>,
+    #[command(flatten)]
+    log: Log,
+}
+
+impl Options {
+    /// Sets up logging and runs the daemon until a signal or a shutdown request stops it. `describe` configures the
+    /// application on the builder. On error, prints the error and returns a failure exit code.
+    ///
+    /// The runtime has at least two workers, so that one handler that blocks its thread does not freeze the daemon.
+    pub fn run(self, state_dir: PathBuf, describe: impl FnOnce(Builder) -> Builder) -> ExitCode {
+        self.run_boxed(state_dir, worker_threads().max(2), Box::new(describe))
+    }
+
+    /// Like [`Options::run`], for a daemon whose handlers never block. It has one worker on a small machine.
+    #[doc(hidden)]
+    pub fn run_nonblocking(self, state_dir: PathBuf, describe: impl FnOnce(Builder) -> Builder) -> ExitCode {
+        self.run_boxed(state_dir, worker_threads(), Box::new(describe))
+    }
+
+    /// Not generic, so that applications do not compile it again.
+    fn run_boxed(
+        self,
+        state_dir: PathBuf,
+        workers: usize,
+        describe: Box<dyn FnOnce(Builder) -> Builder + '_>,
+    ) -> ExitCode {
+        let log = match self.log.init() {
+            Ok(log) => log,
+            Err(error) => {
+                // `eprintln!` would panic when standard error is closed.
+                let _ = io::stderr().write_all(error_line(&error).as_bytes());
+                return ExitCode::FAILURE;
+            }
+        };
+        let run = || {
+            environment::warn_of_unknown();
+            switch::warn_of_unknown();
+            let (levels, lines) = (log.levels.clone(), log.lines.clone());
+            let runtime = tokio::runtime::Builder::new_multi_thread()
+                .worker_threads(workers)
+                .enable_all()
+                .build()
+                .context("cannot start the asynchronous runtime")?;
+            let builder = self.builder(state_dir)?.log_levels(move |change| levels(change));
+            let builder = builder.measure(move |_, metrics| {
+                measure_log(&lines, &metrics);
+                std::future::ready(Ok(()))
+            });
+            runtime.block_on(with_log(log.file.clone(), describe(builder).run()))
+        };
+        let error = run().err().as_ref().map(error_line);
+        log.finish(error.as_deref());
+        if error.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    }
+
+    fn builder(self, state_dir: PathBuf) -> anyhow::Result<Builder> {
+        let builder = self.with_backups(Daemon::builder(state_dir))?.write_timeouts(self.write_timeouts());
+        #[cfg(feature = "profiler")]
+        let builder = builder.cpu_profiler(profiler::sample);
+        let mut builder = builder.heartbeat_interval(self.heartbeat).allow_plain_http(self.allow_plain_http);
+        builder = self.proxy_protocol_from.into_iter().fold(builder, Builder::proxy_protocol_from);
+        builder = self.voters.into_iter().fold(builder, Builder::voters);
+        builder = self.stand_bys.into_iter().fold(builder, Builder::stand_bys).keep_vote(self.keep_vote);
+        builder = self.listen.iter().map(Address::to_string).fold(builder, Builder::listen);
+        builder = self.socket_group.into_iter().fold(builder, Builder::socket_group);
+        builder = self.pre_init_listen.iter().map(Address::to_string).fold(builder, Builder::pre_init_listen);
+        builder = self.health_listen.iter().map(Address::to_string).fold(builder, Builder::health_listen);
+        builder = self.shutdown_delay.into_iter().fold(builder, Builder::shutdown_delay);
+        builder = self.audit_log.into_iter().fold(builder, Builder::audit_log);
+        builder = self.requests.into_iter().fold(builder, Builder::requests_max);
+        builder = self.memory_budget.into_iter().fold(builder, Builder::memory_budget);
+        builder = self.temp_file_limit.into_iter().fold(builder, Builder::temp_file_limit);
+        builder = self.wal_limit.into_iter().fold(builder, Builder::wal_limit);
+        builder = self.request_timeout.into_iter().fold(builder, Builder::request_timeout);
+        if let Some(path) = self.issuers {
+            builder = builder.issuers(Issuers::read(path)?);
+        }
+        if let Some((ticket, port)) = self.register.zip(self.register_port) {
+            builder = builder.register(ticket, port);
+        }
+        Ok(self.bootstrap.into_iter().fold(builder, Builder::bootstrap))
+    }
+
+    fn write_timeouts(&self) -> WriteTimeouts {
+        let mut timeouts = WriteTimeouts::default();
+        timeouts = self.write_timeout.map_or(timeouts, |timeout| timeouts.execution(timeout));
+        timeouts = self.write_queue_timeout.map_or(timeouts, |timeout| timeouts.queue(timeout));
+        timeouts = self.transaction_idle_timeout.map_or(timeouts, |timeout| timeouts.idle(timeout));
+        self.migration_timeout.map_or(timeouts, |timeout| timeouts.migration(timeout))
+    }
+
+    fn with_backups(&self, mut builder: Builder) -> anyhow::Result<Builder> {
+        let mut schedule = BackupSchedule::every(self.backup_every.unwrap_or(DAILY)).kept(self.backup_keep);
+        if let Some(interval) = self.backup_log_every {
+            schedule = schedule.log_every(interval);
+        }
+        if let Some(address) = &self.backup_to {
+            let mut bucket = BackupBucket::open(address).context("cannot use --backup-to")?;
+            anyhow::ensure!(
+                !bucket.is_file(),
+                "--backup-to points to a single backup; use a prefix such as s3://BUCKET/production"
+            );
+            if let Some(key) = &self.backup_key {
+                bucket = bucket.encrypted(key)?;
+            }
+            builder = builder.backups_to(bucket, schedule.clone());
+        }
+        Ok(match &self.backup_dir {
+            Some(dir) => builder.backups(schedule.dir(dir)),
+            None if self.backup_every.is_some() && self.backup_to.is_none() => builder.backups(schedule),
+            None => builder,
+        })
+    }
+}
+
+fn error_line(error: &anyhow::Error) -> String {
+    format!("Error: {}\n", escape::text(&format!("{error:#}")))
+}
+
+#[allow(clippy::cast_precision_loss)]
+fn measure_log(lines: &Queue, metrics: &Metrics) {
+    let help = "Log lines dropped because their destination was blocked, slow or full";
+    metrics.counter("microcluster_log_lines_dropped_total", help).add(lines.dropped() as f64);
+}
+
+/// Runs a daemon, and opens its log file again after each HUP.
+async fn with_log(log: Option<LogFile>, run: impl Future<Output = Result<(), RunError>>) -> anyhow::Result<()> {
+    let Some(log) = log else { return Ok(run.await?) };
+    let mut hangup = signal(SignalKind::hangup()).context("cannot listen for SIGHUP")?;
+    let mut run = std::pin::pin!(run);
+    loop {
+        tokio::select! {
+            ended = &mut run => return Ok(ended?),
+            Some(()) = hangup.recv() => {
+                let log = log.clone();
+                match blocking("log rotation", move || log.reopen()).await {
+                    Ok(Ok(())) => tracing::info!("reopened the log file"),
+                    Ok(Err(e)) => tracing::error!(error = %e, "cannot reopen the log file, keeping the old one"),
+                    Err(e) => tracing::error!(error = %e, "failed to reopen the log file"),
+                }
+            }
+        }
+    }
+}
+
+/// Half of the CPU cores, because the Raft log and SQLite write on their own threads, and fewer workers wake each other
+/// less often. On two cores, request latency is 10 to 25 % lower with one worker than with two.
+fn worker_threads() -> usize {
+    let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    (processors / 2).clamp(1, 8)
+}

@@ -1,0 +1,32 @@
+//! Parses the values of flags that have a range.
+
+use std::time::Duration;
+
+use crate::duration::parse_duration;
+
+pub(crate) fn heartbeat(text: &str) -> Result<Duration, String> {
+    match parse_duration(text).map_err(|e| e.to_string())? {
+        Duration::ZERO => Err("the interval must be longer than 0 s; the default is 10s".into()),
+        duration => Ok(duration),
+    }
+}
+
+pub fn positive(text: &str) -> Result<Duration, String> {
+    match parse_duration(text).map_err(|e| e.to_string())? {
+        Duration::ZERO => Err("the timeout must be longer than 0 s".into()),
+        duration => Ok(duration),
+    }
+}
+
+pub(crate) fn log_interval(text: &str) -> Result<Duration, String> {
+    let interval = parse_duration(text).map_err(|e| e.to_string())?;
+    let is_allowed = (Duration::from_millis(100)..=Duration::from_secs(3600)).contains(&interval);
+    is_allowed.then_some(interval).ok_or_else(|| "the interval must be between 100ms and 1h".into())
+}
+
+pub fn voters(text: &str) -> Result<usize, String> {
+    match text.parse::<usize>().map_err(|e| e.to_string())? {
+        count if count % 2 == 1 => Ok(count),
+        _ => Err("an even number of voters tolerates no more failures than one voter fewer; use an odd number".into()),
+    }
+}
