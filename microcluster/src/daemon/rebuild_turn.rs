@@ -19,7 +19,6 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 /// Timeout of a request for a turn. The leader first checks its whole database. If that takes longer, the check
 /// continues, and a later request uses its result.
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
-const PING: ResponseTimeout = ResponseTimeout { silence: Duration::from_secs(1), least: Duration::from_secs(1) };
 
 /// Waits until the replica is corrupt and its turn has come, and then starts the rebuild.
 pub(super) async fn rebuild_in_turn(state: State, node: Arc<Node>, control: mpsc::Sender<TaskMessage>) {
@@ -79,7 +78,7 @@ async fn ask_for_turn(state: &State, node: &Node) -> Result<(), String> {
     }
     // A 0.1.13 leader would mistake a request for a turn for the rebuild request itself.
     if !database.has_version(Level::INTEGRITY_CHECKS) {
-        let is_fit = database.lag_of(id, &address, PING).await.is_some_and(|(is_fit, _)| is_fit);
+        let is_fit = database.lag_of(id, &address, ResponseTimeout::DIAGNOSIS).await.is_some_and(|(is_fit, _)| is_fit);
         // Before a conversion, even a sound leader reports that it is unfit.
         let is_converting = !database.has_version(Level::FLOOR);
         return if is_fit || is_converting { Ok(()) } else { Err(Obstacle::NoSource.to_string()) };
@@ -93,7 +92,7 @@ async fn ask_leader(node: &Node, request: RebuildRequest) -> Result<(), String> 
     let (client, path) = (node.peers.client(address).timeout(ASK_TIMEOUT), RebuildRequest::path(&node.name));
     tokio::select! {
         granted = client.query(Method::POST, &path, request) => granted.map(|Empty {}| ()).map_err(|e| e.to_string()),
-        () = node.system_db.internal().gone(id, &leader, PING) => Err(Obstacle::NoLeader.to_string()),
+        () = node.system_db.internal().gone(id, &leader, ResponseTimeout::DIAGNOSIS) => Err(Obstacle::NoLeader.to_string()),
     }
 }
 

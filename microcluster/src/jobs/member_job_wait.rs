@@ -15,9 +15,6 @@ use crate::state::{State, machine_name};
 use crate::tasks::join_all;
 
 const ROUTE: &str = "/core/internal/member-jobs";
-/// A member that does not respond to pings for this long is down.
-const DOWN_TIMEOUT: ResponseTimeout =
-    ResponseTimeout { silence: Duration::from_secs(3), least: Duration::from_secs(1) };
 
 /// Asks a member for a run that covers a log index.
 #[derive(Debug, Serialize, Deserialize)]
@@ -128,7 +125,7 @@ async fn wait_for_remote_run(node: &Node, member: &MemberRow, request: &RunReque
         biased;
         () = tokio::time::sleep(request.timeout()) => return Err(request.timed_out(name)),
         response = client.query(Method::POST, ROUTE, request) => response,
-        () = node.system_db.internal().gone(member.id, &peer.address, DOWN_TIMEOUT) => return Err(down()),
+        () = node.system_db.internal().gone(member.id, &peer.address, ResponseTimeout::LONG_WORK) => return Err(down()),
     };
     response.map_err(|error| match error.code() {
         Some(404) => request.no_such_job(name),

@@ -16,9 +16,6 @@ use crate::db::{AsInternal, Consistency, Database, Error, NodeId, ResponseTimeou
 const ROUTE: &str = "/core/internal/jobs";
 /// How long a member may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout for a member that does not respond to Raft either.
-const UNRESPONSIVE_TIMEOUT: ResponseTimeout =
-    ResponseTimeout { silence: Duration::from_millis(250), least: Duration::from_millis(100) };
 
 /// The jobs that run on one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,7 +70,7 @@ pub(super) async fn ask(node: &Node, member: NodeId) -> Option<Running> {
     let client = node.peers.client_of_peer(peer)?.timeout(RESPONSE_TIMEOUT).notification();
     tokio::select! {
         response = client.query::<Running>(Method::GET, ROUTE, ()) => response.ok(),
-        () = node.system_db.internal().gone(member, &peer.address, UNRESPONSIVE_TIMEOUT) => None,
+        () = node.system_db.internal().gone(member, &peer.address, ResponseTimeout::BEST_EFFORT) => None,
     }
 }
 

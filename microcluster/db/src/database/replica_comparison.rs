@@ -18,10 +18,6 @@ use crate::support::tasks::join_all;
 const STALL_MAX: Duration = Duration::from_secs(120);
 /// How long a member that has responded before may be unreachable, so that one lost call does not waste a long run.
 const OUTAGE_MAX: Duration = Duration::from_secs(5);
-/// How long to wait for an unresponsive member.
-const PEER_TIMEOUT: ResponseTimeout =
-    ResponseTimeout { silence: Duration::from_millis(800), least: Duration::from_millis(400) };
-const FINDINGS_TIMEOUT: ResponseTimeout = ResponseTimeout { silence: OUTAGE_MAX, ..PEER_TIMEOUT };
 /// The interval at which a pending digest is polled.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -180,7 +176,8 @@ impl Database {
         if !self.internal().has_version(Level::INTEGRITY_CHECKS) {
             return Ok(None);
         }
-        match self.inner.consensus.peers.ask(id, &peer.address, Call::Findings(index), FINDINGS_TIMEOUT).await {
+        match self.inner.consensus.peers.ask(id, &peer.address, Call::Findings(index), ResponseTimeout::LONG_WORK).await
+        {
             Ok(Reply::Findings(Some(findings))) => Ok(Some(findings)),
             Ok(_) => Err("it no longer has the result of its integrity check".to_owned()),
             Err(error) => Err(error.to_string()),
@@ -189,7 +186,11 @@ impl Database {
 
     /// A count that changes while a member applies the log up to `index`, or hashes its state.
     async fn progress_towards(&self, id: NodeId, peer: &Peer, index: u64) -> u64 {
-        let applied = self.internal().ping(id, &peer.address, PEER_TIMEOUT).await.map_or(0, |pong| pong.applied_index);
+        let applied = self
+            .internal()
+            .ping(id, &peer.address, ResponseTimeout::REQUEST)
+            .await
+            .map_or(0, |pong| pong.applied_index);
         let steps = match id == self.inner.service.node_id {
             true => self.internal().steps().list(),
             false => steps_of(&self.inner.consensus.peers, id, &peer.address).await,
@@ -204,7 +205,13 @@ impl Database {
             let digest = if id == self.inner.service.node_id {
                 self.inner.shared.digest(index)
             } else {
-                match self.inner.consensus.peers.ask(id, &peer.address, Call::Digest(index), PEER_TIMEOUT).await {
+                match self
+                    .inner
+                    .consensus
+                    .peers
+                    .ask(id, &peer.address, Call::Digest(index), ResponseTimeout::REQUEST)
+                    .await
+                {
                     Ok(Reply::Digest(digest)) => {
                         responded_at = Some(Instant::now());
                         digest
@@ -286,7 +293,8 @@ impl Internal<Database> {
         if id == self.inner.service.node_id {
             return self.inner.shared.damage.report_comparison(reason);
         }
-        if let Err(error) = self.inner.consensus.peers.ask(id, &peer.address, Call::Damaged(reason), PEER_TIMEOUT).await
+        if let Err(error) =
+            self.inner.consensus.peers.ask(id, &peer.address, Call::Damaged(reason), ResponseTimeout::REQUEST).await
         {
             tracing::warn!(member = %peer, %error, "cannot tell the member that its database is corrupt");
         }
@@ -298,7 +306,8 @@ impl Internal<Database> {
         if id == self.inner.service.node_id {
             return self.inner.service.condemn(&reason);
         }
-        if let Err(error) = self.inner.consensus.peers.ask(id, &peer.address, Call::Condemn(reason), PEER_TIMEOUT).await
+        if let Err(error) =
+            self.inner.consensus.peers.ask(id, &peer.address, Call::Condemn(reason), ResponseTimeout::REQUEST).await
         {
             tracing::warn!(member = %peer, %error, "cannot tell the member that its database is wrong");
         }

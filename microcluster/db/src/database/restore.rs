@@ -11,9 +11,9 @@ use sha2::{Digest, Sha256};
 
 use super::Database;
 use crate::entry::{Body, Error, RestoreParameters};
+use crate::raft::ResponseTimeout;
 use crate::raft::is_majority;
 use crate::raft::network::message::{Call, RestoreFileStart};
-use crate::raft::network::progress::PEER_TIMEOUT;
 use crate::raft::network::restore_transfer::send_file;
 use crate::state::operation::{Operation, TIMEOUT_MAX, without_depth_limit};
 use crate::state::{restore, state_file};
@@ -111,7 +111,9 @@ impl Database {
         let (mut others, peers) = (self.status().nodes, &self.inner.consensus.peers);
         others.remove(&self.inner.service.node_id);
         join_all(
-            others.iter().map(|(id, peer)| peers.ask(*id, &peer.address, Call::DiscardRestore(file), PEER_TIMEOUT)),
+            others
+                .iter()
+                .map(|(id, peer)| peers.ask(*id, &peer.address, Call::DiscardRestore(file), ResponseTimeout::LIVENESS)),
         )
         .await;
     }

@@ -21,7 +21,7 @@ use super::proxy::{Failure, Proxied, is_forwarded, no_leader};
 use crate::api::caller::PASSED_ON;
 use crate::api::envelope::EMPTY;
 use crate::cluster::{Node, QUEUE_TIMEOUT};
-use crate::db::{self, Attempt, LeaderCall, NoResponse, Status, call_leader};
+use crate::db::{self, Attempt, LeaderCall, NoResponse, ResponseTimeout, Status, call_leader};
 use crate::error::Error;
 use crate::state::State;
 
@@ -36,9 +36,6 @@ const REPLAY_BYTES_MAX: usize = 1 << 20;
 const UNKNOWN_MAX: u32 = 2;
 /// How long a former leader has to respond to a core request with "not the leader".
 const GRACE: Duration = Duration::from_secs(1);
-/// The timeouts after which an unresponsive former leader counts as lost, if the request can be repeated.
-const LOST: db::ResponseTimeout =
-    db::ResponseTimeout { silence: Duration::from_millis(300), least: Duration::from_millis(100) };
 /// How often a removal is sent again after a leader has given it back, and the pause before each time.
 const REMOVAL_RETRIES_MAX: u32 = 30;
 const REMOVAL_PAUSE: Duration = Duration::from_millis(100);
@@ -218,7 +215,7 @@ impl Forwarded<'_> {
         let lost = async {
             drop(status.wait_for(|now| now.leader.is_some_and(|other| Some(other) != leader.leader)).await);
             if request.is_core() || self.retries > 0 {
-                let unresponsive = node.peers.proxy.unresponsive(&node.system_db, &name, LOST);
+                let unresponsive = node.peers.proxy.unresponsive(&node.system_db, &name, ResponseTimeout::BEST_EFFORT);
                 if tokio::time::timeout(GRACE, unresponsive).await.is_ok() || request.is_core() {
                     return;
                 }

@@ -38,10 +38,6 @@ use crate::db::{AsInternal, Level, ResponseTimeout};
 use crate::error::Error;
 use crate::fair_share::{FairShare, Share};
 
-/// The timeouts after which an unresponsive member counts as lost. A request may take any time while the member
-/// responds to pings.
-const UNRESPONSIVE: ResponseTimeout =
-    ResponseTimeout { silence: Duration::from_millis(1_000), least: Duration::from_millis(500) };
 /// How long a request waits for its client's share of the proxy, and the longest pause between two tries.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(10);
 const SHARE_PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -239,7 +235,7 @@ impl<'a> Proxied<'a> {
 
     /// Completes with the request's error when the member stops responding.
     pub async fn unresponsive(&self, member: &Name) -> Error {
-        self.node.peers.proxy.unresponsive(&self.node.system_db, member, UNRESPONSIVE).await;
+        self.node.peers.proxy.unresponsive(&self.node.system_db, member, ResponseTimeout::REQUEST).await;
         let message = format!("the member {member} does not respond");
         match self.head.method.is_safe() {
             true => Error::unavailable(message).retry_after(1),

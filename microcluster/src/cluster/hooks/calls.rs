@@ -17,9 +17,6 @@ use crate::db::{Consistency, Database, Level, ResponseTimeout};
 use crate::error::Error;
 use crate::tasks::join_all;
 
-/// Timeouts for a member that stops responding while it runs a hook.
-const HOOK_TIMEOUT: ResponseTimeout =
-    ResponseTimeout { silence: Duration::from_secs(1), least: Duration::from_millis(250) };
 /// The time that a member gets to close all its connections.
 const SECOND_PING_DELAY: Duration = Duration::from_millis(500);
 /// Timeout of a request for the status of a member.
@@ -208,7 +205,7 @@ impl HookCalls {
                 && roster.unfinished.contains(&row.id)
                 && roster.find(row.join).is_some_and(|row| row.role.is_full())
             {
-                let changed = self.local.while_responsive(row, HOOK_TIMEOUT, changes.changed()).await;
+                let changed = self.local.while_responsive(row, ResponseTimeout::REQUEST, changes.changed()).await;
                 if !matches!(changed, Some(Ok(_))) {
                     return;
                 }
@@ -242,7 +239,7 @@ impl HookCalls {
         if !self.liveness.is_alive(row).await {
             return Ok(skipped(row, hook));
         }
-        self.local.while_responsive(row, HOOK_TIMEOUT, self.call(row, hook, join)).await.unwrap_or_else(|| {
+        self.local.while_responsive(row, ResponseTimeout::REQUEST, self.call(row, hook, join)).await.unwrap_or_else(|| {
             let (member, hook) = (&row.identity.name, hook.name());
             tracing::warn!(%member, hook, "a member stopped responding while it ran a hook; the outcome is unknown");
             Ok(HookCall::Skipped)

@@ -11,13 +11,6 @@ use crate::db::{AsInternal, Consistency, NodeId, ResponseTimeout};
 use crate::error::Chain;
 use crate::tasks::join_all;
 
-/// Timeouts of a ping when the next step depends on the response.
-pub const LIVENESS_TIMEOUT: ResponseTimeout =
-    ResponseTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(250) };
-/// Timeouts for a notification. They are short, because the member soon learns the same from the log.
-pub const NOTIFICATION_TIMEOUT: ResponseTimeout =
-    ResponseTimeout { silence: Duration::from_millis(250), least: Duration::from_millis(100) };
-
 /// Calls each of these members and returns the responses that arrive.
 pub async fn each<'a, T, F>(
     members: impl IntoIterator<Item = &'a MemberRow>,
@@ -47,7 +40,7 @@ impl LocalMember {
             let call = tell(self.peers.client(row.identity.address).timeout(timeout).notification());
             async move {
                 let member = &row.identity.name;
-                match self.while_responsive(row, NOTIFICATION_TIMEOUT, call).await {
+                match self.while_responsive(row, ResponseTimeout::BEST_EFFORT, call).await {
                     Some(Ok(Empty {})) => {}
                     Some(Err(e)) => tracing::debug!(%member, error = %Chain(&e), "cannot notify a member of {what}"),
                     None => tracing::debug!(%member, "a member is unresponsive and was not notified of {what}"),
@@ -66,7 +59,7 @@ impl LocalMember {
     pub async fn responds(&self, row: &MemberRow) -> bool {
         self.system_db
             .internal()
-            .ping(row.id, &row.identity.address.to_string(), self.lengthened(LIVENESS_TIMEOUT))
+            .ping(row.id, &row.identity.address.to_string(), self.lengthened(ResponseTimeout::LIVENESS))
             .await
             .is_ok()
     }

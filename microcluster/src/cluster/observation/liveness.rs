@@ -23,9 +23,8 @@ pub use self::heartbeat::RoleStatus;
 use self::stalled_disk::{Progress, StalledDisks};
 pub(crate) use self::unknown_leader::MEMBERSHIP_PATH;
 use crate::cluster::local::LocalMember;
-use crate::cluster::observation::fan_out::LIVENESS_TIMEOUT;
 use crate::cluster::tables::members::MemberRow;
-use crate::db::{AsInternal, Database, NodeId};
+use crate::db::{AsInternal, Database, NodeId, ResponseTimeout};
 
 /// How long a member's last request counts as evidence that it can reach this member, or that it needs a rebuild.
 const CONTACT_LIFETIME: Duration = Duration::from_secs(30);
@@ -160,7 +159,8 @@ impl Liveness {
     /// Whether a member responds now. Sends no ping if the member is known to be unresponsive, so that the steps of a
     /// change do not each wait for it.
     pub async fn is_alive(&self, row: &MemberRow) -> bool {
-        let (address, silence) = (row.identity.address.to_string(), self.local.lengthened(LIVENESS_TIMEOUT).silence);
+        let (address, silence) =
+            (row.identity.address.to_string(), self.local.lengthened(ResponseTimeout::LIVENESS).silence);
         // It has missed several heartbeats, and all of Raft's requests since.
         if self.unreachable().contains(&row.id) && self.system_db.internal().is_unresponsive(row.id, &address, silence)
         {

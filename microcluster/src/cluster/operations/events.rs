@@ -17,9 +17,6 @@ use crate::supervisor::Task;
 
 /// The maximum number of events in a list.
 const LIST_MAX: u64 = 1_000;
-/// How long the previous leader may take to respond to its successor.
-const LAST_LEADER_TIMEOUT: ResponseTimeout =
-    ResponseTimeout { silence: Duration::from_secs(1), least: Duration::from_secs(1) };
 /// The time of the log entry, in milliseconds since 1970.
 const NOW: &str = "CAST(round(unixepoch('subsec') * 1000) AS INTEGER)";
 
@@ -121,7 +118,7 @@ impl Events {
             self.system_db.status().nodes.into_iter().find(|(_, peer)| Some(&*peer.name) == name.as_deref());
         if let Some((id, peer)) = last_leader
             && let Err(PingError::Silent { .. }) =
-                self.system_db.internal().ping(id, &peer.address, LAST_LEADER_TIMEOUT).await
+                self.system_db.internal().ping(id, &peer.address, ResponseTimeout::DIAGNOSIS).await
         {
             let sql = "INSERT OR IGNORE INTO core_cluster_silent
                        SELECT name FROM core_cluster_members WHERE name = ?1 AND role <> 'leaving'";

@@ -23,8 +23,6 @@ const EVIDENCE_LIFETIME: Duration = Duration::from_secs(5);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The minimum time between two attempts. It bounds the writes that callers cause by hanging up early.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(200);
-/// The first ping may have to open a connection. A peer that is already unresponsive gets less time.
-const PING: ResponseTimeout = ResponseTimeout { silence: Duration::from_secs(2), least: Duration::from_millis(500) };
 /// Above this many members, only links to and from voters are probed, so that connections grow linearly.
 const FULL_MESH_MAX: usize = 9;
 
@@ -101,7 +99,11 @@ impl HealthProbe {
         let address = row.identity.address.to_string();
         let ping = async || {
             let sent_at = Instant::now();
-            self.system_db.internal().ping(row.id, &address, PING).await.map(|_| sent_at.elapsed())
+            self.system_db
+                .internal()
+                .ping(row.id, &address, ResponseTimeout::DIAGNOSIS)
+                .await
+                .map(|_| sent_at.elapsed())
         };
         match ping().await {
             Ok(first) => ProbeResult::succeeded(ping().await.map_or(first, |second| second.min(first))),

@@ -19,6 +19,23 @@ pub struct ResponseTimeout {
     pub least: Duration,
 }
 
+impl ResponseTimeout {
+    /// For a call whose loss costs little, because it is repeated or the member learns the same from the log.
+    pub const BEST_EFFORT: ResponseTimeout = ResponseTimeout::from_millis(300, 100);
+    /// For the leader's heartbeats, and the decisions that use their view of a member.
+    pub const LIVENESS: ResponseTimeout = ResponseTimeout::from_millis(500, 250);
+    /// For a call whose timeout aborts a request or reports the member as unreachable.
+    pub const REQUEST: ResponseTimeout = ResponseTimeout::from_millis(1_000, 500);
+    /// For a call whose timeout would discard long work.
+    pub const LONG_WORK: ResponseTimeout = ResponseTimeout::from_millis(5_000, 1_000);
+    /// For a call that establishes whether a member or a link is down. It may have to open a connection first.
+    pub const DIAGNOSIS: ResponseTimeout = ResponseTimeout::from_millis(2_000, 1_000);
+
+    const fn from_millis(silence: u64, least: u64) -> ResponseTimeout {
+        ResponseTimeout { silence: Duration::from_millis(silence), least: Duration::from_millis(least) }
+    }
+}
+
 /// Since when a member has been silent.
 #[derive(Debug, Default)]
 pub(super) struct PeerTimeout(Mutex<CallTimes>);

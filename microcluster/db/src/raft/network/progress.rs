@@ -11,13 +11,9 @@ use crate::entry::NodeId;
 use crate::state::{Replica, check_space};
 use crate::support::progress::{Progress, Step};
 
-/// How long a call about a transfer waits for an unresponsive member.
-pub(crate) const PEER_TIMEOUT: ResponseTimeout =
-    ResponseTimeout { silence: Duration::from_millis(500), least: Duration::from_millis(250) };
-
 /// The steps of another member. Empty if it does not respond.
 pub(crate) async fn steps_of(peers: &Peers, id: NodeId, address: &str) -> Vec<Progress> {
-    match peers.ask(id, address, Call::Progress, PEER_TIMEOUT).await {
+    match peers.ask(id, address, Call::Progress, ResponseTimeout::LIVENESS).await {
         Ok(Reply::Progress(steps)) => steps,
         _ => Vec::new(),
     }

@@ -15,7 +15,7 @@ use super::PeerStream;
 use super::client::Peers;
 use super::connection::{Frames, next_frame};
 use super::message::{self, Call, Reply, SnapshotStart, kind};
-use super::progress::PEER_TIMEOUT;
+use super::peer_timeout::ResponseTimeout;
 use crate::entry::{IncomingSnapshot, NodeId, Snapshot, SnapshotData, SnapshotMeta, Vote};
 use crate::support::errors::chain;
 use crate::support::files::File;
@@ -226,7 +226,8 @@ impl Receiver<'_> {
     async fn announce(&self, progress: Progress) -> Result<(), SendError> {
         let call = Call::SnapshotAhead(progress);
         if self.bytes.is_some()
-            && let Ok(Reply::Failed(reason)) = self.peers.ask(self.target, self.address, call, PEER_TIMEOUT).await
+            && let Ok(Reply::Failed(reason)) =
+                self.peers.ask(self.target, self.address, call, ResponseTimeout::LIVENESS).await
         {
             return Err(SendError::Rejected(reason));
         }

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use crate::aligned_timers::due;
 use crate::cluster::observation::fan_out;
-use crate::cluster::observation::fan_out::LIVENESS_TIMEOUT;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::db::{self, AsInternal, ClockOffset, Consistency, NodeId, ResponseTimeout};
@@ -80,7 +79,7 @@ impl Liveness {
         let voters = self.system_db.status().voters;
         let mut rows = self.system_db.read(Consistency::Local, members::all).await?;
         rows.retain(|row| voters.contains(&row.id));
-        let offsets = self.clock_offsets(&rows, LIVENESS_TIMEOUT).await;
+        let offsets = self.clock_offsets(&rows, ResponseTimeout::LIVENESS).await;
         if let Some(ahead_ms) = cluster_ahead_ms(&offsets, voters.len()) {
             let changed_ms = self.system_db.internal().correct_time(ahead_ms);
             if changed_ms.saturating_abs() > DIFFERENCE_MAX {

@@ -6,12 +6,11 @@ use std::time::Duration;
 use microcluster_client::{Name, Role};
 
 use crate::cluster::observation::fan_out;
-use crate::cluster::observation::fan_out::LIVENESS_TIMEOUT;
 use crate::cluster::observation::liveness::Liveness;
 use crate::cluster::observation::liveness::stalled_disk::Progress;
 use crate::cluster::tables::members::{self, MemberRow};
 use crate::cluster::tables::settings;
-use crate::db::{self, AsInternal, Consistency, DiskSpace, Lag, Level, NodeId, PingError, Statement};
+use crate::db::{self, AsInternal, Consistency, DiskSpace, Lag, Level, NodeId, PingError, ResponseTimeout, Statement};
 
 /// How long a periodic round waits for its write. A transaction may hold the write lock for a minute.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,7 +40,7 @@ impl Liveness {
     pub async fn heartbeat(&self, is_periodic: bool) -> Result<RoleChanges, db::Error> {
         let rows = self.system_db.read(Consistency::Local, members::all).await?;
         let (stored, last) = (self.system_db.internal().stored(), self.system_db.status().last_log_index);
-        let time_limit = self.local.lengthened(LIVENESS_TIMEOUT);
+        let time_limit = self.local.lengthened(ResponseTimeout::LIVENESS);
         let applied_index = async |row: &MemberRow| {
             let pong = self.system_db.internal().ping(row.id, &row.identity.address.to_string(), time_limit).await;
             if matches!(pong, Err(PingError::NotTrusted { .. }))
@@ -64,7 +63,7 @@ impl Liveness {
             |(id, stored): (&NodeId, &u64)| Some((*id, Progress { stored: *stored, applied: *applied.get(id)? }));
         let responding: Vec<MemberRow> = rows.iter().filter(|row| alive.contains(&row.id)).cloned().collect();
         let lag = async |row: &MemberRow| {
-            self.system_db.internal().lag_of(row.id, &row.identity.address.to_string(), LIVENESS_TIMEOUT).await
+            self.system_db.internal().lag_of(row.id, &row.identity.address.to_string(), ResponseTimeout::LIVENESS).await
         };
         let lags = fan_out::each(&responding, lag).await;
         *self.lagging.lock() = lags.iter().filter_map(|(id, (_, lag))| lag.map(|_| *id)).collect();
@@ -74,7 +73,7 @@ impl Liveness {
         self.record_progress(last, &suspects.filter_map(progress).collect());
         self.store_unreachable(&rows, &alive).await?;
         self.store_stalled(&rows).await?;
-        self.compare_clocks(&responding, LIVENESS_TIMEOUT).await;
+        self.compare_clocks(&responding, ResponseTimeout::LIVENESS).await;
         // Without disk space for the log, the write would block Raft.
         let has_space = *self.system_db.internal().space().borrow() > DiskSpace::None;
         if has_space && !alive.is_empty() {

@@ -13,10 +13,6 @@ use crate::cluster::tables::members::{self, MemberRow, RowRole};
 use crate::cluster::tables::versions;
 use crate::db::{self, AsInternal, Consistency, NodeId, PingError, ResponseTimeout};
 
-/// Timeouts of a probe for the list of members. A silent member delays the first list by this.
-const PROBE: ResponseTimeout =
-    ResponseTimeout { silence: Duration::from_millis(900), least: Duration::from_millis(500) };
-
 impl Liveness {
     /// The members with their live status, by name. The rows are linearizable if a majority responds in time. Otherwise
     /// they come from the local replica, because operators need the list most during an outage.
@@ -29,8 +25,11 @@ impl Liveness {
         let known: Vec<MemberRow> = all.iter().filter(|row| wanted(row)).cloned().collect();
         // These run concurrently, so that the timeouts do not add up. Even the status of one member needs all clocks,
         // because skew is measured against the median.
-        let ((), mut statuses, clocks) =
-            tokio::join!(self.catch_up(), self.probe_all(&known), self.clock_differences(&all, PROBE));
+        let ((), mut statuses, clocks) = tokio::join!(
+            self.catch_up(),
+            self.probe_all(&known),
+            self.clock_differences(&all, ResponseTimeout::REQUEST)
+        );
         let mut rows = self.system_db.read(Consistency::Local, members::all).await?;
         let highest = members::highest(&rows);
         rows.retain(wanted);
@@ -80,7 +79,8 @@ impl Liveness {
         if row.id == self.local.id {
             return MemberStatus::Online;
         }
-        match self.system_db.internal().ping(row.id, &row.identity.address.to_string(), PROBE).await {
+        match self.system_db.internal().ping(row.id, &row.identity.address.to_string(), ResponseTimeout::REQUEST).await
+        {
             // Another daemon may have the address now.
             Ok(peer) if peer.node_id != row.id => MemberStatus::NotFound,
             Ok(_) => MemberStatus::Online,

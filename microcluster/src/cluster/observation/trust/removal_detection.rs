@@ -23,13 +23,12 @@ use microcluster_client::{Address, Backoff, Client, Error, Fingerprint};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::local::Peers;
-use crate::cluster::observation::fan_out::NOTIFICATION_TIMEOUT;
 use crate::cluster::observation::liveness::MEMBERSHIP_PATH;
 use crate::cluster::observation::peer_rotation::PeerRotation;
 use crate::cluster::observation::trust::TrustRefresher;
 use crate::cluster::tables::members;
-use crate::db::offline_recovery::RecoveryId;
 use crate::db::{self, AsInternal, Consistency, PingError};
+use crate::db::{ResponseTimeout, offline_recovery::RecoveryId};
 use crate::error::Chain;
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
 use crate::tasks::{blocking, join_all};
@@ -219,7 +218,7 @@ impl TrustRefresher {
         let member = self.local.trust.current().get(certificate).cloned()?;
         let nodes = self.system_db.status().nodes;
         let (id, peer) = nodes.iter().find(|(_, peer)| peer.name == member.name.as_str())?;
-        match self.system_db.internal().ping(*id, &peer.address, NOTIFICATION_TIMEOUT).await {
+        match self.system_db.internal().ping(*id, &peer.address, ResponseTimeout::BEST_EFFORT).await {
             Err(PingError::OtherRecovery { detail }) => Some(detail),
             _ => None,
         }

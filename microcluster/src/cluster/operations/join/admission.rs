@@ -121,8 +121,6 @@ pub(crate) struct Joins {
     pub(super) trust_refresher: Arc<TrustRefresher>,
     certificates: Arc<Certificates>,
     hooks: Arc<HookCalls>,
-    /// Held while a row is inserted, because concurrent transactions on the table would conflict.
-    admitting: Mutex<()>,
     /// Held from a joiner's `on_new_member` until it is a member, so that it is notified of the next joiner.
     queue: Mutex<()>,
     queue_places: Semaphore,
@@ -139,7 +137,7 @@ impl Joins {
         certificates: Arc<Certificates>,
         hooks: Arc<HookCalls>,
     ) -> Joins {
-        let (admitting, queue, queue_places) = (Mutex::default(), Mutex::default(), Semaphore::new(QUEUED_MAX));
+        let (queue, queue_places) = (Mutex::default(), Semaphore::new(QUEUED_MAX));
         let system_db = membership.system_db.clone();
         Joins {
             system_db,
@@ -148,7 +146,6 @@ impl Joins {
             trust_refresher,
             certificates,
             hooks,
-            admitting,
             queue,
             queue_places,
             learner_places: Semaphore::new(LEARNERS_MAX),
@@ -202,7 +199,6 @@ impl Joins {
         let database = |source| AdmitError::Database { name: name.clone(), source };
         // A new row conflicts with no other change, so it need not wait behind joins and removals. Replacing one does.
         let membership = if replaces { Some(self.membership.turn.lock().await) } else { None };
-        let admitting = self.admitting.lock().await;
         let raft = self.system_db.status();
         let (local, now, join) = (self.local.versions.clone(), self.local.now(), members::new_join());
         let admitted = self.system_db.local_transaction(move |tx| {
@@ -234,7 +230,7 @@ impl Joins {
         });
         let id = admitted.await.map_err(|e| e.downcast::<AdmitError>().unwrap_or_else(&database))?;
         self.local.reached("admitted");
-        drop((admitting, membership));
+        drop(membership);
         self.local.wake_reconciler();
         // Trust the joiner before responding, because the joiner's next request is authenticated by its certificate.
         self.trust_refresher.refresh().await.map_err(&database)?;

@@ -20,7 +20,6 @@ use crate::tasks::join_all;
 
 /// How long a member may take from its turn to its readmission.
 const TURN_LIFETIME: Duration = Duration::from_secs(60);
-const PING: ResponseTimeout = ResponseTimeout { silence: Duration::from_secs(1), least: Duration::from_millis(500) };
 
 /// Why a rebuild cannot start yet. `status` shows these messages.
 #[derive(Debug, thiserror::Error)]
@@ -111,7 +110,12 @@ impl RebuildTurns {
         for (voter, peer) in status.nodes {
             if voter != id && status.voters.contains(&voter) {
                 pings.push(async move {
-                    system_db.internal().ping(voter, &peer.address, PING).await.err().map(|_| peer.name)
+                    system_db
+                        .internal()
+                        .ping(voter, &peer.address, ResponseTimeout::REQUEST)
+                        .await
+                        .err()
+                        .map(|_| peer.name)
                 });
             }
         }

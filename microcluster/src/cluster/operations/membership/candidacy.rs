@@ -9,11 +9,11 @@ use tokio::time::timeout;
 
 use super::placement::{Availability, Candidate, Health, Layout, Rank, Voters};
 use super::{MembershipChanges, StopIntent};
-use crate::cluster::observation::fan_out::{self, LIVENESS_TIMEOUT};
+use crate::cluster::observation::fan_out;
 use crate::cluster::tables::departures::Roster;
 use crate::cluster::tables::members::{MemberRow, RowRole};
 use crate::cluster::tables::settings;
-use crate::db::{self, AsInternal, Consistency, DiskSpace, Level, NodeId};
+use crate::db::{self, AsInternal, Consistency, DiskSpace, Level, NodeId, ResponseTimeout};
 use crate::tasks::join_all;
 
 /// GET responds with a [`Candidacy`]. POST asks the leader to replace the stopping voters.
@@ -136,7 +136,7 @@ impl MembershipChanges {
             timeout(self.extended(CATCH_UP_TIMEOUT), caught_up).await.unwrap_or(false)
         };
         let pings = nodes.iter().filter(|(id, _)| peers.contains(id)).map(|(id, peer)| async move {
-            db.ping(*id, &peer.address, self.local.lengthened(LIVENESS_TIMEOUT)).await.is_err().then_some(*id)
+            db.ping(*id, &peer.address, self.local.lengthened(ResponseTimeout::LIVENESS)).await.is_err().then_some(*id)
         });
         let (has_caught_up, unreachable) = tokio::join!(catch_up, join_all(pings));
         let has_space = *db.space().borrow() > DiskSpace::None;
@@ -166,7 +166,7 @@ impl MembershipChanges {
         let path = format!("{PATH}?{}", query.join("&"));
         let client = self.local.peers.client_of(&row.identity.name, row.identity.address);
         let client = client.timeout(self.extended(REQUEST_TIMEOUT));
-        self.local.while_responsive(row, LIVENESS_TIMEOUT, client.query(Method::GET, &path, ())).await?.ok()
+        self.local.while_responsive(row, ResponseTimeout::LIVENESS, client.query(Method::GET, &path, ())).await?.ok()
     }
 
     /// Adapts a timeout that was chosen for a LAN to the actual latency.

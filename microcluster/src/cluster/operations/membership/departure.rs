@@ -6,12 +6,11 @@ use http::Method;
 use microcluster_client::{Empty, MemberLocal};
 
 use crate::cluster::hooks::calls::Departed;
-use crate::cluster::observation::fan_out::NOTIFICATION_TIMEOUT;
 use crate::cluster::operations::membership::MembershipChanges;
 use crate::cluster::tables::departures::{self, Roster};
 use crate::cluster::tables::members::{self, MemberRow, RowRole};
 use crate::cluster::tables::{data_deletion, registrations};
-use crate::db::{self, AsInternal, Consistency, PingError};
+use crate::db::{self, AsInternal, Consistency, PingError, ResponseTimeout};
 
 /// Timeout for telling a removed member. A member that was not told finds out by asking (`removal_detection.rs`).
 const NOTIFY_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,7 +66,7 @@ impl MembershipChanges {
         // cluster, which is still running. A member of an earlier version would obey and reset.
         let MemberLocal { name, address, .. } = &row.identity;
         if let Err(PingError::OtherRecovery { detail }) =
-            self.system_db.internal().ping(row.id, &address.to_string(), NOTIFICATION_TIMEOUT).await
+            self.system_db.internal().ping(row.id, &address.to_string(), ResponseTimeout::BEST_EFFORT).await
         {
             tracing::warn!(
                 member = %name,
@@ -87,7 +86,7 @@ impl MembershipChanges {
         let path = format!("/core/internal/cluster/{name}?force={}&id={}{delete_data}", u8::from(force), row.id);
         match self
             .local
-            .while_responsive(row, NOTIFICATION_TIMEOUT, client.query::<Empty>(Method::PUT, &path, ()))
+            .while_responsive(row, ResponseTimeout::BEST_EFFORT, client.query::<Empty>(Method::PUT, &path, ()))
             .await
         {
             Some(Ok(Empty {})) => {}
