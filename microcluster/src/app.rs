@@ -14,6 +14,7 @@ use crate::cluster::RaftMember;
 use crate::db::offline_recovery::salvage::DamageReport;
 use crate::recovery::{self, Forgotten, LocalMembers, PreparedRecovery, Readdressed, RecoverError, Recovery};
 use crate::state_dir::{FileError, kept_database, read_file};
+use crate::state_files;
 use crate::tasks::blocking;
 use crate::tls::Certificate;
 
@@ -243,7 +244,7 @@ impl App {
     /// Returns a client for the daemon's control socket.
     #[must_use]
     pub fn local_client(&self) -> Client {
-        Client::unix(self.state_dir.join("control.socket"))
+        Client::unix(self.state_dir.join(state_files::CONTROL_SOCKET))
     }
 
     /// Returns a client for the member at `address`, which authenticates with this daemon's certificate.
@@ -256,9 +257,9 @@ impl App {
     pub fn remote_client(&self, address: Address) -> Result<Client, AppError> {
         let identity = Identity { cert_pem: self.file("server.crt")?, key_pem: Secret::new(self.file("server.key")?) };
         let cluster = self.file("cluster.crt")?;
-        let path = self.state_dir.join("cluster.crt");
+        let path = self.state_dir.join(state_files::CLUSTER_CERTIFICATE);
         let certificate = Certificate::parse(&cluster).map_err(|e| AppError::File { path, reason: e.to_string() })?;
-        let authority = read_file(&self.state_dir.join("cluster.ca"))?;
+        let authority = read_file(&self.state_dir.join(state_files::CLUSTER_AUTHORITY))?;
         // An authority needs a server name: without it the client would accept any certificate that the authority has
         // signed.
         let trust = match (authority, certificate.server_names().next()) {

@@ -107,7 +107,9 @@ mod yaml;
 #[cfg(feature = "internal")]
 pub mod yaml;
 
-use microcluster_db::internal::support::{aligned_timers, backoff, mistakes, supervisor, tasks, test_breakpoints};
+use microcluster_db::internal::support::{
+    aligned_timers, backoff, mistakes, state_files, supervisor, tasks, test_breakpoints,
+};
 
 // L1
 // Some of it serves only the command line.

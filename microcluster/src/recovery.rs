@@ -25,6 +25,7 @@ use crate::config::MemberConfig;
 use crate::db::NodeId;
 use crate::db::offline_recovery::{Draft, OfflineError, Outline, look};
 use crate::state_dir::{FileError, StateDir, read_file, reject_go_directory};
+use crate::state_files;
 use crate::tasks::blocking;
 
 use archive::Meta;
@@ -85,8 +86,8 @@ impl Recovery {
 pub(crate) fn local(path: &Path) -> Result<LocalMembers, RecoverError> {
     let config = member_config(path)?;
     // A recovery that is decided comes first: the next start finishes it.
-    let recovered = path.join("recovered").join("database");
-    let dir = if recovered.exists() { recovered } else { path.join("database") };
+    let recovered = path.join(state_files::RECOVERED).join(state_files::DATABASE);
+    let dir = if recovered.exists() { recovered } else { path.join(state_files::DATABASE) };
     let (outline, rows) = look(&dir, members::all)?;
     Ok(LocalMembers {
         members: listed(&rows, &outline),
@@ -247,9 +248,9 @@ fn unfinished(FileError { action, path, source }: FileError) -> RecoverError {
 fn member_config(path: &Path) -> Result<MemberConfig, RecoverError> {
     reject_go_directory(path)?;
     let not_member = |reason: String| RecoverError::NotMember { path: path.to_owned(), reason };
-    let text = match read_file(&path.join("daemon.yaml"))? {
+    let text = match read_file(&path.join(state_files::DAEMON_CONFIG))? {
         Some(text) => Some(text),
-        None => read_file(&path.join("database").join("daemon.yaml"))?,
+        None => read_file(&path.join(state_files::DATABASE).join(state_files::DAEMON_CONFIG))?,
     };
     let text = text.ok_or_else(|| not_member("there is no daemon.yaml in it".to_owned()))?;
     crate::yaml::from_str(&text).map_err(|e| not_member(format!("its daemon.yaml cannot be read: {e}")))

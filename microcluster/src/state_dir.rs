@@ -16,6 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::config::MemberConfig;
 use crate::error::Chain;
+use crate::state_files;
 
 pub(crate) use exclusive_lock::{GO_ADVICE, OpenError, reject_go_directory};
 pub(crate) use files::{
@@ -31,10 +32,10 @@ const PENDING: &str = "pair";
 const SHARED: &str = "shared";
 
 /// The name of the copy of the member's own key pair, as the cluster knows it. No server can have this name.
-pub(crate) const SERVER_TRUSTED: &str = "server_trusted";
+pub(crate) const SERVER_TRUSTED: &str = state_files::TRUSTED_PAIR;
 
 /// How the names of backups begin and end.
-const BACKUP_PREFIX: &str = "db_backup.";
+const BACKUP_PREFIX: &str = state_files::BACKUP_PREFIX;
 const BACKUP: &str = "tar.gz";
 
 /// A state directory that this process has locked. Clones share the lock; dropping the last one releases it.
@@ -93,16 +94,16 @@ impl StateDir {
     }
 
     pub fn control_socket(&self) -> PathBuf {
-        self.path.join("control.socket")
+        self.path.join(state_files::CONTROL_SOCKET)
     }
 
     pub fn daemon_config(&self) -> PathBuf {
-        self.path.join("daemon.yaml")
+        self.path.join(state_files::DAEMON_CONFIG)
     }
 
     /// The copy of `daemon.yaml` next to the database, from which a lost `daemon.yaml` is restored.
     pub fn daemon_config_copy(&self) -> PathBuf {
-        self.database().join("daemon.yaml")
+        self.database().join(state_files::DAEMON_CONFIG)
     }
 
     /// Replaces `daemon.yaml`, then its copy. As soon as `daemon.yaml` exists, the state directory belongs to a member.
@@ -130,36 +131,36 @@ impl StateDir {
 
     /// The addresses that an operator has given to additional servers before bootstrap or join.
     pub fn pre_init_servers(&self) -> PathBuf {
-        self.path.join("servers.yaml")
+        self.path.join(state_files::PRE_INIT_SERVERS)
     }
 
     /// The record of a join that is under way.
     pub fn join_record(&self) -> PathBuf {
-        self.path.join("joining.json")
+        self.path.join(state_files::JOINING)
     }
 
     /// The members that the application has been notified of. Outside the database, so that it survives a rebuild.
     pub fn known_members(&self) -> PathBuf {
-        self.path.join("known_members.json")
+        self.path.join(state_files::KNOWN_MEMBERS)
     }
 
     /// How often this daemon has been rebuilt.
     pub fn rebuild_count(&self) -> PathBuf {
-        self.path.join("rebuilds")
+        self.path.join(state_files::REBUILD_COUNT)
     }
 
     pub fn database(&self) -> PathBuf {
-        self.path.join("database")
+        self.path.join(state_files::DATABASE)
     }
 
     /// The archive of a recovery, from which the other members take their database.
     pub fn recovery_archive(&self) -> PathBuf {
-        self.path.join("recovery_db.tar.gz")
+        self.path.join(state_files::RECOVERY_ARCHIVE)
     }
 
     /// Where an archive is left that this member must not take.
     pub fn rejected_archive(&self) -> PathBuf {
-        self.path.join("recovery_db.refused.tar.gz")
+        self.path.join(state_files::REJECTED_ARCHIVE)
     }
 
     /// A backup of the database before a recovery. `which` makes its name unique.
@@ -169,30 +170,30 @@ impl StateDir {
 
     /// The key pairs that this member has replaced.
     pub fn former_pairs(&self) -> PathBuf {
-        self.path.join("server_former.json")
+        self.path.join(state_files::FORMER_PAIRS)
     }
 
     /// Names the last recovery of this member. Outside of the database, because the database can be lost.
     pub fn last_recovery(&self) -> PathBuf {
-        self.path.join("last_recovery.json")
+        self.path.join(state_files::LAST_RECOVERY)
     }
 
     /// The folder in which a recovery makes its files.
     pub fn recovering(&self) -> PathBuf {
-        self.path.join("recovering")
+        self.path.join(state_files::RECOVERING)
     }
 
     /// The same folder once the recovery is complete, until all files are in their places.
     pub fn recovered(&self) -> PathBuf {
-        self.path.join("recovered")
+        self.path.join(state_files::RECOVERED)
     }
 
     pub fn truststore(&self) -> PathBuf {
-        self.path.join("truststore")
+        self.path.join(state_files::TRUSTSTORE)
     }
 
     pub fn certificates(&self) -> PathBuf {
-        self.path.join("certificates")
+        self.path.join(state_files::CERTIFICATES)
     }
 
     /// The names of the certificates in [`certificates`](Self::certificates).
@@ -207,7 +208,10 @@ impl StateDir {
 
     /// The files of the key pair of that name: `server`, `server_next`, `cluster`, or that of an additional server.
     pub fn key_pair(&self, name: &str) -> KeyPairPaths {
-        let is_additional = !matches!(name, "server" | "server_next" | SERVER_TRUSTED | "cluster");
+        let is_additional = !matches!(
+            name,
+            state_files::SERVER_PAIR | state_files::NEXT_PAIR | SERVER_TRUSTED | state_files::CLUSTER_PAIR
+        );
         let directory = if is_additional { self.certificates() } else { self.path.to_path_buf() };
         let file = |extension: &str| directory.join(format!("{name}.{extension}"));
         KeyPairPaths {

@@ -29,6 +29,7 @@ use super::support::progress::Meter;
 use crate::state::disk::corruption;
 use crate::state::disk::damage::verdict_of;
 use crate::state::disk::page_checksums::{PageChecksums, sidecar_of};
+use crate::support::state_files;
 
 pub use super::entry::RecoveryId;
 pub use super::state::recovery_history::recoveries;
@@ -215,14 +216,14 @@ impl Draft {
     fn of_state(from: &Path, dir: &Path) -> Result<Draft, OfflineError> {
         let (state_dir, readers) = (create_state_dir(dir)?, Readers::new(current(from)?, Arc::default()));
         let file = PinnedSnapshot::take(&readers).and_then(|pinned| pinned.copy_to(&state_dir, &Meter::default()));
-        let file = file.map_err(|source| OfflineError::Copy { dir: from.join("state"), source })?;
+        let file = file.map_err(|source| OfflineError::Copy { dir: from.join(state_files::STATE), source })?;
         Ok(Draft { dir: dir.to_owned(), file })
     }
 
     /// Applies a restore that `from` has not applied yet, with a copy of its file.
     fn restore(&self, mut applier: Applier, entry: &Entry, from: &Path) -> Result<Applier, OfflineError> {
         let apply = || -> Result<Applier, ApplyError> {
-            let needed = restore::needed_file(&from.join("state"), entry)?;
+            let needed = restore::needed_file(&from.join(state_files::STATE), entry)?;
             let copy = self.path().with_extension("restore");
             if needed.exists() {
                 std::fs::copy(&needed, &copy).map_err(ApplyError::Copy)?;
@@ -301,14 +302,14 @@ impl Draft {
     pub fn finish(self, recovery: RecoveryId, vote: Option<Vote>) -> Result<(), OfflineError> {
         let Draft { dir, file } = self;
         let log_id = LogId::from(recovery);
-        let state_dir = dir.join("state");
+        let state_dir = dir.join(state_files::STATE);
         files::sync(file.path())
             .and_then(|()| state_file::install(&state_dir, file.path(), log_id.index))
             .map_err(file_error("install the state file in", &state_dir))?;
         // In the term of the recovery, all members have voted for the member that made it.
         let leader_vote = Vote::new(log_id.leader_id.term, log_id.leader_id.node_id);
         let vote = vote.filter(|vote| vote.leader_id.term > leader_vote.leader_id.term).unwrap_or(leader_vote);
-        let log_dir = dir.join("log");
+        let log_dir = dir.join(state_files::LOG);
         let log = LogStore::open(&log_dir, LogOptions::default()).map_err(log_error(&dir))?;
         tokio::runtime::Handle::current()
             .block_on(async {
@@ -324,13 +325,13 @@ impl Draft {
     }
 
     fn state_error(&self) -> impl Fn(ApplyError) -> OfflineError {
-        let dir = self.dir.join("state");
+        let dir = self.dir.join(state_files::STATE);
         move |source| OfflineError::State { dir: dir.clone(), source }
     }
 }
 
 fn create_state_dir(dir: &Path) -> Result<PathBuf, OfflineError> {
-    let state_dir = dir.join("state");
+    let state_dir = dir.join(state_files::STATE);
     DirBuilder::new().recursive(true).mode(0o700).create(&state_dir).map_err(file_error("create", &state_dir))?;
     Ok(state_dir)
 }
@@ -355,25 +356,25 @@ fn outline(dir: &Path, log: &LogView, position: &Position) -> Result<Outline, Of
 }
 
 fn standing(dir: &Path, log: &LogView, applied: Option<LogId>) -> Result<corruption::Standing, OfflineError> {
-    let snapshot = state_file::snapshot_index(&dir.join("state")).map_err(file_error("read", dir))?;
+    let snapshot = state_file::snapshot_index(&dir.join(state_files::STATE)).map_err(file_error("read", dir))?;
     let (purged, last) = log.ends();
     Ok(corruption::Standing { vote: log.vote(), purged, last, applied, snapshot })
 }
 
 fn open_log(dir: &Path) -> Result<LogView, OfflineError> {
-    LogView::open(&dir.join("log")).map_err(log_error(dir))
+    LogView::open(&dir.join(state_files::LOG)).map_err(log_error(dir))
 }
 
 /// The present state file. Does not create one.
 fn current(dir: &Path) -> Result<PathBuf, OfflineError> {
-    let state_dir = dir.join("state");
+    let state_dir = dir.join(state_files::STATE);
     let failed = file_error("find the state file in", &state_dir);
     let existing = state_file::existing(&state_dir).map_err(&failed)?;
     existing.filter(|path| path.exists()).ok_or_else(|| failed(io::ErrorKind::NotFound.into()))
 }
 
 fn log_error(dir: &Path) -> impl Fn(LogError) -> OfflineError {
-    let dir = dir.join("log");
+    let dir = dir.join(state_files::LOG);
     move |source| OfflineError::Log { dir: dir.clone(), source }
 }
 

@@ -20,6 +20,7 @@ pub(crate) mod pace;
 pub(crate) mod precise_timer;
 pub mod progress;
 pub mod requester;
+pub mod state_files;
 pub mod supervisor;
 pub mod tasks;
 pub mod test_breakpoints;

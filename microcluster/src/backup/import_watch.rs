@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use crate::state::State;
 use crate::state_dir::{MODE_PUBLIC, write_file};
+use crate::state_files;
 
 /// The file in the state directory with the stamp from the import or the join, which reveals changes across restarts.
-const RECORD: &str = "imported_file";
+const RECORD: &str = state_files::IMPORTED_FILE;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 

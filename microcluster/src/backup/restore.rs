@@ -27,6 +27,7 @@ use crate::db::{
 };
 use crate::error::{Chain, Error};
 use crate::state::State;
+use crate::state_files;
 use crate::tasks::{TaskLost, blocking};
 use credentials::{Access, Replaced, Rows, replace_rows};
 use schema_compatibility::{check_recorded_version, level_of_tables, schema_versions};
@@ -43,7 +44,7 @@ const USER_ACCESS: &[&str] = &[
     "SELECT 'SQL permissions of group ' || group_name, permissions FROM core_cluster_sql_grants ORDER BY 1",
 ];
 /// A file next to the replaced state, with the credential tables that the last restore has dropped, one per line.
-const DROPPED_CREDENTIALS: &str = "replaced.credentials";
+const DROPPED_CREDENTIALS: &str = state_files::REPLACED_CREDENTIALS;
 /// The most entries in each list of a report.
 const REPORTED_MAX: usize = 10_000;
 /// How long a restore waits for the file's missing migrations. They continue after that.

@@ -22,6 +22,7 @@ use crate::db::{self, AsInternal, DiskSpace, Need, Shortage, SnapshotError, chec
 use crate::error::Chain;
 use crate::metrics::{Metrics, number};
 use crate::state::State;
+use crate::state_files;
 use crate::tasks::{TaskLost, blocking};
 
 /// The longest time between two scans of the directory.
@@ -29,7 +30,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// The delay after a failed backup, at most.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
 /// Records where the last backup is, in the state directory.
-const RECORD: &str = "last_backup.json";
+const RECORD: &str = state_files::LAST_BACKUP;
 
 /// The state of this member's scheduled backups.
 #[derive(Debug)]
@@ -177,7 +178,7 @@ fn forget_replaced(node: &Node) -> bool {
 
 /// Makes a backup if one is due, and returns how long to wait.
 async fn make_due(state: &State, node: &Node, schedule: &BackupSchedule, backups: &Backups) -> Duration {
-    let dir = schedule.dir.clone().unwrap_or_else(|| state.state_dir().join("backups"));
+    let dir = schedule.dir.clone().unwrap_or_else(|| state.state_dir().join(state_files::BACKUPS));
     let lineage = Lineage {
         owner: Identity::local(node).await.map(|identity| identity.to_string()),
         certificate: node.cluster_certificate.current().fingerprint(),
@@ -224,7 +225,7 @@ async fn make(
     kept: usize,
 ) -> Result<(PathBuf, Timestamp), MakeError> {
     check_source(node).await.map_err(MakeError::Take)?;
-    let (database, now) = (state.dir().database().join("state"), node.now());
+    let (database, now) = (state.dir().database().join(state_files::STATE), node.now());
     let bytes = node.system_db.internal().state_size().await?.bytes;
     let folder = files.clone();
     let has_space = move || -> Result<Option<PathBuf>, MakeError> {

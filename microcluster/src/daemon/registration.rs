@@ -23,6 +23,7 @@ use crate::error::{Chain, printable_path};
 use crate::join_token::{JoinToken, TokenError};
 use crate::state::{InitError, InitRequest, Lifecycle, State};
 use crate::state_dir::{FileError, MODE_PUBLIC, read_file, write_file};
+use crate::state_files;
 use crate::tasks::{TaskLost, blocking};
 use crate::test_breakpoints;
 use crate::tls::KeyPairError;
@@ -30,7 +31,7 @@ use crate::tls::KeyPairError;
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// A marker file that exists once this daemon has been a member. It keeps a removed daemon from bootstrapping a second
 /// cluster.
-const WAS_MEMBER: &str = "was-member";
+const WAS_MEMBER: &str = state_files::WAS_MEMBER;
 
 /// Why this daemon is not a member yet.
 #[derive(Debug, thiserror::Error)]

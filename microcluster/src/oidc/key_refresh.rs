@@ -16,6 +16,7 @@ use super::token_validation::{Token, TokenError};
 use crate::error::Chain;
 use crate::http_client::Web;
 use crate::state_dir::{MODE_PUBLIC, write_file};
+use crate::state_files;
 use crate::tasks::blocking;
 
 /// A key that the issuer has withdrawn is rejected after this time at the latest.
@@ -76,7 +77,11 @@ impl KeyRefresher {
     /// Reads the keys again and again. Their copy in `dir` serves after a start while the issuer is down.
     pub async fn refresh_periodically(&self, dir: &Path) {
         // By the URL, because the operator may give the name to another issuer.
-        let path = dir.join(format!("issuer.{:.16}.json", Fingerprint::of_der(self.url.as_bytes()).to_string()));
+        let path = dir.join(format!(
+            "{}{:.16}.json",
+            state_files::ISSUER_PREFIX,
+            Fingerprint::of_der(self.url.as_bytes()).to_string()
+        ));
         let mut stored = Bytes::from(tokio::fs::read(&path).await.unwrap_or_default());
         self.known.send_modify(|known| known.keys = Arc::new(Keys::parse(&stored)));
         loop {

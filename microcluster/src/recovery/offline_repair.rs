@@ -9,6 +9,7 @@ use microcluster_client::{Address, HostAddress, Name, ResetRequest};
 
 use super::{MembersError, RecoverError, finish, local, member_config, regenerate_missing_files};
 use crate::state_dir::{StateDir, failed};
+use crate::state_files;
 
 /// Timeout of the check whether another member still listens at its address.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -100,7 +101,7 @@ fn hold(path: &Path) -> Result<StateDir, RecoverError> {
 /// Checks that the daemon will be able to use the files that this user writes.
 pub(super) fn check_owner(path: &Path) -> Result<(), RecoverError> {
     // The first start of the daemon makes this file. Without it no daemon was here.
-    let lock = path.join("daemon.lock");
+    let lock = path.join(state_files::LOCK);
     let folder = if lock.exists() { &lock } else { path };
     let owner = std::fs::metadata(folder).map_err(failed("inspect", folder))?.uid();
     if owner == rustix::process::geteuid().as_raw() {

@@ -9,11 +9,8 @@ use crate::db::offline_recovery::RecoveryId;
 use crate::state_dir::{
     FileError, MODE_PUBLIC, StateDir, failed, remove_directory, remove_file, sync_directory, write_file,
 };
+use crate::state_files;
 
-const DATABASE: &str = "database";
-const CONFIG: &str = "daemon.yaml";
-const ARCHIVE: &str = "recovery_db.tar.gz";
-const MARK: &str = "last_recovery.json";
 /// Holds the old database until it is removed.
 const REPLACED: &str = "replaced";
 
@@ -32,26 +29,26 @@ impl Staging {
 
     /// The new database.
     pub fn database(&self) -> PathBuf {
-        self.0.join(DATABASE)
+        self.0.join(state_files::DATABASE)
     }
 
     /// The archive for the other members.
     pub fn archive(&self) -> PathBuf {
-        self.0.join(ARCHIVE)
+        self.0.join(state_files::RECOVERY_ARCHIVE)
     }
 
     /// Writes the new configuration of the member.
     pub fn put_config(&self, config: &MemberConfig) -> Result<(), FileError> {
-        let path = self.0.join(CONFIG);
+        let path = self.0.join(state_files::DAEMON_CONFIG);
         let text = crate::yaml::to_string(config).map_err(|e| failed("write", &path)(std::io::Error::other(e)))?;
         // With a copy next to the database, as every member has it.
-        write_file(&self.database().join(CONFIG), text.as_bytes(), MODE_PUBLIC)?;
+        write_file(&self.database().join(state_files::DAEMON_CONFIG), text.as_bytes(), MODE_PUBLIC)?;
         write_file(&path, text.as_bytes(), MODE_PUBLIC)
     }
 
     /// Writes which recovery the new database comes from.
     pub fn put_mark(&self, recovery: RecoveryId) -> Result<(), FileError> {
-        let path = self.0.join(MARK);
+        let path = self.0.join(state_files::LAST_RECOVERY);
         let text = serde_json::to_vec(&recovery).map_err(|e| failed("write", &path)(e.into()))?;
         write_file(&path, &text, MODE_PUBLIC)
     }
@@ -81,12 +78,16 @@ pub(crate) fn finish(dir: &StateDir) -> Result<(), FileError> {
     }
     // The rename that decides the recovery must be on stable storage before anything else changes.
     sync_directory(dir.path())?;
-    if recovered.join(DATABASE).exists() {
-        dir.replace_database(&recovered.join(DATABASE), &recovered.join(REPLACED))?;
+    if recovered.join(state_files::DATABASE).exists() {
+        dir.replace_database(&recovered.join(state_files::DATABASE), &recovered.join(REPLACED))?;
     }
     // The recovery takes the place of a rebuild that was under way.
     remove_file(&dir.join_record())?;
-    let places = [(CONFIG, dir.daemon_config()), (ARCHIVE, dir.recovery_archive()), (MARK, dir.last_recovery())];
+    let places = [
+        (state_files::DAEMON_CONFIG, dir.daemon_config()),
+        (state_files::RECOVERY_ARCHIVE, dir.recovery_archive()),
+        (state_files::LAST_RECOVERY, dir.last_recovery()),
+    ];
     for (name, place) in places {
         if recovered.join(name).exists() {
             move_into(&recovered.join(name), &place, dir)?;

@@ -10,12 +10,20 @@ use microcluster_db::internal::free_bytes;
 
 use super::StateDir;
 use super::files::{FileError, Links, MODE_PUBLIC, StagedFile, failed, remove_directory, remove_file, sync_directory};
+use crate::state_files;
 
 /// Collects the content of a volume, until one rename completes the move.
-const MOVING: &str = "database.moving";
+const MOVING: &str = state_files::MOVING;
 /// What belongs to the database; a volume may hold other files. The log comes first, because no member starts without
 /// it.
-const CONTENT: [&str; 6] = ["log", "state", "daemon.yaml", "condemned", "condemned-for-damage", "diverged"];
+const CONTENT: [&str; 6] = [
+    state_files::LOG,
+    state_files::STATE,
+    state_files::DAEMON_CONFIG,
+    state_files::CONDEMNED,
+    state_files::CONDEMNED_FOR_DAMAGE,
+    state_files::DIVERGED,
+];
 
 impl StateDir {
     /// Whether there is a database, or a part of one.
@@ -78,7 +86,9 @@ impl StateDir {
     /// The free space on the disk of the database.
     pub fn free_database_bytes(&self) -> Result<u64, FileError> {
         let disk = former_databases(&self.path);
-        free_bytes(&self.database().join("state")).or_else(|_| free_bytes(&disk)).map_err(failed("measure", &disk))
+        free_bytes(&self.database().join(state_files::STATE))
+            .or_else(|_| free_bytes(&disk))
+            .map_err(failed("measure", &disk))
     }
 
     /// The space that a rebuild would have, after it has removed the files of the last one. Fails if the disk rejects
@@ -112,11 +122,11 @@ impl StateDir {
 
 /// The directory in which a rebuild or a reset leaves the database of a state directory.
 pub(super) fn former_databases(state_dir: &Path) -> PathBuf {
-    if is_volume(state_dir) { state_dir.join("database") } else { state_dir.to_owned() }
+    if is_volume(state_dir) { state_dir.join(state_files::DATABASE) } else { state_dir.to_owned() }
 }
 
 fn is_volume(state_dir: &Path) -> bool {
-    let database = state_dir.join("database");
+    let database = state_dir.join(state_files::DATABASE);
     // Device numbers do not reveal a bind mount. Linux rejects a rename across mounts before it looks for the file.
     let is_mounted = || {
         let renamed = fs::rename(database.join(".absent"), state_dir.join(".absent"));

@@ -10,8 +10,8 @@ use rustix::fs::FlockOperation;
 
 use super::StateDir;
 use super::files::{MODE_SECRET, create_directory, remove_temporary_files};
+use crate::state_files;
 
-const LOCK: &str = "daemon.lock";
 /// Files that only dqlite creates in the directory of the database.
 const DQLITE_FILES: [&str; 4] = ["info.yaml", "cluster.yaml", "dqlite-lock", "metadata1"];
 /// What to do with the state directory of a Go daemon.
@@ -46,7 +46,7 @@ impl StateDir {
             .create(true)
             .truncate(false)
             .mode(MODE_SECRET)
-            .open(path.join(LOCK))
+            .open(path.join(state_files::LOCK))
             .map_err(io)?;
         match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
@@ -66,7 +66,7 @@ impl StateDir {
 
 /// Fails for the state directory of a Go daemon. Its keys have the same file names, so a reset would delete them.
 pub(crate) fn reject_go_directory(path: &Path) -> Result<(), OpenError> {
-    let has = |name: &str| path.join("database").join(name).exists();
+    let has = |name: &str| path.join(state_files::DATABASE).join(name).exists();
     if DQLITE_FILES.into_iter().any(has) && !has("log") {
         return Err(OpenError::OfGoDaemon { path: path.into() });
     }

@@ -10,19 +10,20 @@ use super::files::{
 };
 use super::{BACKUP, BACKUP_PREFIX, SERVER_TRUSTED, StateDir};
 use crate::error::Chain;
+use crate::state_files;
 use crate::test_breakpoints;
 
 /// Exists while a reset is decided and not finished.
-const RESET_MARKER: &str = "resetting";
+const RESET_MARKER: &str = state_files::RESETTING;
 /// Content of the marker if the reset keeps the database.
 const KEEP_DATABASE: &str = "keep the database";
 
 /// Exists while the `post_remove` of this removed member is due. It contains the argument `force`.
-const PENDING_POST_REMOVE: &str = "post_remove.pending";
+const PENDING_POST_REMOVE: &str = state_files::PENDING_POST_REMOVE;
 /// Where a reset leaves the database that it keeps.
-const REMOVED: &str = "database.removed";
+const REMOVED: &str = state_files::REMOVED_DATABASE;
 /// Where a rebuild leaves the corrupt database.
-const CORRUPT: &str = "database.damaged";
+const CORRUPT: &str = state_files::DAMAGED_DATABASE;
 
 impl StateDir {
     /// Whether a reset is decided and not finished.
@@ -147,7 +148,7 @@ impl StateDir {
     pub fn set_aside_corrupt_database(&self) -> Result<(), FileError> {
         let (database, aside) = (self.database(), self.corrupt_database());
         if self.has_database() {
-            let has_log = fs::read_dir(database.join("log")).is_ok_and(|mut files| files.next().is_some());
+            let has_log = fs::read_dir(database.join(state_files::LOG)).is_ok_and(|mut files| files.next().is_some());
             if aside.exists() && !has_log && !self.is_moving_database() {
                 // A start after the first move has made this empty database.
                 self.remove_database()?;

@@ -2,6 +2,7 @@
 //! doctests in `tests/src/handbook.rs`.
 
 mod metrics;
+mod state_files;
 mod tutorial;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -25,6 +25,7 @@ use crate::support::errors::chain;
 use crate::support::internal_handle::Internal;
 use crate::support::opaque::Opaque;
 use crate::support::own_tasks::OwnTasks;
+use crate::support::state_files;
 use crate::support::supervisor::Supervisor;
 use crate::support::tasks::{blocking, run_on};
 use crate::write::{Caller, Forwarder, Sequencer, Transactions};
@@ -111,7 +112,7 @@ impl Database {
             own_tasks.clone(),
             cancelled.clone(),
         );
-        let context = (folder.join("state"), Arc::clone(&shared));
+        let context = (folder.join(state_files::STATE), Arc::clone(&shared));
         let watch_space = supervisor
             .restarting("disk space", &context, |(dir, shared), _| async move { watch_space(&dir, &shared).await });
         tasks.spawn(cancelled.clone().run_until_cancelled_owned(watch_space));
@@ -230,14 +231,14 @@ fn open_files(
 ) -> Result<(LogStore, StateMachine), OpenError> {
     let folder = |source| OpenError::Folder { dir: dir.clone(), source };
     let corrupt = |message| OpenError::Damaged { dir: dir.clone(), message };
-    let state_dir = dir.join("state");
+    let state_dir = dir.join(state_files::STATE);
     // The database contains secrets, such as join tokens, so only the daemon's user may read it.
     DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(folder)?;
     std::fs::set_permissions(&dir, Permissions::from_mode(0o700)).map_err(folder)?;
     DirBuilder::new().recursive(true).mode(0o700).create(&state_dir).map_err(folder)?;
     // A joiner votes before any other write syncs this name. Without the folder, a power cut would take its log.
     File::open(dir.join("..")).and_then(|parent| parent.sync_all()).map_err(folder)?;
-    let log = LogStore::open(&dir.join("log"), LogOptions::default()).map_err(|error| match &error {
+    let log = LogStore::open(&dir.join(state_files::LOG), LogOptions::default()).map_err(|error| match &error {
         LogError::Corrupt { .. } => corrupt(chain(&error)),
         _ => OpenError::Log { dir: dir.clone(), message: chain(&error) },
     })?;

@@ -16,14 +16,14 @@ use crate::state::operation::vfs::{self, MainFile};
 use crate::state::{Damage, SnapshotError, check_space, open_read_only, read_position, state_file};
 use crate::support::errors::ignore_missing;
 use crate::support::internal_handle::Internal;
+use crate::support::state_files;
 
-/// The state during a restore, which may still fail and must then leave the earlier [`REPLACED`] alone.
-const HELD: &str = "replacing.db";
-const REPLACED: &str = "replaced.db";
+/// The state during a restore, which may still fail and must then leave the earlier [`state_files::REPLACED`] alone.
+const HELD: &str = state_files::REPLACING;
 /// Exists once it is certain that a restore has replaced that state. It has the checksums; 0.1.14 left it empty.
-const MARK: &str = "replaced.done";
+const MARK: &str = state_files::REPLACED_DONE;
 /// In place of [`MARK`], the verdict of a corrupt state. That file is kept only for an operator to examine.
-const VERDICT: &str = "replaced.damage";
+const VERDICT: &str = state_files::REPLACED_DAMAGE;
 /// The extension of a write-ahead log.
 const LOG: &str = "db-wal";
 
@@ -50,11 +50,13 @@ impl Database {
         if dir.join(VERDICT).try_exists()? {
             return Err(corrupt(fs::read_to_string(dir.join(VERDICT))?));
         }
-        let checksums = match PageChecksums::attach_final(&dir.join(REPLACED), &dir.join(MARK), &damage) {
+        let checksums = match PageChecksums::attach_final(&dir.join(state_files::REPLACED), &dir.join(MARK), &damage) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(corrupt(error.to_string())),
             attached => attached?,
         };
-        let result = open_read_only(&dir.join(REPLACED)).map_err(Into::into).and_then(|file| read(&file, &checksums));
+        let result = open_read_only(&dir.join(state_files::REPLACED))
+            .map_err(Into::into)
+            .and_then(|file| read(&file, &checksums));
         damage.verdict().map_or(result, |reason| Err(corrupt(reason)))
     }
 
@@ -82,7 +84,7 @@ impl Internal<Database> {
     /// [`SnapshotError::Damaged`] if that state is corrupt, so that the restore cannot be undone.
     pub fn keep_replaced(&self, state: HeldState, restored: u64) -> Result<bool, SnapshotError> {
         let dir = self.state_dir();
-        let (held, replaced) = (dir.join(HELD), dir.join(REPLACED));
+        let (held, replaced) = (dir.join(HELD), dir.join(state_files::REPLACED));
         self.forget_replaced()?;
         if self.is_present(&held)? {
             return Ok(state_file::remove(&held).map(|()| false)?);
@@ -118,7 +120,7 @@ impl Internal<Database> {
 
     /// Copies the replaced state to a new file; returns whether there is one.
     pub fn copy_replaced(&self, to: &Path) -> Result<bool, SnapshotError> {
-        let replaced = self.state_dir().join(REPLACED);
+        let replaced = self.state_dir().join(state_files::REPLACED);
         if !replaced.exists() || !self.keeps_replaced() {
             return Ok(false);
         }
@@ -138,7 +140,7 @@ impl Internal<Database> {
     pub fn forget_replaced(&self) -> io::Result<bool> {
         let (dir, was_kept) = (self.state_dir(), self.keeps_replaced());
         [MARK, VERDICT].iter().try_for_each(|name| ignore_missing(fs::remove_file(dir.join(name))))?;
-        state_file::remove(&dir.join(REPLACED))?;
+        state_file::remove(&dir.join(state_files::REPLACED))?;
         Ok(was_kept)
     }
 }

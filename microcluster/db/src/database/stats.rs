@@ -13,6 +13,7 @@ use crate::state::{free_bytes, state_file};
 use crate::support::internal_handle::Internal;
 use crate::support::latencies::RawHistogram;
 use crate::support::progress::{Progress, Steps};
+use crate::support::state_files;
 use crate::support::tasks::{blocking, join_all};
 use crate::write::LockMetrics;
 
@@ -79,7 +80,7 @@ impl Internal<Database> {
         let position = tokio::time::timeout(COMMIT_TIMEOUT, inner.consensus.vote_and_committed()).await;
         let (last, stored) = (self.status().last_log_index, inner.consensus.stored_by_followers());
         let lag = stored.into_iter().map(|(id, stored)| (id, last.saturating_sub(stored))).collect();
-        let dir = inner.service.dir.join("state");
+        let dir = inner.service.dir.join(state_files::STATE);
         Stats {
             commit_index: position.ok().flatten().map(|(_, committed)| committed.map_or(0, |log_id| log_id.index)),
             lag,

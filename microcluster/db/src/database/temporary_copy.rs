@@ -12,6 +12,7 @@ use crate::entry::IncomingSnapshot;
 use crate::state::{Holder, OwnState, PinnedPages, SnapshotError, state_file};
 use crate::support::files::File;
 use crate::support::internal_handle::Internal;
+use crate::support::state_files;
 use crate::support::tasks::{TaskLost, blocking};
 
 /// A copy of the database at one log index. Dropping it frees its disk space.
@@ -59,7 +60,7 @@ impl fmt::Debug for DatabaseCopy {
 impl Database {
     /// The folder of the state, on whose disk copies are made.
     pub(super) fn state_dir(&self) -> PathBuf {
-        self.inner.service.dir.join("state")
+        self.inner.service.dir.join(state_files::STATE)
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::support::files::{self, File};
+use crate::support::state_files;
 
 /// How many bytes of a file are freed at once.
 const BYTES_PER_REMOVAL: u64 = 32 << 20;
@@ -17,7 +18,12 @@ impl IncomingSnapshot {
     /// Creates an empty file in `dir`.
     pub fn create(dir: &Path) -> io::Result<IncomingSnapshot> {
         static COUNTER: AtomicU64 = AtomicU64::new(0);
-        let path = dir.join(format!("snapshot-{}-{}", std::process::id(), COUNTER.fetch_add(1, Ordering::Relaxed)));
+        let path = dir.join(format!(
+            "{}{}-{}",
+            state_files::SNAPSHOT_PREFIX,
+            std::process::id(),
+            COUNTER.fetch_add(1, Ordering::Relaxed)
+        ));
         File::create(&path)?;
         Ok(IncomingSnapshot(path))
     }

@@ -17,6 +17,7 @@ use crate::state::operation::attempt;
 use crate::state::{ApplyError, open_read_only, read_position};
 use crate::support::errors::{chain, ignore_missing};
 use crate::support::files;
+use crate::support::state_files;
 
 /// What is wrong with the database of a stopped member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,7 +54,7 @@ pub fn look<T>(
         Ok((read_position(&state)?, read(&state)?, malformed))
     };
     let (position, value, malformed) =
-        look().map_err(|source| OfflineError::State { dir: dir.join("state"), source })?;
+        look().map_err(|source| OfflineError::State { dir: dir.join(state_files::STATE), source })?;
     if let Some(reason) = malformed {
         return Err(OfflineError::Corrupt { dir: dir.to_owned(), reason });
     }
@@ -87,7 +88,7 @@ pub fn inspect(dir: &Path) -> Result<DamageReport, OfflineError> {
             dir: dir.to_owned(),
             reason: format!("{error}; salvage another member, or restore a backup"),
         },
-        false => OfflineError::State { dir: dir.join("state"), source: error.into() },
+        false => OfflineError::State { dir: dir.join(state_files::STATE), source: error.into() },
     };
     let mut report = DamageReport::default();
     let unverified = open_read_only(&path).map_err(failed)?;
@@ -123,7 +124,7 @@ pub fn accept(dir: &Path) -> Result<(), OfflineError> {
     let state = current(dir)?;
     for file in [verdict_of(&state), sidecar_of(&state)] {
         ignore_missing(files::remove_file(file.as_path()))
-            .and_then(|()| files::sync(&dir.join("state")))
+            .and_then(|()| files::sync(&dir.join(state_files::STATE)))
             .map_err(file_error("remove", &file))?;
     }
     corruption::pardon(dir).map_err(file_error("cancel the rebuild of", dir))

@@ -10,10 +10,11 @@ use crate::raft::network::message::{Frame, Reply, SnapshotStart};
 use crate::raft::network::progress::{note_failure, start_receiving};
 use crate::raft::network::receive_file::receive_file;
 use crate::support::progress::Progress;
+use crate::support::state_files;
 
 /// Lists the leader's progress with a snapshot, or rejects a snapshot that would not fit.
 pub(crate) fn prepare(service: &Service, progress: Progress) -> Reply {
-    if let Err(error) = start_receiving(&service.shared, &service.dir.join("state"), progress.total_bytes) {
+    if let Err(error) = start_receiving(&service.shared, &service.dir.join(state_files::STATE), progress.total_bytes) {
         return Reply::Failed(error.to_string());
     }
     service.shared.steps.set_notice(Some(progress));
@@ -28,14 +29,14 @@ pub(crate) async fn receive(service: &Service, start: Frame, frames: &mut Frames
     if let Some(shortage) = &*service.shared.shortage.borrow() {
         return Ok(Reply::Failed(shortage.rejection().to_string()));
     }
-    let step = match start_receiving(&service.shared, &service.dir.join("state"), start.size) {
+    let step = match start_receiving(&service.shared, &service.dir.join(state_files::STATE), start.size) {
         Ok(step) => step,
         Err(error) => return Ok(Reply::Failed(error.to_string())),
     };
     if let Err(differs) = service.agree_on_snapshot(start.vote, start.meta.last_log_id).await {
         return Ok(Reply::Failed(differs.to_string()));
     }
-    let (dir, mut checksum) = (service.dir.join("state"), 0);
+    let (dir, mut checksum) = (service.dir.join(state_files::STATE), 0);
     let stored = receive_file(frames, &dir, start.size, &step, |chunk| {
         service.consensus.note_leader(start.vote);
         checksum = crc32c::crc32c_append(checksum, chunk);

@@ -15,12 +15,13 @@ use crate::raft::network::receive_file::receive_file as receive;
 use crate::raft::network::send_snapshot::{CHUNK_BYTES, CHUNK_TIMEOUT, bounded, measure};
 use crate::state::{OwnState, check_space, restore, state_file};
 use crate::support::files;
+use crate::support::state_files;
 use crate::support::tasks::{self, blocking};
 
 /// Stores the file that `start` announces, where the log entry of the restore finds it.
 pub(crate) async fn receive_file(service: &Service, start: Frame, frames: &mut Frames) -> io::Result<Reply> {
     let start: RestoreFileStart = start.decode().map_err(io::Error::other)?;
-    let dir = service.dir.join("state");
+    let dir = service.dir.join(state_files::STATE);
     if let Err(error) = check_space(&dir, start.size) {
         return Ok(Reply::Failed(error.to_string()));
     }
@@ -41,7 +42,7 @@ pub(crate) async fn receive_file(service: &Service, start: Frame, frames: &mut F
 
 /// Removes the file of a restore that has failed before its log entry.
 pub(crate) async fn discard_file(service: &Service, file: u64) -> Reply {
-    let path = restore::file_path(&service.dir.join("state"), file);
+    let path = restore::file_path(&service.dir.join(state_files::STATE), file);
     let removed = tasks::io(move || state_file::remove(&path)).await;
     removed.map_or_else(|error| Reply::Failed(error.to_string()), |()| Reply::Done)
 }
@@ -57,7 +58,7 @@ pub(crate) async fn send_state(service: &Service, call: &Frame, writer: &mut Wri
         writer.write_all(&buffer).await?;
         return writer.flush().await;
     }
-    let (state, dir) = (OwnState::new(Arc::clone(&service.shared)), service.dir.join("state"));
+    let (state, dir) = (OwnState::new(Arc::clone(&service.shared)), service.dir.join(state_files::STATE));
     let step = service.shared.steps.start("copying its database for another member", 0);
     let meter = step.meter();
     let copy = move || {

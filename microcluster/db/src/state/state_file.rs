@@ -17,11 +17,12 @@ use super::operation::vfs;
 use super::position::read_position;
 use crate::support::disk_health::DiskHealth;
 use crate::support::files::{self, File, with_suffix};
+use crate::support::state_files;
 
 pub(crate) use super::journal_mode::set_journal_mode;
 pub(crate) use crate::support::files::remove_database as remove;
 
-const POINTER: &str = "current";
+const POINTER: &str = state_files::CURRENT;
 
 /// The present state file; the first one if the folder has none yet.
 pub(crate) fn current(dir: &Path) -> io::Result<PathBuf> {
@@ -156,7 +157,9 @@ pub(crate) fn remove_others(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        if (is_state(name) && path != current) || (name.starts_with("snapshot-") && !companions.contains(&path)) {
+        if (is_state(name) && path != current)
+            || (name.starts_with(state_files::SNAPSHOT_PREFIX) && !companions.contains(&path))
+        {
             remove(&path)?;
         }
     }
@@ -194,7 +197,7 @@ fn parse_pointer(text: &str) -> io::Result<(u64, u64)> {
 
 /// Each attempt writes the whole file, so a failed sync can be repeated. The caller syncs the directory.
 fn point_to(dir: &Path, generation: u64, snapshot: u64) -> io::Result<()> {
-    let temporary = dir.join("current.tmp");
+    let temporary = dir.join(state_files::NEW_CURRENT);
     let mut file = File::create(&temporary)?;
     file.write_all(format!("{} {snapshot}\n", generation_name(generation)).as_bytes())?;
     file.sync_all()?;

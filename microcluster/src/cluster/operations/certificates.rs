@@ -25,11 +25,12 @@ use crate::cluster::observation::trust::TrustRefresher;
 use crate::cluster::tables::schema;
 use crate::db::{self, Consistency, Database, Transaction};
 use crate::state_dir::{FileError, StateDir, read_file};
+use crate::state_files;
 use crate::tasks::{TaskLost, blocking};
 use crate::tls::{Certificate, CertificateCell, FormerPairs, KeyPair, KeyPairError, SharedPair, install};
 
 /// The name of the cluster's own certificate.
-pub(crate) const CLUSTER: &str = "cluster";
+pub(crate) const CLUSTER: &str = state_files::CLUSTER_PAIR;
 
 /// Timeout for telling another member to install a new certificate. A member that misses the request learns of it from
 /// the log.

@@ -6,10 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use super::JoinError;
 use crate::state_dir::{MODE_SECRET, StateDir, read_file, write_file};
+use crate::state_files;
 use crate::tls::{Generate, KeyPair};
 
 /// The certificate and the key are in one file, so that a crash cannot separate them.
-const FILE: &str = "machine.json";
+const FILE: &str = state_files::MACHINE_KEY;
 /// The name in the certificate. It is never verified.
 const NAME: &str = "machine";
 

@@ -8,14 +8,15 @@ use crate::entry::{LogId, NodeId, Vote, is_corruption};
 use crate::state::error::ApplyError;
 use crate::support::errors::ignore_missing;
 use crate::support::files;
+use crate::support::state_files;
 
 /// A file in the database folder with the reason why the database must not be used any more. Removed with the folder.
-const MARKER: &str = "condemned";
+const MARKER: &str = state_files::CONDEMNED;
 /// An empty file next to it, if the reason is a corrupt state file, which an operator may accept.
-const PARDONABLE: &str = "condemned-for-damage";
+const PARDONABLE: &str = state_files::CONDEMNED_FOR_DAMAGE;
 
 /// A file in the folder of a database that has applied entries which the leader lacks. It describes them.
-pub const DIVERGENCE_NOTE: &str = "diverged";
+pub const DIVERGENCE_NOTE: &str = state_files::DIVERGED;
 
 /// The ends of a member's log and of its state.
 pub(crate) struct Standing {

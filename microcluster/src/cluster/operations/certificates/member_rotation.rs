@@ -21,14 +21,15 @@ use crate::cluster::tables::{members, schema};
 use crate::db::{self, AsInternal, Consistency, Level};
 use crate::error::Chain;
 use crate::state_dir::{FileError, SERVER_TRUSTED, StateDir, read_file, remove_file, sync_directory};
+use crate::state_files;
 use crate::supervisor::Task;
 use crate::tasks::{TaskLost, blocking};
 use crate::tls::{Certificate, FormerPairs, Generate, KeyPair, KeyPairError, PairError, SharedPair, check, install};
 
 /// The name of a daemon's own certificate.
-pub(crate) const SERVER: &str = "server";
+pub(crate) const SERVER: &str = state_files::SERVER_PAIR;
 /// The name of the pair that is to replace it. No server can have this name.
-const NEXT: &str = "server_next";
+const NEXT: &str = state_files::NEXT_PAIR;
 /// How long before its expiry a generated certificate is renewed: a month before the first warning.
 const RENEWAL_AHEAD: Duration = Duration::from_secs(60 * 86_400);
 /// How often the member checks the expiry date and looks for the next key pair.

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::support::disk_health::DiskHealth;
 use crate::support::errors::ignore_missing;
 use crate::support::files::{self, File, with_suffix};
+use crate::support::state_files;
 
 /// Seeds the checksum of the file.
 const FORMAT: u32 = 0x444d_4701;
@@ -30,7 +31,7 @@ pub(crate) struct DamageVerdict {
 /// Where the verdict of a state file is stored.
 pub(crate) fn path_of(state: &Path) -> PathBuf {
     let stem = state.file_stem().unwrap_or_default().to_string_lossy();
-    state.with_file_name(format!("snapshot-damage-{}", stem.rsplit('-').next().unwrap_or_default()))
+    state.with_file_name(format!("{}{}", state_files::DAMAGE_PREFIX, stem.rsplit('-').next().unwrap_or_default()))
 }
 
 impl DamageVerdict {

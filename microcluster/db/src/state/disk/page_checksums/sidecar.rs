@@ -18,6 +18,7 @@ use super::wal_format::{self, Recovered};
 use crate::support::disk_health::DiskHealth;
 use crate::support::errors::ignore_missing;
 use crate::support::files::{self, File, with_suffix};
+use crate::support::state_files;
 
 /// Seeds the checksum of the first record, so a file of another format has no valid record. Each further record is
 /// seeded with the checksum of the one before it.
@@ -70,7 +71,7 @@ struct Tail {
 /// The sidecar of a state file.
 pub(crate) fn path_of(state: &Path) -> PathBuf {
     let stem = state.file_stem().unwrap_or_default().to_string_lossy();
-    state.with_file_name(format!("snapshot-sums-{}", stem.rsplit('-').next().unwrap_or_default()))
+    state.with_file_name(format!("{}{}", state_files::CHECKSUMS_PREFIX, stem.rsplit('-').next().unwrap_or_default()))
 }
 
 /// Stands for the salt while a running member's WAL is empty. It does not fit a copy of the state file, which may be

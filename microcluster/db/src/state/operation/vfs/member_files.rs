@@ -11,9 +11,10 @@ use rusqlite::ffi;
 
 use crate::state::layout::{RESTORE_PREFIX, STATE_PREFIX};
 use crate::support::disk_health::DiskHealth;
+use crate::support::state_files;
 
 /// The name of a file that is created to learn why another cannot be.
-const PROBE: &str = "snapshot-probe";
+const PROBE: &str = state_files::DISK_PROBE;
 
 /// A VFS is global, and a process may run several members.
 static DIRECTORIES: Mutex<BTreeMap<PathBuf, Weak<DiskHealth>>> = Mutex::new(BTreeMap::new());
