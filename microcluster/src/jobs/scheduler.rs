@@ -16,7 +16,6 @@ use super::runner_election::{fence_of_job, fence_of_part};
 use crate::aligned_timers::due;
 use crate::cluster::Node;
 use crate::db::{AsInternal, Consistency, Database, Error};
-use crate::mistakes::warn_once;
 use crate::state::State;
 use crate::supervisor::Task;
 
@@ -96,13 +95,7 @@ impl Runs {
             } else if let Kind::Interval(interval) = self.job.kind {
                 self.unless_cancelled(due(interval)).await?;
             } else {
-                if self.job.kind == Kind::Continuous && !self.state.stopping().is_cancelled() {
-                    warn_once(format!(
-                        "the leader task {} has returned, and runs again only after a failover; use `job` to repeat \
-                         it, or end it with `state.cancelled().await` if that is intended",
-                        self.job.name
-                    ));
-                }
+                tracing::info!(job = &*self.job.name, "a leader task has returned, and runs again after a failover");
                 self.unless_cancelled(std::future::pending::<()>()).await?;
             }
         }

@@ -21,7 +21,7 @@ pub(super) use labels::{pair as label_pair, text as labels_text};
 
 use super::exit_code::about_member;
 use super::output::{Field, Format, Listing, Output, note, print, tell, time_or_never};
-use super::{status, waiting};
+use super::waiting;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

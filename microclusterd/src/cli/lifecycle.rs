@@ -12,9 +12,9 @@ use microcluster_client::{Client, Error, Name, ResetRequest, Server, ShutdownRep
 use tokio::net::UnixStream;
 
 use super::Context;
-use super::duration::{DurationError, parse_duration};
 use super::output::{advise, note};
 use super::progress::with_steps;
+use super::{DurationError, parse_duration};
 
 /// How often `waitready` checks whether the daemon waits for an upgrade.
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(1);

@@ -86,7 +86,6 @@ fn misdeclared_module() -> Module {
             let sql = "SELECT count(\"id\") FROM m_good JOIN m_bad USING (id)";
             Ok(state.database()?.query_as::<i64>(Consistency::Local, sql, ()).await.map(drop)?)
         })
-        .leader_task("brief", async |_| Ok(()))
         .schema(["CREATE TABLE m_good (id INTEGER PRIMARY KEY, at);
                   CREATE TABLE m_orphan (id REFERENCES m_parent);
                   CREATE TABLE m_bad (id INTEGER PRIMARY KEY, at NOT NULL REFERENCES m_good)"])

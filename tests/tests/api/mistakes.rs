@@ -83,7 +83,6 @@ async fn mistakes_that_cause_no_error_are_logged() {
         "ORDER BY has no effect",
         "job slow",
         "without watching it",
-        "brief has returned",
         "m_parent",
         "in_write",
         "in_closure",

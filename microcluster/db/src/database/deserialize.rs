@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use serde::de::DeserializeOwned;
 
-use crate::entry::{Error, Parameters, QueryResult, Statement, from_row, from_values, require_returning};
+use crate::entry::{Error, Parameters, QueryResult, from_row, from_values, require_returning};
 use crate::{Consistency, Database};
 
 impl Database {

@@ -21,7 +21,7 @@ use super::proxy::{Failure, Proxied, is_forwarded, no_leader};
 use crate::api::caller::PASSED_ON;
 use crate::api::envelope::EMPTY;
 use crate::cluster::{Node, QUEUE_TIMEOUT};
-use crate::db::{self, Attempt, LeaderCall, NoResponse, ResponseTimeout, Status, call_leader};
+use crate::db::{Attempt, LeaderCall, NoResponse, ResponseTimeout, Status, call_leader};
 use crate::error::Error;
 use crate::state::State;
 

@@ -10,7 +10,6 @@ use crate::User;
 use crate::api::caller::Caller;
 use crate::api::context::RequestContext;
 use crate::api::request_scope::RequestScope;
-use crate::api::route::Peer;
 use crate::api::slots::Admission;
 use crate::error::Error;
 use crate::fair_share::{ClientKey, Share};

@@ -3,7 +3,6 @@
 mod lost_writes;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use microcluster_client::{ClusterEvent, EventKind, Name};
 

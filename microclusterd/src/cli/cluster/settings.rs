@@ -6,8 +6,8 @@ use anyhow::ensure;
 use clap::Args;
 use microcluster_client::{Client, ClusterName, ClusterSettings, ClusterSettingsUpdate, MemberReport, Role};
 
-use crate::cli::duration::{DurationError, parse_duration};
 use crate::cli::output::{Field, Format, Listing, Output, note};
+use crate::cli::{DurationError, parse_duration};
 use crate::daemon::voters;
 
 /// The smallest cluster that can survive the loss of a member.

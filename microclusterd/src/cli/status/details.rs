@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use microcluster::diagnosis::{Problem, Survey};
+use microcluster::diagnosis::{Problem, Survey, upgrade};
 use microcluster_client::{
     DaemonReport, DatabaseStatus, Error, FaultTolerance, JobStatus, MemberProbe, Name, ProbeResult, ServerStatus,
     Timestamp,

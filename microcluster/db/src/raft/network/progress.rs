@@ -1,15 +1,14 @@
 //! The progress of transfers between members.
 
-use std::io;
-use std::path::Path;
-use std::time::Duration;
-
 use super::client::Peers;
 use super::message::{Call, Reply};
+
 use super::peer_timeout::ResponseTimeout;
 use crate::entry::NodeId;
 use crate::state::{Replica, check_space};
 use crate::support::progress::{Progress, Step};
+use std::io;
+use std::path::Path;
 
 /// The steps of another member. Empty if it does not respond.
 pub(crate) async fn steps_of(peers: &Peers, id: NodeId, address: &str) -> Vec<Progress> {

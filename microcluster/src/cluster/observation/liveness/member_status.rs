@@ -1,7 +1,6 @@
 //! Lists the members with their live status.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use microcluster_client::{MemberReport, MemberStatus, Name};
 

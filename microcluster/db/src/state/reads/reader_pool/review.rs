@@ -29,7 +29,9 @@ tokio::task_local! {
 /// A job that runs after changes of its tables.
 #[derive(Debug, Hash)]
 pub struct WatchingJob {
+    /// The name in warnings.
     pub name: Arc<str>,
+    /// The tables that it watches.
     pub tables: Vec<String>,
 }
 
