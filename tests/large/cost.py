@@ -18,7 +18,7 @@ import subprocess
 import sys
 import tempfile
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from os import environ
 from pathlib import Path
 
@@ -40,6 +40,10 @@ class Workload:
     on_leader: bool = True
     # Over TLS, as a user with SQL permissions.
     with_token: bool = False
+    # A GET for the empty handler of cost-daemon. A follower forwards it to the leader.
+    to_handler: bool = False
+    # Each request has its own connection.
+    reconnects: bool = False
     # A factor for the tolerances, where the counts depend more on the order in which threads run.
     noise: int = 1
 
@@ -54,6 +58,7 @@ INSERT INTO microctl_bench VALUES (1, 0);
 """
 INSERT = {"query": "INSERT INTO t(n, text) VALUES (?1, ?2)", "parameters": [7, TEXT]}
 READ = {"query": "SELECT text FROM t WHERE id = ?1", "parameters": [500]}
+HANDLER = Workload(None, 40, path="/1.0/empty", interval_us=0, writes=False, to_handler=True)
 WORKLOADS = {
     "insert": Workload(INSERT, 100),
     # The commit index travels alone.
@@ -67,6 +72,10 @@ WORKLOADS = {
     "read-local": Workload({**READ, "consistency": "local"}, 100, interval_us=0, writes=False),
     "read-linearizable": Workload(READ, 50, interval_us=0, writes=False, noise=3),
     "token-read": Workload(READ, 50, interval_us=0, writes=False, with_token=True, noise=3),
+    "handler": HANDLER,
+    "handler-token": replace(HANDLER, with_token=True),
+    "handler-target": replace(HANDLER, on_leader=False),
+    "handler-new-tls": replace(HANDLER, rounds=8, with_token=True, reconnects=True, noise=3),
 }
 # Each of these counts is the number of calls to the matching functions.
 CALLS = {
@@ -91,7 +100,7 @@ TOLERANCES = dict.fromkeys(COLUMNS, (0.02, 0.3)) | {
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("binaries", type=Path, help="the directory with microclusterd and microctl")
+    parser.add_argument("binaries", type=Path, help="the directory with microclusterd, microctl and cost-daemon")
     parser.add_argument("--workload", action="append", choices=WORKLOADS, help="repeatable; the default is all")
     parser.add_argument("--runs", type=int, default=3, choices=range(1, 10), help="report the medians of so many runs")
     parser.add_argument("--save", type=Path, metavar="FILE", help="write the counts as a baseline")
@@ -104,7 +113,7 @@ def main() -> int:
         if not shutil.which("valgrind"):
             raise RuntimeError("valgrind is not installed")
         baseline = json.loads(options.check.read_text()) if options.check else None
-        runs = [run_once(options) for _ in range(options.runs)]
+        runs = [run_once(options, False) | run_once(options, True) for _ in range(options.runs)]
     except (*FAILURES, subprocess.CalledProcessError, json.JSONDecodeError) as error:
         print("cannot measure:", error, file=sys.stderr)
         return 2
@@ -132,16 +141,20 @@ def regressions(baseline: dict[str, Counts], results: dict[str, Counts]) -> list
     return problems
 
 
-def run_once(options: argparse.Namespace) -> dict[str, Counts]:
+def run_once(options: argparse.Namespace, to_handler: bool) -> dict[str, Counts]:
+    workloads = [name for name in options.workload or WORKLOADS if WORKLOADS[name].to_handler == to_handler]
+    if not workloads:
+        return {}
+    program = "cost-daemon" if to_handler else "microclusterd"
     with contextlib.ExitStack() as cleanup:
         # In memory, so that a sync takes no time and the threads run in the same order.
         root = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="cost-", dir="/dev/shm")))
         if options.keep:
             ignore = shutil.ignore_patterns("c[123]", "vgdb*")
-            cleanup.callback(shutil.copytree, root, options.keep, ignore=ignore, dirs_exist_ok=True)
+            cleanup.callback(shutil.copytree, root, options.keep / program, ignore=ignore, dirs_exist_ok=True)
         members = []
         for name in ("c1", "c2", "c3"):
-            members.append(Member(root / name, options.binaries, dict(environ), 60))
+            members.append(Member(root / name, options.binaries, dict(environ), 60, program=program))
             cleanup.callback(members[-1].kill)
         cluster = CountedCluster(root, members, options.timeout)
         cluster.leader.sql(SCHEMA)
@@ -152,18 +165,24 @@ def run_once(options: argparse.Namespace) -> dict[str, Counts]:
             cluster.call(member, request("POST /core/internal/sql", INSERT))
         return {
             f"{name} {role}": counts
-            for name in options.workload or WORKLOADS
+            for name in workloads
             for role, counts in measure(cluster, WORKLOADS[name], token).items()
         }
 
 
 def measure(cluster: CountedCluster, workload: Workload, token: str) -> dict[str, Counts]:
     target = cluster.leader if workload.on_leader else cluster.followers[0]
-    message = request(f"POST {workload.path}", workload.body, token if workload.with_token else "")
+    query = f"?target={cluster.leader.name}" if workload.to_handler and not workload.on_leader else ""
+    line = f"{'GET' if workload.to_handler else 'POST'} {workload.path}{query}"
+    message = request(line, workload.body, token if workload.with_token else "")
     clients = [connect(target, workload.with_token) for _ in range(workload.clients)]
 
     def run_rounds(count: int) -> None:
         for _ in range(count):
+            if workload.reconnects:
+                clients[0].close()
+                cluster.settle()
+                clients[0] = connect(target, over_tls=True)
             send(cluster, target, clients, message)
             for client in clients:
                 if not (response := cluster.receive(client, 250)).startswith(b"HTTP/1.1 200"):
@@ -182,7 +201,7 @@ def measure(cluster: CountedCluster, workload: Workload, token: str) -> dict[str
         run_rounds(workload.rounds)
     for client in clients:
         client.close()
-    roles = {"leader": cluster.leader} | ({"follower": cluster.followers[0]} if workload.writes else {})
+    roles = {"leader": cluster.leader} | ({"follower": cluster.followers[0]} if workload.writes or query else {})
     operations = workload.clients * workload.rounds
     return {role: totals(cluster.profiles(member), operations) for role, member in roles.items()}
 

@@ -36,6 +36,8 @@ def connect(member: Member, over_tls: bool = False) -> socket.socket:
         context = ssl.create_default_context(cafile=member.state / "cluster.crt")
         # The certificate has only the first member's address.
         context.check_hostname = False
+        # The default depends on the machine's OpenSSL, and the key exchange is most of a handshake's cost.
+        context.set_ecdh_curve("X25519")
         client = context.wrap_socket(socket.create_connection((host, int(port)), member.limit))
     else:
         client = socket.socket(socket.AF_UNIX)
