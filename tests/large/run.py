@@ -2,7 +2,8 @@
 """Times the operations of three members with a large database under a steady write load, and prints a Markdown table.
 
 A step fails if it reports an error, leaves a temporary file, or takes a member above 200 MiB. The run needs free disk
-space in TMPDIR for 6.3 times the database. Rows are mostly zeros, so backups are far smaller than with real data.
+space in TMPDIR for 7 times the database, and memory for a backup in its S3 server.
+Rows are JSON documents with random IDs.
 """
 
 import argparse
@@ -25,10 +26,14 @@ from harness import FAILURES, Member, wait_for
 STEPS = ["upgrade", "restart", "join", "rebuild", "verify", "backup", "pitr", "restore", "index", "vacuum"]
 BUCKET = "s3://backups/large"
 ROW_BYTES = 2048
+# An order with 15 items. Two of them fill a page.
+ITEM = '{"sku":"%s","name":"Replacement part %05d","quantity":%d,"status":"shipped","currency":"EUR"}'
+ITEMS = [f"format('{ITEM}', hex(randomblob(20)), random() & 65535, random() & 7)"] * 15
+DOCUMENT = f"'[' || concat_ws(',', {', '.join(ITEMS)}) || ']'"
 BATCH_ROWS = 10_000
 WRITE_INTERVAL_SECONDS = 0.02
 RESIDENT_MIB_MAX = 200
-COPIES_AT_PEAK = 6.3
+COPIES_AT_PEAK = 7
 
 
 class Drill:
@@ -104,7 +109,7 @@ class Drill:
     def load(self) -> None:
         numbers = "WITH RECURSIVE n(i) AS (SELECT ?1 UNION ALL SELECT i + 1 FROM n WHERE i < ?2)"
         with self.measured():
-            row = f"i, i * 2654435761 % 4294967296, zeroblob({ROW_BYTES - 48})"
+            row = f"i, i * 2654435761 % 4294967296, {DOCUMENT}"
             self.in_batches(f"{numbers} INSERT INTO big SELECT {row} FROM n", self.rows)
         # These statements are short. Without a compacted log, a joiner would replay them instead of getting a snapshot.
         for _ in range(40):

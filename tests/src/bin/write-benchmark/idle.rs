@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use crate::median;
-use crate::process::{cpu_seconds, resident_mib};
+use crate::process::{anonymous_mib, cpu_seconds, resident_mib};
 use crate::system::System;
 
 const DURATION: Duration = Duration::from_secs(10);
@@ -21,5 +21,6 @@ async fn measure(system: &System) {
     tokio::time::sleep(DURATION).await;
     let percent = 100.0 * (used() - before) / DURATION.as_secs_f64() / processes.len() as f64;
     let mebibytes = median(processes.iter().copied().map(resident_mib));
-    println!("an idle member, {}: {mebibytes:.0} MiB RSS, {percent:.1} % of a core", system.name());
+    let (name, anonymous) = (system.name(), median(processes.iter().copied().map(anonymous_mib)));
+    println!("an idle member, {name}: {mebibytes:.0} MiB RSS, {anonymous:.0} MiB anonymous, {percent:.1} % of a core");
 }

@@ -51,6 +51,11 @@ pub fn resident_mib(process: u32) -> f64 {
     number(process, "statm", 1) * rustix::param::page_size() as f64 / f64::from(1 << 20)
 }
 
+/// The resident memory that no file backs.
+pub fn anonymous_mib(process: u32) -> f64 {
+    resident_mib(process) * (1.0 - number(process, "statm", 2) / number(process, "statm", 1))
+}
+
 fn number(process: u32, file: &str, field: usize) -> f64 {
     let text = std::fs::read_to_string(format!("/proc/{process}/{file}")).unwrap();
     text.split_whitespace().nth(field).unwrap().parse().unwrap()
