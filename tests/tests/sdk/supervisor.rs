@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use microcluster::changes::{Columns, History, Kept};
 use microcluster::testing::{Cluster, address_free, eventually};
-use microcluster::{App, Builder, Daemon, Handle, State};
+use microcluster::{App, BackupSchedule, Builder, Daemon, Handle, Issuers, State};
+use microcluster_apiserver::{ApiServer, HostCluster};
 use microcluster_db::internal::support::supervisor::{Supervisor, Task};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -98,6 +99,62 @@ async fn each_task_recovers_from_a_panic() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tasks_of_optional_features_restart_after_a_panic() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = |name: &str, text: String| {
+        std::fs::write(dir.path().join(name), text).unwrap();
+        dir.path().join(name)
+    };
+    // Stands for the issuer and the host cluster, and never responds.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://{}", silent.local_addr().unwrap());
+    let ca = file("ca.crt", rcgen::generate_simple_self_signed(["ca".to_owned()]).unwrap().cert.pem());
+    let host = serde_json::json!({
+        "current-context": "a",
+        "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
+        "clusters": [{"name": "a", "cluster": {"server": url, "certificate-authority": ca}}],
+        "users": [{"name": "a", "user": {"token": "a"}}],
+    });
+    let api_server = ApiServer::new()
+        .listen(address_free().to_string())
+        .aggregated(HostCluster::kubeconfig(file("kubeconfig", host.to_string())).unwrap())
+        .client_ca(ca)
+        .post_start_hook("slow", |_| std::future::pending());
+    let imported = dir.path().join("old.db");
+    rusqlite::Connection::open(&imported).unwrap().execute_batch(NOTES).unwrap();
+    let builder = Daemon::builder(dir.path().join("state"))
+        .schema([NOTES])
+        .import(imported, 1)
+        .bootstrap(file("bootstrap.yaml", format!("name: n1\naddress: {}", address_free())))
+        .backups(BackupSchedule::every(Duration::from_secs(3600)))
+        .issuers(Issuers::read(file("issuers.yaml", format!("- name: a\n  url: {url}\n  audience: a"))).unwrap())
+        .module(api_server);
+    let daemon = timeout(DEADLINE, builder.start_ready()).await.unwrap().unwrap();
+    let names = [
+        "backups",
+        "issuers",
+        "imported file",
+        "unattended join",
+        "host cluster",
+        "client CAs",
+        "post-start hook slow",
+    ];
+    // Only a task that runs again can panic a second time.
+    for restarts in [1, 2] {
+        for name in names {
+            task(daemon.state(), name).await.inject_panic();
+            eventually(name, async || {
+                supervisor(daemon.state()).report().remove(name).filter(|it| it.restarts == restarts).ok_or("no panic")
+            })
+            .await;
+        }
+    }
+    daemon.state().database().unwrap().execute(INSERT, ()).await.unwrap();
+    daemon.shutdown().await;
+    daemon.wait().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
