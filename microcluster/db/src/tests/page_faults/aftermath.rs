@@ -75,7 +75,17 @@ fn damage_is_neither_forgotten_nor_copied() {
     let mut tally = BTreeMap::<Outcome, usize>::new();
     for seed in seeds(rounds) {
         println!("TEST_SEED={seed}");
-        *tally.entry(virtual_time::run(async move || Round::new(seed).await.run().await)).or_default() += 1;
+        let outcome = virtual_time::run(async move || {
+            let mut round = Round::new(seed).await;
+            let outcome = round.run().await;
+            // Running members keep their files open, so a long search would run out of descriptors.
+            let running = round.cluster.running();
+            for id in (1..=round.size).filter(|id| running.get(*id).is_some()) {
+                round.cluster.kill(id).await;
+            }
+            outcome
+        });
+        *tally.entry(outcome).or_default() += 1;
     }
     println!("{tally:?}");
 }
@@ -173,7 +183,7 @@ impl Round {
         round
     }
 
-    async fn run(mut self) -> Outcome {
+    async fn run(&mut self) -> Outcome {
         let (backup, earlier) = (taken(&self.db()).await, Image::of(self.cluster.dir(VICTIM)));
         assert!(self.write().await);
         if self.rng.random_bool(0.5) {
