@@ -52,6 +52,15 @@ async fn task(state: &State, name: &str) -> Arc<Task> {
         .await
 }
 
+/// Only a task that runs again can panic a second time.
+async fn restarts_after_panic(state: &State, name: &str) {
+    for restarts in [1, 2] {
+        task(state, name).await.inject_panic();
+        let status = || supervisor(state).report().remove(name);
+        eventually(name, async || status().filter(|it| it.restarts == restarts).ok_or("no panic")).await;
+    }
+}
+
 async fn exits_after_panic(daemon: Handle, name: &str) {
     task(daemon.state(), name).await.inject_panic();
     let fatal = timeout(DEADLINE, daemon.wait()).await.expect(name).expect_err(name).to_string();
@@ -125,15 +134,17 @@ async fn the_tasks_of_optional_features_restart_after_a_panic() {
         .post_start_hook("slow", |_| std::future::pending());
     let imported = dir.path().join("old.db");
     rusqlite::Connection::open(&imported).unwrap().execute_batch(NOTES).unwrap();
+    let port = std::net::TcpListener::bind("localhost:0").unwrap().local_addr().unwrap().port();
     let builder = Daemon::builder(dir.path().join("state"))
         .schema([NOTES])
         .import(imported, 1)
-        .bootstrap(file("bootstrap.yaml", format!("name: n1\naddress: {}", address_free())))
+        .bootstrap(file("bootstrap.yaml", format!("name: n1\naddress: localhost:{port}")))
         .backups(BackupSchedule::every(Duration::from_secs(3600)))
         .issuers(Issuers::read(file("issuers.yaml", format!("- name: a\n  url: {url}\n  audience: a"))).unwrap())
         .module(api_server);
     let daemon = timeout(DEADLINE, builder.start_ready()).await.unwrap().unwrap();
     let names = [
+        "DNS name",
         "backups",
         "issuers",
         "imported file",
@@ -142,19 +153,53 @@ async fn the_tasks_of_optional_features_restart_after_a_panic() {
         "client CAs",
         "post-start hook slow",
     ];
-    // Only a task that runs again can panic a second time.
-    for restarts in [1, 2] {
-        for name in names {
-            task(daemon.state(), name).await.inject_panic();
-            eventually(name, async || {
-                supervisor(daemon.state()).report().remove(name).filter(|it| it.restarts == restarts).ok_or("no panic")
-            })
-            .await;
-        }
+    for name in names {
+        restarts_after_panic(daemon.state(), name).await;
     }
     daemon.state().database().unwrap().execute(INSERT, ()).await.unwrap();
     daemon.shutdown().await;
     daemon.wait().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_hook_of_a_removed_member_is_still_due_after_a_panic() {
+    struct Failing;
+    impl microcluster::Hooks for Failing {
+        async fn post_remove(&self, _: &State, _: bool) -> microcluster::Result<()> {
+            Err(microcluster::Error::internal("on purpose"))
+        }
+    }
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("post_remove.pending"), "false").unwrap();
+    let daemon = product(Daemon::builder(dir.path())).hooks(Failing).start().await.unwrap();
+    restarts_after_panic(daemon.state(), "own post_remove").await;
+    assert!(dir.path().join("post_remove.pending").exists());
+    daemon.shutdown().await;
+    daemon.wait().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tasks_of_an_upgrade_restart_after_a_panic() {
+    static IS_UPGRADED: AtomicBool = AtomicBool::new(false);
+    let mut cluster = Cluster::start_each(2, |index, builder| {
+        let added = (index == 0 && IS_UPGRADED.load(Ordering::SeqCst)).then_some("CREATE TABLE added (a)");
+        builder
+            .voters(1)
+            .keep_vote(true)
+            .module(microcluster::Module::new("m").credential_table("notes"))
+            .schema([NOTES].into_iter().chain(added))
+    })
+    .await;
+    cluster.member_mut(1).stop().await;
+    cluster.member_mut(0).stop().await;
+    IS_UPGRADED.store(true, Ordering::SeqCst);
+    cluster.member_mut(0).start().await;
+    restarts_after_panic(cluster.member(0).state(), "declarations").await;
+    let (client, old) = (cluster.member(0).client(), [cluster.member(1).name().clone()]);
+    eventually("the old member counts as down", async || client.upgrade_without(&old).await).await;
+    eventually("the cluster is upgraded", async || cluster.member(0).state().database()).await;
+    cluster.member_mut(1).start().await;
+    restarts_after_panic(cluster.member(1).state(), "upgrade needed").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
