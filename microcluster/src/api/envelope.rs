@@ -42,7 +42,7 @@ pub(crate) fn enveloped(metadata: impl Serialize) -> Response {
     provisional(success_json(&metadata))
 }
 
-/// The JSON of [`Envelope::success`]. Serializing its constant fields would cost a small response more than its content.
+/// The JSON of [`Envelope::success`]. Its constant fields are copied, which is faster than serializing them.
 fn success_json(metadata: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     let mut json = Vec::with_capacity(256);
     json.extend_from_slice(SUCCESS_START);

@@ -92,7 +92,8 @@ async fn ask_leader(node: &Node, request: RebuildRequest) -> Result<(), String> 
     let (client, path) = (node.peers.client(address).timeout(ASK_TIMEOUT), RebuildRequest::path(&node.name));
     tokio::select! {
         granted = client.query(Method::POST, &path, request) => granted.map(|Empty {}| ()).map_err(|e| e.to_string()),
-        () = node.system_db.internal().gone(id, &leader, ResponseTimeout::DIAGNOSIS) => Err(Obstacle::NoLeader.to_string()),
+        () = node.system_db.internal().gone(id, &leader, ResponseTimeout::DIAGNOSIS) =>
+            Err(Obstacle::NoLeader.to_string()),
     }
 }
 

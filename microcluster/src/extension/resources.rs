@@ -293,7 +293,9 @@ impl Endpoint {
 
     fn on<M>(mut self, method: Method, action: impl IntoAction<M>) -> Endpoint {
         if self.actions.extract_if(.., |(other, _)| *other == method).count() > 0 {
-            tracing::warn!(path = self.paths.first(), %method, "an endpoint has two actions for a method; using the last");
+            tracing::warn!(
+                path = self.paths.first(), %method, "an endpoint has two actions for a method; using the last"
+            );
         }
         self.actions.push((method, action.into_action()));
         self

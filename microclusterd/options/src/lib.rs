@@ -322,6 +322,6 @@ async fn with_log(log: Option<LogFile>, run: impl Future<Output = Result<(), Run
 /// Half of the CPU cores, because the Raft log and SQLite write on their own threads, and fewer workers wake each other
 /// less often. On two cores, request latency is 10 to 25 % lower with one worker than with two.
 fn worker_threads() -> usize {
-    let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    (processors / 2).clamp(1, 8)
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    (cores / 2).clamp(1, 8)
 }
