@@ -7,7 +7,9 @@ use std::time::Duration;
 use microcluster::testing::eventually;
 use microcluster_client::{DaemonConfigUpdate, Hook, InitConfig, RemovalHook};
 
-use crate::lifecycle::journal::{Journal, heartbeat, join, join_as, names, remove, token, wait_for_reset, wait_ready};
+use crate::lifecycle::journal::{
+    Fault, Journal, heartbeat, join, join_as, names, remove, token, wait_for_reset, wait_ready,
+};
 
 fn zone(zone: &str) -> InitConfig {
     [("zone", zone)].into_iter().collect()
@@ -161,6 +163,20 @@ async fn a_join_continues_when_the_leader_stops_during_its_hooks() {
     let count = |prefix| journal.lines(prefix).len();
     assert!([1, 2].iter().all(|offset| count(hooks[(leader + offset) % 3]) >= 2), "{:?}", journal.lines(""));
     assert_eq!((count("n4 pre_join"), count("n4 post_join")), (1, 1));
+}
+
+/// The first 503 makes the leader check that the member is up. The second one comes from its shutdown.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_join_skips_a_member_that_stops_during_a_repeated_hook() {
+    let (mut cluster, journal) = Journal::cluster_with_fixed_leader(2).await;
+    cluster.add_uninitialised().await;
+    let (n3, hook) = (cluster.member(2), "n2 on_new_member");
+    let token = token(cluster.member(0), n3).await;
+    journal.fault(hook, Fault::UnavailableThenHang);
+    let join = tokio::spawn(join_as(n3.client(), n3.name().clone(), n3.address(), token));
+    eventually("the hook runs again", async || journal.lines(hook).get(1).cloned().ok_or("not yet")).await;
+    cluster.member_mut(1).stop().await;
+    join.await.unwrap().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

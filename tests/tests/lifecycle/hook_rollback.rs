@@ -18,7 +18,7 @@ fn rejected_by<T: std::fmt::Debug>(result: Result<T, Error>, hook: &str, fault: 
     let (expected, words) = match fault {
         Fault::Error => (409, "on purpose"),
         Fault::Panic => (500, "panicked"),
-        Fault::Hang => (500, "timed out after 2s"),
+        Fault::Hang | Fault::UnavailableThenHang => (500, "timed out after 2s"),
     };
     assert_eq!(code, expected, "{hook}: {message}");
     assert!(message.contains(hook) && message.contains(words), "{hook}: {message}");

@@ -33,6 +33,8 @@ pub enum Fault {
     Error,
     Panic,
     Hang,
+    /// The first call returns 503.
+    UnavailableThenHang,
 }
 
 struct Recorder(usize, Journal);
@@ -135,7 +137,10 @@ impl Recorder {
                 None => return Ok(()),
                 Some(Fault::Error) => return Err(Error::conflict("on purpose")),
                 Some(Fault::Panic) => panic!("on purpose"),
-                Some(Fault::Hang) => tokio::time::sleep(Duration::from_millis(10)).await,
+                Some(Fault::UnavailableThenHang) if journal.lines(&line).len() == 1 => {
+                    return Err(Error::unavailable("on purpose"));
+                }
+                Some(Fault::Hang | Fault::UnavailableThenHang) => tokio::time::sleep(Duration::from_millis(10)).await,
             }
             fault = journal.fault_of(&line);
         }

@@ -285,6 +285,10 @@ impl HookCalls {
                         tokio::time::sleep(UP_PAUSE).await;
                     }
                 }
+                // A shutdown has cancelled the hook or its request.
+                Err(e) if matches!(e.code(), Some(503 | 504)) && is_stopping(&client).await => {
+                    return Ok(skipped(row, hook));
+                }
                 Err(e) => {
                     let (member, code) = (row.identity.name.clone(), e.code());
                     return Err(HookError::Elsewhere { member, code, message: e.to_string() });
@@ -302,6 +306,15 @@ fn skipped(row: &MemberRow, hook: &Hook) -> HookCall {
 /// Whether a member has started and reports that it is ready.
 async fn is_up(client: &Client) -> bool {
     client.timeout(STATUS_TIMEOUT).status().await.is_ok_and(|status| status.ready)
+}
+
+/// Whether a member that has just responded is shutting down. A timeout proves nothing, because it may only be busy.
+async fn is_stopping(client: &Client) -> bool {
+    match client.timeout(STATUS_TIMEOUT).status().await {
+        Ok(status) => !status.ready,
+        // The next connection shows whether the member has closed only this one.
+        Err(_) => is_closed(client).await,
+    }
 }
 
 /// Whether a member has closed its listener. While it stops, it still responds to pings on its open connections.
