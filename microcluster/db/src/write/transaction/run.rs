@@ -45,6 +45,8 @@ pub(super) struct Run {
     pub operation: Arc<Operation>,
     pub access: Access,
     scope: Scope,
+    /// Whether the statements run with a client's permissions.
+    is_restricted: bool,
     /// The time in milliseconds, and the random seed.
     pub environment: (i64, Seed),
     /// Set during a call on trial.
@@ -84,6 +86,7 @@ impl Run {
             operation: Arc::clone(operation),
             access,
             scope,
+            is_restricted: permissions.is_some(),
             environment: (0, Seed::Predictable(0)),
             trial: None,
             digest: Cell::default(),
@@ -174,9 +177,11 @@ impl Run {
         }
     }
 
-    /// Queues a statement of the application for its review.
+    /// Queues a statement of the application for its review. A client's strings must stay out of the log.
     pub fn note_for_review(&self, sql: &str) -> &Run {
-        self.shared.readers.reviews.note_statement(self.scope, sql);
+        if !self.is_restricted {
+            self.shared.readers.reviews.note_statement(self.scope, sql);
+        }
         self
     }
 
