@@ -199,14 +199,15 @@ impl Joins {
         let database = |source| AdmitError::Database { name: name.clone(), source };
         // A new row conflicts with no other change, so it need not wait behind joins and removals. Replacing one does.
         let membership = if replaces { Some(self.membership.turn.lock().await) } else { None };
-        let raft = self.system_db.status();
+        let status = self.system_db.status_watch();
         let (local, now, join) = (self.local.versions.clone(), self.local.now(), members::new_join());
         let admitted = self.system_db.local_transaction(move |tx| {
             let (tokens, members, cluster) = (tokens::all_in(tx)?, members::all_in(tx)?, db::level_in(tx)?);
             let situation = Situation { tokens: &tokens, members: &members, leader: &local, cluster, now };
             let Admission { token_id, earlier } = eligibility::admit(&situation, &joiner)
                 .map_err(|rejection| db::Error::other(AdmitError::from(rejection)))?;
-            let name = || joiner.identity.name.clone();
+            // Read here, because the transaction may have waited behind other joins.
+            let (raft, name) = (status.borrow().clone(), || joiner.identity.name.clone());
             match earlier {
                 Some(Earlier::Same(id) | Earlier::Other(id)) if raft.voters.contains(&id) => {
                     return Err(db::Error::other(AdmitError::AlreadyVotes { name: name() }));
