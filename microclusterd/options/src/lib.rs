@@ -94,8 +94,8 @@ pub struct Options {
     /// Address for /livez and /readyz health checks over plain HTTP, as IP:PORT
     #[arg(long, value_name = "ADDRESS", env = "MICROCLUSTERD_HEALTH_LISTEN", help_heading = LISTENERS)]
     health_listen: Option<Address>,
-    /// Keep serving for this long after SIGTERM or `microctl shutdown`, while /readyz fails, so that a load balancer can
-    /// move the clients first [default: no delay]
+    /// Keep serving for this long after SIGTERM or `microctl shutdown`, while /readyz fails, so that a load balancer
+    /// can move the clients first [default: no delay]
     #[arg(long, value_name = "DURATION", env = "MICROCLUSTERD_SHUTDOWN_DELAY", value_parser = parse_duration)]
     #[arg(help_heading = LISTENERS)]
     shutdown_delay: Option<Duration>,

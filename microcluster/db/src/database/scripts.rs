@@ -1,5 +1,7 @@
 //! Executes SQL scripts from the CLI and REST clients as one transaction.
 
+use std::borrow::Cow;
+
 use microcluster_client::sql::statements;
 
 use super::submit::check_effect;
@@ -8,7 +10,18 @@ use crate::entry::{Body, Error, QueryResult, REQUEST_BYTES_MAX, Statement, Value
 use crate::sql::{Verb, contains, tokens};
 use crate::state::Read;
 use crate::state::reads::local_queries;
-use crate::support::internal_handle::AsInternal;
+use crate::support::internal_handle::{AsInternal, Internal};
+
+impl Internal<Database> {
+    /// Like [`Database::sql`], without a copy of the text.
+    pub fn owned_sql(
+        &self,
+        text: Statement,
+        consistency: Consistency,
+    ) -> impl Future<Output = Result<Vec<QueryResult>, Error>> + Send {
+        self.run_script(text.sql.into(), text.parameters, consistency)
+    }
+}
 
 impl Database {
     /// Executes a script of statements without parameters, in one transaction.
@@ -31,12 +44,22 @@ impl Database {
         parameters: Vec<Value>,
         consistency: Consistency,
     ) -> Result<Vec<QueryResult>, Error> {
-        let sql = without_end(sql)?;
+        self.run_script(sql.into(), parameters, consistency).await
+    }
+
+    async fn run_script(
+        &self,
+        text: Cow<'_, str>,
+        parameters: Vec<Value>,
+        consistency: Consistency,
+    ) -> Result<Vec<QueryResult>, Error> {
+        let sql = without_end(&text)?;
         let verb = Verb::of(sql);
         // One statement that changes rows needs neither the checks nor the splitting below.
         if verb.changes_rows() && !parameters.is_empty() && is_single(sql) && !self.internal().is_read_only() {
-            let body = Body::Statements([Statement { sql: sql.to_owned(), parameters }].into());
-            return Ok(Box::pin(self.submit(body, None)).await?.1);
+            let (length, mut sql) = (sql.len(), text.into_owned());
+            sql.truncate(length);
+            return Ok(self.submit(Body::Statements([Statement { sql, parameters }].into()), None).await?.1);
         }
         check_effect(std::iter::once(sql))?;
         if !parameters.is_empty()

@@ -247,11 +247,11 @@ impl<'a> Proxied<'a> {
     fn outgoing(&self, to: &Destination, shared: Option<&SharedConnection>) -> Result<Request, Failure> {
         let Proxied { head, context, .. } = self;
         let mut headers = head.headers.clone();
-        let is_upgrade = self.is_upgrade() && shared.is_none();
+        let is_upgrade = shared.is_none() && self.is_upgrade();
         for name in
             [TRANSFER_ENCODING, EXPECT].into_iter().chain([CONNECTION, UPGRADE].into_iter().filter(|_| !is_upgrade))
         {
-            headers.remove(name);
+            rare_headers::remove(&mut headers, &name);
         }
         // A handler may have replaced the body before it forwards the request.
         if let (Some(_), Some(length)) = (headers.remove(CONTENT_LENGTH), self.body.length()) {
@@ -297,8 +297,8 @@ impl<'a> Proxied<'a> {
     ) -> Response {
         let (mut head, body) = response.into_parts();
         head.version = Version::default();
-        head.headers.remove(CONNECTION);
-        head.headers.remove(TRANSFER_ENCODING);
+        rare_headers::remove(&mut head.headers, &CONNECTION);
+        rare_headers::remove(&mut head.headers, &TRANSFER_ENCODING);
         let is_head = self.head.method == Method::HEAD;
         Response::from_parts(head, Body::new(Relayed { body, is_head, _shares, _connection }))
     }

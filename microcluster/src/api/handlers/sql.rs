@@ -150,7 +150,7 @@ pub(super) async fn run(
     let database = with_timeout(database, flags)?;
     match key.filter(|_| !database.internal().is_read_only()) {
         Some(key) => Box::pin(key.run(&database, vec![text], WriteForm::Parts)).await,
-        None => database.sql(&text.sql, text.parameters, consistency).await.map_err(of_given_sql),
+        None => database.internal().owned_sql(text, consistency).await.map_err(of_given_sql),
     }
 }
 

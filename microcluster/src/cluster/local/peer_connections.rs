@@ -58,6 +58,16 @@ struct PeerClients {
     clients: HashMap<(Option<Name>, Address), Client>,
     /// The recovery that this member's database stems from.
     generation: Arc<RecoveryGeneration>,
+    /// The last value of [`Peers::RECOVERY`], which rarely changes.
+    formatted: Option<(RecoveryId, HeaderValue)>,
+}
+
+impl PeerClients {
+    fn recovery_header(&mut self) -> Option<HeaderValue> {
+        let recovery = self.generation.own()?;
+        self.formatted.take_if(|(formatted, _)| *formatted != recovery);
+        Some(self.formatted.get_or_insert_with(|| (recovery, to_header(recovery))).1.clone())
+    }
 }
 
 /// The server at the address of a member does not have that member's certificate.
@@ -85,6 +95,7 @@ impl Peers {
             config,
             clients: HashMap::new(),
             generation: Arc::default(),
+            formatted: None,
         };
         Ok(Peers { shared: Arc::new(Mutex::new(shared)), trust, locations: Arc::default(), proxy: Arc::default() })
     }
@@ -111,8 +122,8 @@ impl Peers {
 
     /// Sets the header [`Peers::RECOVERY`] of a request to another member.
     pub fn mark(&self, headers: &mut HeaderMap) {
-        match self.recovery() {
-            Some(recovery) => headers.insert(Self::RECOVERY, to_header(recovery)),
+        match self.shared.lock().recovery_header() {
+            Some(recovery) => headers.insert(Self::RECOVERY, recovery),
             None => headers.remove(Self::RECOVERY),
         };
     }
@@ -139,9 +150,9 @@ impl Peers {
     pub fn client_at(&self, member: Option<&Name>, address: Address) -> Client {
         let (client, recovery) = {
             let mut shared = self.shared.lock();
-            let PeerClients { name, config, clients, generation, .. } = &mut *shared;
+            let PeerClients { name, config, clients, .. } = &mut *shared;
             let new = || Client::tls_with_name(address, name.clone(), self.accepting(config, member));
-            (clients.entry((member.cloned(), address)).or_insert_with(new).clone(), generation.own())
+            (clients.entry((member.cloned(), address)).or_insert_with(new).clone(), shared.recovery_header())
         };
         marked(client, recovery)
     }
@@ -152,7 +163,7 @@ impl Peers {
         let trusted = self.trust.current();
         let address = trusted.at(address).map_or(address, |member| self.locations.address(&member.name, address));
         let client = Client::tls(address, Some(&identity), &ServerTrust::Pinned(cluster))?;
-        Ok(marked(client, self.recovery()))
+        Ok(marked(client, self.shared.lock().recovery_header()))
     }
 
     /// A client that asks a member to present the certificate in `member`, in case it has renewed that certificate
@@ -161,7 +172,7 @@ impl Peers {
         let name = member.fingerprint.former_server_name().try_into().ok()?;
         let config = self.accepting(&self.shared.lock().config, Some(&member.name));
         let address = self.locations.address(&member.name, member.address);
-        Some(marked(Client::tls_with_name(address, name, config), self.recovery()))
+        Some(marked(Client::tls_with_name(address, name, config), self.shared.lock().recovery_header()))
     }
 
     /// A new connection for forwarded requests, with this ALPN protocol.
@@ -267,9 +278,9 @@ fn verifier(trust: &Trust, wanted: Option<Name>) -> Arc<PinnedVerifier> {
 }
 
 /// Adds the header [`Peers::RECOVERY`] to all requests of a client.
-fn marked(client: Client, recovery: Option<RecoveryId>) -> Client {
+fn marked(client: Client, recovery: Option<HeaderValue>) -> Client {
     match recovery {
-        Some(recovery) => client.header(Peers::RECOVERY, to_header(recovery)),
+        Some(recovery) => client.header(Peers::RECOVERY, recovery),
         None => client,
     }
 }

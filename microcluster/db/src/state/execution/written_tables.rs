@@ -1,8 +1,8 @@
 //! Records which tables the applied statements modify.
 
 use std::cell::RefCell;
-use std::collections::{BTreeSet, HashMap};
-use std::hash::BuildHasher;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use crate::entry::AccessedTables;
@@ -27,7 +27,8 @@ pub struct Written {
 #[derive(Debug, Default)]
 pub(crate) struct WriteNotes {
     /// By a hash of the text, which may have megabytes.
-    statements: RefCell<HashMap<u64, Arc<[Arc<str>]>>>,
+    statements: RefCell<BTreeMap<u64, Arc<[Arc<str>]>>>,
+    hasher: RandomState,
     written: RefCell<Written>,
 }
 
@@ -40,7 +41,7 @@ impl WriteNotes {
             statements.clear();
             return self.note_once(touched);
         }
-        let (mut written, hash) = (self.written.borrow_mut(), statements.hasher().hash_one(sql));
+        let (mut written, hash) = (self.written.borrow_mut(), self.hasher.hash_one(sql));
         if !touched.writes.is_empty() {
             if statements.len() >= STATEMENTS_MAX {
                 statements.clear();

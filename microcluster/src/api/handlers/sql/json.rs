@@ -1,7 +1,6 @@
 //! JSON encoding of SQL values and results. Rows are written directly into the response, without building a JSON tree.
 
 use std::cell::Cell;
-use std::io::Write;
 
 use crate::db::{AsInternal, QueryResult, Value};
 
@@ -84,22 +83,24 @@ fn write_result(out: &mut Vec<u8>, result: &QueryResult, is_tagged: bool, writes
             list(out, columns, |out, column| write_text(out, column));
             out.extend_from_slice(br#","rows":"#);
             list(out, rows, |out, row| list(out, row, |out, value| write_value(out, value, is_tagged)));
-            put(out, format_args!(r#","rows_affected":{}}}"#, if writes { rows.len() } else { 0 }));
+            out.extend_from_slice(br#","rows_affected":"#);
+            write_number(out, if writes { rows.len() } else { 0 });
         }
         QueryResult::Changed { rows_affected } => {
             out.extend_from_slice(br#"{"type":"exec","columns":null,"rows":null,"rows_affected":"#);
-            put(out, format_args!("{rows_affected}}}"));
+            write_number(out, rows_affected);
         }
     }
+    out.push(b'}');
 }
 
 fn write_value(out: &mut Vec<u8>, value: &Value, is_tagged: bool) {
     match value {
         Value::Null => out.extend_from_slice(b"null"),
-        Value::Integer(integer) => put(out, format_args!("{integer}")),
+        Value::Integer(integer) => write_number(out, integer),
         Value::Real(real) if real.is_finite() => {
             // This always writes a point or an exponent, so that the number stays a real one.
-            serde_json::to_writer(&mut *out, real).unwrap_or(());
+            write_number(out, real);
         }
         // JSON cannot express infinity. SQLite can read these words back.
         Value::Real(real) if *real > 0.0 => out.extend_from_slice(br#""Inf""#),
@@ -143,9 +144,9 @@ fn list<T>(out: &mut Vec<u8>, items: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
     out.push(b']');
 }
 
-fn put(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
+fn write_number(out: &mut Vec<u8>, number: impl serde::Serialize) {
     // Writing to a vector cannot fail.
-    out.write_fmt(text).unwrap_or(());
+    serde_json::to_writer(out, &number).unwrap_or(());
 }
 
 #[cfg(test)]
