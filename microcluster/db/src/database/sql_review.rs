@@ -48,3 +48,26 @@ impl Internal<Database> {
         .await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use microcluster_client::SqlPermissions;
+
+    use super::*;
+    use crate::Permissions;
+    use crate::harness::Cluster;
+    use crate::support::internal_handle::AsInternal;
+
+    #[tokio::test]
+    async fn a_clients_statements_are_not_reviewed() {
+        let cluster = Cluster::with_schema(1, "CREATE TABLE t (a)").await;
+        let (db, permissions) = (cluster.db(1), SqlPermissions::default().write(["t".parse().unwrap()]));
+        let client = db.internal().restricted(Permissions::new(&permissions, Vec::new()));
+        let (private, own) = (r#"DELETE FROM t WHERE a = "private""#, r#"DELETE FROM t WHERE a = "own""#);
+        client.execute(private, ()).await.unwrap();
+        client.local_transaction(move |tx| tx.execute(private, ())).await.unwrap();
+        db.local_transaction(move |tx| tx.execute(own, ())).await.unwrap();
+        let subjects = db.inner.shared.readers.reviews.take().await;
+        assert!(matches!(&subjects[..], [Subject::Statement(sql, None)] if sql == own), "{subjects:?}");
+    }
+}
