@@ -50,7 +50,8 @@ class Drill:
         self.longest_pause = 0.0
         try:
             getattr(self, step)()
-            wait_for("the removal of temporary files", self.is_clean, 60)
+            # The next member's turn to vacuum may have begun.
+            wait_for("the removal of temporary files", self.is_clean, self.limit if step == "vacuum" else 60)
             if self.peak_mib > RESIDENT_MIB_MAX:
                 raise RuntimeError(f"a member has used more than {RESIDENT_MIB_MAX} MiB")
         except FAILURES as error:
