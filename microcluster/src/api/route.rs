@@ -2,7 +2,7 @@
 
 pub(super) mod operation;
 
-use std::any::{Any, type_name};
+use std::any::type_name;
 use std::borrow::Cow;
 use std::fmt;
 use std::future::Future;
@@ -14,12 +14,12 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::response::Response;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, OptionFuture};
 use http::{HeaderMap, Method, Uri, Version};
 use microcluster_client::Fingerprint;
 
 use super::caller::{Caller, ClientCertificates};
 use super::connection_user::ConnectionUser;
+use super::envelope::fit_to_status;
 use super::rbac::Users;
 use super::slots::ConnectionSlot;
 use super::streams::websocket_close::StreamOwner;
@@ -293,14 +293,7 @@ where
     H: axum::handler::Handler<T, State>,
     T: 'static,
 {
-    Arc::new(move |request, state| boxed_once(handler.clone().call(request, state)))
-}
-
-/// Boxes a future, unless axum has done that already.
-fn boxed_once(future: impl Future<Output = Response> + Send + 'static) -> BoxFuture<'static, Response> {
-    let mut future = Some(future);
-    let boxed = (&mut future as &mut dyn Any).downcast_mut().and_then(Option::take);
-    boxed.unwrap_or_else(|| Box::pin(OptionFuture::from(future).map(Option::unwrap_or_default)))
+    Arc::new(move |request, state| Box::pin(handler.clone().call(request, state).map(fit_to_status)))
 }
 
 /// Whether the handler's last extractor is the raw body or the whole request. `T` is a tuple of the extractors, and no

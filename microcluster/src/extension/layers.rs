@@ -59,7 +59,7 @@ where
             // A layer could have made a request of its own.
             let state = RequestContext::of(request.extensions()).map(|context| context.state.clone());
             Ok::<_, Infallible>(match state {
-                Ok(state) => api::fit_to_status(handler(request, state).await),
+                Ok(state) => handler(request, state).await,
                 Err(error) => error.into_response(),
             })
         }
@@ -69,7 +69,7 @@ where
         let service = service.clone();
         Box::pin(async move {
             let Ok(response) = service.oneshot(request).await;
-            response
+            api::fit_to_status(response)
         })
     })
 }

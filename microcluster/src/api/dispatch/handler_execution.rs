@@ -15,7 +15,6 @@ use tracing::{Instrument, Span};
 
 use crate::api::auth::revocation::{NoteDisconnect, Revocation};
 use crate::api::context::{RequestContext, SqlClient};
-use crate::api::envelope::fit_to_status;
 use crate::api::forwarding::proxy::{Outcome, is_forwarded};
 use crate::api::forwarding::{leader_forwarding, target_forwarding};
 use crate::api::limits::body_limits;
@@ -44,7 +43,6 @@ pub(super) async fn run(
         Ok(metered) => metered,
         Err(e) => return e.into_response(),
     };
-    let slot = (!matches!(slot, Admitted::Unlimited)).then(|| Arc::new(Mutex::new(slot)));
     let mut scope = RequestScope {
         requester: Requester {
             key,
@@ -53,7 +51,7 @@ pub(super) async fn run(
         },
         calls: None,
         memory: metered.as_ref().map(|metered| metered.memory.clone()),
-        grant: Grant { slot, revocation: None },
+        grant: Grant { slot: Some(Arc::new(Mutex::new(slot))), revocation: None },
     };
     if let Some(revocation) = revocation {
         // The caches follow the replica with a delay. Other errors are left to the handler's own reads and writes.
@@ -170,7 +168,7 @@ async fn forward_or_handle(
             Some(watched) => watched.poll(|| handler.as_mut().poll(context)),
             None => handler.as_mut().poll(context),
         });
-        let response = fit_to_status(within(route.timeout.or(usual), handler).await);
+        let response = within(route.timeout.or(usual), handler).await;
         let response = match range {
             Some(range) => range.apply(response),
             None => expiry.explain(response),

@@ -42,7 +42,7 @@ const SHORT_BODY_BYTES: u64 = 64 << 10;
 /// What a handler leaves unread of a body.
 pub(crate) struct Unread(Option<oneshot::Receiver<Body>>);
 
-/// A body that returns to its owner when the handler drops it.
+/// A body that returns to its owner if it is dropped before it is fully read.
 struct Lent {
     body: Body,
     owner: Option<oneshot::Sender<Body>>,
@@ -218,11 +218,8 @@ impl HttpBody for Lent {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let frame = Pin::new(&mut self.body).poll_frame(context);
-        match frame {
-            // Dropping hyper's body wakes the connection's task, which would poll the waiting handler once more.
-            Poll::Ready(None) if self.body.is_end_stream() => {}
-            Poll::Ready(None | Some(Err(_))) => self.owner = None,
-            Poll::Ready(Some(Ok(_))) | Poll::Pending => {}
+        if let Poll::Ready(None | Some(Err(_))) = frame {
+            self.owner = None;
         }
         frame
     }
