@@ -27,8 +27,13 @@ def wait_for(what: str, condition: Callable[[], object], seconds: float = DEADLI
 
 
 def free_port(host: str = "127.0.0.1") -> int:
-    with socket.create_server((host, 0)) as listener:
-        return int(listener.getsockname()[1])
+    """Reserves a port until this process ends. A server with SO_REUSEADDR can still listen on it."""
+    reservation = socket.socket()
+    reservation.bind((host, 0))
+    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    port = int(reservation.getsockname()[1])
+    reservation.detach()
+    return port
 
 
 def spawn(stack: contextlib.ExitStack, command: Sequence[str | Path], **options: Any) -> subprocess.Popen[Any]:

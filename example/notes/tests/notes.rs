@@ -11,7 +11,8 @@ async fn the_route_stores_notes_up_to_the_limit() {
     let dir = tempfile::tempdir().unwrap();
     let daemon = notes::daemon(dir.path().to_owned()).start().await.unwrap();
     let client = Client::unix(dir.path().join("control.socket"));
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    // No other test uses this IP, so the port stays free until the daemon binds it.
+    let address = TcpListener::bind("127.0.1.2:0").unwrap().local_addr().unwrap().to_string();
     client.control(&ControlRequest::bootstrap("n1".parse().unwrap(), address.parse().unwrap())).await.unwrap();
 
     assert_eq!(client.query::<i64>(Method::POST, "/1.0/notes", "buy milk").await.unwrap(), 1);

@@ -4,7 +4,9 @@ use std::process::Stdio;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
-use cluster_tests::{Caller, Daemon, Payload, Protocol, Target, TestCluster, address_free, eventually, untrusted};
+use cluster_tests::{
+    Caller, Daemon, Payload, Protocol, Target, TestCluster, address_free, eventually, reserved_port, untrusted,
+};
 use http::StatusCode;
 use microcluster::testing::core_routes;
 use microcluster_client::{Fingerprint, Identity, ServerTrust};
@@ -371,8 +373,8 @@ async fn the_pre_init_address_closes_after_the_bootstrap() {
 async fn the_pre_init_address_makes_way_for_the_cluster_address() {
     let taken = Daemon::start("c0").await;
     let daemon_on = async |everywhere: bool| {
-        let mut daemon = Daemon::new("c1");
-        let port = daemon.address().port();
+        let port = reserved_port();
+        let mut daemon = Daemon::at("c1", format!("127.0.0.1:{port}").parse().unwrap());
         let address = if everywhere { format!("0.0.0.0:{port}") } else { daemon.address().to_string() };
         daemon.arguments(["--pre-init-listen", &address]);
         daemon.start_again().await;

@@ -3,7 +3,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cluster_tests::{
-    Authority, Caller, Daemon, Payload, Target, TestCluster, address_free, eventually, microctl, self_signed,
+    Authority, Caller, Daemon, Payload, Target, TestCluster, address_free, eventually, microctl, reserved_port,
+    self_signed,
 };
 use microcluster_client::{
     Address, BootstrapOptions, Client, ControlRequest, Fingerprint, Identity, KeyPair, Name, ServerTrust,
@@ -241,7 +242,7 @@ async fn is_accepted(address: Address, certificate: &str, name: &str) -> bool {
 
 #[tokio::test]
 async fn the_certificate_of_the_cluster_has_the_chosen_names() {
-    let address = |host: u8| -> Address { format!("127.0.0.{host}:{}", address_free().port()).parse().unwrap() };
+    let address = |host: u8| -> Address { format!("127.0.0.{host}:{}", reserved_port()).parse().unwrap() };
     let (first, second) = (Daemon::at("c1", address(1)), Daemon::at("c2", address(2)));
     let mut members = [first, second];
     for member in &mut members {

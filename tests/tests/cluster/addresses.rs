@@ -3,7 +3,9 @@
 use std::fs;
 use std::process::Command;
 
-use cluster_tests::{Daemon, Finished, TestCluster, address_free, eventually, finished, microctl, microctl_command};
+use cluster_tests::{
+    Daemon, Finished, TestCluster, address_free, eventually, finished, microctl, microctl_command, reserved_port,
+};
 use microcluster_client::{Address, Client};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
@@ -70,7 +72,7 @@ async fn readdress(daemon: &mut Daemon, address: Address) {
 #[tokio::test]
 async fn members_with_names_all_move_or_swap_without_an_operator() {
     let Some(hosts) = Hosts::new() else { return };
-    let port = address_free().port();
+    let port = reserved_port();
     let daemon = |(name, address)| Daemon::at(name, address);
     let mut cluster =
         TestCluster { members: ["c1", "c2", "c3"].into_iter().zip(addresses_with_port(port)).map(daemon).collect() };

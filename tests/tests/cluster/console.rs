@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use cluster_tests::{DEADLINE, Daemon, TestCluster, address_free, eventually, finished, microctl, microctl_command};
+use cluster_tests::{
+    DEADLINE, Daemon, TestCluster, address_free, eventually, finished, microctl, microctl_command, reserved_port,
+};
 use microcluster_client::TicketRequest;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -296,7 +298,7 @@ async fn a_viewer_is_offered_only_what_it_may_do_and_an_admin_approves_a_machine
     let ticket = cluster.any().client().add_ticket(&TicketRequest::new("image".parse().unwrap())).await.unwrap();
     let (mut machine, file) = (Daemon::new("machine"), files.path().join("ticket"));
     std::fs::write(&file, ticket.expose()).unwrap();
-    let (port, api) = (machine.address().port().to_string(), address_free().to_string());
+    let (port, api) = (reserved_port().to_string(), address_free().to_string());
     machine.arguments(["--register", file.to_str().unwrap(), "--register-port", &port, "--apiserver", &api]);
     machine.spawn();
     viewer.shows("the machine waits", |news| news["cluster"]["machines"][0]["state"] == "waiting").await;

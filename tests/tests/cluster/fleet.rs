@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use cluster_tests::{Daemon, eventually, microctl, until_held};
+use cluster_tests::{Daemon, eventually, microctl, reserved_port, until_held};
 use microcluster_client::{Member, MemberReport, RegistrationRecord, RegistrationState, TicketRequest};
 use tempfile::TempDir;
 
@@ -77,7 +77,7 @@ impl Fleet {
 /// A machine whose daemon registers with the ticket in a file.
 fn machine(ticket: &Path) -> Daemon {
     let mut machine = Daemon::steppable("machine");
-    let port = machine.address().port().to_string();
+    let port = reserved_port().to_string();
     // The system uses this address towards the other members.
     machine.moved(format!("127.0.0.1:{port}").parse().unwrap());
     machine.arguments(["--register", ticket.to_str().unwrap(), "--register-port", &port]);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use cluster_tests::{Daemon, eventually, microctl};
+use cluster_tests::{Daemon, eventually, microctl, reserved_port};
 use microcluster_client::{Client, Role, SqlRequest, TicketRequest};
 
 /// The pause between two writes.
@@ -36,7 +36,7 @@ async fn thirty_machines_join_after_one_approval() {
 
     let mut fleet: Vec<Daemon> = (0..machines).map(|_| new("machine")).collect();
     for machine in &mut fleet {
-        let port = machine.address().port().to_string();
+        let port = reserved_port().to_string();
         machine.moved(format!("127.0.0.1:{port}").parse().unwrap());
         machine.arguments(["--register", path.to_str().unwrap(), "--register-port", &port]);
     }

@@ -4,7 +4,7 @@
 use std::fs;
 
 use cluster_tests::{
-    Daemon, TestCluster, address_free, eventually, finished, microctl_command, on_terminal, self_signed,
+    Daemon, TestCluster, address_free, eventually, finished, microctl_command, on_terminal, reserved_port, self_signed,
 };
 use microcluster_client::Timestamp;
 use tempfile::TempDir;
@@ -112,14 +112,10 @@ async fn the_examples_of_init_work() {
     site.run(cluster.any(), "microctl tokens add c3 > c3.token").await;
     for example in examples("init").await {
         let daemon = Daemon::start("new").await;
-        // Keeps a port of localhost free. The daemon can still listen on it, because this socket does not.
-        let reserved = tokio::net::TcpSocket::new_v4().unwrap();
-        reserved.set_reuseaddr(true).unwrap();
-        reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let written = example.split(' ').nth(3).unwrap();
         let address = match written.starts_with("10.") {
             true => daemon.address().to_string(),
-            false => format!("localhost:{}", reserved.local_addr().unwrap().port()),
+            false => format!("localhost:{}", reserved_port()),
         };
         let example = example.replace(written, &address).replace("5m ago", &time);
         site.run(&daemon, &example.replace("/var/lib/c1", cluster.any().dir().to_str().unwrap())).await;

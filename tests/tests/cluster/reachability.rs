@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use cluster_tests::{Daemon, Network, TestCluster, address_free, microctl, status_says};
+use cluster_tests::{Daemon, Network, TestCluster, address_free, microctl, reserved_port, status_says};
 use microcluster_client::Address;
 use tokio::io::copy_bidirectional;
 use tokio::net::TcpStream;
@@ -114,7 +114,7 @@ async fn members_may_listen_on_other_addresses_than_the_others_use() {
 
     // A member may listen on another address after each start, because the others do not use that address.
     let follower = cluster.follower().await;
-    let inside = address_free();
+    let inside: Address = format!("127.0.0.1:{}", reserved_port()).parse().unwrap();
     let daemon = &mut cluster.members[follower];
     assert_eq!(daemon.stop().await.code(), Some(0));
     published[follower].point_to(inside);

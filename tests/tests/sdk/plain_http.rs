@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use cluster_tests::reserved_port;
 use microcluster::client::ServerConfig;
 use microcluster::testing::{Cluster, address_free};
 use microcluster::{
@@ -71,7 +72,7 @@ async fn a_server_without_tls_responds_on_loopback() {
     assert!(get(&address, "/caller").await.contains("Anonymous"));
     assert!(get(&address, "/checked").await.starts_with("HTTP/1.1 403"));
 
-    let beyond = ServerConfig { address: format!("0.0.0.0:{}", address_free().port()).parse().unwrap() };
+    let beyond = ServerConfig { address: format!("0.0.0.0:{}", reserved_port()).parse().unwrap() };
     let moved = BTreeMap::from([("plain".parse().unwrap(), beyond)]);
     let rejected = cluster.member(0).client().set_daemon_servers(&moved).await.unwrap_err().to_string();
     assert!(rejected.contains("--allow-plain-http"), "{rejected}");
@@ -81,7 +82,7 @@ async fn a_server_without_tls_responds_on_loopback() {
 #[tokio::test]
 async fn a_server_without_tls_beyond_loopback_needs_the_operator() {
     let dir = tempfile::tempdir().unwrap();
-    let address = format!("0.0.0.0:{}", address_free().port());
+    let address = format!("0.0.0.0:{}", reserved_port());
     let daemon = || product(Daemon::builder(dir.path()), &address);
     let rejected = daemon().start().await.map(drop).unwrap_err().to_string();
     assert!(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use cluster_tests::reserved_port;
 use microcluster::changes::{Columns, History, Kept};
 use microcluster::testing::{Cluster, address_free, eventually};
 use microcluster::{App, BackupSchedule, Builder, Daemon, Handle, Issuers, State};
@@ -134,7 +135,7 @@ async fn the_tasks_of_optional_features_restart_after_a_panic() {
         .post_start_hook("slow", |_| std::future::pending());
     let imported = dir.path().join("old.db");
     rusqlite::Connection::open(&imported).unwrap().execute_batch(NOTES).unwrap();
-    let port = std::net::TcpListener::bind("localhost:0").unwrap().local_addr().unwrap().port();
+    let port = reserved_port();
     let builder = Daemon::builder(dir.path().join("state"))
         .schema([NOTES])
         .import(imported, 1)

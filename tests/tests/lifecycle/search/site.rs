@@ -1,11 +1,11 @@
 //! The machines of a search, and the execution of a round on them.
 
 use std::io::Cursor;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use cluster_tests::address_free;
+use cluster_tests::{address_free, reserved_port};
 use futures_util::future::join_all;
 use microcluster::testing::{Cluster, eventually};
 use microcluster_client::{
@@ -15,7 +15,6 @@ use microcluster_client::{
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
-use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -37,8 +36,8 @@ pub struct Site {
     pub addresses: Vec<Address>,
     /// The second address of each machine that joins by token. The ticket lists both.
     second_addresses: Vec<Address>,
-    /// Keeps the ports of the last machines free, which join by ticket.
-    ticket_ports: Vec<TcpSocket>,
+    /// The ports of the last machines, which join by ticket.
+    ticket_ports: Vec<u16>,
     _ticket: TempDir,
 }
 
@@ -67,8 +66,9 @@ impl Site {
     /// Starts the machines, and bootstraps the first.
     pub async fn start(size: usize, reconciles: bool, seed: u64) -> Site {
         let (observer, ticket_dir, by_token) = (Observer::new(seed), tempfile::tempdir().unwrap(), size - size / 4);
-        let ticket_ports: Vec<TcpSocket> = (by_token..size).map(|_| reserve_port()).collect();
-        let reserved: Vec<Address> = ticket_ports.iter().map(|socket| socket.local_addr().unwrap().into()).collect();
+        let ticket_ports: Vec<u16> = (by_token..size).map(|_| reserved_port()).collect();
+        let reserved: Vec<Address> =
+            ticket_ports.iter().map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, *port)).into()).collect();
         let ticket = ticket_dir.path().join("ticket");
         let (shared, file, ports) = (observer.clone(), ticket.clone(), reserved.clone());
         let mut cluster = Cluster::start_each(1, move |machine, builder| {
@@ -259,14 +259,6 @@ async fn finish(running: &mut JoinSet<Vec<Outcome>>, begun: Instant) -> Vec<Outc
         }
     }
     outcomes
-}
-
-/// Binds without listening, so that the daemon can still listen there, but no connection takes the port.
-fn reserve_port() -> TcpSocket {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-    socket
 }
 
 /// Puts the missing addresses first in a token, as if it were from a cluster whose members have since changed.

@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 
-use cluster_tests::{finished, microctl_command, self_signed};
+use cluster_tests::{finished, microctl_command, reserved_port, self_signed};
 use http::StatusCode;
 use microcluster::axum::routing::any;
 use microcluster::axum::{Router, serve};
@@ -14,8 +14,7 @@ use super::{curl_accepts, distinct_addresses, file, microctl, openssl_accepts, s
 
 #[tokio::test]
 async fn a_server_on_the_wildcard_address_is_valid_for_the_member_and_for_loopback() {
-    let sockets = [(); 2].map(|()| TcpListener::bind("0.0.0.0:0").unwrap());
-    let [dedicated, fallback] = sockets.map(|socket| Address::from(socket.local_addr().unwrap()));
+    let [dedicated, fallback] = [(); 2].map(|()| format!("0.0.0.0:{}", reserved_port()).parse::<Address>().unwrap());
     let cluster = Cluster::start(1, move |builder| {
         builder.server("api", server(dedicated).dedicated_certificate()).server("web", server(fallback))
     })
