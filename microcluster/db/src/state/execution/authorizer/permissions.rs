@@ -177,7 +177,7 @@ impl Guard {
 
 impl Restriction {
     pub fn visible_schema(&self) -> VisibleSchema<'_> {
-        VisibleSchema { catalog: &self.catalog, permissions: &self.permissions }
+        VisibleSchema::new(&self.catalog, &self.permissions)
     }
 
     /// `is_altering` says that the statement is an `ALTER` or a `DROP` which has been permitted so far.

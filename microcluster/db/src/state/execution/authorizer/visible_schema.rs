@@ -4,6 +4,7 @@
 //! The authorizer cannot filter rows. So a query gets common table expressions that shadow SQLite's tables, which works
 //! wherever it names them. Writes are never rewritten, because members apply them without the permissions.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use microcluster_client::sql::statements;
@@ -27,8 +28,10 @@ const DATABASES: &str = "SELECT 0 AS seq, 'main' AS name, '' AS file;";
 const GROWTH_BYTES_MAX: usize = 4 << 20;
 
 pub(super) struct VisibleSchema<'a> {
-    pub catalog: &'a Catalog,
-    pub permissions: &'a Permissions,
+    catalog: &'a Catalog,
+    permissions: &'a Permissions,
+    /// The hidden names as an SQL list. A script can need it thousands of times.
+    hidden_names: OnceCell<String>,
 }
 
 /// Whether a text can have a query that [`VisibleSchema::filter`] rewrites.
@@ -36,7 +39,11 @@ pub(crate) fn may_query_schema(sql: &str) -> bool {
     contains(sql, "sqlite_") || contains(sql, "pragma")
 }
 
-impl VisibleSchema<'_> {
+impl<'a> VisibleSchema<'a> {
+    pub fn new(catalog: &'a Catalog, permissions: &'a Permissions) -> Self {
+        VisibleSchema { catalog, permissions, hidden_names: OnceCell::new() }
+    }
+
     /// Rewrites the queries of a script. `None` if none is about the schema.
     pub fn filter(&self, script: &str) -> Result<Option<String>, Error> {
         let (mut filtered, mut copied) = (String::new(), 0);
@@ -126,9 +133,11 @@ impl VisibleSchema<'_> {
     }
 
     fn visible_rows(&self, list: &str, columns: &str) -> String {
-        let hidden = self.catalog.objects.iter().filter(|object| self.is_hidden(object));
-        let names: Vec<String> = hidden.map(|object| format!("'{}'", object.name.replace('\'', "''"))).collect();
-        format!("SELECT {columns} FROM main.{list} WHERE name COLLATE NOCASE NOT IN ({})", names.join(","))
+        let names = self.hidden_names.get_or_init(|| {
+            let hidden = self.catalog.objects.iter().filter(|object| self.is_hidden(object));
+            hidden.map(|object| format!("'{}'", object.name.replace('\'', "''"))).collect::<Vec<_>>().join(",")
+        });
+        format!("SELECT {columns} FROM main.{list} WHERE name COLLATE NOCASE NOT IN ({names})")
     }
 }
 
