@@ -57,6 +57,8 @@ pub(super) struct Client {
     pub disk: Disk,
     /// Whether the client sometimes rolls back, leaves a transaction idle, or parks or drops a call.
     pub is_erratic: bool,
+    /// Whether its sessions may start with a plain `BEGIN`, which can conflict any number of times.
+    pub may_defer: bool,
 }
 
 /// Why a closure has failed.
@@ -192,7 +194,7 @@ impl Client {
 
     async fn session(&self, id: i64, seen: &mut Option<Seen>, commits: bool) -> Result<Effect, Error> {
         let mut session: Session = self.db.session();
-        session.execute(if random_ratio(1, 2) { "BEGIN" } else { "BEGIN IMMEDIATE" }, ()).await?;
+        session.execute(if self.may_defer && random_ratio(1, 2) { "BEGIN" } else { "BEGIN IMMEDIATE" }, ()).await?;
         let state = *seen.insert(of_values(&session.execute(SELECT_STATE, ()).await?.rows));
         self.think().await;
         session.execute(STORE, [state.mix(id)]).await?;

@@ -153,14 +153,15 @@ impl World {
     }
 }
 
-/// Repeats each call until it succeeds.
+/// Repeats each call until it succeeds, with `BEGIN IMMEDIATE` once an error has suggested that.
 /// Returns the longest time that one kind took with its retries, or `None` if one exceeded [`PROGRESS_BOUND`].
 async fn call_each_kind(client: Client) -> Option<Duration> {
     let mut longest = Duration::ZERO;
     for kind in KINDS {
-        let started = Instant::now();
+        let (started, mut client) = (Instant::now(), client.clone());
         while let Err(error) = timeout_at(started + PROGRESS_BOUND, client.call(kind)).await.ok()? {
             tracing::info!(member = client.member, ?kind, %error, "a call fails on a healthy member");
+            client.may_defer &= !error.to_string().contains("start it with BEGIN IMMEDIATE");
             sleep(Duration::from_millis(random_range(20..200))).await;
             if started.elapsed() > PROGRESS_BOUND {
                 return None;

@@ -231,7 +231,7 @@ impl Client {
 
     async fn mixed_session(&self, id: i64, plan: Vec<String>, mix: String, commits: bool) -> Result<(), SessionError> {
         let mut session: Session = self.db.session();
-        session.execute(if random_ratio(2, 3) { "BEGIN" } else { "BEGIN IMMEDIATE" }, ()).await?;
+        session.execute(if self.may_defer && random_ratio(2, 3) { "BEGIN" } else { "BEGIN IMMEDIATE" }, ()).await?;
         for sql in plan {
             let seen = session.execute(&sql, ()).await.map(|result| match returns_rows(&sql) {
                 true => Observed::of_rows(&result.rows),

@@ -130,7 +130,7 @@ impl World {
     pub fn client(&self, member: NodeId, is_erratic: bool) -> Client {
         let db = self.cluster.db(member).with_timeouts(WriteTimeouts::default());
         let (history, disk) = (Arc::clone(&self.history), self.members[&member].machine.log.clone());
-        Client { member, db, history, disk, is_erratic }
+        Client { member, db, history, disk, is_erratic, may_defer: true }
     }
 
     /// Starts the clients of the members that have just come up, and checks that no daemon would have exited.
