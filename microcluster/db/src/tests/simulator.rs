@@ -43,6 +43,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rustix::process::{Resource, Rlimit, setrlimit};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::prelude::*;
 
@@ -53,8 +54,10 @@ pub(super) use steps::define_spend;
 
 /// How long a run injects faults at most.
 const RUN: Duration = Duration::from_secs(150);
-/// A run that takes longer in real time is stuck in a loop.
-const REAL_TIME_MAX: Duration = Duration::from_secs(900);
+/// A run that needs more CPU time is stuck in a loop.
+const CPU_SECONDS_MAX: u64 = 600;
+/// A run that takes longer has deadlocked. In CI, a run can get almost no CPU time until the other tests end.
+const REAL_TIME_MAX: Duration = Duration::from_secs(3_600);
 /// The seed and the seconds of a child process.
 const RUN_OF_CHILD: &str = "SIMULATOR_RUN";
 const RESULT: &str = "result: ";
@@ -107,6 +110,7 @@ fn a_seed_replays_exactly() {
 fn one_run() {
     let Ok(run) = std::env::var(RUN_OF_CHILD) else { return };
     let (seed, seconds) = serde_json::from_str(&run).unwrap();
+    setrlimit(Resource::Cpu, Rlimit { current: Some(CPU_SECONDS_MAX), maximum: Some(CPU_SECONDS_MAX) }).unwrap();
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
