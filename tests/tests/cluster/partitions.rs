@@ -31,6 +31,8 @@ const CHANGE_MAX: Duration = Duration::from_millis(2_500);
 const ASK_DELAY_MAX: Duration = Duration::from_millis(1_500);
 /// The limit for a join or a removal when the silent member leads, so that the others must elect a leader.
 const LEADERLESS_CHANGE_MAX: Duration = Duration::from_secs(10);
+/// How long a client's pings take to end a request whose server has become unresponsive.
+const PING_FAILURE: Duration = Duration::from_secs(8);
 
 async fn timed<T>(work: impl Future<Output = T>) -> (T, Duration) {
     let begun = Instant::now();
@@ -213,7 +215,8 @@ async fn a_join_completes_when_the_leader_is_suspended_halfway() {
     };
     println!("joined {:?} after the leader was suspended", joined.1);
     joined.0.unwrap();
-    assert!(joined.1 <= LEADERLESS_CHANGE_MAX, "the join takes {:?} more", joined.1);
+    // The leader may have been suspended before it responded to the joiner.
+    assert!(joined.1 <= PING_FAILURE + LEADERLESS_CHANGE_MAX, "the join takes {:?} more", joined.1);
     cluster.members[leader].resume();
     cluster.members.push(joiner);
     cluster.settled(&["c1", "c2", "c3", "c4"]).await;
