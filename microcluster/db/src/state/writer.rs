@@ -17,6 +17,7 @@ use super::disk::damage::{Damage, ReadFailure};
 use super::disk::free_space::DiskSpace;
 use super::disk::page_checksums::PageChecksums;
 use super::error::{ApplyError, WriterError};
+use super::execution::executor::vocabulary_keys;
 use super::operation::{Quotas, vfs};
 use super::outcomes::waiters::Waiters;
 use super::position::Position;
@@ -281,6 +282,9 @@ impl Writer {
 fn open_applier(path: &Path, checksums: &PageChecksums, disk: &Arc<DiskHealth>) -> Result<Applier, WriterError> {
     checksums.start_storing(disk)?;
     let applier = Applier::open(path)?;
+    for child in vocabulary_keys::children(applier.connection())? {
+        tracing::warn!("{}", vocabulary_keys::warning(&child));
+    }
     if state_file::bytes(path) <= LEARNED_BATCH_BYTES {
         scrub::learn::<WriterError>(applier.connection(), &Meter::default())?;
     }

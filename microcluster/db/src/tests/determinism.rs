@@ -4,7 +4,9 @@
 use rusqlite::functions::FunctionFlags;
 
 use crate::harness::{Cluster, number, script};
+use crate::internal::AsInternal;
 use crate::state::state_file;
+use crate::tests::virtual_time;
 use crate::{Consistency, Error, declare_deterministic, register_functions};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,6 +65,92 @@ async fn the_cursor_ids_of_a_full_text_table_are_equal_after_a_restart() {
     script(&cluster.db(3), "DELETE FROM f WHERE f MATCH 'word'").await.unwrap();
     assert_eq!(number(&cluster.db(1), "SELECT count(*) FROM f").await, 2);
     cluster.assert_verified().await;
+}
+
+const VOCABULARY: &str =
+    "CREATE VIRTUAL TABLE f USING fts5(a); CREATE VIRTUAL TABLE words USING fts5vocab(f, row); CREATE TABLE t(x)";
+
+#[test]
+fn a_new_foreign_key_to_a_vocabulary_is_rejected() {
+    virtual_time::run(async || {
+        let cluster = Cluster::with_schema(2, &format!("{VOCABULARY}; CREATE TABLE early(x REFERENCES late)")).await;
+        let db = cluster.db(2);
+        let assert_rejected = |sql: &str, error: Option<Error>| {
+            let is_explained = matches!(&error, Some(Error::Refused { message }) if message.contains("fts5vocab"));
+            assert!(is_explained, "{sql}: {error:?}");
+        };
+        for sql in [
+            "CREATE TABLE c(x REFERENCES \"WORDS\")",
+            "ALTER TABLE t ADD y references words(term)",
+            "CREATE VIRTUAL TABLE late USING FTS5VOCAB(f, row)",
+            "ALTER TABLE words RENAME TO late",
+        ] {
+            assert_rejected(sql, db.execute(sql, ()).await.err());
+            assert_rejected(sql, db.local_transaction(move |tx| tx.execute(sql, ())).await.err());
+        }
+        for sql in [
+            "CREATE TABLE c(x REFERENCES words); INSERT INTO c VALUES (NULL); DROP TABLE c",
+            "PRAGMA foreign_keys=OFF; PRAGMA writable_schema=ON;
+             INSERT INTO sqlite_schema(type,name,tbl_name,rootpage,sql)VALUES('table','late','late',0,
+                 'CREATE VIRTUAL TABLE late USING fts5vocab(f, row)'); PRAGMA writable_schema=OFF",
+        ] {
+            assert_rejected(sql, db.sql(sql, vec![], Consistency::Linearizable).await.err());
+        }
+        script(&db, "CREATE TABLE late(id PRIMARY KEY); CREATE TABLE c(words REFERENCES late)").await.unwrap();
+        cluster.assert_verified().await;
+    });
+}
+
+/// Runs `sql` as a plain write and in a closure, each time when one member has not used the vocabulary yet.
+async fn run_after_restart(cluster: &mut Cluster, sql: &'static str) {
+    for in_closure in [false, true] {
+        let leader = cluster.leader().await;
+        let db = cluster.db(leader);
+        script(&db, "INSERT INTO t SELECT count(*) FROM words").await.unwrap();
+        cluster.wait_same().await;
+        cluster.restart(leader % 3 + 1).await;
+        let closure = move |tx: &crate::Transaction| {
+            tx.execute("INSERT INTO t VALUES (0)", ())?;
+            tx.query_row("SELECT count(*) FROM words", (), |_| Ok(()))?;
+            tx.execute(sql, ())
+        };
+        let done = if in_closure { db.local_transaction(closure).await } else { db.execute(sql, ()).await };
+        if let Err(error) = done {
+            assert!(error.to_string().contains("foreign key mismatch"), "{sql}: {error}");
+        }
+        cluster.assert_verified().await;
+    }
+}
+
+#[test]
+fn the_indexes_of_a_vocabulary_are_equal_after_a_restart() {
+    virtual_time::run(async || {
+        let mut cluster = Cluster::with_schema(3, VOCABULARY).await;
+        for sql in [
+            "INSERT INTO t SELECT count(*) FROM pragma_index_list('Words')",
+            "INSERT INTO t SELECT count(*) FROM pragma_index_info('words')",
+            "INSERT INTO t SELECT count(*) FROM sqlite_schema AS s, pragma_index_xinfo(s.name)",
+        ] {
+            run_after_restart(&mut cluster, sql).await;
+        }
+    });
+}
+
+#[test]
+fn a_stored_foreign_key_to_a_vocabulary_leaves_members_equal_and_can_be_removed() {
+    virtual_time::run(async || {
+        let mut cluster = Cluster::with_schema(3, VOCABULARY).await;
+        // As a migration does.
+        script(&cluster.db(1).internal().core(), "CREATE TABLE c(x REFERENCES words)").await.unwrap();
+        run_after_restart(&mut cluster, "INSERT INTO c VALUES (NULL)").await;
+        let db = cluster.db(1);
+        script(&db, "SELECT * FROM words; INSERT INTO c VALUES ('word')").await.unwrap_err();
+        let remedy = "DROP TABLE words; CREATE TABLE d AS SELECT * FROM c; DROP TABLE c; ALTER TABLE d RENAME TO c;
+            CREATE VIRTUAL TABLE words USING fts5vocab(f, row); INSERT INTO c VALUES ('word')";
+        script(&db, remedy).await.unwrap();
+        script(&db, "CREATE TABLE again(x REFERENCES words)").await.unwrap_err();
+        cluster.assert_verified().await;
+    });
 }
 
 /// Version 0.1.2 restored such files.

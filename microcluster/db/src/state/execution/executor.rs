@@ -20,6 +20,7 @@ mod temporary;
 pub(crate) mod time_zones;
 mod unchanged_schema;
 mod virtual_tables;
+pub(crate) mod vocabulary_keys;
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -59,7 +60,7 @@ pub(crate) struct Executor {
     guard: Guard,
     environment: Arc<Environment>,
     work: Arc<Work>,
-    /// The permissions of a closure's statements.
+    /// The scope of the running request or closure.
     scope: Cell<Scope>,
     /// The permissions of a restricted client whose SQL is running.
     permissions: RefCell<Option<Arc<Permissions>>>,
@@ -71,6 +72,8 @@ pub(crate) struct Executor {
     has_unsafe_statements: Cell<bool>,
     /// The part of the schema with reserved names; `None` if it must be read again.
     reserved: RefCell<Option<String>>,
+    /// Whether the schema had [`vocabulary_keys`] before the running write; `None` if it must be read again.
+    has_vocabulary_keys: Cell<Option<bool>>,
     rules: Cell<Rules>,
     /// The effects of earlier statements of the running request.
     request_state: RefCell<RequestState>,
@@ -143,6 +146,7 @@ impl Executor {
             unlisted,
             has_unsafe_statements: Cell::new(false),
             reserved: RefCell::default(),
+            has_vocabulary_keys: Cell::default(),
             rules: Cell::new(Rules::WorkLimits),
             request_state: RefCell::default(),
             cache_size: CacheSize::default(),
@@ -231,6 +235,7 @@ impl Executor {
     pub fn set_rules(&self, rules: Rules) -> rusqlite::Result<bool> {
         // Callers set the rules after each change of the schema.
         self.unlisted.forget_schema();
+        self.has_vocabulary_keys.set(None);
         if self.rules.get() < Rules::WorkLimits && rules >= Rules::WorkLimits {
             return Ok(false);
         }
@@ -269,7 +274,9 @@ impl Executor {
         let (seed, streams) = request.randomness();
         self.environment.begin_request(request.time_ms, seed, streams);
         self.rowids_after.borrow_mut().clear();
+        self.scope.set(request.scope);
         self.begin_work(request.scope);
+        self.note_stored_vocabulary_keys()?;
         if self.reserved.borrow().is_none() {
             let reserved = reserved_names::reserved(self.engine(), self.rules.get())?;
             self.reserved.replace(Some(reserved));

@@ -8,6 +8,7 @@ use crate::sql::identifier;
 use crate::state::dump::columns;
 use crate::state::execution::authorizer::{Guard, Mode};
 use crate::state::execution::executor::time_zones::names_time_zone;
+use crate::state::execution::executor::vocabulary_keys;
 use crate::state::execution::replay::Rules;
 
 /// Returns the warnings, and leaves the file unchanged. `cluster_schema` creates the cluster's own tables, which
@@ -19,7 +20,13 @@ pub(super) fn find(
 ) -> rusqlite::Result<Vec<String>> {
     let mut warnings = time_zones(&connection)?;
     let mut probes = Vec::new();
+    let unenforceable = vocabulary_keys::children(&connection)?;
     for table in tables {
+        // The search for orphans would report corruption.
+        if unenforceable.contains(&table.name) {
+            warnings.push(vocabulary_keys::warning(&table.name));
+            continue;
+        }
         if table.kind == Kind::Ordinary {
             warnings.extend(orphans(&connection, &table.name)?);
         }

@@ -9,6 +9,8 @@
 //! | `OP_NewRowid` | a rowid after the largest one | rejected |
 //! | FTS5's `aLocaleHdr` | the result of `fts5_locale()` | not on the allow-list |
 //! | FTS5's cursor ids and read counter | the hidden column, and functions that take it | new connection |
+//! | the primary key of `fts5vocab`, unknown before its first use | pragmas about indexes | new connection |
+//! | the same | a foreign key | see the executor's `vocabulary_keys` |
 //!
 //! `random()` and `randomblob()` are replaced. The generator's other uses, such as WAL salts and names of temporary
 //! files, and the one name made of an address (the trigger behind `RETURNING`) are not visible to SQL.
@@ -32,8 +34,9 @@ pub(crate) struct Suspects {
     pub(super) functions: Vec<String>,
     /// Tables whose column `rank` is read. In a full-text table, that is the score.
     pub(super) ranked: Vec<String>,
-    /// Tables whose column with the table's own name is read. In a full-text table, that is the hidden column.
-    self_named: Vec<String>,
+    /// Tables that reveal the state of the connection if they are virtual. The statement lists their indexes, or reads
+    /// the column with the table's own name, which is the hidden column of a full-text table.
+    stateful: Vec<String>,
     /// Tables that are created, and tables or views whose column names are read.
     described: Vec<String>,
 }
@@ -59,7 +62,7 @@ impl Suspects {
                 add(&mut suspects.ranked, table_name);
             }
             AuthAction::Read { table_name, column_name } if table_name.eq_ignore_ascii_case(column_name) => {
-                add(&mut suspects.self_named, table_name);
+                add(&mut suspects.stateful, table_name);
             }
             AuthAction::CreateTable { table_name } | AuthAction::CreateTempTable { table_name } => {
                 add(&mut suspects.described, table_name);
@@ -68,6 +71,11 @@ impl Suspects {
                 if is(pragma_name, &["table_info", "table_xinfo"]) =>
             {
                 add(&mut suspects.described, table);
+            }
+            AuthAction::Pragma { pragma_name, pragma_value: Some(table) }
+                if is(pragma_name, &["index_list", "index_info", "index_xinfo"]) =>
+            {
+                add(&mut suspects.stateful, table);
             }
             _ => {}
         }
@@ -83,11 +91,12 @@ impl Suspects {
             )));
         }
         let is_virtual = |table: &String| {
-            let sql = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?1 AND type = 'table' AND rootpage = 0)";
+            let sql = "SELECT EXISTS (SELECT 1 FROM sqlite_schema
+                WHERE name = ?1 COLLATE NOCASE AND type = 'table' AND rootpage = 0)";
             connection.query_row(sql, [table], |row| row.get(0)).unwrap_or(true)
         };
         let calls_cursor_function = self.functions.iter().any(|name| CURSOR_FUNCTIONS.contains(&&**name));
-        (calls_cursor_function || self.self_named.iter().any(is_virtual)).then_some(Hazard::ConnectionState)
+        (calls_cursor_function || self.stateful.iter().any(is_virtual)).then_some(Hazard::ConnectionState)
     }
 }
 

@@ -116,6 +116,7 @@ impl Executor {
         accept: impl FnOnce(Hazard) -> Result<(), Error>,
     ) -> Result<Result<QueryResult, Error>, Error> {
         self.clear_hazard();
+        self.note_stored_vocabulary_keys()?;
         if index == 0 {
             self.reset_connection_state()?;
         }

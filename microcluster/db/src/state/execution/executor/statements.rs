@@ -101,6 +101,7 @@ impl Executor {
         } else {
             self.run_one(&mut prepared, &statement.parameters, collected)
                 .and_then(|()| self.check_temporary(&prepared, verb))
+                .and_then(|()| self.check_new_vocabulary_keys(&statement.sql, verb))
                 .map(|()| self.check_rebuild(&statement.sql))
         };
         // SQLite may have compiled the statement again before it ran.
@@ -181,6 +182,7 @@ impl Executor {
         self.note_hazard(script.sql());
         ran?;
         self.check_temporary(&prepared, verb)?;
+        self.check_new_vocabulary_keys(script.sql(), verb)?;
         self.check_rebuild(script.sql());
         self.request_state.borrow_mut().has_written |= !prepared.readonly();
         let touched = self.end_without_change(version)?.unwrap_or_else(|| self.end_compiling());

@@ -8,7 +8,7 @@
 use rusqlite::config::DbConfig;
 
 use super::{Executor, Stop};
-use crate::sql::{Script, tokens};
+use crate::sql::{Script, Verb, tokens};
 
 /// The start of the statement that adds the row, in newer and in older versions of `sqlite3`.
 const BEGINNINGS: [&str; 2] = [
@@ -87,11 +87,12 @@ impl Executor {
         written?;
         self.schema_changed.set(true);
         self.make_all_reload_schema()?;
-        for VirtualTable { name, .. } in &tables {
+        for VirtualTable { name, definition } in &tables {
             let sql = format!("SELECT * FROM \"{}\" LIMIT 0", name.replace('"', "\"\""));
             // Any error fails the request, which rolls back its changes.
             let opened = self.as_engine(|connection| connection.prepare(&sql).map(drop));
             opened.map_err(|error| Stop::sql(format!("the table {name} cannot be opened: {error}")))?;
+            self.check_new_vocabulary_keys(definition, Verb::Define)?;
         }
         Ok(())
     }

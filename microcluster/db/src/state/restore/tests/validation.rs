@@ -76,6 +76,11 @@ fn later_trouble_is_reported() {
         ("CREATE TABLE t(a); CREATE TRIGGER r AFTER UPDATE OF a ON t BEGIN SELECT total_changes(); END", "UPDATE on"),
         ("CREATE VIEW v AS SELECT * FROM missing", "SELECT on view v will fail"),
         (&collation, "german"),
+        (
+            "CREATE VIRTUAL TABLE f USING fts5(a); CREATE VIRTUAL TABLE v USING fts5vocab(f, row);
+             CREATE TABLE c(word REFERENCES v)",
+            "table c has a foreign key to an fts5vocab table",
+        ),
         ("CREATE TABLE t(at DEFAULT (datetime('now', 'localtime')))", "table t uses 'localtime'"),
         ("CREATE TABLE t(a CHECK (a > 0)); PRAGMA ignore_check_constraints = ON; INSERT INTO t VALUES (0)", "CHECK"),
         (
