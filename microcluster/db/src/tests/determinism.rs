@@ -90,6 +90,7 @@ fn a_new_foreign_key_to_a_vocabulary_is_rejected() {
         }
         for sql in [
             "CREATE TABLE c(x REFERENCES words); INSERT INTO c VALUES (NULL); DROP TABLE c",
+            "CREATE TABLE pragma_foreign_key_list(x); CREATE TABLE c(x REFERENCES words)",
             "PRAGMA foreign_keys=OFF; PRAGMA writable_schema=ON;
              INSERT INTO sqlite_schema(type,name,tbl_name,rootpage,sql)VALUES('table','late','late',0,
                  'CREATE VIRTUAL TABLE late USING fts5vocab(f, row)'); PRAGMA writable_schema=OFF",

@@ -10,7 +10,7 @@ use rusqlite::Connection;
 
 use super::{Executor, Stop};
 use crate::entry::Scope;
-use crate::sql::{Verb, contains};
+use crate::sql::{Verb, contains, identifier};
 use crate::state::execution::determinism::Hazard;
 use crate::state::operation;
 
@@ -19,14 +19,27 @@ const REJECTION: &str = "a foreign key cannot reference an fts5vocab table, beca
 
 /// The tables with a foreign key to an `fts5vocab` table.
 pub(crate) fn children(connection: &Connection) -> rusqlite::Result<Vec<String>> {
-    // This order of the joins runs no pragma in a schema without such a table.
-    let sql = "SELECT DISTINCT child.name FROM main.sqlite_schema AS parent
-        CROSS JOIN main.sqlite_schema AS child CROSS JOIN pragma_foreign_key_list(child.name, 'main') AS key
-        WHERE parent.rootpage = 0 AND parent.type = 'table' AND instr(lower(parent.sql), 'fts5vocab')
-            AND child.type = 'table' AND instr(lower(child.sql), 'references')
-            AND key.\"table\" = parent.name COLLATE NOCASE";
-    let name = |row: &rusqlite::Row<'_>| Ok(String::from_utf8_lossy(row.get_ref(0)?.as_bytes()?).into_owned());
-    connection.prepare(sql)?.query_map([], name)?.collect()
+    let text = |row: &rusqlite::Row<'_>, column: usize| -> rusqlite::Result<String> {
+        Ok(String::from_utf8_lossy(row.get_ref(column)?.as_bytes()?).into_owned())
+    };
+    let tables = |condition: &str| -> rusqlite::Result<Vec<String>> {
+        let sql = format!("SELECT name FROM main.sqlite_schema WHERE type = 'table' AND {condition}");
+        connection.prepare(&sql)?.query_map([], |row| text(row, 0))?.collect()
+    };
+    let vocabularies = tables("rootpage = 0 AND instr(lower(sql), 'fts5vocab')")?;
+    let mut children = Vec::new();
+    if vocabularies.is_empty() {
+        return Ok(children);
+    }
+    for table in tables("instr(lower(sql), 'references')")? {
+        // Not the table-valued function, which a table of the same name can hide until its request ends.
+        let mut keys = connection.prepare(&format!("PRAGMA main.foreign_key_list({})", identifier(&table)))?;
+        let parents = keys.query_map([], |row| text(row, 2))?.collect::<rusqlite::Result<Vec<_>>>()?;
+        if parents.iter().any(|parent| vocabularies.iter().any(|name| name.eq_ignore_ascii_case(parent))) {
+            children.push(table);
+        }
+    }
+    Ok(children)
 }
 
 /// Tells the operator how to remove the key of the table `child`.
