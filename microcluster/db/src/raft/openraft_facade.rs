@@ -109,9 +109,12 @@ impl Consensus {
             transfers: transfers.clone(),
             timings: timings.clone(),
             visible: Arc::clone(&shared.visible),
+            metrics: Arc::default(),
         };
+        let metrics = Arc::clone(&network.metrics);
         let raft = Raft::new(node_id, Arc::new(raft_config(&timings)?), network, log.clone(), state_machine.clone());
         let raft = raft.await.map_err(|error| error.to_string())?;
+        metrics.get_or_init(|| raft.metrics());
         // Only now, because the daemon serves nothing until Raft has started. No entry is applied before an election.
         state_machine.retry_until(cancelled.clone());
 

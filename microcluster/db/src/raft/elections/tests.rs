@@ -5,8 +5,8 @@ use crate::support::internal_handle::AsInternal;
 use tokio::time::sleep;
 
 use super::*;
-use crate::harness::simulated_network::Links;
-use crate::harness::{Cluster, number, script, until};
+use crate::harness::simulated_network::{Blocked, Links};
+use crate::harness::{Cluster, DEADLINE, number, script, until};
 use crate::tests::virtual_time;
 
 #[test]
@@ -167,5 +167,35 @@ fn the_leader_crashes_when_only_the_demoted_voter_knows_of_its_demotion() {
 
         script(&cluster.db(2), "INSERT INTO t VALUES (2)").await.unwrap();
         assert_eq!(number(&cluster.db(3), "SELECT sum(a) FROM t").await, 3);
+    });
+}
+
+/// Member 1 needs the stand-by's vote, and member 3 needs that of member 1. Neither could win if the stand-by had the
+/// second leader's entry.
+#[test]
+fn two_leaders_fail_while_a_vote_moves_to_a_stand_by() {
+    virtual_time::run(async || {
+        let links = Links::new(1);
+        let cluster = Cluster::on(4, &links).await;
+        let first = cluster.db(1);
+        first.internal().set_voters([1, 2, 3].into()).await.unwrap();
+        script(&first, "CREATE TABLE t(a); INSERT INTO t VALUES (1)").await.unwrap();
+        cluster.wait_same().await;
+        links.shape(4, |from, to| (Duration::from_millis(if from == 3 || to == 3 { 20 } else { 1 }), 0.0));
+        cluster.db(3).inner.consensus.elections.avoid_leadership(true);
+
+        links.silence(1, true);
+        timeout(Duration::from_millis(50), first.internal().set_voters([1, 2, 4].into())).await.unwrap_err();
+        assert!(first.status().voters.contains(&4));
+
+        let second = cluster.db(2).inner.consensus.openraft().wait(Some(DEADLINE));
+        second.state(ServerState::Leader, "the second leader").await.unwrap();
+        links.block(Blocked::Packets([(2, 3)].into()));
+        sleep(Duration::from_millis(150)).await;
+        links.silence(2, true);
+        links.silence(1, false);
+
+        script(&cluster.db(3), "INSERT INTO t VALUES (2)").await.unwrap();
+        assert_eq!(number(&cluster.db(4), "SELECT sum(a) FROM t").await, 3);
     });
 }

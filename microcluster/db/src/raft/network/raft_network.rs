@@ -7,17 +7,20 @@ mod append_stream;
 
 use std::future::Future;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use microcluster_client::Backoff;
+use openraft::RaftMetrics;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::type_config::alias::WatchReceiverOf;
 use tokio::sync::oneshot::error::RecvError;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -26,7 +29,7 @@ use super::client::{Peers, ReplyReceiver};
 use super::message::{AppendResponse, Call, Reply};
 use super::open_calls::OpenCalls;
 use super::send_snapshot::{self, SendError, SnapshotTransfers};
-use crate::entry::{LogId, NodeId, Peer, Snapshot, SnapshotData, TypeConfig, Vote};
+use crate::entry::{LeaderId, LogId, NodeId, Peer, Snapshot, SnapshotData, TypeConfig, Vote};
 use crate::log::LogStore;
 use crate::raft::{AppendRequest, SYNC_MAX};
 use crate::timeouts::Timings;
@@ -53,6 +56,8 @@ pub(crate) struct NetworkFactory {
     pub timings: Timings,
     /// The highest commit index that was sent. Other members may apply entries up to there before this one does.
     pub visible: Arc<AtomicU64>,
+    /// Set once Raft has started, before its first election.
+    pub metrics: Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>>,
 }
 
 /// One of openraft's clients for a member.
@@ -92,7 +97,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let requests: BoxStream<'static, AppendRequest> = Box::pin(requests);
         match self.sends_heartbeats {
             true => stream_append_sequential(self, requests, option),
-            false => Box::pin(std::future::ready(Ok(pipeline(self, requests)))),
+            false => Box::pin(async move {
+                self.wait_until_target_may_store().await?;
+                Ok(pipeline(self, requests))
+            }),
         }
     }
 
@@ -158,6 +166,22 @@ impl RaftNetworkV2<TypeConfig> for Network {
 }
 
 impl Network {
+    /// Delays replication to a learner until this leader has committed an entry of its term.
+    ///
+    /// Otherwise the learner could be left with a later term in its log than any reachable voter. It cannot campaign,
+    /// and it would reject an earlier leader that has logged its promotion and therefore needs its vote.
+    async fn wait_until_target_may_store(&self) -> Result<(), RpcError> {
+        let mut metrics = self.shared.metrics.get().ok_or_else(|| failed("Raft has not started"))?.clone();
+        let may_store = metrics.wait_until(|now| {
+            let this_leader = LeaderId { term: now.current_term, node_id: now.id };
+            now.local_committed.is_some_and(|committed| committed.leader_id == this_leader)
+                || now.membership_config.voter_ids().any(|id| id == self.target)
+        });
+        // openraft does not cancel this wait when the leader steps down.
+        let waited = timeout(SYNC_MAX, may_store).await.map_err(|_| failed("the leader has not committed an entry"))?;
+        waited.map(drop).map_err(|_| failed("Raft has stopped"))
+    }
+
     /// Whether the followers should elect another leader: a majority has synced entries that this member is still
     /// waiting for, or its sync hangs. If all disks are briefly slow, an election cannot help.
     fn should_be_replaced(&self, committed: Option<LogId>) -> bool {

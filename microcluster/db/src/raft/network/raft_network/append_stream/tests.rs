@@ -50,6 +50,7 @@ async fn follower(respond: Respond) -> (NetworkFactory, Network, Calls) {
         transfers: Default::default(),
         timings: Default::default(),
         visible: Arc::default(),
+        metrics: Arc::default(),
     };
     let network = factory.new_client(2, &Peer::default()).await;
     (factory, network, calls)
