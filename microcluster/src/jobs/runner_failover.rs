@@ -22,10 +22,10 @@ use crate::tasks::Tasks;
 const RUNNER_CHECK_INTERVAL: Duration = Duration::from_millis(300);
 /// How often a runner that is not the leader confirms that it still reaches a quorum, and the timeout for that. Their
 /// sum equals the time for which a leader continues without a quorum.
-const CONFIRM: Duration = Duration::from_millis(500);
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);
 /// Pause after a failure.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long the previous runner may take to stop its jobs: a run's grace period, plus time to learn of the takeover.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -95,7 +95,7 @@ impl JobRunner {
                 Ok(pause) => pause,
                 Err(e) => {
                     tracing::debug!(error = %e, "cannot read or acquire the job runner role");
-                    Some(RETRY)
+                    Some(RETRY_PAUSE)
                 }
             };
             is_due = false;
@@ -195,17 +195,17 @@ impl JobRunner {
     /// Cancels the jobs unless a quorum responds. Heartbeats are not enough, because a follower also receives them from
     /// a leader that has lost its quorum. Returns when the next check is due.
     async fn confirm(&mut self) -> Duration {
-        let Some(held) = &mut self.held else { return CONFIRM };
-        if held.confirmed.elapsed() >= CONFIRM {
+        let Some(held) = &mut self.held else { return CONFIRM_INTERVAL };
+        if held.confirmed.elapsed() >= CONFIRM_INTERVAL {
             let begun = Instant::now();
             match self.node.linearize_within(CONFIRM_TIMEOUT).await {
                 Ok(Ok(())) => held.confirmed = begun,
                 _ => {
                     self.end().await;
-                    return RETRY;
+                    return RETRY_PAUSE;
                 }
             }
         }
-        self.held.as_ref().map_or(CONFIRM, |held| CONFIRM.saturating_sub(held.confirmed.elapsed()))
+        self.held.as_ref().map_or(CONFIRM_INTERVAL, |held| CONFIRM_INTERVAL.saturating_sub(held.confirmed.elapsed()))
     }
 }

@@ -22,7 +22,7 @@ use crate::backoff::Backoff;
 /// How long one poll takes. Within this time a client on the same machine wakes up and sends its next request.
 const WINDOW: Duration = Duration::from_micros(100);
 /// A poll that takes this long has lost its core. Linux's shortest time slice is 0.7 ms.
-const PREEMPTED: Duration = Duration::from_micros(700);
+const PREEMPTION_THRESHOLD: Duration = Duration::from_micros(700);
 /// Polling is then suspended for this many times the lost time, which limits the loss to 1 %.
 const SUSPENSION_FACTOR: u32 = 100;
 /// The longest suspension, such as after the process was stopped.
@@ -78,7 +78,7 @@ impl BusyPoll {
         let has_come = self.poll_once().await;
         self.0.backoff.lock().note(has_come);
         let elapsed = started.elapsed();
-        if elapsed >= PREEMPTED {
+        if elapsed >= PREEMPTION_THRESHOLD {
             time::sleep(elapsed.saturating_mul(SUSPENSION_FACTOR).min(SUSPENSION_MAX)).await;
         }
     }

@@ -18,7 +18,7 @@ use crate::kinds::{Container, ContainerStatus, PodSpec, PodStatus};
 use crate::process::Process;
 
 /// How long a container may take to end.
-const PATIENCE: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the load of a pod is reported. Other changes are reported immediately.
 const LOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest pause before a container begins again.
@@ -174,7 +174,7 @@ impl Pod {
     /// Ends the containers, and removes their directory.
     async fn stop(self, dir: PathBuf) {
         let processes = self.containers.into_iter().filter_map(|running| running.process);
-        join_all(processes.map(|process| process.stop(PATIENCE))).await;
+        join_all(processes.map(|process| process.stop(STOP_TIMEOUT))).await;
         // A node removes what is left over when it begins.
         let _ = fs::remove_dir_all(dir);
     }

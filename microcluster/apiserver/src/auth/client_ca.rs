@@ -14,18 +14,18 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use crate::auth::decision_cache::{Cache, Key};
 use crate::auth::requester::Requester;
 
-/// How long the verdict on a chain is reused, so that most requests verify no signature.
-const VERDICT_LIFETIME: Duration = Duration::from_secs(5);
+/// How long the result for a chain is reused, so that most requests verify no signature.
+const CACHE_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The user in a valid certificate, if it has a common name; or why the certificate is invalid.
-type Verdict = Result<Option<Requester>, String>;
+type ChainResult = Result<Option<Requester>, String>;
 
 /// A bundle of CAs for client certificates.
 #[derive(Debug)]
 pub(crate) struct ClientCa {
     pem: String,
     roots: RootCertStore,
-    verdicts: Cache<Verdict>,
+    cache: Cache<ChainResult>,
 }
 
 /// A bundle in a file that can change.
@@ -41,20 +41,20 @@ impl ClientCa {
         for certificate in parse_certificates(pem)? {
             roots.add(certificate).map_err(|error| format!("it contains an invalid certificate: {error}"))?;
         }
-        Ok(ClientCa { pem: pem.to_owned(), roots, verdicts: Cache::new(VERDICT_LIFETIME) })
+        Ok(ClientCa { pem: pem.to_owned(), roots, cache: Cache::new(CACHE_LIFETIME) })
     }
 
     /// Checks the issuers, the dates and the key usage of a client's certificate.
-    pub fn verify(&self, certificates: &ClientCertificates) -> Verdict {
+    pub fn verify(&self, certificates: &ClientCertificates) -> ChainResult {
         let key = Key::of(certificates.chain());
-        self.verdicts.find(&key).unwrap_or_else(|| {
-            let verdict = self.verify_chain(certificates.chain());
-            self.verdicts.insert(key, verdict.clone());
-            verdict
+        self.cache.find(&key).unwrap_or_else(|| {
+            let result = self.verify_chain(certificates.chain());
+            self.cache.insert(key, result.clone());
+            result
         })
     }
 
-    fn verify_chain(&self, chain: &[Vec<u8>]) -> Verdict {
+    fn verify_chain(&self, chain: &[Vec<u8>]) -> ChainResult {
         let chain: Vec<CertificateDer<'_>> = chain.iter().map(|der| der.as_slice().into()).collect();
         let (own, intermediates) = chain.split_first().ok_or("the client has no certificate")?;
         verify_client_certificate(own, intermediates, &self.roots, UnixTime::now())?;

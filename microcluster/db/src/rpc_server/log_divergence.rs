@@ -18,7 +18,7 @@ use crate::raft::AppendRequest;
 use crate::state::disk::corruption;
 
 /// How long to delay the response that the logs differ, because the leader asks again immediately.
-const HOLD: Duration = Duration::from_millis(50);
+const RESPONSE_DELAY: Duration = Duration::from_millis(50);
 
 /// This member has applied an entry that the leader's log does not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -87,7 +87,7 @@ impl Service {
                     }
                     self.condemn(&differs.to_string());
                 }
-                tokio::time::sleep(HOLD).await;
+                tokio::time::sleep(RESPONSE_DELAY).await;
                 return Err(differs);
             }
         }

@@ -12,7 +12,7 @@ pub(super) const YIELD_MAX: Duration = Duration::from_secs(10);
 pub(super) const LONG_TURN: Duration = Duration::from_millis(200);
 /// How long a client is remembered after it has yielded. Its queued writes rank by that moment, and wait for at most
 /// the default queue timeout.
-pub(super) const REMEMBERED: Duration = Duration::from_secs(30);
+pub(super) const CLIENT_RETENTION: Duration = Duration::from_secs(30);
 /// How long the lock stays free if only clients wait that have just made a long write. Another client that writes
 /// sequentially would otherwise get just one short turn for each of their long ones.
 pub(super) const ANTICIPATION: Duration = Duration::from_millis(10);

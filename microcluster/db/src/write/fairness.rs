@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::entry::Claimant;
-use crate::write::durations::{LONG_TURN, REMEMBERED, YIELD_MAX};
+use crate::write::durations::{CLIENT_RETENTION, LONG_TURN, YIELD_MAX};
 
 /// Until when each client yields.
 #[derive(Default)]
@@ -32,7 +32,7 @@ impl Ledger {
     /// Notes that `claimant` has just held the lock for `time`.
     pub fn charge(&mut self, claimant: Claimant, time: Duration, now: Instant) {
         if self.yields_until.len() >= self.prune_at {
-            self.yields_until.retain(|_, until| now - *until < REMEMBERED);
+            self.yields_until.retain(|_, until| now - *until < CLIENT_RETENTION);
             self.prune_at = self.yields_until.len() * 2 + 64;
         }
         if claimant != Claimant::Unknown {

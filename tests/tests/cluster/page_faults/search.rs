@@ -115,7 +115,7 @@ async fn faults_of_one_two_or_three_disks_are_repaired() {
 /// reader or a bad sector, or restores and undoes a backup of the same rows.
 async fn delay_repair(member: &mut Daemon, backup: &str, check: &str, rng: &mut StdRng) {
     /// A member that cannot apply entries lets commands wait.
-    const PATIENCE: Duration = Duration::from_secs(5);
+    const TIMEOUT: Duration = Duration::from_secs(5);
     let limit = member.dir().join("database/free-bytes");
     fs::write(&limit, (64 << 20).to_string()).unwrap();
     for event in [rng.random_range(0..3), rng.random_range(0..4), 3] {
@@ -126,10 +126,10 @@ async fn delay_repair(member: &mut Daemon, backup: &str, check: &str, rng: &mut 
             member.client().status().await
         })
         .await;
-        if let Ok(Ok(rows)) = tokio::time::timeout(PATIENCE, member.try_sql(check)).await {
+        if let Ok(Ok(rows)) = tokio::time::timeout(TIMEOUT, member.try_sql(check)).await {
             assert_eq!(rows, [[json!(400)]], "{} returns wrong values", member.name());
         }
-        drop(member.client().timeout(PATIENCE).verify_database().await);
+        drop(member.client().timeout(TIMEOUT).verify_database().await);
         let corruption = member.client().probe().await.ok().and_then(|probe| probe.corruption);
         if !limit.exists() || !corruption.is_some_and(|reason| reason.contains("checksum")) {
             break;
@@ -139,7 +139,7 @@ async fn delay_repair(member: &mut Daemon, backup: &str, check: &str, rng: &mut 
             // The restore needs the space too, and races with the rebuild.
             fs::remove_file(&limit).unwrap();
             for source in [backup, "--undo"] {
-                drop(tokio::time::timeout(PATIENCE, microctl(member, &["restore", source, "--yes"])).await);
+                drop(tokio::time::timeout(TIMEOUT, microctl(member, &["restore", source, "--yes"])).await);
             }
             break;
         }

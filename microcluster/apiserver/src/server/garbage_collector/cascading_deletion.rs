@@ -26,11 +26,11 @@ enum Owner {
 }
 
 /// What to do with a dependent.
-enum Verdict {
+enum DependentAction {
     Keep,
-    /// Some of its owners stay. The object without the others.
+    /// Some of its owners remain. Holds the object without its references to the other owners.
     Forget(Value),
-    /// `in_foreground` tells that it has to wait for its own dependents.
+    /// With `in_foreground`, the object waits for the deletion of its own dependents.
     Delete {
         in_foreground: bool,
         object: Value,
@@ -96,23 +96,23 @@ impl Collector {
         let (mut free, mut changed, mut is_done) = (Vec::new(), Vec::new(), true);
         let mut failed = None;
         for dependent in dependents.iter().filter(|dependent| !dependent.found.is_deleting) {
-            let verdict = match self.judge(&target, dependent, owners).await {
-                Ok(verdict) => verdict,
+            let action = match self.action_for(&target, dependent, owners).await {
+                Ok(action) => action,
                 Err(failure) => {
                     // The others continue.
                     failed = Some(failure);
                     continue;
                 }
             };
-            match verdict {
-                Verdict::Keep => {}
-                Verdict::Forget(object) => {
+            match action {
+                DependentAction::Keep => {}
+                DependentAction::Forget(object) => {
                     changed.push((dependent.found.clone(), target.served.to_body(&object, None)?));
                 }
-                Verdict::Delete { in_foreground: false, object } if is_free(&target, &object) => {
+                DependentAction::Delete { in_foreground: false, object } if is_free(&target, &object) => {
                     free.push(&dependent.found.stored);
                 }
-                Verdict::Delete { in_foreground, object } => {
+                DependentAction::Delete { in_foreground, object } => {
                     is_done &= self.delete(&target, &dependent.found, object, in_foreground).await?;
                 }
             }
@@ -122,7 +122,7 @@ impl Collector {
         failed.map_or(Ok(is_done), Err)
     }
 
-    async fn judge(&self, target: &Target, dependent: &Dependent, owners: &mut Owners) -> Result<Verdict> {
+    async fn action_for(&self, target: &Target, dependent: &Dependent, owners: &mut Owners) -> Result<DependentAction> {
         let object = target.served.show(&dependent.found.stored)?;
         let references = object["metadata"]["ownerReferences"].as_array().cloned().unwrap_or_default();
         let mut states = Vec::with_capacity(references.len());
@@ -142,12 +142,12 @@ impl Collector {
         }
         let has = |state| states.contains(&state);
         Ok(match has(Owner::Present) {
-            true if !has(Owner::Absent) && !has(Owner::Waiting) => Verdict::Keep,
+            true if !has(Owner::Absent) && !has(Owner::Waiting) => DependentAction::Keep,
             true => {
                 let mut states = states.into_iter();
-                Verdict::Forget(without_owners(target, &object, |_| states.next() != Some(Owner::Present)))
+                DependentAction::Forget(without_owners(target, &object, |_| states.next() != Some(Owner::Present)))
             }
-            false => Verdict::Delete { in_foreground: dependent.is_owner && has(Owner::Waiting), object },
+            false => DependentAction::Delete { in_foreground: dependent.is_owner && has(Owner::Waiting), object },
         })
     }
 

@@ -18,7 +18,7 @@ use crate::wire::{memory, nesting_limit, offload, protobuf};
 /// How long a body may take, as on the Core API.
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 /// After this time, a request frees its place while it waits for the rest of its body.
-const SLOW: Duration = Duration::from_millis(500);
+const SLOW_BODY_THRESHOLD: Duration = Duration::from_millis(500);
 
 /// The body; 413 if it is too large, and 408 if it is too slow.
 pub(crate) async fn read_body(headers: &HeaderMap, body: Body, limits: &Limits) -> Result<Bytes> {
@@ -29,7 +29,7 @@ pub(crate) async fn read_body(headers: &HeaderMap, body: Body, limits: &Limits) 
     // Shorter than the request's own timeout, which cannot tell the client that nothing was changed.
     let time = BODY_TIME_MAX.min(limits.request_time / 2);
     let mut read = pin!(timeout(time, collect(body, limits.body_bytes)));
-    let body = match timeout(SLOW, &mut read).await {
+    let body = match timeout(SLOW_BODY_THRESHOLD, &mut read).await {
         Ok(body) => body,
         Err(_) => without_place(read).await,
     };

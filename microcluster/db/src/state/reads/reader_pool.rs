@@ -41,7 +41,7 @@ pub use review::WatchingJob;
 const STEPS_PER_CHECK: i32 = 500;
 
 /// Reads with more time than this can sort large values.
-const QUICK: Duration = Duration::from_millis(100);
+const SHORT_READ_MAX: Duration = Duration::from_millis(100);
 /// The memory for pages of a read, in KiB. SQLite also sorts in it, and writes one run after the other to a temporary
 /// file. Then it needs a row of each run at the same time, so with few large runs it needs the least memory.
 const PAGES_KIB: u32 = 2_000;
@@ -226,8 +226,11 @@ impl Readers {
         read: impl FnOnce(&Reader) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let limit = operation.timeout();
-        let sorting =
-            self.sorting.try_acquire().ok().filter(|_| limit > QUICK && operation.has_memory_for(SORTING_BYTES));
+        let sorting = self
+            .sorting
+            .try_acquire()
+            .ok()
+            .filter(|_| limit > SHORT_READ_MAX && operation.has_memory_for(SORTING_BYTES));
         if sorting.is_some() {
             reader.set_page_memory(PAGES_FOR_SORTING_KIB)?;
         }

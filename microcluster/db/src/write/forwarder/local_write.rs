@@ -19,7 +19,7 @@ use crate::entry::{SubmitError, WriteResponse};
 use crate::state::{Recipient, ResponseSender};
 
 /// A write gets its task after one to two times this long. That is far below the timeouts that the task enforces.
-const SLOW: Duration = Duration::from_millis(50);
+const SPAWN_DELAY: Duration = Duration::from_millis(50);
 
 /// The writes that may still need a task, oldest first. One timer serves them all.
 #[derive(Default)]
@@ -57,7 +57,7 @@ impl LocalWrites {
         loop {
             self.pushed.notified().await;
             while !self.writes.lock().is_empty() {
-                sleep(SLOW).await;
+                sleep(SPAWN_DELAY).await;
                 while let Some(write) = self.pop_slow() {
                     write.upgrade().inspect(|write| write.hand_over());
                 }
@@ -77,7 +77,7 @@ impl LocalWrites {
 
     fn pop_slow(&self) -> Option<Weak<LocalWrite>> {
         let mut writes = self.writes.lock();
-        writes.front().filter(|(queued_at, _)| queued_at.elapsed() >= SLOW)?;
+        writes.front().filter(|(queued_at, _)| queued_at.elapsed() >= SPAWN_DELAY)?;
         writes.pop_front().map(|(_, write)| write)
     }
 }

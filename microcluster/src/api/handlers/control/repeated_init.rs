@@ -16,7 +16,7 @@ use crate::state::{InitError, Lifecycle, LifecycleError, State};
 use crate::tasks::join_all;
 
 /// How long a request waits for another bootstrap or join, or for the cluster to confirm this member.
-const WAIT: Duration = Duration::from_secs(5);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of one attempt to catch up with the leader, and the pause after it.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(900);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -26,7 +26,7 @@ const RESET_HOOKS: u32 = 2;
 /// Waits until the daemon can begin the request. A member that was removed without noticing resets first.
 pub(super) async fn wait_until_free(state: &State, request: &ControlRequest) -> Result<()> {
     let token = (!request.join_token.is_empty()).then(|| JoinToken::decode(request.join_token.expose()));
-    let deadline = Instant::now() + WAIT;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         match state.lifecycle() {
             Lifecycle::Member(node) => {
@@ -42,7 +42,7 @@ pub(super) async fn wait_until_free(state: &State, request: &ControlRequest) -> 
                 let settings = state.settings();
                 let limit = settings.hook_timeout.saturating_mul(RESET_HOOKS).saturating_add(settings.drain_timeout);
                 let reset = state.until(|now| !matches!(now, Lifecycle::Resetting));
-                timeout(limit.saturating_add(WAIT), reset).await.map_err(|_| LifecycleError::Resetting)?;
+                timeout(limit.saturating_add(WAIT_TIMEOUT), reset).await.map_err(|_| LifecycleError::Resetting)?;
             }
             Lifecycle::Initialising(node) => {
                 if let (Some(node), Some(Ok(token))) = (node, &token)
