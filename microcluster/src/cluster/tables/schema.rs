@@ -28,6 +28,7 @@ pub(crate) const INTERNAL: &[&str] = &[
     JOIN_IDS,
     ACCESS_CHECKS,
     MIGRATION_CHECKSUMS,
+    DECLARATIONS,
 ];
 
 /// `id` is the Raft node id. AUTOINCREMENT never reuses an id, because a member that lost its log must not vote again
@@ -375,6 +376,11 @@ CREATE TABLE core_cluster_migrations (
 ) WITHOUT ROWID;
 ";
 
+/// [`Level::DECLARATIONS`](crate::db::Level::DECLARATIONS).
+const DECLARATIONS: &str = "
+-- Members record their SQL functions and collations.
+";
+
 /// The error message for a call that needs an upgrade first.
 pub(crate) const UPGRADING: &str =
     "this is available once all members have this version; `microctl cluster list` shows those that need the upgrade";
@@ -423,6 +429,7 @@ mod tests {
             (JOIN_IDS, Level::JOIN_IDS),
             (ACCESS_CHECKS, Level::ACCESS_CHECKS),
             (MIGRATION_CHECKSUMS, Level::MIGRATION_CHECKSUMS),
+            (DECLARATIONS, Level::DECLARATIONS),
         ] {
             assert_eq!(version_of(update), level, "{update}");
         }

@@ -91,6 +91,9 @@ impl Level {
     pub const LEADER_PRESENCE: u64 = 21;
     /// The cluster records how much of a member's absence was its own outage.
     pub const DISCOUNTED_OUTAGES: u64 = 21;
+
+    /// Members record the SQL functions and collations that their application declares.
+    pub const DECLARATIONS: u64 = 22;
 }
 
 #[allow(missing_docs)]
