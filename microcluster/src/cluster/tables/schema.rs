@@ -379,6 +379,7 @@ CREATE TABLE core_cluster_migrations (
 /// [`Level::DECLARATIONS`](crate::db::Level::DECLARATIONS).
 const DECLARATIONS: &str = "
 -- Members record their SQL functions and collations.
+ALTER TABLE core_cluster_tickets ADD COLUMN failure_domain INTEGER;
 ";
 
 /// The error message for a call that needs an upgrade first.
