@@ -378,6 +378,7 @@ CREATE TABLE core_cluster_migrations (
 
 /// [`Level::DECLARATIONS`](crate::db::Level::DECLARATIONS).
 const DECLARATIONS: &str = "
+ALTER TABLE core_cluster_migrations ADD COLUMN has_run INTEGER NOT NULL DEFAULT 1;
 -- Members record their SQL functions and collations.
 ALTER TABLE core_cluster_tickets ADD COLUMN failure_domain INTEGER;
 ";
