@@ -107,9 +107,8 @@ impl Shipping {
         let mut statuses = node.system_db.status_watch();
         loop {
             let status = statuses.borrow_and_update().clone();
-            let work = async {
-                if status.is_leader() { self.lead(state, node).await } else { self.follow(node, &status).await }
-            };
+            let work =
+                async { if status.is_leader() { self.lead(state, node).await } else { self.follow(node).await } };
             let changed = async {
                 // The sender lives as long as the database.
                 if statuses.wait_for(|now| (now.leader, now.term) != (status.leader, status.term)).await.is_err() {
@@ -126,6 +125,7 @@ impl Shipping {
     async fn lead(&self, state: &State, node: &Node) {
         // From the start, because the entries that the previous leader did not ship are the oldest that are needed.
         let hold = node.system_db.internal().hold_log();
+        self.known.send_modify(|known| known.is_mirror = false);
         // The result decides whether retention may delete.
         self.compare_members(node).await;
         let ship = async {

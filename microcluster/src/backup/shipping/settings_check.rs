@@ -11,7 +11,7 @@ use super::Shipping;
 use crate::backup::cluster_identity::Identity;
 use crate::cluster::members::{self, MemberRow};
 use crate::cluster::{Node, fan_out};
-use crate::db::{Consistency, Status};
+use crate::db::Consistency;
 use crate::error::Chain;
 
 /// How often a member polls the leader, and the leader polls while something is wrong.
@@ -75,12 +75,15 @@ impl Shipping {
     }
 
     /// Mirrors the status of the leader. Never returns.
-    pub(super) async fn follow(&self, node: &Node, status: &Status) {
-        let Some(leader) = node.leader_client(status) else { return std::future::pending().await };
+    pub(super) async fn follow(&self, node: &Node) {
+        self.known.send_modify(|known| known.is_mirror = true);
         let (mut probe_due, mut has_probe_failed) = (Instant::now(), false);
         loop {
-            // Without a response the last status stays, until it counts as late.
-            if let Ok(report) = leader.timeout(POLL_INTERVAL).daemon_report().await {
+            // Each poll takes a new client, because certificates and addresses change. Without a response the last
+            // status stays.
+            if let Some(leader) = node.leader_client(&node.system_db.status())
+                && let Ok(report) = leader.timeout(POLL_INTERVAL).daemon_report().await
+            {
                 let works = |bucket: &BucketStatus| bucket.error.is_none() && bucket.newest_full.is_some();
                 let bucket = report.bucket.as_ref().filter(|bucket| bucket.address == self.bucket.to_string());
                 if !bucket.is_some_and(works) {
@@ -99,6 +102,7 @@ impl Shipping {
     }
 
     fn mirror(&self, node: &Node, leader: &Name, status: Option<BucketStatus>) {
+        self.known.send_modify(|known| known.is_mirror = status.is_some());
         let Some(mut status) = status else {
             let error = format!("the leader {leader} has no --backup-to; start all members with it");
             return self.known.send_modify(|known| known.errors = [Some(error), None]);

@@ -16,6 +16,8 @@ const LATE_AFTER: Duration = Duration::from_secs(60);
 pub(super) struct Known {
     /// The fields that are the same on all members.
     pub shared: BucketStatus,
+    /// Whether the verdicts are left to the leader. A leader without a bucket cannot give any.
+    pub is_mirror: bool,
     /// Why the last attempt of each [`Work`] failed.
     pub errors: [Option<String>; 2],
     /// Why this member could not use the bucket if it became the leader.
@@ -59,6 +61,8 @@ impl Shipping {
         let mut status = known.shared.clone();
         let age_max = IDLE_INTERVAL.max(self.schedule.log_interval) + LATE_AFTER;
         let late = status.restorable_until.filter(|until| now.since(*until).is_some_and(|age| age > age_max));
+        // An old copy only shows that this member has not reached the leader.
+        let late = late.filter(|_| !known.is_mirror);
         status.error = known.error().or_else(|| late.map(|until| format!("the bucket has nothing after {until}")));
         (status.address, status.settings) = (self.bucket.to_string(), Some(self.settings()));
         status.access_error.clone_from(&known.access_error);
@@ -71,10 +75,13 @@ impl Shipping {
     pub fn measure(&self, now: Timestamp, into: &Metrics) {
         let status = self.status(now);
         let gauge = |name: &str, help: &str, value: u64| into.gauge(name, help).set(number(value));
-        let help = "1 if backups to the bucket fail, or the log in the bucket is late";
-        gauge("microcluster_bucket_failed", help, status.error.is_some().into());
         let help = "1 if this member encrypts backups to the bucket";
         gauge("microcluster_bucket_encrypted", help, self.bucket.key_label().is_some().into());
+        if self.known.borrow().is_mirror {
+            return;
+        }
+        let help = "1 if backups to the bucket fail, or the log in the bucket is late";
+        gauge("microcluster_bucket_failed", help, status.error.is_some().into());
         let help = "1 if a member has other backup settings, or no access";
         gauge("microcluster_bucket_settings_differ", help, (!status.mismatches.is_empty()).into());
         let unix = |time: Option<Timestamp>| time.map_or(0, Timestamp::unix_seconds).unsigned_abs();
