@@ -2,6 +2,7 @@
 //!
 //! Each run first notes the applied log index, and so covers all writes up to it. The result stays in memory.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use futures_util::future::join;
 use microcluster_client::{Backoff, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
@@ -112,6 +113,7 @@ impl MemberJob {
         // A member that was down must not apply outdated rows to its machine.
         node.upgrades.wait_until_usable().await;
         let mut throttle = Throttle::default();
+        let mut is_periodic = false;
         loop {
             if node.upgrades.check_serving().is_err() {
                 node.upgrades.wait_until_serving().await;
@@ -128,7 +130,12 @@ impl MemberJob {
             // This run serves the requests so far.
             self.requested.notified().now_or_never();
             let index = *node.app_db.applied_index_watch().borrow();
-            let Some(outcome) = self.run(state, node, is_upgrading).await else {
+            let outcome = tokio::select! {
+                biased;
+                never = self.watch_run(state, node, task, std::mem::take(&mut is_periodic), members.clone()) => match never {},
+                outcome = self.run(state, node, is_upgrading) => outcome,
+            };
+            let Some(outcome) = outcome else {
                 self.phase.send_replace(Phase::default());
                 continue;
             };
@@ -156,10 +163,34 @@ impl MemberJob {
                 _ = join(changed, sleep(throttle.coalescing_time())) => {}
                 () = self.requested.notified() => {}
                 () = task.retry_due() => {}
-                () = due(self.job.interval().unwrap_or(Duration::MAX)), if has_succeeded => {}
+                () = due(self.job.interval().unwrap_or(Duration::MAX)), if has_succeeded => is_periodic = true,
             }
             throttle.note(is_retriggered, task);
         }
+    }
+
+    /// Has `status` report the current run once it has kept the machine stale for the hook timeout. A periodic run
+    /// keeps nothing stale until a change waits for it.
+    async fn watch_run(
+        &self,
+        state: &State,
+        node: &Node,
+        task: &Task,
+        is_periodic: bool,
+        members: Option<Vec<MemberRow>>,
+    ) -> Infallible {
+        let (started_at, timeout) = (Instant::now(), state.settings().hook_timeout);
+        let _attempt = EndAttemptOnDrop(task);
+        if is_periodic {
+            task.set_running_attempt(Some((started_at, timeout.max(self.job.interval().unwrap_or_default()))));
+            let mut tables = node.app_db.watch(&self.job.tables);
+            tokio::select! {
+                _ = tables.changed() => {}
+                () = members_differ(node, members) => {}
+            }
+        }
+        task.set_running_attempt(Some((started_at, started_at.elapsed().saturating_add(timeout))));
+        std::future::pending().await
     }
 
     /// Runs the job once. Returns `None` if the run was cancelled, because it may then have skipped its work.
@@ -241,6 +272,14 @@ impl Throttle {
 
     fn coalescing_time(&self) -> Duration {
         if self.retriggers < RETRIGGERS_MAX { COALESCING_TIME } else { THROTTLED_COALESCING_TIME }
+    }
+}
+
+struct EndAttemptOnDrop<'a>(&'a Task);
+
+impl Drop for EndAttemptOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.set_running_attempt(None);
     }
 }
 

@@ -64,6 +64,8 @@ struct Record {
     status: Option<TaskStatus>,
     failures: Option<Failures>,
     restart: Option<Restart>,
+    /// When the running attempt started, and how long it may take.
+    attempt: Option<(Instant, Duration)>,
 }
 
 /// The failed attempts since the last success.
@@ -86,6 +88,12 @@ impl Task {
     /// Replaces [`RetryPolicy::DEFAULT`].
     pub fn set_policy(&self, policy: RetryPolicy) {
         self.record.lock().policy = policy;
+    }
+
+    /// Counts the task as failing while an attempt, given by its start and its limit, is overdue. This needs no timer,
+    /// so it also notices an attempt that blocks its thread.
+    pub fn set_running_attempt(&self, attempt: Option<(Instant, Duration)>) {
+        self.record.lock().attempt = attempt;
     }
 
     /// Records the result of an attempt, and returns its value.
@@ -154,7 +162,13 @@ impl Task {
     pub(super) fn new(name: &str) -> Task {
         Task {
             name: name.to_owned(),
-            record: Mutex::new(Record { policy: RetryPolicy::DEFAULT, status: None, failures: None, restart: None }),
+            record: Mutex::new(Record {
+                policy: RetryPolicy::DEFAULT,
+                status: None,
+                failures: None,
+                restart: None,
+                attempt: None,
+            }),
             rescheduled: Notify::new(),
             #[cfg(feature = "test-util")]
             injected_panic: Notify::new(),
@@ -204,7 +218,16 @@ impl Task {
 
     /// `None` before the first error.
     pub(super) fn status(&self) -> Option<TaskStatus> {
-        let Record { policy, status, failures, restart } = &*self.record.lock();
+        let Record { policy, status, failures, restart, attempt } = &*self.record.lock();
+        if let Some((started_at, limit)) = attempt.filter(|(started_at, limit)| started_at.elapsed() > *limit) {
+            let (mut status, elapsed) = (status.clone().unwrap_or_default(), started_at.elapsed());
+            let overdue_at = Timestamp::now().unix_seconds() - elapsed.saturating_sub(limit).as_secs().cast_signed();
+            status.failed_at = Timestamp::from_unix_seconds(overdue_at).unwrap_or_default();
+            status.last_error =
+                format!("its run has not finished after {} s; check what it waits for", elapsed.as_secs());
+            status.is_failing = true;
+            return Some(status);
+        }
         let mut status = status.clone()?;
         status.is_failing = restart.as_ref().is_some_and(|restart| Instant::now() < restart.recovered_at)
             || failures.as_ref().is_some_and(|failures| failures.last_at - failures.first_at >= policy.report_after);
