@@ -55,7 +55,7 @@ pub use join::{JoinRequest, JoinResponse};
 pub use labels::{Labels, MemberUpdate, RoleWish};
 pub use log::LogLevels;
 pub use oidc::{Issuer, WhoAmI};
-pub use probe::{MemberProbe, ProbeResult};
+pub use probe::{DiskStatus, MemberProbe, ProbeResult};
 pub use progress::StepProgress;
 pub use registrations::{Approval, RegistrationRecord, RegistrationState};
 pub use repair::{AddressRequest, HostRequest, ResetRequest};

@@ -1,24 +1,32 @@
 //! Diagnoses a cluster's problems, for `microctl status`, the console and the metric `microcluster_problems`.
 //!
-//! The evidence comes only from routes of the Core API that work without a quorum. So the same code runs in the daemon
-//! and in a client, also against a daemon of an earlier version.
+//! `survey` fetches each member's health record, through routes of the Core API that work without a quorum. So the same
+//! code runs in the daemon and in a client. The rules are pure functions of the survey, and each has one author:
+//!
+//! | rules | exported by |
+//! |---|---|
+//! | `member::problems` | that member |
+//! | `connectivity::of_quorum` | each member that has no leader |
+//! | `findings::of_cluster` | the leader |
 
 mod backups;
 mod connectivity;
 mod disks;
+mod evidence;
 mod expiry;
 mod findings;
-mod hooks;
+mod member;
 mod metric;
+mod previous_release;
 mod probes;
 mod problem;
 mod rebuilds;
-pub mod sample;
 mod shortages;
 mod survey;
 
-pub use findings::{of, upgrade};
+pub use disks::bytes;
+pub use findings::{exported, of, upgrade};
 pub(crate) use metric::ProblemMetric;
 pub use problem::Problem;
-pub use rebuilds::of_pending_rebuild;
-pub use survey::Survey;
+pub(crate) use survey::COLLECTION_TIMEOUT;
+pub use survey::{Survey, damage_without_report};

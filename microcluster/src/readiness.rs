@@ -23,6 +23,8 @@ pub(crate) use client_release::{Held, KeepClients, release_clients_while_unready
 
 /// How long a check may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a status waits for all checks.
+const REPORT_TIMEOUT: Duration = TIMEOUT.saturating_add(Duration::from_secs(1));
 /// How long outcomes are used again, so that frequent questions cost nothing.
 const AGE_MAX: Duration = Duration::from_secs(1);
 /// The checks of the daemon itself.
@@ -94,7 +96,15 @@ impl Health {
 
     /// The checks of the application and its modules that fail, with their reasons.
     pub async fn failed_checks(&self, state: &State) -> BTreeMap<String, String> {
-        let outcomes = self.outcomes(state).await.into_iter().filter(|outcome| !OWN.contains(&outcome.name.as_str()));
+        if self.checks.is_empty() {
+            return BTreeMap::new();
+        }
+        // Another caller may be running the checks on the application's runtime, whose timers stop while it is blocked.
+        let Ok(outcomes) = tokio::time::timeout(REPORT_TIMEOUT, self.outcomes(state)).await else {
+            let reason = format!("the checks took more than {REPORT_TIMEOUT:?}");
+            return self.checks.iter().map(|check| (check.name.clone(), reason.clone())).collect();
+        };
+        let outcomes = outcomes.into_iter().filter(|outcome| !OWN.contains(&outcome.name.as_str()));
         outcomes.filter_map(|outcome| Some((outcome.name, outcome.failure?))).collect()
     }
 

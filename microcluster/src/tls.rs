@@ -15,10 +15,10 @@ pub(crate) use key_pair::{Certificate, CertificateError, DateError, Generate, Ke
 pub(crate) use key_pair_files::{
     LoadError, check_changeable, finish_installs, install, load, load_with_origin, remove,
 };
-pub(crate) use key_pair_validation::{PairError, check};
+pub(crate) use key_pair_validation::{PairError, check, client_rejection};
 pub use server::TlsVersion;
 pub(crate) use server::{
     CertificateCell, ClusterResolver, MEMBER_SERVER_NAME, TICKET_SERVER_NAME, TicketKey, server_config,
     server_config_since,
 };
-pub(crate) use sni::{PairFiles, PairFilesError, for_server_name};
+pub(crate) use sni::{PairFiles, PairFilesError, SniPair, for_server_name};

@@ -11,7 +11,7 @@ use crate::{Error, MemberProbe};
 
 /// # Monitoring and diagnostics
 impl Client {
-    /// Has the member confirm a write through the leader and ping its peers. Takes up to five seconds.
+    /// Returns the member's health record, with a test write and pings of its peers. Takes up to five seconds.
     ///
     /// # Errors
     /// See [`Error`]. A failed write or ping is part of the result. Daemons before 0.1.4 respond with 404.

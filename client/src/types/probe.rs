@@ -1,4 +1,4 @@
-//! The evidence that a member gathers for a health report: a test write, and pings of its peers.
+//! A member's health record: a test write, pings of its peers, and everything that it knows about itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Name;
 
-/// The response of `/core/1.0/daemon/probe`.
+/// A member's health record, which is the response of `/core/1.0/daemon/probe`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -58,6 +58,40 @@ pub struct MemberProbe {
     /// The member's background tasks and member jobs that have had an error, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub tasks: BTreeMap<String, crate::TaskStatus>,
+    /// The member's status, with only its own slow writes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub report: Option<Box<crate::DaemonReport>>,
+    /// The disk that holds the member's database.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<DiskStatus>,
+    /// The member's long steps that are running or failing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub steps: Option<Vec<crate::StepProgress>>,
+    /// How many credentials of users expire soon or have expired, with no replacement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expiring_credentials: Option<u64>,
+    /// The certificates that clients would reject or that the member cannot load, by name, with the reasons. Their own
+    /// expiry is in `report`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unusable_certificates: BTreeMap<String, String>,
+    /// The fields of this record that the member could not collect, with the reasons.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub missing: BTreeMap<String, String>,
+}
+
+/// The space on the disk that holds a member's database.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct DiskStatus {
+    /// The space that the daemon may still use.
+    pub free_bytes: u64,
+    /// The size of the file system; 0 if it reports none.
+    pub size_bytes: u64,
+    /// Whether the disk is too full for the writes of clients.
+    pub is_full: bool,
+    /// Whether it is also too full for log entries.
+    pub is_full_for_log: bool,
 }
 
 /// The result of a test write or a ping.

@@ -14,6 +14,7 @@ pub(super) mod diagnostics;
 pub(super) mod events;
 pub(super) mod go_joiner;
 pub(super) mod health;
+mod health_record;
 pub(super) mod internal;
 pub(super) mod log_levels;
 pub(super) mod metrics;

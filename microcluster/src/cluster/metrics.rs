@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use microcluster_client::Timestamp;
+use microcluster_client::{DiskStatus, Timestamp};
 use microcluster_db::internal::LockMetrics;
 
 use crate::cluster::node::Node;
@@ -18,13 +18,29 @@ pub async fn measure(node: &Node, into: &Metrics) {
     if let Err(error) = measure_tables(node, &status, into).await {
         tracing::warn!(%error, "cannot collect the member and token metrics");
     }
-    for certificate in node.certificates.validities().await {
-        measure_certificate(into, &certificate);
+}
+
+impl Node {
+    /// The space on this member's disk, as its metrics have it.
+    pub async fn disk_status(&self) -> DiskStatus {
+        disk_status(&self.system_db).await
     }
 }
 
+async fn disk_status(system_db: &Database) -> DiskStatus {
+    let measured = system_db.internal().stats().await.disk;
+    let mut disk = DiskStatus::default();
+    (disk.free_bytes, disk.size_bytes) = (measured.free_bytes, measured.size_bytes);
+    (disk.is_full, disk.is_full_for_log) = match *system_db.internal().space().borrow() {
+        DiskSpace::Enough | DiskSpace::FreePages => (false, false),
+        DiskSpace::Reserve => (true, false),
+        DiskSpace::None => (true, true),
+    };
+    disk
+}
+
 async fn measure_database(system_db: &Database, status: &Status, into: &Metrics) {
-    let stats = system_db.internal().stats().await;
+    let (stats, disk) = (system_db.internal().stats().await, disk_status(system_db).await);
     let gauge = |name: &str, help: &str, value: u64| into.gauge(name, help).set(number(value));
     gauge("microcluster_raft_term", "Current Raft term, which increases with each election", status.term);
     gauge("microcluster_raft_is_leader", "1 if this member is the leader", status.is_leader().into());
@@ -65,15 +81,10 @@ async fn measure_database(system_db: &Database, status: &Status, into: &Metrics)
     gauge("microcluster_apply_blocked", help, system_db.internal().shortage().borrow().is_some().into());
     let help = "Kinds of background file operations that are failing; `microctl status` names them";
     gauge("microcluster_storage_errors", help, system_db.internal().disk().failures().len() as u64);
-    gauge("microcluster_disk_free_bytes", "Free disk space available to the daemon", stats.disk.free_bytes);
-    let full = match *system_db.internal().space().borrow() {
-        DiskSpace::Enough | DiskSpace::FreePages => 0,
-        DiskSpace::Reserve => 1,
-        DiskSpace::None => 2,
-    };
+    gauge("microcluster_disk_free_bytes", "Free disk space available to the daemon", disk.free_bytes);
     let help = "1 if the disk is too full for client writes, 2 if it is also too full for log entries";
-    gauge("microcluster_disk_full", help, full);
-    gauge("microcluster_disk_size_bytes", "Size of the file system that holds the database", stats.disk.size_bytes);
+    gauge("microcluster_disk_full", help, u64::from(disk.is_full) + u64::from(disk.is_full_for_log));
+    gauge("microcluster_disk_size_bytes", "Size of the file system that holds the database", disk.size_bytes);
 }
 
 fn measure_write_lock(lock: &LockMetrics, into: &Metrics) {
@@ -120,8 +131,11 @@ async fn measure_tables(node: &Node, status: &Status, into: &Metrics) -> Result<
     }
     let valid = tokens.iter().filter(|token| !token.is_expired(node.now())).count();
     into.gauge("microcluster_join_tokens", "Usable join tokens").set(number(valid as u64));
-    let help = "User certificates and tokens that expire soon or have expired, with no replacement";
-    into.gauge("microcluster_credentials_ending", help).set(number(node.users.expiring_credentials().await? as u64));
+    if status.is_leader() {
+        let help = "On the leader: user certificates and tokens that expire soon or have expired, with no replacement";
+        into.gauge("microcluster_credentials_ending", help)
+            .set(number(node.users.expiring_credentials().await? as u64));
+    }
     Ok(())
 }
 

@@ -1,38 +1,47 @@
-//! Certificates and credentials that expire soon, and renewals that fail.
+//! Certificates that expire soon or cannot be used, credentials that expire soon, and renewals that fail.
 
 use std::time::Duration;
 
-use microcluster_client::{CertificateExpiry, Name, Timestamp};
+use microcluster_client::{DaemonReport, MemberProbe, Name, Timestamp};
 
+use super::connectivity::list;
 use super::problem::Problem;
 use super::survey::Survey;
+use crate::state_files::CLUSTER_PAIR;
 
-pub(super) fn of(Survey { report, samples, probes, ending, .. }: &Survey, now: Timestamp) -> Vec<Problem> {
-    let own = report.status.certificates.iter();
-    let own = own.map(|expiry| (expiry.clone(), report.certificates_valid_from.get(&expiry.name).copied()));
-    let others = samples.iter().filter(|(name, _)| **name != report.status.name).filter_map(|(name, sample)| {
-        let (name, expires_at) = (format!("server of {name}"), timestamp(sample.server_certificate_ends)?);
-        Some((CertificateExpiry { name, expires_at }, timestamp(sample.server_certificate_starts)))
-    });
-    let due = own.chain(others).filter(|(expiry, valid_from)| expiry.is_due(*valid_from, now));
-    let mut problems: Vec<Problem> = due
-        .map(|(expiry, _)| Problem::Certificate { left: expiry.expires_at.since(now).map(in_words), name: expiry.name })
-        .collect();
-    problems.extend(probes.iter().filter_map(|(name, probe)| {
-        Some(Problem::Renewal { member: name.to_string(), reason: probe.renewal_error.clone()? })
-    }));
-    if samples.values().any(|sample| sample.credentials_ending > 0.0) {
-        let names: Vec<&str> = ending.iter().map(Name::as_str).collect();
-        let users = if names.is_empty() { "a user".to_owned() } else { names.join(", ") };
+/// The problems with all certificates of a member except the cluster's.
+pub(super) fn of_member(survey: &Survey, member: &Name, record: &MemberProbe, now: Timestamp) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let expiring = survey.report_of(member).into_iter().flat_map(|report| due(report, now));
+    for (name, left) in expiring.filter(|(name, _)| *name != CLUSTER_PAIR) {
+        problems.push(Problem::Certificate { name: format!("{name} of {member}"), left });
+    }
+    for (name, reason) in record.unusable_certificates.iter().filter(|(name, _)| *name != CLUSTER_PAIR) {
+        problems.push(Problem::UnusableCertificate { name: format!("{name} of {member}"), reason: reason.clone() });
+    }
+    problems.extend(record.renewal_error.clone().map(|reason| Problem::Renewal { member: member.to_string(), reason }));
+    problems
+}
+
+/// The problems with the cluster certificate, as any member presents it, and with the credentials of users.
+pub(super) fn of_cluster(survey: &Survey, now: Timestamp) -> Vec<Problem> {
+    let name = || CLUSTER_PAIR.to_owned();
+    let expiring = survey.reports().flat_map(|report| due(report, now)).find(|(name, _)| *name == CLUSTER_PAIR);
+    let mut problems = Vec::from_iter(expiring.map(|(_, left)| Problem::Certificate { name: name(), left }));
+    let unusable = survey.probes.values().find_map(|record| record.unusable_certificates.get(CLUSTER_PAIR).cloned());
+    problems.extend(unusable.map(|reason| Problem::UnusableCertificate { name: name(), reason }));
+    if survey.has_expiring_credentials() {
+        let users = if survey.ending.is_empty() { "a user".to_owned() } else { list(&survey.ending) };
         problems.push(Problem::Access { users });
     }
     problems
 }
 
-/// The time in a metric, which is 0 if the member does not have it.
-#[allow(clippy::cast_possible_truncation)]
-fn timestamp(seconds: f64) -> Option<Timestamp> {
-    Timestamp::from_unix_seconds(seconds as i64).filter(|_| seconds > 0.0)
+/// The certificates that need a replacement, with the time that they have left.
+fn due(report: &DaemonReport, now: Timestamp) -> impl Iterator<Item = (&str, Option<String>)> {
+    let all = report.status.certificates.iter();
+    let due = all.filter(move |expiry| expiry.is_due(report.certificates_valid_from.get(&expiry.name).copied(), now));
+    due.map(move |expiry| (expiry.name.as_str(), expiry.expires_at.since(now).map(in_words)))
 }
 
 /// A duration in the largest unit of which it has at least two.
@@ -45,24 +54,23 @@ fn in_words(left: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
+    use microcluster_client::CertificateExpiry;
+
     use super::*;
-    use crate::diagnosis::sample::Sample;
 
     #[test]
     fn a_certificate_of_another_member_is_due_in_the_last_quarter_of_its_lifetime() {
-        let hour = |number: i64| 1_900_000_000 + number * 3_600;
+        let hour = |number: i64| Timestamp::from_unix_seconds(1_900_000_000 + number * 3_600).unwrap();
         let left = |from: Option<i64>, until| {
-            let metric = |which: &str, at| {
-                format!("microcluster_certificate_{which}_timestamp_seconds{{certificate=\"server\"}} {}\n", hour(at))
-            };
-            let metrics = metric("expiry", until) + &from.map(|from| metric("start", from)).unwrap_or_default();
             let mut survey = Survey::example("c1", &["ONLINE", "ONLINE"]);
-            survey.samples.insert("c2".parse().unwrap(), Sample::parse(&metrics));
-            of(&survey, Timestamp::from_unix_seconds(hour(0)).unwrap()).pop().map(|problem| problem.to_string())
+            let report = survey.probe_mut("c2").report.as_mut().unwrap();
+            report.status.certificates.push(CertificateExpiry { name: "server".into(), expires_at: hour(until) });
+            report.certificates_valid_from.extend(from.map(|from| ("server".to_owned(), hour(from))));
+            crate::diagnosis::of(&survey, hour(0)).pop().map(|problem| problem.to_string())
         };
         assert_eq!(left(Some(0), 168), None);
         assert!(left(Some(-140), 28).unwrap().contains("server of c2 expires in 28 hours"));
-        assert!(left(None, 168).unwrap().contains("expires in 7 days"), "a member before 0.1.4");
+        assert!(left(None, 168).unwrap().contains("expires in 7 days"), "an unknown start");
         assert!(left(Some(-168), -1).unwrap().contains("has expired"));
     }
 }

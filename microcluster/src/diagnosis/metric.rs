@@ -1,6 +1,6 @@
 //! Exports the problems that `status` reports as a metric of the daemon.
 //!
-//! A diagnosis reads the metrics of the members, and can take seconds. So a scrape returns the previous diagnosis, and
+//! A diagnosis fetches the records of the members, and can take seconds. So a scrape returns the previous diagnosis, and
 //! starts the next one. A daemon that nobody scrapes does nothing.
 
 use std::collections::BTreeMap;
@@ -11,9 +11,9 @@ use microcluster_client::{Client, Role, Timestamp};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use super::problem::Problem;
-use super::survey::Survey;
-use super::{findings, rebuilds};
+use super::findings;
+use super::problem::{INCOMPLETE, Problem};
+use super::survey::{Survey, damage_without_report};
 use crate::metrics::Metrics;
 
 /// The least time between two diagnoses.
@@ -21,8 +21,6 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// An older diagnosis is not exported.
 const LIFETIME: Duration = Duration::from_secs(600);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The kind that says that other problems may be missing.
-const INCOMPLETE: &str = "incomplete_diagnosis";
 
 #[derive(Default)]
 pub(crate) struct ProblemMetric(Mutex<Diagnoses>);
@@ -36,7 +34,7 @@ struct Diagnoses {
 
 impl ProblemMetric {
     pub fn measure(&self, control_socket: PathBuf, metrics: &Metrics) {
-        let help = "Problems that `microctl status` reported at the previous scrape, by kind";
+        let help = "This member's problems at the previous scrape, and on the leader also the cluster's, by kind";
         for (kind, count) in
             self.counts(async move { diagnose(&Client::unix(control_socket).timeout(REQUEST_TIMEOUT)).await })
         {
@@ -67,37 +65,28 @@ impl ProblemMetric {
 /// The leader asks all members, and so does a voter without a quorum. The others ask only themselves, so that the
 /// requests grow linearly with the cluster.
 async fn diagnose(client: &Client) -> Vec<&'static str> {
-    let Ok(report) = client.daemon_report().await else {
-        let steps = client.progress().await.unwrap_or_default();
-        return vec![rebuilds::of_pending_rebuild(&steps).unwrap_or(Problem::NotStarted).kind()];
+    let report = match client.daemon_report().await {
+        Ok(report) => report,
+        Err(error) => {
+            let steps = client.progress().await.unwrap_or_default();
+            let starting = (error.code() == Some(503)).then_some(Problem::NotStarted { member: String::new() });
+            let problem = damage_without_report(client, &steps).await.or(starting);
+            return vec![problem.map_or(INCOMPLETE, |problem| problem.kind())];
+        }
     };
     let status = &report.status;
     let is_leader = status.leader.as_ref().is_some_and(|leader| leader.name == status.name);
     let survey = if is_leader || !status.quorum && status.role == Role::Voter {
-        Survey::among(client, report, client.cluster_report().await.unwrap_or_default()).await
+        Survey::take(client, report).await
     } else {
         Survey::of_contact(client, report).await
     };
-    kinds(&survey)
-}
-
-fn kinds(survey: &Survey) -> Vec<&'static str> {
-    let incomplete = (survey.members.is_empty() || survey.steps_error.is_some()).then_some(INCOMPLETE);
-    findings::of(survey, Timestamp::now()).iter().map(Problem::kind).chain(incomplete).collect()
+    findings::exported(&survey, Timestamp::now()).iter().map(Problem::kind).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn missing_evidence_is_a_problem() {
-        let mut survey = Survey::example("c1", &["ONLINE"]);
-        assert_eq!(kinds(&survey), [""; 0]);
-        survey.steps_error = Some("timed out".to_owned());
-        assert_eq!(kinds(&survey), [INCOMPLETE]);
-        assert!(kinds(&Survey::example("c1", &[])).contains(&INCOMPLETE));
-    }
 
     #[tokio::test]
     async fn a_diagnosis_that_panics_is_a_problem() {

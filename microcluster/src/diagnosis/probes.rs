@@ -11,22 +11,18 @@ use super::survey::Survey;
 /// Why a member does not keep up with the log.
 pub(super) fn lag<'a>(survey: &'a Survey, member: &Name) -> Option<&'a String> {
     let probed = survey.probes.get(member).and_then(|probe| probe.lag.as_ref());
-    probed.or(survey.report.lag.as_ref().filter(|_| survey.report.status.name == *member))
+    probed.or_else(|| survey.report_of(member)?.lag.as_ref())
 }
 
 /// The failed test writes, by reason. Leaves out members whose disk, shortage, lag or upgrade is reported as the cause.
 pub(super) fn of_writes(survey: &Survey, is_upgrading: bool) -> Vec<Problem> {
-    if survey.members.is_empty() {
-        let (members, reason) = (survey.report.status.name.to_string(), "it cannot list the members".to_owned());
-        return vec![Problem::Unconfirmed { members, reason }];
-    }
     let is_any_writing = survey.probes.values().any(|probe| probe.write.error.is_none());
     let is_explained = |MemberReport { member, disk_hangs, is_rebuilding, .. }: &MemberReport| {
-        let is_disk_full = survey.samples.get(&member.name).is_some_and(|sample| sample.disk_full > 0.0);
-        let is_short = super::shortages::is_short(survey, member.name.as_str());
+        let is_impaired = super::shortages::is_impaired(survey, &member.name);
+        let is_unknown = survey.unreported.contains(&member.name);
         let is_joining = *is_rebuilding || transfers(survey).any(|step| step.member == member.name.as_str());
         let is_slow = *disk_hangs || lag(survey, &member.name).is_some() && is_any_writing;
-        is_joining || is_slow || is_disk_full || is_short || is_upgrading && member.status == MemberStatus::Upgrading
+        is_joining || is_slow || is_impaired || is_unknown || is_upgrading && member.status == MemberStatus::Upgrading
     };
     let mut failed: BTreeMap<&String, Vec<&Name>> = BTreeMap::new();
     let mut changing = Vec::new();
@@ -58,7 +54,7 @@ pub(super) fn of_joiners(survey: &Survey) -> impl Iterator<Item = Problem> {
 
 fn transfers(survey: &Survey) -> impl Iterator<Item = &StepProgress> {
     let joiners = survey.members.iter().filter(|report| report.member.role == Role::Pending || report.is_rebuilding);
-    joiners.filter_map(|joiner| survey.steps.iter().find(|step| step.member == joiner.member.name.as_str()))
+    joiners.filter_map(|joiner| survey.steps().find(|step| step.member == joiner.member.name.as_str()))
 }
 
 /// The settings that must be equal and are not.
@@ -115,10 +111,12 @@ mod tests {
         let (mut survey, member) = (Survey::example("c1", &["ONLINE"; 2]), || "c2".to_owned());
         survey.members[1].member.role = Role::Pending;
         survey.probe_mut("c2").write = ProbeResult::failed("starting");
-        survey.steps.push(StepProgress::default());
-        survey.steps[0].member = member();
+        let mut step = StepProgress::default();
+        step.member = member();
+        survey.probe_mut("c2").steps = Some(vec![step.clone()]);
         assert_eq!(diagnosis::of(&survey, Timestamp::now()), [Problem::Joining { member: member() }]);
-        survey.steps[0].error = Some("no space".into());
+        step.error = Some("no space".into());
+        survey.probe_mut("c2").steps = Some(vec![step]);
         let failed = Problem::Snapshot { member: member(), reason: "no space".into() };
         assert_eq!(diagnosis::of(&survey, Timestamp::now()), [failed]);
     }

@@ -1,5 +1,8 @@
 //! The problems that `status` reports, each with its remedy. `doc/troubleshooting.md` explains every message.
 
+/// The kind that says that other problems may be missing.
+pub(super) const INCOMPLETE: &str = "incomplete_diagnosis";
+
 /// Something that needs attention. Its message says what is wrong, and what to do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
@@ -86,10 +89,10 @@ pub enum Problem {
     SlowWrite { what: String, id: String },
     #[error("A member is applying a committed write: {what}. It cannot be cancelled; wait for it to finish.")]
     SlowApply { what: String },
-    #[error("This member serves no requests until the upgrade completes. Use another member.")]
-    Waits,
-    #[error("This member is still starting. Its log shows what it is waiting for.")]
-    NotStarted,
+    #[error("{member} serves no requests until the upgrade completes. Use another member.")]
+    Waits { member: String },
+    #[error("{member} is still starting. Its log shows what it is waiting for.")]
+    NotStarted { member: String },
     #[error(
         "{member} is unreachable. Start it, or if it is permanently lost, run: microctl cluster remove {member} --force"
     )]
@@ -121,12 +124,12 @@ pub enum Problem {
         "The cluster has too few voters ({voters}) to tolerate a failure. Run: microctl cluster settings --voters 3"
     )]
     FewVoters { voters: usize },
-    #[error("This member is {entries} log entries behind. Wait for it to catch up, and check its disk.")]
-    Behind { entries: u64 },
+    #[error("{member} is {entries} log entries behind. Wait for it to catch up, and check its disk.")]
+    Behind { member: String, entries: u64 },
     #[error("{member} {lag}. Its clients may have to wait. If this lasts, check the load on its disk and CPU.")]
     Lagging { member: String, lag: String },
-    #[error("The health check {name} is failing: {reason}")]
-    Check { name: String, reason: String },
+    #[error("The health check {name} is failing on {member}: {reason}")]
+    Check { member: String, name: String, reason: String },
     #[error("The job {name} is failing: {reason}")]
     Job { name: String, reason: String },
     #[error("The task \"{name}\" is failing on {member}: {reason}")]
@@ -158,8 +161,8 @@ pub enum Problem {
          not affected."
     )]
     Gap { since: String, until: String },
-    #[error("New sign-ins with the issuer {name} are failing: {reason}")]
-    Issuer { name: String, reason: String },
+    #[error("New sign-ins with the issuer {name} are failing on {member}: {reason}")]
+    Issuer { member: String, name: String, reason: String },
     #[error("{member} is reachable, but its disk is unresponsive. Repair the disk and restart the daemon.")]
     DiskHangs { member: String },
     #[error(
@@ -172,10 +175,28 @@ pub enum Problem {
          {member}. You do not need to remove it."
     )]
     OneWay { member: String },
-    #[error("The server {name} is not listening: {reason}")]
-    ClosedServer { name: String, reason: String },
+    #[error("The server {name} is not listening on {member}: {reason}")]
+    ClosedServer { member: String, name: String, reason: String },
     #[error("The clock of {member} is out of sync. Enable time synchronization (NTP) there.")]
     Clock { member: String },
+    #[error("The certificate {name} cannot be used: {reason}. To replace it, see: microctl certificates --help")]
+    UnusableCertificate { name: String, reason: String },
+    #[error("{member} has not reported {what}: {reason}. Other problems may be hidden. Check its log.")]
+    Incomplete { member: String, what: String, reason: String },
+}
+
+/// The order in which `status` lists problems.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rank {
+    Outage,
+    /// A member cannot keep its replica current.
+    Replica,
+    SlowWrite,
+    Cause,
+    /// A problem that one of the above can cause.
+    Consequence,
+    /// Nothing is failing now.
+    Notice,
 }
 
 impl Problem {
@@ -209,8 +230,8 @@ impl Problem {
             Problem::NoneServes => "none_serves",
             Problem::SlowWrite { .. } => "slow_write",
             Problem::SlowApply { .. } => "slow_apply",
-            Problem::Waits => "waits",
-            Problem::NotStarted => "not_started",
+            Problem::Waits { .. } => "waits",
+            Problem::NotStarted { .. } => "not_started",
             Problem::Unresponsive { .. } => "unresponsive",
             Problem::UnresponsiveAfterRecovery { .. } => "unresponsive_after_recovery",
             Problem::UnresponsiveInUpgrade { .. } => "unresponsive_in_upgrade",
@@ -241,6 +262,45 @@ impl Problem {
             Problem::OneWay { .. } => "one_way",
             Problem::ClosedServer { .. } => "closed_server",
             Problem::Clock { .. } => "clock",
+            Problem::UnusableCertificate { .. } => "unusable_certificate",
+            Problem::Incomplete { .. } => INCOMPLETE,
+        }
+    }
+
+    pub(super) fn corrupt(member: String, reason: String, obstacle: Option<String>) -> Problem {
+        let obstacle = obstacle.unwrap_or_else(|| "the leader has not agreed yet".to_owned());
+        Problem::Corrupt { member, reason, obstacle }
+    }
+
+    pub(super) fn rank(&self) -> Rank {
+        match self {
+            _ if self.stops_writes() => Rank::Outage,
+            Problem::PossibleVoters { .. } => Rank::Outage,
+            Problem::Corrupt { .. }
+            | Problem::Rebuilding { .. }
+            | Problem::Shortage { .. }
+            | Problem::DiskFull { .. }
+            | Problem::Snapshot { .. } => Rank::Replica,
+            Problem::SlowWrite { .. } | Problem::SlowApply { .. } => Rank::SlowWrite,
+            Problem::Unconfirmed { .. }
+            | Problem::Lagging { .. }
+            | Problem::Behind { .. }
+            | Problem::Waits { .. }
+            | Problem::NotStarted { .. }
+            | Problem::FewVoters { .. }
+            | Problem::LargeWal { .. }
+            | Problem::Check { .. }
+            | Problem::Job { .. }
+            | Problem::Task { .. }
+            | Problem::Hook { .. }
+            | Problem::Backup { .. }
+            | Problem::Incomplete { .. } => Rank::Consequence,
+            Problem::DiskNearlyFull { .. }
+            | Problem::Certificate { left: Some(_), .. }
+            | Problem::Access { .. }
+            | Problem::BucketMismatch { .. }
+            | Problem::Gap { .. } => Rank::Notice,
+            _ => Rank::Cause,
         }
     }
 
@@ -323,8 +383,8 @@ mod tests {
             Problem::NoneServes,
             Problem::SlowWrite { what: text(), id: text() },
             Problem::SlowApply { what: text() },
-            Problem::Waits,
-            Problem::NotStarted,
+            Problem::Waits { member: text() },
+            Problem::NotStarted { member: text() },
             Problem::Unresponsive { member: text() },
             Problem::UnresponsiveAfterRecovery { member: text() },
             Problem::UnresponsiveInUpgrade { member: text() },
@@ -334,9 +394,9 @@ mod tests {
             Problem::DiskNearlyFull { member: text(), free: text() },
             Problem::Upgrade { waits: "waits for …".to_owned() },
             Problem::FewVoters { voters: 1 },
-            Problem::Behind { entries: 20_000 },
+            Problem::Behind { member: text(), entries: 20_000 },
             Problem::Lagging { member: text(), lag: "is busy applying a long write".to_owned() },
-            Problem::Check { name: text(), reason: text() },
+            Problem::Check { member: text(), name: text(), reason: text() },
             Problem::Job { name: text(), reason: text() },
             Problem::Task { member: text(), name: text(), reason: text() },
             Problem::BlockedHook { member: text(), what: text() },
@@ -350,12 +410,14 @@ mod tests {
             Problem::BucketLoss { reason: text() },
             Problem::ForeignWriter { reason: text() },
             Problem::Gap { since: text(), until: text() },
-            Problem::Issuer { name: text(), reason: text() },
+            Problem::Issuer { member: text(), name: text(), reason: text() },
             Problem::DiskHangs { member: text() },
             Problem::NotReached { by: text(), address: text() },
             Problem::OneWay { member: text() },
-            Problem::ClosedServer { name: text(), reason: text() },
+            Problem::ClosedServer { member: text(), name: text(), reason: text() },
             Problem::Clock { member: text() },
+            Problem::UnusableCertificate { name: text(), reason: text() },
+            Problem::Incomplete { member: text(), what: text(), reason: text() },
         ]
     }
 

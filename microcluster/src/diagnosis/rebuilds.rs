@@ -1,41 +1,22 @@
 //! Members whose database is corrupt, and what their rebuilds wait for.
 
-use microcluster_client::{MemberProbe, StepProgress};
+use microcluster_client::{MemberProbe, Name};
 
 use super::problem::Problem;
 use super::survey::Survey;
 
-/// The members that run with a corrupt database, and those that are being rebuilt without a running transfer.
-pub(super) fn of(survey: &Survey) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    for (name, MemberProbe { damage, corruption, rebuild_obstacle, shortage, .. }) in &survey.probes {
-        let member = name.to_string();
-        if let Some(reason) = damage.clone() {
-            problems.push(Problem::Damaged { member, reason });
-        } else if let Some(reason) = corruption.clone() {
-            if shortage.is_some() && survey.report.status.leader.as_ref().is_some_and(|leader| leader.name == *name) {
-                problems.insert(0, Problem::NoWrites { reason: "the leader's database is corrupt".to_owned() });
-            }
-            let obstacle = rebuild_obstacle.as_deref().unwrap_or("the leader has not agreed yet").to_owned();
-            problems.push(Problem::Corrupt { member, reason, obstacle });
-        }
-    }
-    let rebuilding = survey.members.iter().filter(|report| report.is_rebuilding && report.member.status.is_online());
-    let names = rebuilding.map(|report| report.member.name.to_string());
-    let idle = names.filter(|name| survey.steps.iter().all(|step| step.member != *name));
-    problems.extend(idle.map(|member| Problem::Rebuilding { member }));
-    problems
+pub(super) fn of_member(name: &Name, record: &MemberProbe) -> Option<Problem> {
+    Some(match record.damage.clone() {
+        Some(reason) => Problem::Damaged { member: name.to_string(), reason },
+        None => Problem::corrupt(name.to_string(), record.corruption.clone()?, record.rebuild_obstacle.clone()),
+    })
 }
 
-/// The problem of a daemon that has no usable database, and so no report.
-pub fn of_pending_rebuild(steps: &[StepProgress]) -> Option<Problem> {
-    steps.iter().find_map(|step| {
-        let (member, reason) = (step.member.clone(), step.damage.clone()?);
-        Some(match step.error.clone() {
-            Some(obstacle) => Problem::Corrupt { member, reason, obstacle },
-            None => Problem::AwaitsRebuild { member, reason },
-        })
-    })
+/// The members that are being rebuilt without a running transfer.
+pub(super) fn of_cluster(survey: &Survey) -> impl Iterator<Item = Problem> {
+    let rebuilding = survey.members.iter().filter(|report| report.is_rebuilding && report.member.status.is_online());
+    let names = rebuilding.map(|report| report.member.name.to_string());
+    names.filter(|name| survey.steps().all(|step| step.member != *name)).map(|member| Problem::Rebuilding { member })
 }
 
 #[cfg(test)]

@@ -1,44 +1,32 @@
-//! Members that cannot apply a committed write, receive a snapshot or use their files, and write-ahead logs that cannot
-//! shrink.
+//! Members that cannot apply a committed write or receive a snapshot.
+
+use microcluster_client::{MemberProbe, Name};
 
 use super::problem::Problem;
 use super::survey::Survey;
 
-/// What each member lacks. If the leader is one of them, that stops all writes, and comes first.
-pub(super) fn of(survey: &Survey) -> Vec<Problem> {
-    let leader = survey.report.status.leader.as_ref();
-    let short = || survey.probes.iter().filter(|(_, probe)| probe.shortage.is_some() && probe.corruption.is_none());
-    let stops_writes = leader.is_some_and(|leader| short().any(|(name, _)| *name == leader.name));
-    let members = short().filter_map(|(name, probe)| {
-        Some(Problem::Shortage { member: name.to_string(), reason: probe.shortage.clone()? })
-    });
-    let snapshots = survey
-        .steps
-        .iter()
-        .filter_map(|step| Some(Problem::Snapshot { member: step.member.clone(), reason: step.error.clone()? }));
-    stops_writes.then_some(Problem::NoneApplies).into_iter().chain(members).chain(snapshots).collect()
+pub(super) fn of_member(name: &Name, record: &MemberProbe) -> Option<Problem> {
+    Some(Problem::Shortage { member: name.to_string(), reason: record.shortage.clone()? })
 }
 
-/// The failing file operations, except on members whose shortage has the same cause.
-pub(super) fn storage_errors(survey: &Survey) -> impl Iterator<Item = Problem> {
-    survey.probes.iter().filter(|(name, _)| !is_short(survey, name.as_str())).flat_map(|(name, probe)| {
-        let failures = probe.storage_errors.iter().cloned();
-        failures.map(|failure| Problem::Storage { member: name.to_string(), failure })
+/// A leader that cannot apply a write stops all others.
+pub(super) fn of_leader(survey: &Survey) -> Option<Problem> {
+    let record = survey.probes.get(survey.leader()?).filter(|it| it.shortage.is_some() && it.damage.is_none())?;
+    Some(match record.corruption {
+        Some(_) => Problem::NoWrites { reason: "the leader's database is corrupt".to_owned() },
+        None => Problem::NoneApplies,
     })
 }
 
-/// Whether a shortage or a corrupt database explains the member's other symptoms.
-pub(super) fn is_short(survey: &Survey, member: &str) -> bool {
-    survey
-        .probes
-        .iter()
-        .any(|(name, probe)| name.as_str() == member && (probe.shortage.is_some() || probe.corruption.is_some()))
+pub(super) fn failed_snapshots(record: &MemberProbe) -> impl Iterator<Item = Problem> {
+    let steps = record.steps.iter().flatten();
+    steps.filter_map(|step| Some(Problem::Snapshot { member: step.member.clone(), reason: step.error.clone()? }))
 }
 
-pub(super) fn large_wals(survey: &Survey) -> impl Iterator<Item = Problem> {
-    let probes = survey.probes.iter();
-    probes.filter_map(|(name, probe)| {
-        Some(Problem::LargeWal { member: name.to_string(), what: probe.large_wal.clone()? })
+/// Whether a full disk, a shortage or a corrupt database explains the member's other symptoms.
+pub(super) fn is_impaired(survey: &Survey, name: &Name) -> bool {
+    survey.probes.get(name).is_some_and(|record| {
+        record.shortage.is_some() || record.corruption.is_some() || record.disk.is_some_and(|disk| disk.is_full)
     })
 }
 

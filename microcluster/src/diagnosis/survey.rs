@@ -1,23 +1,24 @@
-//! Collects the evidence for a health report from all members, for `status`, `debug` and the console.
+//! Fetches the health records of the members, for `status`, `debug`, the console and the metric.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use http::Method;
 use microcluster_client::{
-    Client, DaemonReport, MemberProbe, MemberReport, Name, RunningStatement, StatementKind, StepProgress, Timestamp,
-    UserRecord,
+    Client, DaemonReport, Error, MemberProbe, MemberReport, Name, ProbeResult, RunningStatement, StatementKind,
+    StepProgress, Timestamp, UserRecord,
 };
 use tokio::task::JoinSet;
 
-use super::sample::{Sample, samples};
+use super::previous_release;
+use super::problem::Problem;
 use crate::error::Chain;
 
-/// A member limits its test write to 4 s.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(7);
+/// How long a member may take to collect its record.
+pub(crate) const COLLECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a request may take that only adds detail to a problem.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a member may take to ask the others whether they serve.
-const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
+const RECORD_TIMEOUT: Duration = COLLECTION_TIMEOUT.saturating_add(LOOKUP_TIMEOUT);
 
 /// The cluster, as seen through one member.
 pub struct Survey {
@@ -25,107 +26,169 @@ pub struct Survey {
     pub report: DaemonReport,
     /// Empty if the contacted member could not list them.
     pub members: Vec<MemberReport>,
-    /// The metrics of the members that respond.
-    pub samples: BTreeMap<Name, Sample>,
-    /// The probes of the members that are online.
+    /// The health records of the members that are online.
     pub probes: BTreeMap<Name, MemberProbe>,
+    /// The members that have responded that they do not serve. Their records have the reason as a failed write.
+    pub not_serving: BTreeSet<Name>,
+    /// The members whose records have not arrived for another reason, which is in the same place.
+    pub unreported: BTreeSet<Name>,
     /// The users whose credentials expire soon, if the caller may list users.
     pub ending: Vec<Name>,
-    /// Whether all members that respond are waiting for an upgrade.
-    pub none_serves: bool,
-    /// The long steps that are running or failing.
-    pub steps: Vec<StepProgress>,
-    /// Why the steps could not be listed.
-    pub steps_error: Option<String>,
+    /// Why the members could not be listed.
+    pub members_error: Option<String>,
 }
 
 impl Survey {
     /// Lists the members, and asks each of them.
     pub async fn take(client: &Client, report: DaemonReport) -> Survey {
-        let mut survey = Survey::among(client, report, client.cluster_report().await.unwrap_or_default()).await;
-        survey.ending = ending(client, &survey.samples).await;
+        let mut survey = Survey::of_listed(client, report, client.cluster_report().await).await;
+        if survey.has_expiring_credentials() {
+            survey.ending = ending(client).await;
+        }
         survey
     }
 
     /// Asks each of these members. Does not look up the names of users.
     pub async fn among(client: &Client, report: DaemonReport, members: Vec<MemberReport>) -> Survey {
-        Survey::collect(client, report, members, true).await
-    }
-
-    /// Asks only the contacted member, and leaves out the steps, for which that would ask all others.
-    pub async fn of_contact(client: &Client, report: DaemonReport) -> Survey {
-        let own = client.cluster_member_report(&report.status.name).await;
-        Survey::collect(client, report, own.into_iter().collect(), false).await
-    }
-
-    async fn collect(client: &Client, mut report: DaemonReport, members: Vec<MemberReport>, has_steps: bool) -> Survey {
         // Test writes would only queue behind a slow write, which is reported anyway and may have to be cancelled soon.
-        // A slow apply may be an attempt of a member with a shortage, which only its probe reports.
-        let is_apply = |write: &RunningStatement| write.kind == StatementKind::Apply;
-        let probed = if report.slow_writes.iter().all(is_apply) { &members[..] } else { &[] };
-        let lookup = client.timeout(LOOKUP_TIMEOUT);
-        let (samples, probes, none_serves, steps) =
-            tokio::join!(samples(client, &members), probes(client, probed), none_serves(client, &report), async {
-                if has_steps { lookup.progress().await } else { Ok(Vec::new()) }
-            });
-        // The cause may be a write that was not slow yet when the report was made.
-        if probes.values().any(|probe| probe.write.error.is_some())
-            && let Ok(later) = lookup.daemon_report().await
-        {
-            report.slow_writes = later.slow_writes;
+        let tests_write = report.slow_writes.iter().all(|write| write.kind == StatementKind::Apply);
+        let mut survey = Survey::without_records(report, members);
+        let mut calls = JoinSet::new();
+        for name in survey.online().cloned() {
+            // A member that cannot read its tables cannot resolve its own name.
+            let client = if survey.members.is_empty() { client.clone() } else { client.on_member(name.clone()) };
+            calls.spawn(async move { (name, fetch_record(&client, tests_write).await) });
         }
-        let (steps, steps_error) = match steps {
-            Ok(steps) => (steps, None),
-            Err(error) => (Vec::new(), Some(Chain(&error).to_string())),
-        };
-        Survey { report, members, samples, probes, ending: Vec::new(), none_serves, steps, steps_error }
+        for (name, (record, error)) in calls.join_all().await {
+            if let Some(error) = error {
+                let names = if error.code() == Some(503) { &mut survey.not_serving } else { &mut survey.unreported };
+                names.insert(name.clone());
+            }
+            survey.probes.insert(name, record);
+        }
+        survey.fetch_missing_steps(client).await;
+        survey
+    }
+
+    /// Asks only the contacted member.
+    pub(super) async fn of_contact(client: &Client, report: DaemonReport) -> Survey {
+        let own = client.cluster_member_report(&report.status.name).await;
+        Survey::of_listed(client, report, own.map(|own| vec![own])).await
+    }
+
+    /// The long steps that are running or failing.
+    pub fn steps(&self) -> impl Iterator<Item = &StepProgress> {
+        self.probes.values().flat_map(|record| record.steps.iter().flatten())
+    }
+
+    /// The members that owe a record.
+    pub(super) fn online(&self) -> impl Iterator<Item = &Name> {
+        let online = self.members.iter().map(|report| &report.member).filter(|member| member.status.is_online());
+        online.map(|member| &member.name).chain(self.members.is_empty().then_some(&self.report.status.name))
+    }
+
+    /// Whether the member has sent its record.
+    pub(super) fn has_record(&self, name: &Name) -> bool {
+        self.probes.contains_key(name) && !self.not_serving.contains(name) && !self.unreported.contains(name)
+    }
+
+    pub(super) fn member(&self, name: &Name) -> Option<&MemberReport> {
+        self.members.iter().find(|report| report.member.name == *name)
+    }
+
+    pub(super) fn leader(&self) -> Option<&Name> {
+        self.report.status.leader.as_ref().map(|leader| &leader.name)
+    }
+
+    pub(super) fn report_of(&self, name: &Name) -> Option<&DaemonReport> {
+        let recorded = self.probes.get(name).and_then(|record| record.report.as_deref());
+        recorded.or((*name == self.report.status.name).then_some(&self.report))
+    }
+
+    pub(super) fn reports(&self) -> impl Iterator<Item = &DaemonReport> {
+        self.online().filter_map(|name| self.report_of(name))
+    }
+
+    /// The slow writes of a member. One that has finished since the first report still explains the skipped test writes.
+    pub(super) fn slow_writes(&self, name: &Name) -> Vec<&RunningStatement> {
+        let (reports, mut seen) = (self.report_of(name).into_iter().chain([&self.report]), BTreeSet::new());
+        let writes = reports.flat_map(|report| &report.slow_writes);
+        writes.filter(|write| write.member == name.as_str() && seen.insert(&write.id)).collect()
+    }
+
+    pub(super) fn has_expiring_credentials(&self) -> bool {
+        self.probes.values().any(|record| record.expiring_credentials > Some(0))
+    }
+
+    fn without_records(report: DaemonReport, members: Vec<MemberReport>) -> Survey {
+        let (probes, not_serving, unreported, ending, members_error) = Default::default();
+        Survey { report, members, probes, not_serving, unreported, ending, members_error }
+    }
+
+    async fn of_listed(client: &Client, report: DaemonReport, members: Result<Vec<MemberReport>, Error>) -> Survey {
+        let members_error = members.as_ref().err().map(|error| Chain(error).to_string());
+        Survey { members_error, ..Survey::among(client, report, members.unwrap_or_default()).await }
+    }
+
+    /// A joiner serves no record yet, but reports its transfer to other members on the Raft transport.
+    async fn fetch_missing_steps(&mut self, client: &Client) {
+        if self.probes.values().all(|record| record.steps.is_some()) {
+            return;
+        }
+        let steps = client.timeout(LOOKUP_TIMEOUT).progress().await;
+        for (name, record) in self.probes.iter_mut().filter(|(_, record)| record.steps.is_none()) {
+            match &steps {
+                Ok(steps) => {
+                    record.steps = Some(steps.iter().filter(|it| it.member == name.as_str()).cloned().collect())
+                }
+                Err(error) => drop(record.missing.insert("steps".to_owned(), Chain(error).to_string())),
+            }
+        }
     }
 }
 
-async fn probes(client: &Client, members: &[MemberReport]) -> BTreeMap<Name, MemberProbe> {
-    let mut calls = JoinSet::new();
-    for member in members.iter().filter(|member| member.member.status.is_online()) {
-        let name = member.member.name.clone();
-        let client = client.on_member(name.clone()).timeout(PROBE_TIMEOUT);
-        calls.spawn(async move { (name, probe(&client).await) });
+/// The problem of a daemon that has no report, because it waits for its rebuild or cannot read the cluster's tables.
+pub async fn damage_without_report(client: &Client, steps: &[StepProgress]) -> Option<Problem> {
+    if let Some((step, reason)) = steps.iter().find_map(|step| Some((step, step.damage.clone()?))) {
+        return Some(match step.error.clone() {
+            Some(obstacle) => Problem::Corrupt { member: step.member.clone(), reason, obstacle },
+            None => Problem::AwaitsRebuild { member: step.member.clone(), reason },
+        });
     }
-    calls.join_all().await.into_iter().collect()
+    let status = client.status().await.ok().filter(|status| status.address.is_some())?;
+    let record = client.probe().await.ok()?;
+    Some(Problem::corrupt(status.name.to_string(), record.corruption?, record.rebuild_obstacle))
 }
 
-async fn probe(client: &Client) -> MemberProbe {
-    let error = match client.probe().await {
-        Ok(probe) => return probe,
+/// Returns a member's record, or a substitute with the error.
+async fn fetch_record(client: &Client, tests_write: bool) -> (MemberProbe, Option<Error>) {
+    let fetch = async {
+        let path = format!("/core/1.0/daemon/probe?write={tests_write}");
+        let record = client.timeout(RECORD_TIMEOUT).query(Method::GET, &path, ()).await?;
+        previous_release::complete(client, record).await
+    };
+    let error = match fetch.await {
+        Ok(record) => return (record, None),
         Err(error) => error,
     };
-    let is_unavailable = error.code() == Some(503);
-    let mut probe = MemberProbe::default();
-    probe.write.error = Some(Chain(&error).to_string());
+    let mut record = MemberProbe::default();
+    record.write = ProbeResult::failed(Chain(&error).to_string());
     // A member that has stopped serving for its rebuild gives the reason only here.
-    if is_unavailable && let Some(step) = client.timeout(LOOKUP_TIMEOUT).progress().await.unwrap_or_default().pop() {
-        (probe.corruption, probe.rebuild_obstacle) = (step.damage, step.error);
+    if error.code() == Some(503)
+        && let Some(step) = client.timeout(LOOKUP_TIMEOUT).progress().await.unwrap_or_default().pop()
+    {
+        (record.corruption, record.rebuild_obstacle) = (step.damage, step.error);
     }
-    probe
+    (record, Some(error))
 }
 
 /// The users whose access ends soon. None if the caller may not know the users.
-async fn ending(client: &Client, samples: &BTreeMap<Name, Sample>) -> Vec<Name> {
-    if !samples.values().any(|sample| sample.credentials_ending > 0.0) {
-        return Vec::new();
-    }
+async fn ending(client: &Client) -> Vec<Name> {
     let users = client.timeout(LOOKUP_TIMEOUT).users().await.unwrap_or_default();
     let now = Timestamp::now();
     // Credentials that have ended are not in the list.
     let ends = |user: &UserRecord| user.credentials.is_empty() || !user.ending(now).is_empty();
     users.into_iter().filter(ends).map(|user| user.name).collect()
-}
-
-/// Whether this member waits for an upgrade, and so do all others that respond.
-async fn none_serves(client: &Client, report: &DaemonReport) -> bool {
-    if report.upgrade.is_none() || !report.status.quorum {
-        return false;
-    }
-    let upgrade = client.timeout(UPGRADE_TIMEOUT).upgrade_report().await;
-    upgrade.is_ok_and(|upgrade| upgrade.members.iter().all(|member| !member.serves))
 }
 
 #[cfg(any(test, feature = "test-util"))]
@@ -134,13 +197,13 @@ impl Survey {
     /// What c1 finds in a cluster of voters `c1`, `c2`, … with these statuses. Each online member confirms its write,
     /// and reaches the online members.
     pub fn example(leader: &str, statuses: &[&str]) -> Survey {
-        use microcluster_client::ProbeResult;
         use serde_json::{from_value, json};
         let report = json!({
             "name": "c1", "address": "10.0.0.1:9000", "version": "1.0.0", "ready": true, "role": "voter",
             "leader": {"name": leader, "address": "10.0.0.1:9000"}, "quorum": true, "members": statuses.len(),
             "database": {"state": "follower", "term": 1, "last_log_index": 1, "applied_index": 1},
         });
+        let report: DaemonReport = from_value(report).unwrap();
         let member = |(number, status): (u32, &&str)| {
             json!({"name": format!("c{number}"), "address": "10.0.0.1:9000", "certificate": "", "role": "voter",
                 "status": status, "schema_internal_version": 1, "schema_external_version": 1,
@@ -154,19 +217,15 @@ impl Survey {
             let mut probe = MemberProbe::default();
             probe.write = result(true);
             probe.links = peers.map(|peer| (peer.name.clone(), result(peer.status.is_online()))).collect();
+            probe.report.insert(Box::new(report.clone())).status.name = member.name.clone();
+            probe.settings.insert("--issuers".to_owned(), "none".to_owned());
+            (probe.steps, probe.expiring_credentials) = (Some(Vec::new()), Some(0));
+            let disk = probe.disk.insert(Default::default());
+            (disk.free_bytes, disk.size_bytes) = (1 << 36, 1 << 37);
             (member.name.clone(), probe)
         });
-        let (report, probes) = (from_value(report).unwrap(), probes.collect());
-        Survey {
-            report,
-            members,
-            samples: BTreeMap::new(),
-            probes,
-            ending: Vec::new(),
-            none_serves: false,
-            steps: Vec::new(),
-            steps_error: None,
-        }
+        let probes = probes.collect();
+        Survey { probes, ..Survey::without_records(report, members) }
     }
 
     /// The probe of a member, to change it.

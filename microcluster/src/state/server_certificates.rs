@@ -11,7 +11,9 @@ use parking_lot::RwLock;
 use crate::error::Chain;
 use crate::state_dir::{FileError, StateDir};
 use crate::tasks::{TaskLost, blocking};
-use crate::tls::{self, Certificate, CertificateCell, KeyPair, KeyPairError, LoadError, SharedPair, listener_names};
+use crate::tls::{
+    self, Certificate, CertificateCell, KeyPair, KeyPairError, LoadError, SharedPair, SniPair, listener_names,
+};
 
 pub(crate) struct ServerCertificates {
     dir: StateDir,
@@ -37,13 +39,14 @@ pub(super) struct TlsServer {
     is_dedicated: bool,
     is_pre_init: bool,
     /// The last usable content of its files.
-    pair: Option<KeyPair>,
+    pub pair: Option<KeyPair>,
     /// Whether `pair` came from the cluster's table.
     is_shared: bool,
     /// Why its files cannot be used.
     pub error: Option<String>,
     /// Its files that are symbolic links, with their targets.
     pub links: BTreeMap<String, String>,
+    pub sni_pairs: Vec<SniPair>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -181,6 +184,11 @@ impl ServerCertificates {
             self.generate(name, address, Vec::new()).await?;
         }
         Ok(())
+    }
+
+    /// Records the SNI certificates that a server has loaded, for the health record.
+    pub fn set_sni_pairs(&self, name: &Name, pairs: Vec<SniPair>) {
+        self.servers.write().entry(name.clone()).and_modify(|server| server.sni_pairs = pairs);
     }
 
     pub(super) fn server(&self, name: &Name) -> Result<TlsServer> {

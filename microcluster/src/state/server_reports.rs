@@ -1,12 +1,15 @@
-//! Relates the certificates of this daemon's listeners to their current addresses.
+//! Reports whether clients would accept the certificates of this daemon's listeners, at their current addresses.
 
 use std::collections::BTreeMap;
 
 use microcluster_client::{Address, CertificateKind, CertificateMismatch, CertificateName, Name, ServerReport};
 
 use super::State;
-use crate::cluster::certificates::{CLUSTER, SERVER};
-use crate::tls::{KeyPair, listener_names};
+use crate::cluster::Node;
+use crate::cluster::certificates::{self, CLUSTER, SERVER, Validity};
+use crate::db::Consistency;
+use crate::error::Result;
+use crate::tls::{KeyPair, SniPair, client_rejection, listener_names};
 
 impl State {
     /// Makes the additional servers present the key pairs that are in their files now.
@@ -29,6 +32,42 @@ impl State {
         });
         let of_servers = self.server_reports().into_values().filter_map(|server| server.mismatch);
         of_cluster_address.into_iter().chain(of_servers).collect()
+    }
+
+    /// The validity periods of all certificates of this member, for its status and its metrics.
+    pub(crate) async fn certificate_validities(&self, node: &Node) -> Vec<Validity> {
+        let mut validities = node.certificates.validities().await;
+        for (name, sni) in self.sni_pairs() {
+            validities.extend(sni.pair.map(|pair| Validity::of(&name, &pair.certificate)));
+        }
+        validities
+    }
+
+    /// The certificates of the listeners that clients would reject or that cannot be loaded, with the reasons.
+    pub(crate) async fn unusable_certificates(&self, node: &Node) -> Result<BTreeMap<String, String>> {
+        let rows = node.system_db.read(Consistency::Local, certificates::all).await?;
+        let rejection = |pair: KeyPair| {
+            let row = rows.iter().find(|row| row.certificate.trim() == pair.certificate.pem.trim());
+            client_rejection(&pair, row.map_or("", |row| &row.authority), node.now())
+        };
+        let mut reasons = vec![(CLUSTER.to_owned(), rejection(node.cluster_certificate.current()))];
+        let closed = node.config.closed_servers();
+        for name in self.servers().into_keys().filter(|name| !closed.contains_key(name)) {
+            let Ok(server) = self.server_certificates().server(&name) else { continue };
+            reasons.push((name.to_string(), server.error.or_else(|| rejection(server.pair?))));
+        }
+        reasons
+            .extend(self.sni_pairs().into_iter().map(|(name, sni)| (name, sni.error.or_else(|| rejection(sni.pair?)))));
+        Ok(reasons.into_iter().filter_map(|(name, reason)| Some((name, reason?))).collect())
+    }
+
+    /// The SNI certificates of the servers that have an address, by path.
+    fn sni_pairs(&self) -> BTreeMap<String, SniPair> {
+        let servers = self.servers().into_keys().filter_map(|name| self.server_certificates().server(&name).ok());
+        servers
+            .flat_map(|server| server.sni_pairs)
+            .map(|sni| (sni.files.certificate.display().to_string(), sni))
+            .collect()
     }
 
     /// The names that a generated cluster certificate needs for this daemon's listeners, besides the member's own.

@@ -50,6 +50,38 @@ pub(crate) fn check(certificate: &str, key: &Secret, authority: &str, now: Times
     Ok(SharedPair { pair, authority: format!("{authority}\n") })
 }
 
+/// Why a client would reject a server that presents this pair, apart from the certificate's names and its own expiry.
+/// An empty `authority` means that the CA is unknown.
+pub(crate) fn client_rejection(pair: &KeyPair, authority: &str, now: Timestamp) -> Option<String> {
+    match pair.certificate.check_dates(now) {
+        Err(DateError::Expired { .. }) => return None,
+        Err(early) => return Some(early.to_string()),
+        Ok(()) => {}
+    }
+    let trusted: Vec<_> = CertificateDer::pem_slice_iter(authority.as_bytes()).flatten().collect();
+    let parsed = pair.chain().iter().chain(&trusted).filter_map(|der| Some(X509Certificate::from_der(der).ok()?.1));
+    let parsed: Vec<_> = parsed.collect();
+    let (mut current, candidates) = parsed.split_first()?;
+    if matches!(current.extended_key_usage(), Ok(Some(usage)) if !usage.value.server_auth) {
+        return Some("its extended key usage lacks serverAuth".to_owned());
+    }
+    // Without the CA only the direct issuer is certain: clients may not need a cross-signed certificate above it.
+    for _ in 0..if trusted.is_empty() { 1 } else { candidates.len() } {
+        let name = current.issuer();
+        let mut issuers = candidates.iter().filter(|candidate| candidate.subject() == name).peekable();
+        if issuers.peek().is_none() || name == current.subject() {
+            break;
+        }
+        let period =
+            |it: &X509Certificate<'_>| it.validity().not_before.timestamp()..it.validity().not_after.timestamp();
+        match issuers.rfind(|issuer| period(issuer).contains(&now.unix_seconds())) {
+            Some(issuer) => current = issuer,
+            None => return Some(format!("the certificate of its CA, {name}, has expired or is not valid yet")),
+        }
+    }
+    if trusted.is_empty() { None } else { verify(pair, authority, now).err().map(|error| error.to_string()) }
+}
+
 /// The certificates of `authority` that continue the pair's chain, without the root. Clients that trust only the root
 /// need them.
 fn missing_intermediates<'a>(pair: &KeyPair, authority: &'a str) -> Vec<&'a str> {

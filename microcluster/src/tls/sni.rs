@@ -14,6 +14,16 @@ pub(crate) struct PairFiles {
     pub key: PathBuf,
 }
 
+/// A key pair for the clients that ask for one of its names.
+#[derive(Clone)]
+pub(crate) struct SniPair {
+    pub files: PairFiles,
+    /// `None` if the files have been unusable since the server opened.
+    pub pair: Option<KeyPair>,
+    /// Why the files cannot be used now.
+    pub error: Option<String>,
+}
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PairFilesError {
     #[error("cannot read {}", .path.display())]

@@ -101,6 +101,9 @@ async fn collect(client: &Client, profile: Option<Duration>) -> anyhow::Result<F
     };
     let mut survey = Survey::take(client, report).await;
     survey.report = without_sql(survey.report);
+    for record in survey.probes.values_mut() {
+        record.report = record.report.take().map(|report| Box::new(without_sql(*report)));
+    }
     let problems = diagnosis::of(&survey, Timestamp::now());
     findings.text("status.txt", Ok(verdict(&survey, &problems)));
     findings.json("problems.json", Ok(problems.iter().map(ToString::to_string).collect::<Vec<_>>()));

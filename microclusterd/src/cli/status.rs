@@ -39,9 +39,6 @@ impl Arguments {
         let (text, is_fine) = match client.daemon_report().await {
             Ok(report) => {
                 let (survey, now) = (Survey::take(client, report).await, Timestamp::now());
-                if let Some(error) = &survey.steps_error {
-                    note(&format!("Running and failing snapshots are not shown: {error}"));
-                }
                 let problems = diagnosis::of(&survey, now);
                 // They would distract from an outage.
                 let is_outage = problems.iter().any(Problem::stops_writes);
@@ -56,7 +53,7 @@ impl Arguments {
                         format.render(Look::of_stdout(), &details, |details| details.listing(now))?
                     }
                     None => {
-                        let running = survey.steps.iter().filter(|step| step.error.is_none());
+                        let running = survey.steps().filter(|step| step.error.is_none());
                         let operations =
                             survey.report.operations.iter().map(|(name, doing)| format!("{name} is {doing}\n"));
                         let steps: String = running.map(|step| format!("{step}\n")).chain(operations).collect();
@@ -72,10 +69,7 @@ impl Arguments {
                 let status = client.status().await?;
                 // It may be joining or rebuilding.
                 let steps = client.progress().await.unwrap_or_default();
-                let damage = match diagnosis::of_pending_rebuild(&steps) {
-                    None if status.address.is_some() => corruption(client, &status).await,
-                    pending => pending,
-                };
+                let damage = diagnosis::damage_without_report(client, &steps).await;
                 let damage = damage.map(|damage| named(&damage.to_string()));
                 if damage.is_none() {
                     steps.iter().for_each(|step| note(&step.to_string()));
@@ -101,13 +95,6 @@ impl Arguments {
         }
         Ok(())
     }
-}
-
-/// The problem of a member that has no report, because the damage is in the cluster's own tables.
-async fn corruption(client: &Client, status: &ServerStatus) -> Option<Problem> {
-    let probe = client.probe().await.ok()?;
-    let obstacle = probe.rebuild_obstacle.unwrap_or_else(|| "the leader has not agreed yet".to_owned());
-    Some(Problem::Corrupt { member: status.name.to_string(), reason: probe.corruption?, obstacle })
 }
 
 fn without_cluster(status: &ServerStatus, error: &Error) -> String {

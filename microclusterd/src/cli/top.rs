@@ -1,13 +1,16 @@
 //! `microctl top`: a live view of the members, with replication lag, throughput and resource usage.
 
+pub(super) mod sample;
+
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
-use microcluster::diagnosis::sample::{Sample, bytes, samples};
+use microcluster::diagnosis::bytes;
 use microcluster_client::{Client, MemberReport, Name, Timestamp};
 
+use self::sample::{Sample, samples};
 use super::exit_code::one_line;
 use super::output::{Field, Listing, Look, print_unescaped};
 use super::parse_duration;

@@ -34,12 +34,16 @@ impl Internal<Database> {
         writes.map(|running| running.elapsed).max().unwrap_or_default()
     }
 
-    /// What is running on each member that responds, with the member's name, longest first.
-    pub async fn activity(&self) -> Vec<(String, Running)> {
+    /// What is running on this member, with its name.
+    pub fn own_activity(&self) -> Vec<(String, Running)> {
         let status = self.status();
         let name = status.nodes.get(&status.node_id).map(|peer| peer.name.clone()).unwrap_or_default();
-        let mut all: Vec<_> =
-            self.inner.shared.activity.list().into_iter().map(|running| (name.clone(), running)).collect();
+        self.inner.shared.activity.list().into_iter().map(|running| (name.clone(), running)).collect()
+    }
+
+    /// What is running on each member that responds, with the member's name, longest first.
+    pub async fn activity(&self) -> Vec<(String, Running)> {
+        let mut all = self.own_activity();
         for (name, reply) in self.ask_others(|| Call::Activity).await {
             if let Reply::Activity(list) = reply {
                 all.extend(list.into_iter().map(|running| (name.clone(), running)));

@@ -3,9 +3,10 @@
 use axum::extract::Path;
 use microcluster_client::{Empty, RunningStatement, StatementKind};
 
+use crate::api::caller::Caller;
 use crate::api::envelope::{ApiResponse, EMPTY};
+use crate::cluster::Node;
 use crate::db::AsInternal;
-use crate::db::Database;
 use crate::db::activity::{Kind, Running, SLOW};
 use crate::error::{Error, Result};
 use crate::state::State;
@@ -31,9 +32,24 @@ pub async fn statement_cancel(state: State, Path(id): Path<String>) -> Result<Ap
 }
 
 /// The slow writes that are running in the cluster.
-pub(super) async fn slow_writes(database: &Database) -> Vec<RunningStatement> {
-    let all = database.internal().activity().await.into_iter();
-    all.filter(|(_, running)| running.kind != Kind::Read && running.elapsed > SLOW).map(public).collect()
+pub(super) async fn slow_writes(node: &Node, caller: &Caller) -> Vec<RunningStatement> {
+    slow_among(node.system_db.internal().activity().await, caller)
+}
+
+/// The slow writes that are running on this member.
+pub(super) fn own_slow_writes(node: &Node, caller: &Caller) -> Vec<RunningStatement> {
+    slow_among(node.system_db.internal().own_activity(), caller)
+}
+
+fn slow_among(mut activity: Vec<(String, Running)>, caller: &Caller) -> Vec<RunningStatement> {
+    activity.retain(|(_, running)| running.kind != Kind::Read && running.elapsed > SLOW);
+    if matches!(caller, Caller::User(user) if !user.is_admin()) {
+        // Viewers may not see SQL.
+        for (_, running) in &mut activity {
+            (running.statement, running.client) = (String::new(), String::new());
+        }
+    }
+    activity.into_iter().map(public).collect()
 }
 
 fn public((member, running): (String, Running)) -> RunningStatement {

@@ -3,22 +3,16 @@
 use std::collections::BTreeMap;
 
 use microcluster_client::{
-    ClosedServer, DaemonConfig, DaemonConfigUpdate, DaemonReport, DaemonStatus, DatabaseStatus, Empty, Leader, Name,
-    ServerConfig, ServerReport, ServerStatus, UpgradeStatus,
+    DaemonConfig, DaemonConfigUpdate, DaemonReport, Empty, Name, ServerConfig, ServerReport, ServerStatus,
 };
 
 use super::activity::slow_writes;
+use super::health_record;
 use crate::api::caller::Caller;
 use crate::api::envelope::{ApiResponse, EMPTY};
 use crate::api::extract::{Body, Flags, MapBody};
-use crate::backup::{Backups, Shipping};
-use crate::cluster::departures::Roster;
 use crate::cluster::member_config::Missing;
-use crate::db::{Consistency, RaftState};
 use crate::error::{Error, Result};
-use crate::jobs::{self, Progress};
-use crate::oidc::Issuers;
-use crate::readiness::Health;
 use crate::state::{Lifecycle, LifecycleError, State};
 
 /// Clients of the Go daemon ask for a restart with this flag. Here every change takes effect immediately, so the flag
@@ -123,83 +117,10 @@ pub async fn server_names_list(state: State) -> ApiResponse<Vec<Name>> {
 /// GET `/core/1.0/daemon/status`
 pub async fn status_show(state: State, caller: Caller) -> Result<ApiResponse<DaemonReport>> {
     let node = state.node()?;
-    let ((quorum, lag), mut slow_writes) = tokio::join!(node.quorum_and_lag(), slow_writes(&node.system_db));
-    let raft = node.system_db.status();
-    let (role, members) = node.own_role().await?;
-    let leader = raft
-        .leader_peer()
-        .and_then(|peer| Some(Leader { name: peer.name.parse().ok()?, address: peer.address.parse().ok()? }));
-    let validities = node.certificates.validities().await;
-    let mut report = DaemonReport::new(DaemonStatus {
-        name: node.name.clone(),
-        address: node.address,
-        version: state.version().into(),
-        ready: quorum
-            && lag.is_none()
-            && state.is_member()
-            && state.is_started()
-            && node.shortage().or(node.damage()).is_none(),
-        role,
-        leader,
-        quorum,
-        database: DatabaseStatus {
-            state: state_name(&raft.state).into(),
-            term: raft.term,
-            last_log_index: raft.last_log_index,
-            applied_index: raft.applied_index,
-        },
-        members,
-        certificates: validities.iter().map(|validity| validity.expiry.clone()).collect(),
-    });
-    report.certificates_valid_from =
-        validities.into_iter().map(|validity| (validity.expiry.name, validity.valid_from)).collect();
-    report.divergences = node.events.divergences().await?;
-    report.is_recovered = node.peers.recovery().is_some_and(|recovery| recovery != Default::default());
-    report.sqlite = Some(rusqlite::version().to_owned());
-    report.upgrade = node.upgrades.check_serving().err().map(UpgradeStatus::from);
-    report.coming_upgrade = node.upgrades.coming().map(UpgradeStatus::from);
-    let addresses = state.servers();
-    for (name, reason) in node.config.closed_servers() {
-        if let Some(address) = addresses.get(&name) {
-            report.closed_servers.insert(name, ClosedServer::new(*address, reason));
-        }
-    }
-    if matches!(&caller, Caller::User(user) if !user.is_admin()) {
-        // Viewers may not see SQL.
-        for write in &mut slow_writes {
-            (write.sql, write.client) = (String::new(), String::new());
-        }
-    }
-    (report.slow_writes, report.lag) = (slow_writes, lag);
-    report.failed_hooks = node.known_members.failures.lock().clone();
-    report.blocked_hook = node.hooks.runner.blocked();
-    if members > 0 {
-        report.operations = node.system_db.read(Consistency::Local, Roster::read).await?.operations();
-    }
-    report.not_reached_by = node.liveness.not_reached_by();
-    report.has_unknown_leader = node.liveness.has_unknown_leader(state.settings().heartbeat_interval);
-    report.cluster_name = node.settings.cluster_name().await?;
-    report.backups = state.shared::<Backups>().and_then(|backups| backups.status(&state));
-    report.bucket = state.shared::<Shipping>().map(|shipping| shipping.status(node.now()));
-    report.failed_issuers = state.shared::<Issuers>().map(|issuers| issuers.failures()).unwrap_or_default();
-    if let Some(health) = state.shared::<Health>() {
-        report.failed_checks = health.failed_checks(&state).await;
-    }
-    if let Some(progress) = state.shared::<Progress>() {
-        report.jobs = jobs::report(&node, &progress).await?;
-    }
-    report.tasks = state.supervisor().report();
+    let (report, slow_writes) = tokio::join!(health_record::status(&state, &node), slow_writes(&node, &caller));
+    let mut report = report?;
+    report.slow_writes = slow_writes;
     Ok(ApiResponse(report))
-}
-
-fn state_name(state: &RaftState) -> &'static str {
-    match state {
-        RaftState::Leader => "leader",
-        RaftState::Follower => "follower",
-        RaftState::Candidate => "candidate",
-        RaftState::Learner => "learner",
-        RaftState::Shutdown => "shutdown",
-    }
 }
 
 async fn update_config(state: &State, update: DaemonConfigUpdate, missing: Missing) -> Result<ApiResponse<Empty>> {

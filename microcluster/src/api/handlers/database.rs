@@ -107,7 +107,12 @@ pub async fn progress_list(state: State) -> Result<ApiResponse<Vec<StepProgress>
         return Ok(ApiResponse(vec![step]));
     }
     let node = state.joined_node()?;
-    let mut members = node.system_db.internal().steps_of_others().await;
+    Ok(ApiResponse(steps(&node, true).await))
+}
+
+/// The long steps of this member, and optionally of all others that respond.
+pub(super) async fn steps(node: &Node, of_others: bool) -> Vec<StepProgress> {
+    let mut members = if of_others { node.system_db.internal().steps_of_others().await } else { Vec::new() };
     members.insert(0, (node.name.to_string(), node.system_db.internal().steps().list()));
     let mut list = Vec::new();
     for (member, steps) in members {
@@ -118,5 +123,5 @@ pub async fn progress_list(state: State) -> Result<ApiResponse<Vec<StepProgress>
             list.push(public);
         }
     }
-    Ok(ApiResponse(list))
+    list
 }

@@ -7,11 +7,12 @@ use axum::response::{IntoResponse, Response};
 use microcluster_client::MemberProbe;
 use serde_json::{Value, json};
 
+use super::health_record::{self, uniform_settings};
+use crate::api::caller::Caller;
 use crate::api::envelope::ApiResponse;
 use crate::api::extract::Flags;
 use crate::db::AsInternal;
 use crate::error::{Error, Result};
-use crate::oidc::Issuers;
 use crate::state::{CpuProfiler, State};
 use crate::tasks::blocking;
 
@@ -19,35 +20,9 @@ const PROFILE_SECONDS_DEFAULT: u64 = 10;
 const PROFILE_SECONDS_MAX: u64 = 60;
 
 /// GET `/core/1.0/daemon/probe`
-pub async fn probe_run(state: State) -> Result<ApiResponse<MemberProbe>> {
-    let node = state.node()?;
-    let (write, links) = tokio::join!(node.health_probe.test_write(), node.health_probe.ping_peers());
-    let mut probe = MemberProbe::default();
-    // The damage may be in the member table, and must still be reported.
-    let is_damaged = node.system_db.internal().damage().is_known();
-    (probe.write, probe.links) = (write, if is_damaged { links.unwrap_or_default() } else { links? });
-    // An unreadable table must not hide its cause, which the fields below report.
-    probe.fault_tolerance = node.membership.fault_tolerance(&probe.links).await.unwrap_or_default();
-    (probe.failed_hooks, probe.blocked_hook) =
-        (node.known_members.failures.lock().clone(), node.hooks.runner.blocked());
-    (probe.settings, probe.renewal_error) = (uniform_settings(&state), node.certificates.renewal_error());
-    probe.certificate_mismatches = state.certificate_mismatches();
-    (probe.shortage, probe.large_wal) = (node.shortage(), node.system_db.internal().wal_report());
-    probe.storage_errors = node.system_db.internal().disk().failures();
-    probe.damage = node.damage().filter(|_| node.system_db.status().nodes.len() == 1);
-    probe.corruption = node.system_db.internal().damage().reason().or_else(|| node.damage());
-    probe.rebuild_obstacle = state.rebuild_obstacle();
-    probe.lag = node.system_db.internal().lag().map(|lag| lag.to_string());
-    probe.tasks = state.supervisor().report();
-    Ok(ApiResponse(probe))
-}
-
-/// The settings that must be equal on all members. The S3 backups compare theirs continuously.
-fn uniform_settings(state: &State) -> BTreeMap<String, String> {
-    let issuers = state.shared::<Issuers>().map(|issuers| issuers.summary()).filter(|summary| !summary.is_empty());
-    let mut settings = state.settings().uniform.clone();
-    settings.insert("--issuers".to_owned(), issuers.unwrap_or_else(|| "none".to_owned()));
-    settings
+pub async fn probe_run(state: State, caller: Caller, flags: Flags) -> Result<ApiResponse<MemberProbe>> {
+    let (node, tests_write) = (state.node()?, flags.boolean("write")?.unwrap_or(true));
+    Ok(ApiResponse(health_record::collect(&state, &node, &caller, tests_write).await))
 }
 
 /// GET `/core/1.0/daemon/debug`: needs no quorum. Each field is named here, so that no secret is added by accident.

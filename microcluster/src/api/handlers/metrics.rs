@@ -46,6 +46,9 @@ impl State {
         }
         if let Ok(node) = self.joined_node() {
             crate::cluster::measure(&node, &core).await;
+            for certificate in self.certificate_validities(&node).await {
+                measure_certificate(&core, &certificate);
+            }
             if let Some(shipping) = self.shared::<Shipping>() {
                 shipping.measure(node.now(), &core);
             }

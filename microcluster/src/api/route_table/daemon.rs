@@ -107,15 +107,17 @@ pub(super) fn routes() -> Vec<Route> {
                 "Returns its role, the leader, whether there is a quorum, the state of its database replica, and when \
                  its certificates expire.",
             ),
-        get("/core/1.0/daemon/probe", "Test a write and the links to other members", diagnostics::probe_run)
+        get("/core/1.0/daemon/probe", "Show the member's health record", diagnostics::probe_run)
             .without_quorum()
             .reserved()
             .groups(&[VIEWERS])
             .target()
             .details(
                 "The member sends a write without effect through the leader, unless one succeeded in the last five \
-                 seconds, and pings its peers. Failures are part of the response.",
-            ),
+                 seconds, and pings its peers. It adds its status, disk space and certificates. Failures are part of \
+                 the response, and so is each part that it cannot collect within five seconds.",
+            )
+            .query("write", "`false` skips the test write, which then counts as failed."),
         get("/core/1.0/daemon/debug", "Show the member's internal state", diagnostics::debug_show)
             .without_quorum()
             .reserved()

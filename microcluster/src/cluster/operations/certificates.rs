@@ -212,7 +212,9 @@ impl Certificates {
     pub async fn validities(&self) -> Vec<Validity> {
         let own = [(CLUSTER, &self.local.cluster_certificate), (SERVER, &self.server)];
         let mut all = Vec::from(own.map(|(name, cell)| Validity::of(name, &cell.current().certificate)));
-        for row in self.installed.lock().await.iter().filter(|row| row.name != CLUSTER) {
+        // The installer runs on the application's runtime, which may be blocked. The files have the same certificates.
+        let installed = self.installed.try_lock().map(|rows| rows.clone()).unwrap_or_default();
+        for row in installed.iter().filter(|row| row.name != CLUSTER) {
             all.extend(Certificate::parse(&row.certificate).ok().map(|parsed| Validity::of(&row.name, &parsed)));
         }
         let dir = self.local.dir.clone();

@@ -14,20 +14,12 @@ use crate::error::Chain;
 use crate::extension::Additional;
 use crate::state::State;
 use crate::tasks::blocking;
-use crate::tls::{self, KeyPair, PairFiles};
+use crate::tls::{self, KeyPair, PairFiles, SniPair};
 
 pub(super) struct ServerCertificate {
     name: Name,
     state: State,
-    named: Vec<Named>,
-}
-
-/// A key pair for the clients that ask for one of its names.
-struct Named {
-    files: PairFiles,
-    /// `None` if the files have been unusable since the server opened.
-    pair: RwLock<Option<KeyPair>>,
-    logged: RwLock<String>,
+    named: RwLock<Vec<SniPair>>,
 }
 
 impl ServerCertificate {
@@ -36,43 +28,45 @@ impl ServerCertificate {
         let (name, state) = (server.name.clone(), state.clone());
         let prepared = state.server_certificates().prepare(&name, address).await;
         prepared.map_err(|source| OpenServerError::Certificate { name: name.clone(), source })?;
-        let named =
-            |files: &PairFiles| Named { files: files.clone(), pair: RwLock::default(), logged: RwLock::default() };
-        let certificate = ServerCertificate { name, state, named: server.named.iter().map(named).collect() };
+        let named = |files: &PairFiles| SniPair { files: files.clone(), pair: None, error: None };
+        let certificate =
+            ServerCertificate { name, state, named: RwLock::new(server.named.iter().map(named).collect()) };
         certificate.reload_named().await;
         Ok(certificate)
     }
 
     /// Reads the SNI certificates again. If one cannot be used, this is logged and the one in use is kept.
     pub async fn reload_named(&self) {
-        for named in &self.named {
+        let mut pairs = self.named.read().clone();
+        for named in &mut pairs {
             let files = named.files.clone();
             match blocking("SNI certificate", move || files.load()).await {
                 Ok(Ok(pair)) => {
                     let fingerprint = pair.fingerprint();
-                    if named.pair.write().replace(pair).is_some_and(|old| old.fingerprint() != fingerprint) {
+                    if named.pair.replace(pair).is_some_and(|old| old.fingerprint() != fingerprint) {
                         tracing::info!(server = %self.name, %fingerprint, "a server has a new SNI certificate");
                     }
-                    named.logged.write().clear();
+                    named.error = None;
                 }
-                Ok(Err(e)) => self.log_problem(&named.logged, Chain(&e).to_string()),
+                Ok(Err(e)) => self.log_problem(&mut named.error, Chain(&e).to_string()),
                 Err(lost) => tracing::error!(error = %lost, "cannot reload a certificate"),
             }
         }
+        self.named.write().clone_from(&pairs);
+        self.state.server_certificates().set_sni_pairs(&self.name, pairs);
     }
 
     /// Logs a problem once.
-    fn log_problem(&self, logged: &RwLock<String>, problem: String) {
-        let mut logged = logged.write();
-        if *logged != problem {
+    fn log_problem(&self, logged: &mut Option<String>, problem: String) {
+        if logged.as_ref() != Some(&problem) {
             let server = &self.name;
             tracing::error!(%server, error = problem, "a certificate cannot be used; keeping the current one");
-            *logged = problem;
+            *logged = Some(problem);
         }
     }
 
     fn for_server_name(&self, name: &str) -> Option<KeyPair> {
-        let pairs: Vec<KeyPair> = self.named.iter().filter_map(|named| named.pair.read().clone()).collect();
+        let pairs: Vec<KeyPair> = self.named.read().iter().filter_map(|named| named.pair.clone()).collect();
         tls::for_server_name(&pairs, name).cloned()
     }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use microcluster::axum::Json;
 use microcluster::axum::extract::{Query, State};
-use microcluster::diagnosis::sample::{Rates, Sample};
 use microcluster::diagnosis::{self, Problem, Survey};
 use microcluster_client::{
     BackupStatus, BucketStatus, Client, ClusterEvent, ClusterName, Error, JobStatus, MemberReport, Name, ProbeResult,
@@ -22,6 +21,7 @@ use super::response::ApiResult;
 use crate::cli::exit_code::one_line;
 use crate::cli::program_name::named;
 use crate::cli::status::{headline, round_trip};
+use crate::cli::top::sample::{Rates, Sample, samples};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Most moments in the graphs: ten minutes.
@@ -87,7 +87,7 @@ struct Member {
     lag: Option<f64>,
     processor: Option<f64>,
     memory: Option<f64>,
-    disk_free: Option<f64>,
+    disk_free: Option<u64>,
     /// Its test write; none if it was not probed.
     write: Option<Probed>,
     links: BTreeMap<Name, Probed>,
@@ -166,8 +166,12 @@ impl Live {
                     let client = contact.client();
                     // An error means that there is no quorum, which the survey reports.
                     let machines = async { client.timeout(INTERVAL).registrations().await.unwrap_or_default() };
-                    let (survey, machines) = tokio::join!(Survey::among(&client, report, members), machines);
-                    self.0.lock().note(survey, machines);
+                    let (survey, samples, machines) = tokio::join!(
+                        Survey::among(&client, report, members.clone()),
+                        samples(&client, &members),
+                        machines
+                    );
+                    self.0.lock().note(survey, samples, machines);
                 }
                 Err(error) => self.0.lock().note_error(error),
             }
@@ -204,9 +208,9 @@ impl Live {
 }
 
 impl Seen {
-    fn note(&mut self, survey: Survey, machines: Vec<RegistrationRecord>) {
+    fn note(&mut self, survey: Survey, now: BTreeMap<Name, Sample>, machines: Vec<RegistrationRecord>) {
         let problems = diagnosis::of(&survey, Timestamp::now());
-        let Survey { report, members, samples: now, probes, .. } = survey;
+        let Survey { report, members, probes, .. } = survey;
         let newest = now.values().map(|sample| sample.last_index).fold(0.0, f64::max);
         let lag = |sample: &Sample| newest - sample.applied_index;
         let stats = now.iter().filter_map(|(name, sample)| {
@@ -228,7 +232,7 @@ impl Seen {
                 lag: sample.map(lag),
                 processor: sample.zip(self.samples.get(&member.name)).map(|(now, before)| now.since(before).processor),
                 memory: sample.map(|sample| sample.memory),
-                disk_free: sample.map(|sample| sample.disk_free),
+                disk_free: probe.and_then(|probe| probe.disk).map(|disk| disk.free_bytes),
                 write: probe.map(|probe| Probed::of(&probe.write)),
                 links: links.map(|(peer, link)| (peer.clone(), Probed::of(link))).collect(),
                 name: member.name,

@@ -1,4 +1,4 @@
-//! Samples a member's metrics and computes rates between samples, for `top`, `console` and `status`.
+//! Samples a member's metrics and computes rates between samples, for `top` and the console.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -49,21 +49,6 @@ pub struct Sample {
     sync_seconds: f64,
     processor_seconds: f64,
     pub memory: f64,
-    /// The space on the disk of the database, and its size. Both are 0 if the member does not tell.
-    pub disk_free: f64,
-    pub disk_size: f64,
-    /// 1 if the disk has no space for writes of clients, 2 if it has none for log entries either.
-    pub disk_full: f64,
-    /// 1 if the backups that the member makes by itself fail.
-    pub backup_failed: f64,
-    /// 1 if the backups to S3 fail.
-    pub bucket_failed: f64,
-    /// How many credentials of users end soon.
-    pub credentials_ending: f64,
-    /// When the member's own certificate ends, in seconds since 1970; 0 if it does not tell.
-    pub server_certificate_ends: f64,
-    /// When it became valid; 0 if the member does not tell.
-    pub server_certificate_starts: f64,
 }
 
 /// The change of a member in a second.
@@ -92,7 +77,6 @@ impl Sample {
             let is_own = |labels: &str| OWN_ROUTES.iter().any(|route| labels.contains(&format!("route=\"{route}\"")));
             sum_of(name, &|labels| !is_own(labels))
         };
-        let of_server = |name| sum_of(name, &|labels| labels.contains("certificate=\"server\""));
         Sample {
             at: Instant::now(),
             is_leader: sum("microcluster_raft_is_leader") > 0.0 && sum("microcluster_raft_has_quorum") > 0.0,
@@ -105,14 +89,6 @@ impl Sample {
             sync_seconds: sum("microcluster_log_sync_seconds_sum"),
             processor_seconds: sum("process_cpu_seconds_total"),
             memory: sum("process_resident_memory_bytes"),
-            disk_free: sum("microcluster_disk_free_bytes"),
-            disk_size: sum("microcluster_disk_size_bytes"),
-            disk_full: sum("microcluster_disk_full"),
-            backup_failed: sum("microcluster_backup_failed"),
-            bucket_failed: sum("microcluster_bucket_failed"),
-            credentials_ending: sum("microcluster_credentials_ending"),
-            server_certificate_ends: of_server("microcluster_certificate_expiry_timestamp_seconds"),
-            server_certificate_starts: of_server("microcluster_certificate_start_timestamp_seconds"),
         }
     }
 
@@ -132,12 +108,7 @@ impl Sample {
     }
 }
 
-/// A number of bytes in few characters.
-pub fn bytes(number: f64) -> String {
-    if number < 1e9 { format!("{:.0} MB", number / 1e6) } else { format!("{:.1} GB", number / 1e9) }
-}
-
-#[cfg(any(test, feature = "test-util"))]
+#[cfg(test)]
 impl Sample {
     /// The same, with its counters at an earlier moment.
     pub fn scaled(mut self, factor: f64) -> Sample {

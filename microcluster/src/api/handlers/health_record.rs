@@ -1,0 +1,167 @@
+//! Collects a member's health record: all evidence about it that `diagnosis` judges.
+//!
+//! Each part that has to wait is collected concurrently and within a limit. A part that fails is listed as missing, and
+//! hides no other.
+
+use std::collections::BTreeMap;
+
+use microcluster_client::{
+    ClosedServer, DaemonReport, DaemonStatus, DatabaseStatus, Leader, MemberProbe, ProbeResult, UpgradeStatus,
+};
+
+use super::activity::own_slow_writes;
+use super::database::steps;
+use crate::api::caller::Caller;
+use crate::backup::{Backups, Shipping};
+use crate::cluster::Node;
+use crate::cluster::departures::Roster;
+use crate::db::{AsInternal, Consistency, RaftState};
+use crate::diagnosis::COLLECTION_TIMEOUT;
+use crate::error::{Chain, Error, Result};
+use crate::jobs::{self, Progress};
+use crate::oidc::Issuers;
+use crate::readiness::Health;
+use crate::state::State;
+
+pub(super) async fn collect(state: &State, node: &Node, caller: &Caller, tests_write: bool) -> MemberProbe {
+    let (database, missing) = (node.system_db.internal(), MissingParts::default());
+    let write = async {
+        if tests_write { node.health_probe.test_write().await } else { ProbeResult::failed("it was not attempted") }
+    };
+    let connectivity = async {
+        let links = node.health_probe.ping_peers().await?;
+        let tolerance = missing.note("fault_tolerance", node.membership.fault_tolerance(&links).await);
+        Ok((links, tolerance.flatten()))
+    };
+    let (write, connectivity, report, disk, credentials, certificates) = tokio::join!(
+        write,
+        missing.collect("links", connectivity),
+        missing.collect("report", Box::pin(status(state, node))),
+        missing.collect("disk", async { Ok(node.disk_status().await) }),
+        missing.collect("expiring_credentials", async { Ok(node.users.expiring_credentials().await? as u64) }),
+        missing.collect("unusable_certificates", state.unusable_certificates(node)),
+    );
+    let mut record = MemberProbe::default();
+    record.write = write;
+    (record.links, record.fault_tolerance) = connectivity.unwrap_or_default();
+    record.report = report.map(Box::new);
+    record.disk = disk;
+    record.expiring_credentials = credentials;
+    record.unusable_certificates = certificates.unwrap_or_default();
+    record.missing = missing.0.into_inner();
+    // The rest is read after the test write, so that it includes the cause of a failure.
+    if let Some(report) = &mut record.report {
+        report.slow_writes = own_slow_writes(node, caller);
+    }
+    record.steps = Some(steps(node, false).await);
+    record.failed_hooks = node.known_members.failures.lock().clone();
+    record.blocked_hook = node.hooks.runner.blocked();
+    record.settings = uniform_settings(state);
+    record.renewal_error = node.certificates.renewal_error();
+    record.certificate_mismatches = state.certificate_mismatches();
+    record.shortage = node.shortage();
+    record.large_wal = database.wal_report();
+    record.storage_errors = database.disk().failures();
+    record.damage = node.damage().filter(|_| node.system_db.status().nodes.len() == 1);
+    record.corruption = database.damage().reason().or_else(|| node.damage());
+    record.rebuild_obstacle = state.rebuild_obstacle();
+    record.lag = database.lag().map(|lag| lag.to_string());
+    record.tasks = state.supervisor().report();
+    record
+}
+
+/// The member's status, without slow writes.
+pub(super) async fn status(state: &State, node: &Node) -> Result<DaemonReport> {
+    let health = state.shared::<Health>().unwrap_or_default();
+    let ((quorum, lag), failed_checks) = tokio::join!(node.quorum_and_lag(), health.failed_checks(state));
+    let raft = node.system_db.status();
+    let (role, members) = node.own_role().await?;
+    let leader = raft
+        .leader_peer()
+        .and_then(|peer| Some(Leader { name: peer.name.parse().ok()?, address: peer.address.parse().ok()? }));
+    let validities = state.certificate_validities(node).await;
+    let mut report = DaemonReport::new(DaemonStatus {
+        name: node.name.clone(),
+        address: node.address,
+        version: state.version().into(),
+        ready: quorum
+            && lag.is_none()
+            && state.is_member()
+            && state.is_started()
+            && node.shortage().or(node.damage()).is_none(),
+        role,
+        leader,
+        quorum,
+        database: DatabaseStatus {
+            state: state_name(&raft.state).into(),
+            term: raft.term,
+            last_log_index: raft.last_log_index,
+            applied_index: raft.applied_index,
+        },
+        members,
+        certificates: validities.iter().map(|validity| validity.expiry.clone()).collect(),
+    });
+    report.certificates_valid_from =
+        validities.into_iter().map(|validity| (validity.expiry.name, validity.valid_from)).collect();
+    report.divergences = node.events.divergences().await?;
+    report.is_recovered = node.peers.recovery().is_some_and(|recovery| recovery != Default::default());
+    report.sqlite = Some(rusqlite::version().to_owned());
+    report.upgrade = node.upgrades.check_serving().err().map(UpgradeStatus::from);
+    report.coming_upgrade = node.upgrades.coming().map(UpgradeStatus::from);
+    let addresses = state.servers();
+    for (name, reason) in node.config.closed_servers() {
+        if let Some(address) = addresses.get(&name) {
+            report.closed_servers.insert(name, ClosedServer::new(*address, reason));
+        }
+    }
+    (report.failed_checks, report.lag) = (failed_checks, lag);
+    report.failed_hooks = node.known_members.failures.lock().clone();
+    report.blocked_hook = node.hooks.runner.blocked();
+    if members > 0 {
+        report.operations = node.system_db.read(Consistency::Local, Roster::read).await?.operations();
+    }
+    report.not_reached_by = node.liveness.not_reached_by();
+    report.has_unknown_leader = node.liveness.has_unknown_leader(state.settings().heartbeat_interval);
+    report.cluster_name = node.settings.cluster_name().await?;
+    report.backups = state.shared::<Backups>().and_then(|backups| backups.status(state));
+    report.bucket = state.shared::<Shipping>().map(|shipping| shipping.status(node.now()));
+    report.failed_issuers = state.shared::<Issuers>().map(|issuers| issuers.failures()).unwrap_or_default();
+    if let Some(progress) = state.shared::<Progress>() {
+        report.jobs = jobs::report(node, &progress).await?;
+    }
+    report.tasks = state.supervisor().report();
+    Ok(report)
+}
+
+fn state_name(state: &RaftState) -> &'static str {
+    match state {
+        RaftState::Leader => "leader",
+        RaftState::Follower => "follower",
+        RaftState::Candidate => "candidate",
+        RaftState::Learner => "learner",
+        RaftState::Shutdown => "shutdown",
+    }
+}
+
+/// The settings that must be equal on all members. The S3 backups compare theirs continuously.
+pub(super) fn uniform_settings(state: &State) -> BTreeMap<String, String> {
+    let issuers = state.shared::<Issuers>().map(|issuers| issuers.summary()).filter(|summary| !summary.is_empty());
+    let mut settings = state.settings().uniform.clone();
+    settings.insert("--issuers".to_owned(), issuers.unwrap_or_else(|| "none".to_owned()));
+    settings
+}
+
+/// Why each field of a record could not be collected.
+#[derive(Default)]
+struct MissingParts(parking_lot::Mutex<BTreeMap<String, String>>);
+
+impl MissingParts {
+    async fn collect<T>(&self, field: &str, part: impl Future<Output = Result<T>>) -> Option<T> {
+        let late = |_| Err(Error::unavailable(format!("it took more than {COLLECTION_TIMEOUT:?}")));
+        self.note(field, tokio::time::timeout(COLLECTION_TIMEOUT, part).await.unwrap_or_else(late))
+    }
+
+    fn note<T>(&self, field: &str, part: Result<T, impl std::error::Error + 'static>) -> Option<T> {
+        part.map_err(|error| self.0.lock().insert(field.to_owned(), Chain(&error).to_string())).ok()
+    }
+}
