@@ -24,6 +24,7 @@ mod init;
 mod kubeconfig;
 mod lifecycle;
 mod log;
+mod member_selection;
 mod output;
 mod program_name;
 mod progress;

@@ -385,7 +385,9 @@ fn bounded(mut list: Vec<String>) -> Vec<String> {
 
 /// Names the member that has the replaced tables.
 fn asked(member: Option<&str>) -> String {
-    member.map_or_else(String::new, |member| format!("; the last restore was done by {member}: ask that member"))
+    member.map_or_else(String::new, |member| {
+        format!("; the last restore was done by {member}: ask that member, with --target {member}")
+    })
 }
 
 /// Records the restore in its own log entry.

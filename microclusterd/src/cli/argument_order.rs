@@ -1,19 +1,19 @@
-//! Accepts `-f` before the subcommand, as in `microctl -f json status`. It cannot be a global option, because `-f`
-//! means `--force` for some commands and others have no output format.
+//! Accepts `-f` and `--target` before the subcommand, as in `microctl -f json status`. They cannot be global options,
+//! because `-f` means `--force` for some commands, and others have no output format or act on the whole cluster.
 
 use std::ffi::OsString;
 
-/// The arguments with a leading format behind the command, in its long form.
+/// The arguments with each leading option behind the command, in its long form.
 pub(super) fn moved(mut arguments: Vec<OsString>) -> Vec<OsString> {
-    let mut at = 1;
+    let (mut at, mut options) = (1, Vec::new());
     while let Some(argument) = arguments.get(at).and_then(|argument| argument.to_str()) {
-        let format = match argument {
-            "-f" | "--format" if at + 1 < arguments.len() => {
-                let mut format = OsString::from("--format=");
-                format.push(arguments.remove(at + 1));
-                format
+        let option = match argument {
+            "-f" | "--format" | "--target" if at + 1 < arguments.len() => {
+                let mut option = OsString::from(if argument == "--target" { "--target=" } else { "--format=" });
+                option.push(arguments.remove(at + 1));
+                option
             }
-            _ if argument.starts_with("--format=") => argument.into(),
+            _ if argument.starts_with("--format=") || argument.starts_with("--target=") => argument.into(),
             "--state-dir" | "--remote" => {
                 at += 2;
                 continue;
@@ -25,10 +25,10 @@ pub(super) fn moved(mut arguments: Vec<OsString>) -> Vec<OsString> {
             _ => break,
         };
         arguments.remove(at);
-        let end = arguments.iter().position(|argument| argument == "--").unwrap_or(arguments.len());
-        arguments.insert(end, format);
-        break;
+        options.push(option);
     }
+    let end = arguments.iter().position(|argument| argument == "--").unwrap_or(arguments.len());
+    arguments.splice(end..end, options);
     arguments
 }
 
@@ -37,11 +37,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_format_in_front_of_the_command_moves() {
+    fn only_an_option_in_front_of_the_command_moves() {
         for (typed, parsed) in [
             ("microctl -f json cluster list", "microctl cluster list --format=json"),
             ("microctl --state-dir -f --format=csv sql -- x", "microctl --state-dir -f sql --format=csv -- x"),
             ("microctl cluster remove -f c2", "microctl cluster remove -f c2"),
+            ("microctl --target c2 -f csv servers list", "microctl servers list --target=c2 --format=csv"),
             ("microctl -f", "microctl -f"),
         ] {
             let words = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();

@@ -17,6 +17,7 @@ use microcluster_db::internal::support::tasks::blocking;
 
 use super::confirmation::{confirm, is_asking};
 use super::exit_code::Usage;
+use super::member_selection::Target;
 use super::output::{Listing, Output, note, print, print_bytes, tell, whole_seconds};
 use super::progress::{Progress, with_steps};
 use super::restore::show_warnings;
@@ -56,6 +57,8 @@ pub struct Backup {
     /// Write even if the destination holds backups of another cluster, or backups with another key
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    target: Target,
     #[command(subcommand)]
     command: Option<Command>,
 }
@@ -112,23 +115,25 @@ impl Backup {
         client: impl FnOnce() -> Result<Client, Usage>,
         state_dir: Option<PathBuf>,
     ) -> anyhow::Result<()> {
-        let Backup { file, local, backup_key, yes, force, command } = self;
+        let Backup { file, local, backup_key, yes, force, target, command } = self;
         if let Some(command) = command {
             return command.run(client).await;
         }
         // clap demands the file.
         let file = file.ok_or_else(|| Usage::new("specify the file to write"))?;
+        // All members make the same backup, unless it is local.
+        let client = async || if local { target.pinned(&client()?).await } else { Ok(target.if_named(&client()?)) };
         if let Some(bucket) = bucket::open(&file, backup_key.as_deref())? {
             let bucket = if force { bucket.forced() } else { bucket };
-            return to_bucket(&client()?, local, &bucket, yes).await;
+            return to_bucket(&client().await?, local, &bucket, yes).await;
         }
         if file == Path::new("-") {
             if io::stdout().is_terminal() {
                 bail!(Usage::new("a backup is binary data: redirect it to a file or a pipe"));
             }
-            return take(&client()?, local, &mut |chunk| print_bytes(chunk)).await.map(drop);
+            return take(&client().await?, local, &mut |chunk| print_bytes(chunk)).await.map(drop);
         }
-        let client = client()?;
+        let client = client().await?;
         let written = to_file(&client, local, &file, state_dir.as_deref(), force);
         let bytes = replacing(file.display(), has_content(&file), yes, written).await?;
         tell(&format!("wrote the backup to {} ({} MiB)", file.display(), bytes.div_ceil(1 << 20)));

@@ -14,6 +14,8 @@ use microcluster_client::{
     TokenRecord, text,
 };
 
+use super::exit_code::Usage;
+use super::member_selection::Target;
 use super::output::{advise, note, print, tell};
 use super::servers;
 
@@ -36,6 +38,8 @@ pub enum Command {
         /// PEM file with the certificate of the issuing CA, for clients that verify against a CA
         #[arg(long, value_name = "FILE")]
         ca: Option<PathBuf>,
+        #[command(flatten)]
+        target: Target,
     },
     /// Remove your own certificate, and return to the fallback or to a generated one
     ///
@@ -45,6 +49,8 @@ pub enum Command {
         /// Certificate to remove: `cluster`, `server` for this member's certificate, or the name of an additional
         /// server
         name: Name,
+        #[command(flatten)]
+        target: Target,
     },
     /// Generate a new certificate for the cluster, this member or an additional server, or a new signing key
     ///
@@ -63,12 +69,23 @@ pub enum Command {
         /// DNS names and IP addresses to include in addition to the current addresses; replaces the current list
         #[arg(long, value_name = "NAME,IP…", value_delimiter = ',')]
         cert_names: Option<Vec<CertificateName>>,
+        #[command(flatten)]
+        target: Target,
     },
 }
 
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
-        let (Command::Set { name, .. } | Command::Unset { name } | Command::Renew { name, .. }) = &self;
+        let (Command::Set { name, target, .. } | Command::Unset { name, target } | Command::Renew { name, target, .. }) =
+            &self;
+        let client = &match (name.as_str(), &self) {
+            ("cluster" | "service-accounts", _) if target.is_named() => {
+                bail!(Usage::new(format!("all members share `{name}`; omit --target")))
+            }
+            ("cluster" | "service-accounts", _) => client.clone(),
+            ("server", _) | (_, Command::Renew { .. }) => target.pinned(client).await?,
+            _ => target.if_named(client),
+        };
         let (name, before) = (name.clone(), links(client, name).await.unwrap_or_default());
         self.change(client).await?;
         if !before.is_empty()
@@ -83,7 +100,7 @@ impl Command {
 
     async fn change(self, client: &Client) -> anyhow::Result<()> {
         match self {
-            Command::Set { name, cert, key, ca } => {
+            Command::Set { name, cert, key, ca, .. } => {
                 let (cert, key) = (read(&cert)?, Secret::new(read(&key)?));
                 let ca = ca.as_deref().map(read).transpose()?.unwrap_or_default();
                 client.set_certificate(&name, &KeyPair { cert, key, ca }).await?;
@@ -103,8 +120,8 @@ impl Command {
                 }
                 Ok(())
             }
-            Command::Unset { name } => unset(client, &name).await,
-            Command::Renew { name, cert_names } => renew(client, &name, cert_names).await,
+            Command::Unset { name, .. } => unset(client, &name).await,
+            Command::Renew { name, cert_names, .. } => renew(client, &name, cert_names).await,
         }
     }
 }

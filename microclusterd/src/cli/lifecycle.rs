@@ -12,6 +12,7 @@ use microcluster_client::{Client, Error, Name, ResetRequest, Server, ShutdownRep
 use tokio::net::UnixStream;
 
 use super::Context;
+use super::member_selection::Target;
 use super::output::{advise, note};
 use super::progress::with_steps;
 use super::{DurationError, parse_duration};
@@ -26,15 +27,23 @@ pub struct Waitready {
     /// Maximum time to wait, in seconds
     #[arg(short, long, value_name = "SECONDS", default_value = "60", value_parser = seconds)]
     timeout: Duration,
+    #[command(flatten)]
+    target: Target,
 }
 
 impl Waitready {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let waited = || format!("the daemon is not ready after {} s", self.timeout.as_secs_f32());
+        let member = &self.target.if_named(client);
         tokio::select! {
-            ready = with_steps(client, client.wait_ready(self.timeout)) => ready.with_context(waited),
-            never = tell_of_upgrade(client) => match never {},
+            ready = with_steps(member, member.wait_ready(self.timeout)) => ready.with_context(waited)?,
+            never = tell_of_upgrade(member) => match never {},
         }
+        if self.target.is_arbitrary(client) {
+            // The response does not name its member.
+            self.target.pinned(client).await?.wait_ready(self.timeout).await.with_context(waited)?;
+        }
+        Ok(())
     }
 }
 

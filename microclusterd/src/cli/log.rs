@@ -3,6 +3,7 @@
 use clap::Args;
 use microcluster_client::{Client, LogLevels};
 
+use super::member_selection::Target;
 use super::output::print;
 
 /// The levels of a daemon's log.
@@ -11,10 +12,13 @@ pub struct Arguments {
     /// Levels to use until the daemon restarts, such as `info` or `warn,microcluster=debug`; omit to show the current
     /// levels
     levels: Option<String>,
+    #[command(flatten)]
+    target: Target,
 }
 
 impl Arguments {
     pub(super) async fn run(self, client: &Client) -> anyhow::Result<()> {
+        let client = self.target.pinned(client).await?;
         let levels = match self.levels {
             Some(levels) => client.set_log_levels(&LogLevels::new(levels)).await?,
             None => client.log_levels().await?,

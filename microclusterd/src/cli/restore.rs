@@ -10,6 +10,7 @@ use microcluster_client::{Address, BackupDescription, Client, Name, RestoreRepor
 use super::backup::{RestorePoint, validated};
 use super::confirmation::{confirm, is_asking};
 use super::exit_code::Usage;
+use super::member_selection::Target;
 use super::output::{note, whole_seconds};
 use crate::escape;
 
@@ -46,21 +47,23 @@ pub struct Restore {
     #[arg(long, conflicts_with_all = ["file", "check", "at", "backup_key"])]
     undo: bool,
     /// Only check that the backup can be restored, and show when it was created
-    #[arg(long)]
+    #[arg(long, conflicts_with = "target")]
     check: bool,
     /// Replace the current tables without confirmation
     #[arg(short, long)]
     yes: bool,
+    #[command(flatten)]
+    target: Target,
 }
 
 impl Restore {
     /// Runs the command. `client` is called only if a daemon is needed.
     pub async fn run(self, client: impl FnOnce() -> Result<Client, Usage>) -> anyhow::Result<()> {
-        let Restore { file, moment, schema_version, undo, check, yes } = self;
+        let Restore { file, moment, schema_version, undo, check, yes, target } = self;
         let asks = is_asking(yes);
         let Some(file) = file else {
             debug_assert!(undo, "clap demands one of the two");
-            let client = client()?;
+            let client = target.pinned(&client()?).await?;
             if asks {
                 let effect = "All members will revert the application's tables to their state before the last restore.";
                 confirm(effect).await?;
@@ -87,7 +90,7 @@ impl Restore {
             let effect = "It will replace the application's tables on all members.";
             confirm(&format!("{} is {source}. {effect}", file.display())).await?;
         }
-        let report = send(&client, &local.path, false, schema_version, None).await?;
+        let report = send(&target.pinned(&client).await?, &local.path, false, schema_version, None).await?;
         tell_of(&report, &members(&client).await);
         Ok(())
     }

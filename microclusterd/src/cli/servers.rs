@@ -7,12 +7,18 @@ use clap::Subcommand;
 use microcluster_client::{Address, CertificateKind, Client, Name, ServerConfig, ServerReport};
 
 use super::certificates::mismatches;
+use super::member_selection::Target;
 use super::output::{Format, Listing, Output, note, tell};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List the additional servers that have an address, with their certificates
-    List(Output),
+    List {
+        #[command(flatten)]
+        target: Target,
+        #[command(flatten)]
+        output: Output,
+    },
     /// Set server addresses; servers that you omit keep their current address
     ///
     /// This also works before `microctl init`. A server keeps its certificate, and the command warns if that is not
@@ -21,16 +27,18 @@ pub enum Command {
         /// Server name and new address; NAME= restores the application's default address
         #[arg(required = true, value_name = "NAME=[ADDRESS]", value_parser = setting)]
         settings: Vec<(Name, Option<Address>)>,
+        #[command(flatten)]
+        target: Target,
     },
 }
 
 impl Command {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         match self {
-            Command::List(output) => list(client, output.format).await,
-            Command::Set { settings } => {
+            Command::List { target, output } => list(&target.pinned(client).await?, output.format).await,
+            Command::Set { settings, target } => {
                 let moves = settings.into_iter().map(|(name, to)| (name, to.map(|address| ServerConfig { address })));
-                set(client, moves.collect()).await
+                set(&target.pinned(client).await?, moves.collect()).await
             }
         }
     }

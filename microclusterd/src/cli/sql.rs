@@ -27,6 +27,7 @@ use microcluster_client::text::Reader;
 use microcluster_client::{Client, Consistency, SqlRequest, SqlResultType, SqlResults};
 
 use super::exit_code::Usage;
+use super::member_selection::Target;
 use super::output::{Format, Listing, Look, Output, Rendered, note, print, print_bytes};
 use catalog::Lookup;
 pub(super) use catalog::{definition, is_system_table};
@@ -99,6 +100,8 @@ pub struct Arguments {
     /// Read this member's own replica, which works without a quorum but may be stale; writes still need the leader
     #[arg(long, requires = "query", conflicts_with = "import")]
     local: bool,
+    #[command(flatten)]
+    target: Target,
     /// List the running statements and transactions, and the holder of the write lock
     #[arg(long, conflicts_with_all = ["query", "import", "cancel"])]
     running: bool,
@@ -123,6 +126,9 @@ impl Arguments {
     pub async fn run(self, client: &Client) -> anyhow::Result<()> {
         let form = Form { format: self.output.format, has_header: self.header };
         let query = self.query.as_deref();
+        if self.target.is_named() && !self.local {
+            bail!(Usage::new("--target applies only to --local: all members give the same result otherwise"));
+        }
         if self.running {
             return activity::list(client, form.format).await;
         }
@@ -160,6 +166,7 @@ impl Arguments {
         if self.local && matches!(query.map(str::trim), Some("-" | ".dump")) {
             bail!(Usage::new("--local does not apply to `-` or .dump; pass the query as an argument"));
         }
+        let client = &if self.local { self.target.pinned(client).await? } else { client.clone() };
         let consistency = if self.local { Consistency::Local } else { Consistency::Linearizable };
         match query {
             Some("-") => load::load(client, form, in_chunks, from_line).await,

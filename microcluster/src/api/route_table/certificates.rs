@@ -9,6 +9,7 @@ use crate::db::Level;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         get("/core/1.0/cluster/certificates/{name}", "Show a certificate", certificates::certificate_show)
+            .target()
             .all_users()
             .details(
                 "Returns the certificate as PEM: `cluster` is the cluster certificate, `server` the member's own. A \
@@ -17,6 +18,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(404, "The name is neither `cluster` nor `server`."),
         // Before initialisation the handler replaces only the daemon's own certificate.
         put("/core/1.0/cluster/certificates/{name}", "Replace a certificate", certificates::certificate_set)
+            .target()
             .phase(Phase::Always)
             .body_max(CERTIFICATE_BODY_MAX)
             .details(
@@ -35,6 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
                 "The name is `server`, and the certificate lacks this member's name or belongs to another member.",
             ),
         post("/core/1.0/cluster/certificates/{name}", "Renew a generated certificate", certificates::certificate_renew)
+            .target()
             .phase(Phase::Always)
             .body_max(CERTIFICATE_BODY_MAX)
             .details(
@@ -46,6 +49,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(400, "The daemon has no certificate of that name.")
             .fails(409, "The certificate was supplied by an operator, or the server has no dedicated certificate."),
         delete("/core/1.0/cluster/certificates/{name}", "Remove a custom certificate", certificates::certificate_unset)
+            .target()
             .since(Level::SERVER_CERTIFICATES)
             .details(
                 "On all members, an additional server returns to the cluster certificate or gets a new dedicated \

@@ -109,6 +109,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(400, "The number of voters is even, or no member is in the failure domain `leader_domain`.")
             .since(Level::FLOOR),
         get("/core/1.0/upgrade", "Show the status of a rolling upgrade", cluster::upgrade_show)
+            .target()
             .without_quorum()
             .reserved()
             .groups(&[VIEWERS])

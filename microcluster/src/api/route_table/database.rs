@@ -28,6 +28,8 @@ const SQL_ERRORS: &[(u16, &str)] = &[
 pub(super) fn routes() -> Vec<Route> {
     vec![
         get("/core/1.0/backup", "Back up the whole cluster", backup::backup_take)
+            .target()
+            .long()
             .with_secrets()
             .details(
                 "Returns one file with a consistent snapshot of the database at one log entry. Writes continue during \
@@ -57,6 +59,8 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(502, "S3 fails, or the prefix is encrypted and the leader has no key."),
         // Phase::Member, because a restore can fix an application that waits for an upgrade.
         post("/core/1.0/restore", "Restore the application's tables", backup::backup_restore)
+            .target()
+            .long()
             .since(Level::FLOOR)
             .body_max(usize::MAX)
             .details(
@@ -90,6 +94,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(503, "Too few members are reachable.")
             .fails(504, "The comparison timed out."),
         get("/core/1.0/database/progress", "List the progress of long steps", database::progress_list)
+            .target()
             .without_quorum()
             .reserved()
             .groups(&[VIEWERS])
@@ -169,6 +174,7 @@ pub(super) fn routes() -> Vec<Route> {
             .fails(413, "The database is too large for one response; use `stream`."),
         // Attached, because the database finishes a write without its caller.
         post("/core/internal/sql", "Run SQL", sql::statements_run)
+            .target()
             .bounded()
             .sql_users()
             .phase(Phase::Repair)
